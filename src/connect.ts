@@ -103,7 +103,7 @@ export async function resolveTransport({
   if ((wantsTls && secure === false) || (tls === false && secure === true))
     throw new KvError(
       'INVALID_ARGUMENT',
-      `endpoints begin with http${secure ? 's' : ''}://, and tls says otherwise`,
+      `endpoints begin with http${secure ? 's' : ''}://, which contradicts the tls option`,
     );
   if (!wantsTls && secure !== true) return { endpoints, dial: dialTcpUnref };
   const options = tls === undefined || tls === true ? {} : TLS_OPTIONS.check(tls as TlsOptions, strict);
@@ -131,9 +131,12 @@ async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions
   if (options.endpoints !== undefined)
     throw new KvError('INVALID_ARGUMENT', 'connect takes endpoints or nats, not both');
   if (!Array.isArray(server.servers) || server.servers.length === 0)
-    throw new KvError('INVALID_ARGUMENT', 'nats.servers is a list of texts, each HOST:PORT or a URL');
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'nats.servers must be an array of strings, each HOST:PORT or a URL',
+    );
   if (!isNatsName(cluster))
-    throw new KvError('INVALID_ARGUMENT', 'nats.cluster has up to 64 letters, digits, - and _');
+    throw new KvError('INVALID_ARGUMENT', 'nats.cluster must be up to 64 letters, digits, - and _');
   const ports = realPorts();
   const { NatsBus } = await import('./foundation/nats/nats_bus.ts');
   const bus = new NatsBus({ ...server, name: options.name ?? 'kvorum-js', ports });

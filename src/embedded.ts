@@ -194,7 +194,7 @@ async function openEmbedded(options: AnyOptions): Promise<AnyStore> {
 /** @throws KvError INVALID_ARGUMENT */
 function pathOf({ path, memory = false }: OpenOptions): string {
   if (memory && path === undefined) return '/memory';
-  if (memory) throw new KvError('INVALID_ARGUMENT', 'a store in memory has no path');
+  if (memory) throw new KvError('INVALID_ARGUMENT', 'an in-memory store cannot have a path');
   if (typeof path !== 'string')
     throw new KvError(
       'INVALID_ARGUMENT',

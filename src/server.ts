@@ -1,12 +1,12 @@
 /**
- * Runs a server in this process: a node, its peer transport, and the doors for clients.
+ * Runs a server in this process: a node, its peer transport, and the listeners for clients.
  *
- * A new data directory starts as a single-node cluster, as one of several founding members, or by joining a
+ * A new data directory starts as a single-node cluster, as one of several initial members, or by joining a
  * running cluster. An existing directory already has an identity, so those options are ignored.
  *
  * Invariants:
  * - The server listens on loopback by default.
- * - `stop` first reports the node as not ready, then transfers leadership, then closes the doors, then
+ * - `stop` first reports the node as not ready, then transfers leadership, then closes the listeners, then
  *   everything else.
  */
 
@@ -74,8 +74,8 @@ export interface ServerOptions {
   /** Receives the log messages. By default only errors are reported, as process warnings. */
   readonly logger?: Logger | undefined;
   /**
-   * Bootstraps a multi-node cluster. Pass the same member list to every founding node, along with that node's
-   * id.
+   * Bootstraps a multi-node cluster. Pass the same member list to every initial member, along with that
+   * node's id.
    */
   readonly founders?: Founders | undefined;
   /** Joins a running cluster through the client address (HOST:PORT) of a member. Overrides `founders`. */
@@ -90,7 +90,7 @@ export interface ServerOptions {
    * action.
    */
   readonly joinAs?: JoinOptions['joinAs'];
-  /** Middleware that wraps every call from a door, for example for limits, metrics or tracing. */
+  /** Middleware that wraps every call from an API, for example for limits, metrics or tracing. */
   readonly middleware?: readonly Middleware[] | undefined;
   /** Records spans for calls that belong to a sampled trace. Use `tracing()` from kvorum/otel. */
   readonly tracer?: Tracer | undefined;
@@ -165,7 +165,10 @@ export async function startServer(given: ServerOptions, extra?: never): Promise<
   const options = { ...input, founders };
   const bus = openBus(config, ports, options.logger);
   if (addresses.peerListen === undefined && bus === undefined)
-    throw new KvError('CONFIG_INVALID', 'server.peerListen is none, and nats.servers names no other way');
+    throw new KvError(
+      'CONFIG_INVALID',
+      'server.peerListen is none and nats.servers is not set: peers cannot reach this node',
+    );
   let guards: ServerSecurity | undefined;
   let probes: Probes | undefined;
   try {
@@ -336,10 +339,7 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
     }
   }
   if (founders === undefined && learner === true)
-    throw new KvError(
-      'CONFIG_INVALID',
-      'a learner needs a cluster to join (--join); alone it would be a new store',
-    );
+    throw new KvError('CONFIG_INVALID', 'a learner needs a cluster to join: use --join');
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
   const id = requireOwnId(founders);
   checkFounders(founders.members);
@@ -347,7 +347,7 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
 }
 
 /**
- * Returns the addresses to advertise. Precedence: the advertise settings, the founding member list, the
+ * Returns the addresses to advertise. Precedence: the advertise settings, the initial member list, the
  * listen addresses.
  */
 function ownAddressesOf(

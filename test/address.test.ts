@@ -13,7 +13,7 @@ import { connect } from '../src/index.ts';
 import { codeOf, failureOf } from './outcomes.ts';
 import { test } from './suite.ts';
 
-test('an address is taken apart and put together again, with IPv6 in brackets', async () => {
+test('parses and formats host:port addresses, with IPv6 hosts in brackets', async () => {
   for (const address of ['a.b:1', '[::1]:7400', '10.0.0.1:65535']) {
     const { host, port } = parseAddress(address);
     assert.is(formatAddress(host, port), address);
@@ -22,21 +22,21 @@ test('an address is taken apart and put together again, with IPv6 in brackets', 
     assert.is(await codeOf(() => parseAddress(none)), 'INVALID_ARGUMENT', none);
 });
 
-test('a wildcard is one in every spelling, and nothing else is', () => {
+test('recognizes every spelling of a wildcard address, and no other address', () => {
   const wildcards = ['0.0.0.0:1', '[::]:1', '[0:0::0]:1', '[::0]:1', '[::ffff:0.0.0.0]:1', '0:1'];
   for (const address of wildcards) assert.ok(isWildcard(address), address);
   for (const address of ['127.0.0.1:1', '[::1]:1', 'any:1', 'embedded:0', '', 'no address'])
     assert.not(isWildcard(address), address);
 });
 
-test('loopback is what only the machine itself can connect to', () => {
+test('treats an address as loopback only when other machines cannot connect to it', () => {
   for (const address of ['127.0.0.1:1', '127.9.8.7:1', '[::1]:1', 'LocalHost.:1', '[::ffff:127.0.0.1]:1'])
     assert.ok(isLoopback(address), address);
   for (const address of ['10.0.0.1:1', '[fd00::1]:1', 'localhost.example:1', '0.0.0.0:1', ''])
     assert.not(isLoopback(address), address);
 });
 
-test('the same place is known in other spellings, and at another port it is another one', () => {
+test('treats addresses as equal across spellings, and as different when the port differs', () => {
   const same = [
     ['Node-1.Example.:7400', 'node-1.example:7400'],
     ['localhost:1', '127.0.0.1:1'],
@@ -55,7 +55,7 @@ test('the same place is known in other spellings, and at another port it is anot
   for (const [a, b] of others) assert.not(isSameAddress(a, b), `${a} ${b}`);
 });
 
-test('a wildcard gets the host by which somebody came, and every other address stays', () => {
+test('replaces a wildcard host with the host that the client dialed, and keeps other hosts', () => {
   assert.is(resolveWildcard('0.0.0.0:7400', '10.0.0.7'), '10.0.0.7:7400');
   assert.is(resolveWildcard('[::]:7400', '::ffff:10.0.0.7'), '10.0.0.7:7400');
   assert.is(resolveWildcard('[::]:7400', 'fd00::7'), '[fd00::7]:7400');
@@ -65,7 +65,7 @@ test('a wildcard gets the host by which somebody came, and every other address s
   assert.is(resolveWildcard('0.0.0.0:7400', undefined), '0.0.0.0:7400');
 });
 
-test('what is given to find nodes by is a list of addresses, or refused with how it is written', async () => {
+test('parses a list of endpoints, and shows the expected format when it is invalid', async () => {
   assert.equal(parseEndpoints(['a:1', '[::1]:7400']), {
     addresses: ['a:1', '[::1]:7400'],
     secure: undefined,
@@ -73,11 +73,11 @@ test('what is given to find nodes by is a list of addresses, or refused with how
   assert.equal(parseEndpoints(['https://a:1/', 'b:2']), { addresses: ['a:1', 'b:2'], secure: true });
   assert.equal(parseEndpoints(['http://a:1']), { addresses: ['a:1'], secure: false });
   const wrong: [unknown, RegExp][] = [
-    [undefined, /endpoints is missing, allowed: a list/],
-    ['127.0.0.1:7400', /endpoints is "127\.0\.0\.1:7400", allowed: a list/],
-    [[], /endpoints is \[\], allowed: a list/],
+    [undefined, /endpoints is missing, allowed: an array/],
+    ['127.0.0.1:7400', /endpoints is "127\.0\.0\.1:7400", allowed: an array/],
+    [[], /endpoints is \[\], allowed: an array/],
     [['http://a:1/path'], /the endpoint "http:\/\/a:1\/path" is not HOST:PORT, .*without a path/],
-    [['http://a:1', 'https://b:1'], /not both/],
+    [['http://a:1', 'https://b:1'], /cannot mix/],
     [['::1:7400'], /"\[::1\]:7400"/],
     [['a:0'], /"a:0" is not/],
     [['a:65536'], /"a:65536" is not/],

@@ -18,7 +18,7 @@ import { findTestFiles } from './runner/test_files.ts';
 import { reportingSkips } from './skip.ts';
 import { test } from './suite.ts';
 
-test('a program is found where it may be executed, and only there', () => {
+test('finds a required program only when its file is executable', () => {
   const folder = mkdtempSync(join(tmpdir(), 'kvorum-binaries-'));
   try {
     const path = join(folder, 'etcd');
@@ -33,7 +33,7 @@ test('a program is found where it may be executed, and only there', () => {
   }
 });
 
-test('a missing program gives a line that says which package brings it', async () => {
+test('names the package to install when a required program is missing', async () => {
   const lines: string[] = [];
   const log = console.log;
   console.log = (line: string) => lines.push(line);
@@ -47,14 +47,14 @@ test('a missing program gives a line that says which package brings it', async (
   assert.match(lines[0]!, 'apt-get install -y etcd-server etcd-client');
 });
 
-test('a test file says what it needs in a comment of its own', () => {
+test('reads the programs that a test file needs from a comment in that file', () => {
   assert.equal(declaredBinaries('/** A test. */\n// needs: etcd, etcdctl\nimport x;'), ['etcd', 'etcdctl']);
   assert.equal(declaredBinaries('/**\n * A test.\n * needs: nats-server\n */'), ['nats-server']);
   assert.equal(declaredBinaries("const text = '// needs: etcd';"), []);
   assert.throws(() => declaredBinaries('// needs: mongod'), /mongod/);
 });
 
-test('finds a declaration, which --install reads, when a test file requires a program', () => {
+test('every test file that requires a program declares it for --install', () => {
   const undeclared = findTestFiles().flatMap(({ name, source }) => {
     if (name === 'binaries.test.js') return [];
     const declared: string[] = declaredBinaries(source);
@@ -88,27 +88,27 @@ function fakeInstaller(options: { allowed: boolean; works: boolean }): {
   return { installer, calls };
 }
 
-test('only what is missing is installed, after the package lists were read', () => {
+test('installs only the missing test programs, after updating the package lists', () => {
   const { installer, calls } = fakeInstaller({ allowed: true, works: true });
   assert.equal(installMissing(['redis-server', 'etcd'], installer), []);
   assert.equal(calls, ['update', 'install -y --no-install-recommends etcd-server']);
 });
 
-test('what Debian does not have comes from conda-forge, also without the right to use apt', () => {
+test('installs from conda-forge what Debian lacks, even without permission to use apt', () => {
   const { installer, calls } = fakeInstaller({ allowed: false, works: true });
   assert.equal(installMissing(['weed', 'etcd'], installer), ['etcd']);
   assert.equal(calls, ['conda seaweedfs']);
   assert.match(skippedLine(['weed', 'etcd']), 'apt-get install -y etcd-server; micromamba install');
 });
 
-test('nothing missing: apt is not touched', () => {
+test('does not run apt when no test program is missing', () => {
   const { installer, calls } = fakeInstaller({ allowed: true, works: true });
   assert.equal(installMissing(['redis-server'], installer), []);
   assert.equal(installMissing([], installer), []);
   assert.equal(calls, []);
 });
 
-test('where apt may not be used or does not work, what is missing stays missing', () => {
+test('leaves a test program missing when apt is not permitted or fails', () => {
   const forbidden = fakeInstaller({ allowed: false, works: true });
   assert.equal(installMissing(['etcd'], forbidden.installer), ['etcd']);
   assert.equal(forbidden.calls, []);

@@ -11,7 +11,7 @@ const forget = first.closeOnExit({ isBusy: () => false, async close() { forget()
 second.closeOnExit({ isBusy: () => busy, async close() {} });
 process.once('beforeExit', () => setImmediate(() => { busy = false; console.log('answered'); }));`;
 
-test('stores close only when no copy has a pending call', () => {
+test('closes stores on exit only when no copy of the package has a pending call', () => {
   const printed = execFileSync(process.execPath, ['--input-type=module', '--eval', PROGRAM], {
     encoding: 'utf8',
   });

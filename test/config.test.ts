@@ -21,7 +21,7 @@ function configErrorOf(input: unknown): string {
   throw new Error(`accepted: ${JSON.stringify(input)}`);
 }
 
-test('no settings at all: every default is there, and the defaults pass their own checks', () => {
+test('fills in valid defaults for every setting when the config is empty', () => {
   const config = parseConfig(undefined);
   assert.is(config.storage.durability, 'fsync');
   assert.is(config.storage.tree, 'tables');
@@ -37,7 +37,7 @@ test('no settings at all: every default is there, and the defaults pass their ow
   assert.equal(parseConfig({ storage: {} }), config);
 });
 
-test('what is given stands, and what is not given keeps its default', () => {
+test('keeps the given settings and uses defaults for the rest', () => {
   const config = parseConfig({ storage: { durability: 'os' }, server: { clientListen: '[::1]:0' } });
   assert.is(config.storage.durability, 'os');
   assert.is(config.storage.relaxedFlushMs, 50);
@@ -45,12 +45,12 @@ test('what is given stands, and what is not given keeps its default', () => {
   assert.is(parseConfig({ node: { historyRevisions: 0 } }).node.historyRevisions, 0);
 });
 
-test('a whole parsed configuration can be parsed again', () => {
+test('accepts an already parsed configuration as input', () => {
   const config = parseConfig({ limits: { maxKeyBytes: 100 } });
   assert.equal(parseConfig(config), config);
 });
 
-test('a configuration cannot be changed afterwards', () => {
+test('freezes the parsed configuration', () => {
   const config = parseConfig({});
   assert.ok(Object.isFrozen(config));
   for (const section of Object.values(config)) assert.ok(Object.isFrozen(section));
@@ -94,12 +94,12 @@ const INVALID_CASES: readonly (readonly [unknown, string])[] = [
 ];
 
 for (const [input, message] of INVALID_CASES) {
-  test(`refused: ${JSON.stringify(input)}`, () => {
+  test(`rejects the invalid config ${JSON.stringify(input)}`, () => {
     assert.is(configErrorOf(input), `wrong configuration: ${message}`);
   });
 }
 
-test('a setting that nobody knows is refused by its name, wherever it stands', () => {
+test('rejects an unknown setting by name in any section', () => {
   assert.is(
     configErrorOf({ limits: { maxKeyBites: 5 } }),
     'wrong configuration: unknown setting limits.maxKeyBites (did you mean maxKeyBytes?)',
@@ -107,7 +107,7 @@ test('a setting that nobody knows is refused by its name, wherever it stands', (
   assert.is(configErrorOf({ a: 1, b: 2 }), 'wrong configuration: unknown setting a, b');
 });
 
-test('every wrong setting is named, not only the first', () => {
+test('reports all invalid settings, not only the first', () => {
   assert.is(
     configErrorOf({ raft: { tickMs: 1 }, node: { logLevel: 'loud' } }),
     'wrong configuration: raft.tickMs is 1, allowed: at least 5; ' +
@@ -115,7 +115,7 @@ test('every wrong setting is named, not only the first', () => {
   );
 });
 
-test('an election must take longer than two heartbeats', () => {
+test('requires the election timeout to exceed two heartbeat intervals', () => {
   assert.is(
     configErrorOf({ raft: { heartbeatTicks: 5, electionTicks: 10 } }),
     'wrong configuration: raft.electionTicks is 10, allowed: more than twice raft.heartbeatTicks (5)',
@@ -123,7 +123,7 @@ test('an election must take longer than two heartbeats', () => {
   assert.is(parseConfig({ raft: { heartbeatTicks: 5, electionTicks: 11 } }).raft.electionTicks, 11);
 });
 
-test('the largest value must fit a command, and the largest command a frame', () => {
+test('requires the maximum value size to fit in a command, and a command in a frame', () => {
   const small = { maxKeyBytes: 1024, maxValueBytes: 64 * 1024 };
   assert.match(
     configErrorOf({ limits: { ...small, maxCommandBytes: 66 * 1024 - 1 } }),

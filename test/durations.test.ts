@@ -4,7 +4,7 @@ import { formatDuration, parseDurationMs, parseRetentionMs } from '../src/founda
 import { KvError } from '../src/foundation/errors.ts';
 import { test } from './suite.ts';
 
-test('with a unit, in any case and with a space; without one they are milliseconds', () => {
+test('parses durations with a unit in any case, and defaults to milliseconds', () => {
   const typed: readonly [text: string, ms: number][] = [
     ['500ms', 500],
     ['5s', 5_000],
@@ -26,7 +26,7 @@ test('with a unit, in any case and with a space; without one they are millisecon
   }
 });
 
-test('rejects M, which can mean minutes or months', () => {
+test('rejects the duration unit M, which can mean minutes or months', () => {
   for (const parse of [parseDurationMs, parseRetentionMs]) {
     assert.throws(() => parse('--keep', '6M'), /minutes or months: write 6m or 180d/);
     assert.equal([parse('--keep', '6MIN'), parse('--keep', '6MS')], [360_000, 6]);
@@ -39,7 +39,7 @@ test('rejects a retention period without a unit', () => {
   assert.is(parseRetentionMs('--keep', '30d'), 2_592_000_000);
 });
 
-test('are shown exactly', () => {
+test('formats durations without rounding', () => {
   assert.equal([30, 1_000, 90_500, 5_400_000, 0].map(formatDuration), [
     '30 ms',
     '1 s',

@@ -18,7 +18,7 @@ async function inDirectory(run: (path: string) => Promise<void>): Promise<void> 
 }
 
 for (const durability of ['fsync', 'os', 'relaxed'] as const) {
-  test(`what was written before a close is there after the next open (${durability})`, () =>
+  test(`an embedded store keeps its data across close and reopen (${durability})`, () =>
     inDirectory(async (path) => {
       const config = { storage: { durability } };
       let revision = 0;
@@ -51,7 +51,7 @@ async function eventsFrom(store: Store, fromRevision: number): Promise<string[]>
   return told;
 }
 
-test('a watch from the compacted revision itself tells all that happened there, after a restart as well', () =>
+test('a watch from the compaction revision delivers all of its events, even after a restart', () =>
   inDirectory(async (path) => {
     let revision = 0;
     {
@@ -73,7 +73,7 @@ test('a watch from the compacted revision itself tells all that happened there, 
     assert.equal(await eventsFrom(store, revision - 1), ['COMPACTED']);
   }));
 
-test('a revision that superseded much does not outlive its compaction: its room is wanted back', () =>
+test('a watch from the compaction revision gets COMPACTED when that revision deleted much data', () =>
   inDirectory(async (path) => {
     await using store = await open({ path });
     const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
@@ -83,7 +83,7 @@ test('a revision that superseded much does not outlive its compaction: its room 
     assert.equal(await eventsFrom(store, revision), ['COMPACTED']);
   }));
 
-test('a store in memory does all that others do, and leaves nothing', async () => {
+test('an in-memory store supports every operation and leaves no files', async () => {
   const config = { storage: { memtableSizeBytes: 1024 * 1024 } };
   {
     await using store = await open({ memory: true, config });
@@ -100,7 +100,7 @@ test('a store in memory does all that others do, and leaves nothing', async () =
   assert.is(both, 'INVALID_ARGUMENT');
 });
 
-test('put, get, scan, batch, txn, touch and watch work together', () =>
+test('an embedded store supports put, get, scan, batch, txn, touch and watch together', () =>
   inDirectory(async (path) => {
     await using store = await open({ path });
     await store.batch([
@@ -139,7 +139,7 @@ test('put, get, scan, batch, txn, touch and watch work together', () =>
     assert.ok((await store.getEntry('a/2'))!.expiresAtMs! > Date.now());
   }));
 
-test('a store is looked after: history, hashes, alarms, quotas', () =>
+test('an embedded store supports compaction, hashes, alarms and quotas', () =>
   inDirectory(async (path) => {
     await using store = await open({ path });
     const code = (call: Promise<unknown>) =>
@@ -180,7 +180,7 @@ test('a store is looked after: history, hashes, alarms, quotas', () =>
     assert.is(await code(store.upkeep.removeQuota('user/')), 'NOT_FOUND');
   }));
 
-test('a codec turns values into objects and back', () =>
+test('a codec encodes objects as values and decodes them again', () =>
   inDirectory(async (path) => {
     const bytes = await open({ path });
     const store = bytes.withCodec(jsonCodec<{ name: string }>());
@@ -190,7 +190,7 @@ test('a codec turns values into objects and back', () =>
     await store.close();
   }));
 
-test('many callers at once, values of every size, all are there after a reopen', () =>
+test('keeps concurrent writes of every value size after a reopen', () =>
   inDirectory(async (path) => {
     const sizes = [0, 1, 100, 5_000, 70_000, 3_000_000];
     {
@@ -207,7 +207,7 @@ test('many callers at once, values of every size, all are there after a reopen',
     }
   }));
 
-test('what is read is a copy: changing it, or writing on, does not change the other', () =>
+test('returns copies from reads, unaffected by caller changes or later writes', () =>
   inDirectory(async (path) => {
     await using store = await open({ path });
     await store.put('x', 'before');
@@ -218,7 +218,7 @@ test('what is read is a copy: changing it, or writing on, does not change the ot
     assert.is(text(await store.get('x')), 'after!');
   }));
 
-test('a second open of the same directory is refused, and a closed store says so', () =>
+test('rejects a second open of the same directory, and calls on a closed store', () =>
   inDirectory(async (path) => {
     const store = await open({ path });
     await open({ path }).then(
@@ -236,7 +236,7 @@ test('a second open of the same directory is refused, and a closed store says so
     await (await open({ path })).close();
   }));
 
-test('wrong settings are named', async () => {
+test('open() names the invalid setting in its error', async () => {
   await open({ path: '/nowhere', config: { storage: { durability: 'maybe' as 'fsync' } } }).then(
     () => assert.unreachable('opened'),
     (error: KvError) => {

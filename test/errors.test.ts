@@ -14,17 +14,17 @@ import {
 } from '../src/foundation/errors.ts';
 import { test } from './suite.ts';
 
-test('numbers are unique and map back', () => {
+test('every error code has a unique number that maps back to it', () => {
   const codes = Object.keys(ERROR_CODES) as ErrorCode[];
   assert.is(new Set(codes.map(errorNumber)).size, codes.length);
   for (const code of codes) assert.is(errorCodeOf(errorNumber(code)), code);
 });
 
-test('an unknown number reads as INTERNAL', () => {
+test('decodes an unknown error number as INTERNAL', () => {
   assert.is(errorCodeOf(65_000), 'INTERNAL');
 });
 
-test('an error carries its code, whether to retry, and whether it may have taken effect', () => {
+test('an error carries its code, whether it is retryable, and whether it may have been applied', () => {
   const error = new KvError('TIMEOUT', 'no answer', { maybeApplied: true, details: { limitMs: 5 } });
   assert.is(error.code, 'TIMEOUT');
   assert.is(error.retryable, true);
@@ -33,7 +33,7 @@ test('an error carries its code, whether to retry, and whether it may have taken
   assert.is(new KvError('COMPACTED', 'gone').retryable, false);
 });
 
-test('errors of another realm, and of another copy of the package, are errors', async () => {
+test('recognizes errors from another JavaScript realm or another copy of the package', async () => {
   const foreign: unknown = runInNewContext(
     'Object.assign(new TypeError("no such file"), { code: "ENOENT" })',
   );

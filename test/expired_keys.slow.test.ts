@@ -17,7 +17,7 @@ async function inDirectory(run: (path: string) => Promise<void>): Promise<void> 
   }
 }
 
-test('a store that is opened for a moment only shows no key whose time has come, and writes as if it were gone', () =>
+test('treats keys that expired while the store was closed as deleted right after open', () =>
   inDirectory(async (path) => {
     let ttlMs = 0;
     {
@@ -44,7 +44,7 @@ test('a store that is opened for a moment only shows no key whose time has come,
 const BACKLOG = 30_000;
 const backlogKey = (n: number) => `old/${String(n).padStart(6, '0')}`;
 
-test('open does not wait for many expired keys, and no call sees one of them', () =>
+test('open() does not wait for many expired keys to be deleted, and no call sees them', () =>
   inDirectory(async (path) => {
     const ttlMs = 3_000;
     const config = { storage: { durability: 'os' } } as const;
@@ -99,7 +99,7 @@ test('open does not wait for many expired keys, and no call sees one of them', (
     assert.is(await afterOpen('readers', async () => undefined, 1), 0);
   }));
 
-test('settles a write that raises the feature level when the store closes meanwhile', () =>
+test('settles a write that raises the cluster feature level when the store closes meanwhile', () =>
   inDirectory(async (path) => {
     const config = { storage: { durability: 'os' } } as const;
     await (await open({ path, config })).close();
@@ -109,7 +109,7 @@ test('settles a write that raises the feature level when the store closes meanwh
     assert.is(await code, 'UNAVAILABLE');
   }));
 
-test('reads show no key whose time has just come', () =>
+test('reads do not return a key whose TTL has just expired', () =>
   inDirectory(async (path) => {
     await using store = await open({ path });
     for (let round = 0; round < 12; round++) {

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { freePort, listenOn } from './free_ports.ts';
 import { test } from './suite.ts';
 
-test('refuses a port to another process when nobody listens on it yet', async () => {
+test('does not give a reserved test port to another process before it is bound', async () => {
   const port = await freePort();
   const program = `const { reservePorts } = await import('${new URL('./free_ports.js', import.meta.url).href}');
     console.log(await reservePorts([${port}]));`;

@@ -7,7 +7,7 @@ import { PendingMap } from '../src/foundation/pending_map.ts';
 import { seeded } from './seeded.ts';
 import { test } from './suite.ts';
 
-test('a move in the middle of an iteration loses nothing and brings no deleted entry back', () => {
+test('PendingMap loses and resurrects no entry when it is rebuilt during iteration', () => {
   const map = new PendingMap<number, string>();
   for (const [key, value] of ['a', 'b', 'c'].entries()) map.set(key, value);
   const seen = [];
@@ -23,7 +23,7 @@ test('a move in the middle of an iteration loses nothing and brings no deleted e
   assert.equal([map.size, map.get(0), map.has(1), map.get(2)], [2, 'a', false, 'c']);
 });
 
-test('random sets, replacements and deletes leave what a Map has, in its order', () => {
+test('PendingMap matches Map, including order, under random sets and deletes', () => {
   const random = seeded(1);
   const [map, model] = [new PendingMap<number, number>(), new Map<number, number>()];
   for (let step = 0; step < 30_000; step++) {
@@ -35,7 +35,7 @@ test('random sets, replacements and deletes leave what a Map has, in its order',
   }
 });
 
-test('a table that the Map has replaced keeps no deleted value alive', async () => {
+test('PendingMap does not retain deleted values after its hash table is replaced', async () => {
   setFlagsFromString('--expose-gc');
   const map = new PendingMap<number, object>();
   map.set(0, {});

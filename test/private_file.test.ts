@@ -19,7 +19,7 @@ const ROOT_OWNED = { uid: 0, gid: 0 };
 const rejectionFor = (path: string): Promise<KvError> =>
   failureOf(Promise.resolve().then(() => checkPrivateFile(path)));
 
-test('a private file may be read by its owner, or by a group of this process when root owns it', () => {
+test('accepts a secret file readable only by its owner, or by our group when root owns it', () => {
   const problem = (mode: number, file: typeof USER_OWNED): string =>
     privateFileProblem('/k', { mode: 0o100000 | mode, ...file }, CURRENT_USER) ?? '';
   for (const mode of [0o400, 0o600, 0o700]) assert.is(problem(mode, USER_OWNED), '');
@@ -32,7 +32,7 @@ test('a private file may be read by its owner, or by a group of this process whe
 });
 
 if (process.platform !== 'win32') {
-  test('a private file is checked through links, and a path with spaces is quoted in the command', async () => {
+  test('checks secret file permissions through symlinks, and quotes the path in the suggested fix', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'kvorum-private-'));
     try {
       const file = join(directory, 'key of mine.pem');

@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { Slab } from '../src/foundation/slab.ts';
 import { test } from './suite.ts';
 
-test('copies of shared bytes are aligned and independent, wherever their source starts', () => {
+test('copies bytes into aligned, independent buffers from any source offset', () => {
   const plain = Uint8Array.from({ length: 200 }, (_, i) => i + 1);
   const shared = new Uint8Array(new SharedArrayBuffer(plain.length));
   shared.set(plain);

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { VERSION } from '../src/foundation/version.ts';
 import { test } from './suite.ts';
 
-test('src/foundation/version.ts and package.json agree', () => {
+test('the version constant matches package.json', () => {
   assert.is(VERSION, JSON.parse(readFileSync('package.json', 'utf8')).version);
 });
 

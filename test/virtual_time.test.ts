@@ -8,7 +8,7 @@ import { sleep, until } from './waiting.ts';
 useVirtualTime();
 const { clock, timers } = testPorts;
 
-test('timers run exactly at their deadlines, in order, until they are cancelled', async () => {
+test('virtual timers fire exactly at their deadlines, in order, until cancelled', async () => {
   const startMs = clock.monotonicMs();
   const ran: string[] = [];
   const note = (name: string) => () => ran.push(`${name} ${clock.monotonicMs() - startMs}`);
@@ -22,11 +22,11 @@ test('timers run exactly at their deadlines, in order, until they are cancelled'
   assert.equal(ran, ['interval 10', 'first 15', 'second 15', 'interval 20']);
 });
 
-test('a wait for a condition that never holds fails at its limit', async () => {
+test('waiting in virtual time fails at the time limit when the condition never holds', async () => {
   assert.match(String(await thrownBy(until(() => false, 'a leader', 100))), 'not within 100 ms: a leader');
 });
 
-test('blocking advances the clock at once and delays the timers that become due', async () => {
+test('blocking advances the virtual clock immediately and delays timers that become due', async () => {
   const startMs = clock.monotonicMs();
   const ranAtMs: number[] = [];
   timers.after(5, () => ranAtMs.push(clock.monotonicMs() - startMs));

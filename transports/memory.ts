@@ -136,7 +136,7 @@ export class MemoryNetwork implements MemoryLinks<Map<NodeId, Link>> {
 
   register(node: Endpoint): void {
     if (this.#nodes.has(node.address)) {
-      throw new KvError('UNAVAILABLE', `another node is reachable at ${node.address}`);
+      throw new KvError('UNAVAILABLE', `address ${node.address} is already in use by another node`);
     }
     this.#nodes.set(node.address, node);
     this.#announce(node);
@@ -264,7 +264,7 @@ export class MemoryTransport<State> implements Transport {
 
   async start(events: TransportEvents): Promise<string> {
     if (this.isClosed) throw new KvError('CLOSED', 'the transport is closed');
-    if (this.events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
+    if (this.events !== undefined) throw new KvError('INTERNAL', 'the transport is already started');
     this.#network.register(this);
     this.events = events;
     return this.address;
@@ -272,14 +272,14 @@ export class MemoryTransport<State> implements Transport {
 
   setPeer(id: NodeId, address: string): void {
     if (this.isClosed || id === this.id || this.peers.get(id) === address) return;
-    this.disconnect(id, 'its address changed');
+    this.disconnect(id, "the peer's address changed");
     this.peers.set(id, address);
     this.#network.connectSoon(this, id);
   }
 
   removePeer(id: NodeId): void {
     this.peers.delete(id);
-    this.disconnect(id, 'it was removed');
+    this.disconnect(id, 'the peer was removed');
     this.#network.hangUp(this, id);
   }
 
@@ -333,7 +333,7 @@ export class MemoryTransport<State> implements Transport {
     const address = this.peers.get(id);
     if (this.isClosed || this.events === undefined || address === undefined) return;
     const target = this.#network.transportAt(id, address);
-    if (this.#connected.get(id) !== target) this.disconnect(id, 'it was started anew');
+    if (this.#connected.get(id) !== target) this.disconnect(id, 'the peer restarted');
     if (this.#connected.has(id) || this.#network.canConnect?.(this.id, id) === false) return;
     if (target === undefined) this.events.unreachable?.(id);
     else if (this.#network.handshake?.(this, target) !== false) {
@@ -345,7 +345,7 @@ export class MemoryTransport<State> implements Transport {
   /** Drops the connection to this incarnation of a peer. Returns false if there was none. */
   peerClosed(peer: MemoryTransport<State>): boolean {
     if (this.#connected.get(peer.id) !== peer) return false;
-    this.disconnect(peer.id, 'it closed');
+    this.disconnect(peer.id, 'the peer closed');
     return true;
   }
 

@@ -41,7 +41,7 @@ export class NatsConnector implements PeerConnector {
   constructor(options: NatsConnectorOptions) {
     const { bus, cluster, name, ports } = options;
     if (!isNatsName(name))
-      throw new KvError('CONFIG_INVALID', `the name ${JSON.stringify(name)} can't be part of a subject`);
+      throw new KvError('CONFIG_INVALID', `node name ${JSON.stringify(name)} is not valid in a NATS subject`);
     this.#options = options;
     this.#subject = subjectsOf(cluster).peer;
     this.#streams = new BusStreams(bus, ports, WINDOW_BYTES);
@@ -56,7 +56,8 @@ export class NatsConnector implements PeerConnector {
   dial(address: string, ready: () => void): PeerSocket {
     const { bus, name } = this.#options;
     const peer = natsNameOf(address);
-    if (peer === undefined) throw new KvError('INVALID_ARGUMENT', `${address} is not nats://NAME`);
+    if (peer === undefined)
+      throw new KvError('INVALID_ARGUMENT', `invalid NATS address ${address}: expected nats://NAME`);
     if (!bus.connected) throw new KvError('UNAVAILABLE', `this node has ${disconnectedMessage(bus)}`);
     const to = this.#subject(peer, name);
     const stream = this.#streams.dial({ to, from: this.#subject(name, peer), remote: natsAddress(peer) });

@@ -62,7 +62,8 @@ const NEW_ADDRESS_PROBE_MS = 500;
 /** Maximum time that frames are held while a connection is replaced. Below the election timeout. */
 const HANDOVER_TIMEOUT_MS = 300;
 const RENEWAL_ATTEMPTS = 3;
-const HANDSHAKE_CLOSED_REASON = 'it hung up on the TLS handshake, as a node does whose peerTls.mode is off';
+const HANDSHAKE_CLOSED_REASON =
+  'the peer closed the connection during the TLS handshake; its peerTls.mode may be off';
 
 interface Attempt {
   readonly connection: PeerConnection;
@@ -176,7 +177,7 @@ export class OutgoingPeer {
     this.#backoff.reset();
     // Aborting a pending attempt increments the index, so -1 selects the first new endpoint.
     this.#candidateIndex = this.#current === undefined ? 0 : -1;
-    if (this.#current !== undefined) this.#current.connection.destroy('the address changed');
+    if (this.#current !== undefined) this.#current.connection.destroy("the peer's address changed");
     else this.retryNow();
   }
 
@@ -230,7 +231,7 @@ export class OutgoingPeer {
   #openReplacement(endpoint: string): Promise<RenewalFailure | undefined> {
     const other = this.#replacement;
     this.#replacement = undefined;
-    other?.connection.destroy('the connection in use is renewed');
+    other?.connection.destroy('the active connection is being renewed');
     return new Promise((resolve) => {
       this.#replacement = this.#open(endpoint, {
         established: (attempt) => {
@@ -277,7 +278,7 @@ export class OutgoingPeer {
         return;
       }
       const { code, message } = rejection;
-      refusal = new KvError(code, `refused ${endpoint}: ${message}`);
+      refusal = new KvError(code, `rejected ${endpoint}: ${message}`);
       attempt.isDistrusted = true;
       connection.refuse(encodeRefusal(code, message), 'refused');
     });
@@ -292,7 +293,7 @@ export class OutgoingPeer {
         callbacks.established(attempt);
       },
       data: () => {
-        throw new KvError('PROTOCOL', 'data from the accepting end');
+        throw new KvError('PROTOCOL', 'unexpected data frame on an outgoing peer connection');
       },
       renew: () => void this.renew(),
       answered: (roundTripMs) => this.traffic.roundTripSeconds.observe(roundTripMs / 1_000),
@@ -308,10 +309,10 @@ export class OutgoingPeer {
 
   #checkWelcome(payload: Uint8Array, endpoint: string): KvError | undefined {
     const response = decodeWelcome(payload);
-    if ('code' in response) return new KvError(response.code, `refused by ${endpoint}: ${response.message}`);
+    if ('code' in response) return new KvError(response.code, `rejected by ${endpoint}: ${response.message}`);
     const { clusterId, id } = response;
     if (clusterId === this.#settings.clusterId && id === this.id) return undefined;
-    return new KvError('CLUSTER_MISMATCH', `${endpoint} is node ${id} of cluster ${clusterId}`);
+    return new KvError('CLUSTER_MISMATCH', `wrong peer: ${endpoint} is node ${id} of cluster ${clusterId}`);
   }
 
   #activate(attempt: Attempt): void {
@@ -410,8 +411,8 @@ export class OutgoingPeer {
       previous.renew(HANDOVER_TIMEOUT_MS);
     } else if (previous !== undefined) {
       // Report a disconnect, because frames in flight on the old connection may be lost.
-      if (previous.established) this.#events.disconnected(`it is reached at ${attempt.endpoint} now`);
-      previous.close('a better way was found');
+      if (previous.established) this.#events.disconnected(`switched to endpoint ${attempt.endpoint}`);
+      previous.close('switched to a preferred endpoint');
     }
     this.#activate(attempt);
   }

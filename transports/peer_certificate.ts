@@ -39,9 +39,9 @@ const REASONS: Readonly<Record<string, string>> = {
   CERT_REVOKED: 'which is revoked',
   CERT_HAS_EXPIRED: 'which has expired',
   CERT_NOT_YET_VALID: 'which is not valid yet: compare the clocks of both machines',
-  CRL_HAS_EXPIRED: 'but the revocation list of its authority has expired',
-  UNABLE_TO_GET_CRL: 'but there is no revocation list of its authority',
-  INVALID_PURPOSE: 'which is not for both ends of a connection (serverAuth and clientAuth)',
+  CRL_HAS_EXPIRED: 'but the revocation list of its CA has expired',
+  UNABLE_TO_GET_CRL: 'but there is no revocation list for its CA',
+  INVALID_PURPOSE: 'which does not allow both serverAuth and clientAuth',
 };
 const UNTRUSTED =
   /^(SELF_SIGNED_CERT_IN_CHAIN|DEPTH_ZERO_SELF_SIGNED_CERT|UNABLE_TO_GET_ISSUER_CERT(_LOCALLY)?|UNABLE_TO_VERIFY_LEAF_SIGNATURE|CERT_SIGNATURE_FAILURE)$/;
@@ -53,17 +53,17 @@ export function checkPeerCertificate(
   rules: PeerCertificateRules,
 ): Refusal | undefined {
   const isProbe = claim.id >= FIRST_PROBE_ID;
-  const node = isProbe ? 'a node that is to join' : `node ${claim.id}`;
+  const node = isProbe ? 'a joining node' : `node ${claim.id}`;
   const refusal = (problem: string): Refusal => ({
     code: 'UNAUTHENTICATED',
-    message: `${node} showed ${problem}`,
+    message: `${node} presented ${problem}`,
   });
   if (certificate === undefined)
-    return refusal(`no certificate; it should be one of the cluster ${rules.cluster}`);
+    return refusal(`no certificate; a certificate for cluster ${rules.cluster} is required`);
   const names = namesOf(certificate.raw);
-  const description = `the certificate of ${sanitize(names.commonName ?? 'nobody')}`;
+  const description = `the certificate of ${sanitize(names.commonName ?? '(no common name)')}`;
   if (invalid !== undefined) {
-    const untrusted = 'from an authority that is not in the trusted file of the other node';
+    const untrusted = 'issued by a CA that the other node does not trust';
     return refusal(`${description}, ${UNTRUSTED.test(invalid) ? untrusted : (REASONS[invalid] ?? invalid)}`);
   }
   const requirement = unmetRequirement(names, certificate, claim, rules, isProbe);
@@ -88,7 +88,7 @@ function unmetRequirement(
   // The same CA issues user certificates. They allow only client authentication and name no cluster or host.
   const isUserCertificate = certificate.keyUsage?.includes(OID.serverAuth) === false;
   if (isUserCertificate || (uris.length === 0 && names.hosts.length === 0))
-    return 'for a node: with its cluster or its hosts, and for both ends of a connection';
+    return 'a node certificate that names its cluster or hosts and allows serverAuth and clientAuth';
   const clusterUri = `kvorum://${cluster}`;
   const matchesCluster = uris.some((uri) => uri === clusterUri || uri.startsWith(`${clusterUri}/`));
   if (uris.length > 0 && !matchesCluster) return `for ${isProbe ? clusterUri : `${clusterUri}/${id}`}`;
@@ -99,7 +99,7 @@ function unmetRequirement(
     .filter((endpoint) => natsNameOf(endpoint) === undefined)
     .map((endpoint) => parseAddress(endpoint).host);
   if (hosts.length === 0 || hosts.some((host) => matchesHost(certificate, host))) return undefined;
-  return `for ${clusterUri}/${id}, or for ${hosts.join(' or ')}, where the node is on record`;
+  return `for ${clusterUri}/${id}, or for the node's registered host ${hosts.join(' or ')}`;
 }
 
 function matchesHost(certificate: X509Certificate, host: string): boolean {

@@ -16,11 +16,11 @@ import { KIND_DATA, KIND_PING, KIND_PONG, KIND_RENEW, MAX_HANDSHAKE_BYTES } from
 import { RECEIVE_PROGRESS_MS } from './transport.ts';
 
 /** Close reasons that other modules match to distinguish them from generic failures. */
-export const CLOSED_BY_PEER = 'closed by the other end';
+export const CLOSED_BY_PEER = 'closed by the peer';
 export const REPLACED = 'replaced by a newer connection';
 /** The renewal timed out. Frames in flight may be lost. */
-export const RENEWAL_TIMED_OUT = 'it was not renewed in time';
-export const TLS_REFUSED = 'it begins with TLS, which this node does not speak (its peerTls.mode is off)';
+export const RENEWAL_TIMED_OUT = 'connection renewal timed out';
+export const TLS_REFUSED = 'the peer uses TLS, but peerTls.mode is off on this node';
 
 export interface PeerConnectionSettings {
   readonly ports: Ports;
@@ -96,7 +96,7 @@ export class PeerConnection {
     socket.on('data', (chunk) => this.#receive(chunk));
     socket.on('error', (error) => this.close(error.message));
     socket.on('end', () => {
-      this.close(this.#decoder.atBoundary ? CLOSED_BY_PEER : 'closed inside a frame');
+      this.close(this.#decoder.atBoundary ? CLOSED_BY_PEER : 'connection closed mid-frame');
     });
     this.#deadline = settings.ports.timers.after(settings.handshakeTimeoutMs, () => {
       this.destroy(`no handshake within ${settings.handshakeTimeoutMs} ms`);
@@ -245,7 +245,7 @@ export class PeerConnection {
         this.#events.renew();
         return;
       default:
-        throw new KvError('PROTOCOL', `no frame has the kind ${payload[0]}`);
+        throw new KvError('PROTOCOL', `unknown frame kind ${payload[0]}`);
     }
   }
 
@@ -256,7 +256,7 @@ export class PeerConnection {
     this.#checkedMs = nowMs;
     const silentMs = nowMs - this.#lastReceivedMs;
     if (silentMs >= this.#settings.deadAfterMs && !paused) {
-      this.close(`nothing heard for ${Math.round(silentMs)} ms`);
+      this.close(`no data from the peer for ${Math.round(silentMs)} ms`);
       return;
     }
     if (this.#pingSentMs === 0) this.#pingSentMs = nowMs;

@@ -107,10 +107,17 @@ export function decodeWelcome(payload: Uint8Array): Welcome | Refusal {
  */
 export function checkHello(hello: Hello, clusterId: bigint, id: NodeId): Refusal | undefined {
   if (hello.clusterId !== clusterId)
-    return { code: 'CLUSTER_MISMATCH', message: `this node belongs to cluster ${clusterId}` };
-  if (hello.to !== id) return { code: 'MEMBER_NOT_FOUND', message: `this is node ${id}, not ${hello.to}` };
+    return {
+      code: 'CLUSTER_MISMATCH',
+      message: `cluster ID mismatch: this node belongs to cluster ${clusterId}`,
+    };
+  if (hello.to !== id)
+    return { code: 'MEMBER_NOT_FOUND', message: `node ID mismatch: this is node ${id}, not ${hello.to}` };
   if (hello.from === id || hello.from === 0)
-    return { code: 'MEMBER_EXISTS', message: `no peer can have the id ${hello.from}` };
+    return {
+      code: 'MEMBER_EXISTS',
+      message: `invalid peer ID ${hello.from}: must differ from 0 and from this node's ID`,
+    };
   return undefined;
 }
 
@@ -120,12 +127,12 @@ function preamble(kind: number): ByteWriter {
 
 function readPreamble(reader: ByteReader, kind: number): number {
   if (reader.u8() !== kind || reader.u32() !== MAGIC)
-    throw new KvError('PROTOCOL', 'this is not the peer protocol');
+    throw new KvError('PROTOCOL', 'invalid handshake: not the Kvorum peer protocol');
   const version = reader.u8();
   if (version !== PEER_PROTOCOL_VERSION) {
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `peer protocol version ${version}; this node speaks version ${PEER_PROTOCOL_VERSION}`,
+      `unsupported peer protocol version ${version}; this node supports version ${PEER_PROTOCOL_VERSION}`,
     );
   }
   return version;

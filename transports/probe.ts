@@ -68,14 +68,14 @@ export function probePeer({
         disconnected: () => undefined,
         unreachable: () => undefined,
         connected: () => {
-          peer.close('the probe is over');
+          peer.close('probe finished');
           if (route !== undefined) resolve(route);
-          else reject(new KvError('INTERNAL', 'a connection without ends'));
+          else reject(new KvError('INTERNAL', 'probe connection has no socket addresses'));
         },
         failed: (error, retryMs) => {
           // The peer has another endpoint, which is tried immediately.
           if (retryMs === 0) return;
-          peer.close('the probe is over');
+          peer.close('probe finished');
           reject(error);
         },
       },

@@ -54,7 +54,7 @@ export class StreamTransport implements Transport {
   /** @throws KvError UNAVAILABLE if any listener fails to start, or CLOSED after `close`. */
   async start(events: TransportEvents): Promise<string> {
     if (this.#closing !== undefined) throw new KvError('CLOSED', 'the transport is closed');
-    if (this.#events !== undefined) throw new KvError('INTERNAL', 'the transport was started before');
+    if (this.#events !== undefined) throw new KvError('INTERNAL', 'the transport is already started');
     this.#events = events;
     const addresses = await Promise.all(
       this.#settings.connectors.map((connector) =>
@@ -67,7 +67,7 @@ export class StreamTransport implements Transport {
             // Drop pending TLS connections. They were validated against the old files and would not be
             // checked again.
             for (const pending of this.#pendingHandshakes)
-              if (pending.encrypted) pending.destroy('made anew');
+              if (pending.encrypted) pending.destroy('handshake aborted to renew TLS connections');
             this.#renewal.begin();
           },
           restored: () => {
@@ -223,7 +223,7 @@ export class StreamTransport implements Transport {
     if (this.#pendingHandshakes.size <= settings.maxConnections) return;
     for (const oldest of this.#pendingHandshakes) {
       this.#pendingHandshakes.delete(oldest);
-      oldest.destroy('made room for a newer connection');
+      oldest.destroy('too many pending handshakes: closed the oldest');
       break;
     }
   }
@@ -238,7 +238,8 @@ export class StreamTransport implements Transport {
     const { clusterId, id, maxConnections, onEvent } = this.#settings;
     if (payload[0] === KIND_REFUSAL) {
       const refusal = decodeWelcome(payload);
-      if (!('code' in refusal)) throw new KvError('INTERNAL', 'a refusal was read as a welcome');
+      if (!('code' in refusal))
+        throw new KvError('INTERNAL', 'expected a handshake rejection, got a welcome');
       onEvent({ type: 'refusedByDialer', remote, reason: refusal.message });
       connection.close(refusal.code);
       return 0;
@@ -268,7 +269,10 @@ export class StreamTransport implements Transport {
     const address = identity?.address;
     const other = address === undefined ? undefined : this.#memberAt(address);
     if (other !== undefined && other !== hello.from)
-      rejection ??= { code: 'MEMBER_EXISTS', message: `${address} is node ${other}, not ${hello.from}` };
+      rejection ??= {
+        code: 'MEMBER_EXISTS',
+        message: `address ${address} belongs to node ${other}, not ${hello.from}`,
+      };
     if (this.#events?.wasRemoved?.(hello.from) === true)
       rejection ??= { code: 'REMOVED', message: `node ${hello.from} was removed from the cluster` };
     rejection ??= this.#events?.verifyClaim?.(hello.from);
@@ -417,14 +421,14 @@ export function resolveStreamOptions(options: StreamTransportOptions): StreamSet
 function positiveInteger(name: string, given: number | undefined, defaultValue: number): number {
   const value = given ?? defaultValue;
   if (!Number.isSafeInteger(value) || value < 1)
-    throw new KvError('CONFIG_INVALID', `${name} is ${value}, allowed: a whole number from 1`);
+    throw new KvError('CONFIG_INVALID', `${name} is ${value}, allowed: a positive integer`);
   return value;
 }
 
 function parseClusterId(given: bigint | string): bigint {
   const value = typeof given === 'bigint' ? given : /^\d{1,20}$/.test(given) ? BigInt(given) : -1n;
   if (value < 0n || value > MAX_U64) {
-    throw new KvError('CONFIG_INVALID', `clusterId is ${given}, allowed: a decimal number of 64 bits`);
+    throw new KvError('CONFIG_INVALID', `clusterId is ${given}, allowed: an unsigned 64-bit decimal integer`);
   }
   return value;
 }
@@ -441,7 +445,7 @@ function connectorFor(endpoint: string, connectors: readonly PeerConnector[]): P
   const scheme = schemeOf(endpoint);
   throw new KvError(
     'UNAVAILABLE',
-    `${endpoint} is reached over ${scheme}, which this node is not set up for`,
+    `cannot connect to ${endpoint}: the ${scheme} transport is not configured on this node`,
   );
 }
 

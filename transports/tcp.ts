@@ -91,7 +91,7 @@ export class TcpConnector implements PeerConnector {
     });
     const bound = server.address();
     if (bound === null || typeof bound === 'string')
-      throw new KvError('INTERNAL', 'a TCP server without an address');
+      throw new KvError('INTERNAL', 'the TCP server has no listen address');
     const advertised = this.#advertise;
     return formatAddress(advertised.host, advertised.port === 0 ? bound.port : advertised.port);
   }

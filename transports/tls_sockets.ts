@@ -39,7 +39,7 @@ const PLAINTEXT_PEER_ERRORS: readonly unknown[] = ['ECONNRESET', 'EPIPE', 'ERR_S
 
 const NO_TLS: Refusal = {
   code: 'UNAUTHENTICATED',
-  message: 'a connection without TLS; this node takes none (its peerTls.mode is require)',
+  message: 'plaintext connection rejected: peerTls.mode is require on this node',
 };
 
 export class TlsSockets implements SocketLayer {

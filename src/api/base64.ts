@@ -16,6 +16,6 @@ const PADDING_AND_SPACE = /[=\s]+/g;
 export function decodeBase64(name: string, text: string): Buffer {
   // A single digit after the last complete group cannot encode a byte.
   if (!BASE64.test(text.trimEnd()) || text.replace(PADDING_AND_SPACE, '').length % 4 === 1)
-    throw new KvError('INVALID_ARGUMENT', `${name}: not base64`);
+    throw new KvError('INVALID_ARGUMENT', `${name}: invalid base64`);
   return Buffer.from(text, 'base64');
 }

@@ -1,6 +1,6 @@
 /**
- * Bounds the connections of all doors: per address, and while they are silent. Rejected clients are counted
- * and logged.
+ * Bounds the connections of all listeners: per address, and while they are silent. Rejected clients are
+ * counted and logged.
  */
 
 import { addressLimitKey } from '../foundation/address.ts';
@@ -23,7 +23,7 @@ export class ConnectionCounts {
 
   /** The error message for a connection that `tryAcquire` rejects. */
   get limitMessage(): string {
-    return `all ${this.#maxPerAddress} connections that one address may have are in use`;
+    return `too many connections from one address: the limit is ${this.#maxPerAddress}`;
   }
 
   /**
@@ -56,7 +56,7 @@ const TIMEOUT_MS = 5_000;
 export interface PendingOptions {
   readonly ports: Ports;
   readonly maxWaiting: number;
-  /** Must be a separate instance from the doors', which count the connections that they accept. */
+  /** Must be a separate instance from the listeners', which count the connections that they accept. */
   readonly addresses: ConnectionCounts;
   readonly bounds: RejectionLog;
 }
@@ -85,7 +85,7 @@ export class PendingConnections {
     if (slot === undefined) {
       bounds.record(
         'silent_connections',
-        'too many connections wait for their first bytes',
+        'too many open connections have not sent any data yet',
         stream.remoteAddress,
       );
       stream.destroy();
@@ -160,7 +160,7 @@ export class RejectionLog {
       return;
     }
     this.#lastLogged.set(summary, { sinceMs: now, untold: 0 });
-    this.#log?.(`a client was refused: ${summary}`, {
+    this.#log?.(`rejected a client: ${summary}`, {
       address,
       ...(reason !== undefined && { reason }),
       timesBefore: previous?.untold ?? 0,

@@ -21,7 +21,7 @@ const DEFAULT_LEASE_TTL_MS = 60_000;
 /** A waiting contender holds about 12 KiB of heap, and reads the whole queue when it joins. */
 export const MAX_CONTENDERS = 4_096;
 
-/** The number of waiting contenders on each node, over all its doors. */
+/** The number of waiting contenders on each node, over all its listeners. */
 const contenderCounts = new WeakMap<Ports, { waiting: number }>();
 
 /** How long a client waits. */
@@ -70,7 +70,10 @@ export class Contender {
     const count = contenderCounts.get(this.#ports) ?? { waiting: 0 };
     contenderCounts.set(this.#ports, count);
     if (count.waiting >= MAX_CONTENDERS)
-      throw new KvError('OVERLOADED', `${MAX_CONTENDERS} requests wait for locks on this node; try again`);
+      throw new KvError(
+        'OVERLOADED',
+        `too many lock requests waiting on this node (limit ${MAX_CONTENDERS}); retry later`,
+      );
     count.waiting++;
     const backoff = new WaitDeadline(this.#ports, this.#waitLimits.timeoutMs, this.#waitLimits.signal);
     try {

@@ -26,5 +26,5 @@ export class LazySignal {
 }
 
 export function clientGoneError(): KvError {
-  return new KvError('CANCELLED', 'the client has gone away');
+  return new KvError('CANCELLED', 'the client disconnected');
 }

@@ -1,6 +1,6 @@
 /**
- * What the doors with connections have in common: their options, the limits that they share, and how their
- * connections are admitted and checked.
+ * What the listeners with connections have in common: their options, the limits that they share, and how
+ * their connections are admitted and checked.
  */
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../foundation/settings/config.ts';
@@ -22,7 +22,7 @@ export interface ApiOptions {
   /** Default: listen on TCP. */
   readonly listen?: Listen | undefined;
   readonly log?: LogRejection | undefined;
-  /** Listeners share these four limits. Default: separate ones for this door. */
+  /** Listeners share these four limits. Default: separate ones for this listener. */
   readonly addresses?: ConnectionCounts | undefined;
   readonly bounds?: RejectionLog | undefined;
   readonly answers?: ResponseBudget | undefined;
@@ -58,12 +58,14 @@ export class ApiLimits {
     const { maxConnections } = this.#options.config;
     const isFull = open >= maxConnections;
     if (!isFull && this.#addresses.tryAcquire(stream) !== undefined) return undefined;
-    const reason = isFull ? `all ${maxConnections} connections are in use` : this.#addresses.limitMessage;
+    const reason = isFull
+      ? `too many connections: the limit is ${maxConnections}`
+      : this.#addresses.limitMessage;
     this.bounds.record(isFull ? 'connections' : 'connections_per_address', reason, stream.remoteAddress);
     return reason;
   }
 
-  /** Starts the one timer that checks all of a door's connections, at least once a second. */
+  /** Starts the one timer that checks all of a listener's connections, at least once a second. */
   sweep(check: () => void): TimerHandle {
     const { config, ports } = this.#options;
     const sweepMs = Math.min(MAX_SWEEP_MS, config.idleTimeoutMs / 4, this.handshakeTimeoutMs / 2);

@@ -1,5 +1,5 @@
 /**
- * Parses large requests one at a time, whichever door they came through. One parse can take half a second, so
+ * Parses large requests one at a time, whichever API they came through. One parse can take half a second, so
  * several in a row would stall the node.
  *
  * Invariants:
@@ -19,7 +19,7 @@ interface Steps<Decoded, Result> {
   parse(decoded: Decoded): Result;
 }
 
-/** The last queued request of each node. Its doors share one `Timers`. */
+/** The last queued request of each node. Its listeners share one `Timers`. */
 const queueEnds = new WeakMap<Timers, Promise<unknown>>();
 
 /**

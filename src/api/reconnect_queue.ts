@@ -9,7 +9,7 @@ const BATCH_SIZE = 200;
 
 /** The reasons that a node sends when it drains a connection. */
 export const CLOSING = 'the node is closing';
-export const CERTIFICATES_CHANGED = 'certificates have changed: connect again';
+export const CERTIFICATES_CHANGED = 'TLS certificates changed: reconnect';
 
 /** Returns true if the client presented a verified certificate in the handshake. */
 export const hasClientCertificate = ({ certificateName }: RemoteEnd): boolean =>

@@ -1,8 +1,8 @@
 /**
- * Bounds what requests may cost before the service sees them, for all doors together.
+ * Bounds what requests may cost before the service sees them, for all listeners together.
  *
  * A small request is cheap to parse, so the service denies it and the audit log names its keys. For a large
- * one, a door first requires a login, then reserves memory, and only then parses it (parse_queue.ts).
+ * one, a listener first requires a login, then reserves memory, and only then parses it (parse_queue.ts).
  *
  * Invariants:
  * - A small request that arrives whole needs no reservation, so uploads cannot keep it out.
@@ -26,7 +26,7 @@ export function requireLogin({ auth }: Service, options: CallOptions): Promise<v
 }
 
 export const tooManyUploads = (): KvError =>
-  new KvError('OVERLOADED', 'the requests that this node is receiving hold too much memory; try again');
+  new KvError('OVERLOADED', 'memory limit for incoming requests reached on this node; retry later');
 
 export class RequestBudget {
   readonly #small: Pool;

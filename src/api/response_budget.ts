@@ -1,5 +1,5 @@
 /**
- * Limits the memory of responses being built or not yet read, across all connections and doors.
+ * Limits the memory of responses being built or not yet read, across all connections and listeners.
  *
  * A read reserves memory before its response grows (`ResponseMemory` in service.ts), and each connection
  * reports its unsent output. A read without memory waits, and fails with OVERLOADED at its deadline.
@@ -163,7 +163,9 @@ export class ResponseBudget {
   wait(hold: Reservation, bytes: number, deadlineMs: number): Promise<void> {
     return new Promise((resolve, reject) => {
       const timer = this.#ports.timers.after(Math.max(0, deadlineMs - this.nowMs()), () =>
-        hold.abort(new KvError('OVERLOADED', 'no room for the answer: too many answers wait to be read')),
+        hold.abort(
+          new KvError('OVERLOADED', 'response memory limit reached: too many unread responses; retry later'),
+        ),
       );
       const { share, isKnownToRead } = hold.connection;
       const kind = isKnownToRead ? 'known' : 'others';
@@ -227,12 +229,12 @@ export class ResponseBudget {
       const stalledMs = now - connection.lastProgressMs;
       if (stalledMs < STALL_TIMEOUT_MS || !this.#blocksOthers(connection)) continue;
       const { address, heldBytes } = connection;
-      this.#log?.('closed a client that does not read its answers while others wait for memory', {
+      this.#log?.('disconnected a slow client to free the memory of its unread responses', {
         address,
         heldBytes,
         stalledMs: Math.round(stalledMs),
       });
-      connection.closeStalled('the client does not read its answers');
+      connection.closeStalled('slow client: too many unread responses');
     }
   }
 

@@ -1,5 +1,5 @@
 /**
- * Serves Kvorum's own protocol and HTTP on one port. The TCP door listens through `sharePort`.
+ * Serves Kvorum's own protocol and HTTP on one port. The TCP listener listens through `sharePort`.
  *
  * The first four bytes identify the protocol. In Kvorum's protocol they are the length of the HELLO frame.
  * Every HTTP version starts with three capital letters, which as a length would be over four million, far
@@ -22,7 +22,7 @@ export interface SharedPortOptions extends PendingOptions {
   readonly listen?: Listen | undefined;
 }
 
-/** Returns a `Listen` for the TCP door that diverts HTTP connections to `others`. */
+/** Returns a `Listen` for the TCP listener that diverts HTTP connections to `others`. */
 export function sharePort({ others, listen = listenTcp, ...bounds }: SharedPortOptions): Listen {
   return async (address, events) => {
     const pending = new PendingConnections(bounds);

@@ -1,5 +1,5 @@
 /**
- * Submits writes for doors that build their own commands.
+ * Submits writes for listeners that build their own commands.
  *
  * Invariant: a retry gets the first command's result, and another command with the same write id is rejected.
  * Until an upgrade is finished the node drops the fingerprint, and only the result's type shows the reuse.
@@ -26,7 +26,7 @@ export async function write<T extends CommandResult['type']>(
   return expectResult(result, expectedType, 'id' in command ? command.id : NO_WRITE_ID);
 }
 
-/** Retries span releases, so the command that a door builds for a request must not change. */
+/** Retries span releases, so the command that a listener builds for a request must not change. */
 function withFingerprint(command: Command): Command {
   if (!('id' in command) || command.id.session === 0) return command;
   const hash = createHash('sha256')
@@ -44,15 +44,15 @@ function expectResult<T extends CommandResult['type']>(
   if (result.type === 'failed') throw toKvError(result);
   if (result.type === expectedType) return result as Result<T>;
   if (id.session !== 0) throw keyReused();
-  throw new KvError('INTERNAL', `a write was answered with '${result.type}' in place of '${expectedType}'`);
+  throw new KvError('INTERNAL', `unexpected write result '${result.type}', expected '${expectedType}'`);
 }
 
 export const keyReused = (): KvError =>
-  new KvError('INVALID_ARGUMENT', 'the key of this write was used for another one');
+  new KvError('INVALID_ARGUMENT', 'idempotency key was already used for a different write');
 
 function toKvError({ code, message }: FailedResult): KvError {
   // An earlier attempt may have been applied. Without the session, its outcome is unknown.
   if (code === 'SESSION_EXPIRED')
-    return new KvError(code, `${message}; another can be opened`, { maybeApplied: true });
+    return new KvError(code, `${message}; open a new session`, { maybeApplied: true });
   return new KvError(code, message);
 }

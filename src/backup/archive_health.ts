@@ -50,12 +50,13 @@ export function healthOf(
   const upToMs = newest?.untilMs ?? 0;
   const problems: string[] = [];
   if (newest === undefined) problems.push('there is no snapshot: nothing can be restored');
-  if (status === undefined) problems.push('nobody has archived here');
+  if (status === undefined) problems.push('no archiver has written to this location');
   else if (status.isDamaged === true) problems.push(`${leaseName(status.term)} is damaged`);
-  else if (status.released) problems.push(`no archiver runs: the last one, ${status.holder}, was stopped`);
+  else if (status.released)
+    problems.push(`no archiver is running: the last one, ${status.holder}, was stopped`);
   else if (nowMs - status.renewedMs > 2 * status.ttlMs)
     problems.push(
-      `the archiver ${status.holder} was last heard ${formatDuration(roundToSeconds(nowMs - status.renewedMs))} ago`,
+      `the archiver ${status.holder} last renewed its lease ${formatDuration(roundToSeconds(nowMs - status.renewedMs))} ago`,
     );
   if (newest !== undefined && nowMs - upToMs > maxLagMs)
     problems.push(`the archive is ${formatDuration(roundToSeconds(nowMs - upToMs))} behind`);

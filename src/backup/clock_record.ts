@@ -103,7 +103,7 @@ export class ClockRecorder {
       const problem = clock.isOff
         ? offsetText(clock.offsetMs, "the leader's wall clock")
         : offsetText(ownOffsetMs, "this machine's clock");
-      logger.warn(`${problem}: restores at a time are rejected; check the clocks`);
+      logger.warn(`${problem}: point-in-time restores are rejected; check the clocks`);
     }
     this.#checked = { report, atMs };
   }
@@ -129,7 +129,9 @@ export async function assertReliableTime(
     .filter((point) => point.timeMs <= timeMs)
     .reduce((highest, { revision }) => Math.max(highest, revision), 0);
   const hint =
-    before === 0 ? '' : ` If the store clock was right then, revision ${before} lies shortly before it.`;
+    before === 0
+      ? ''
+      : ` If the store clock was correct then, revision ${before} is shortly before that time.`;
   throw new KvError(
     'INVALID_ARGUMENT',
     `cannot map ${new Date(timeMs).toISOString()} to a revision: ${problem}.${hint} Use --revision instead of --at`,

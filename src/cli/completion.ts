@@ -14,7 +14,7 @@ const SHELLS = { bash: bashScript, zsh: zshScript, fish: fishScript } as const;
 export function addCompletion(program: Command): void {
   program
     .command('completion')
-    .description(`print a script with which a shell completes commands and options`)
+    .description('print a shell completion script')
     .argument('<shell>', Object.keys(SHELLS).join(', '))
     .addHelpText(
       'after',
@@ -37,7 +37,7 @@ function commandNodes(command: Command, path: string): CommandNode[] {
   const commands = command.commands.map((one) => ({ word: one.name(), about: one.description() }));
   const options = command.options.map((one) => ({ word: one.long ?? one.flags, about: one.description }));
   return [
-    { path, choices: [...commands, ...options, { word: '--help', about: 'how it is used' }] },
+    { path, choices: [...commands, ...options, { word: '--help', about: 'show help' }] },
     ...command.commands.flatMap((one) => commandNodes(one, `${path} ${one.name()}`)),
   ];
 }

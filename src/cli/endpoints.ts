@@ -105,11 +105,11 @@ export async function resolveCredentials(
   const { passwordFile } = options;
   if (given === undefined) {
     if (passwordFile === undefined) return {};
-    throw new KvError('INVALID_ARGUMENT', 'whose password is in --password-file? Name the user with --user');
+    throw new KvError('INVALID_ARGUMENT', '--password-file requires --user');
   }
   const colon = given.indexOf(':');
   if (colon !== -1 && passwordFile !== undefined)
-    throw new KvError('INVALID_ARGUMENT', '--user holds a password already: leave out --password-file');
+    throw new KvError('INVALID_ARGUMENT', '--user already includes a password: omit --password-file');
   if (colon !== -1) return { user: given.slice(0, colon), password: given.slice(colon + 1) };
   if (passwordFile !== undefined) return { user: given, password: passwordIn(passwordFile) };
   const password = process.env[CLIENT_VARIABLES.password];
@@ -121,13 +121,13 @@ export async function resolveCredentials(
   if (folder !== undefined && tlsOf(options)?.certFile === holderFiles(folder, 'client', given).certFile)
     return {};
   if (canPrompt()) {
-    const typed = typedPasswords.get(options) ?? (await askPassword(`password of ${given}`));
+    const typed = typedPasswords.get(options) ?? (await askPassword(`password for ${given}`));
     typedPasswords.set(options, typed);
     return { user: given, password: typed };
   }
   throw new KvError(
     'INVALID_ARGUMENT',
-    'a user needs a password: --password-file, KVORUM_PASSWORD or KVORUM_PASSWORD_FILE',
+    'missing password: use --password-file, KVORUM_PASSWORD or KVORUM_PASSWORD_FILE',
   );
 }
 
@@ -200,7 +200,7 @@ function warnIfUnreachable(endpoints: readonly string[], timeoutMs: number): () 
     const listens = await Promise.all(endpoints.map(isListening));
     if (cancelled || listens.includes(true)) return;
     note(
-      `nobody listens at ${endpoints.join(', ')}; trying for ${formatDuration(timeoutMs)}. To start nodes on this machine: ${COMMAND_NAME} local`,
+      `no node is listening at ${endpoints.join(', ')}; retrying for ${formatDuration(timeoutMs)}. To start nodes on this machine: ${COMMAND_NAME} local`,
     );
   }, PROBE_DELAY_MS);
   timer.unref();

@@ -83,8 +83,8 @@ export function addLocal(program: Command): void {
   program
     .command('local')
     .description('run a cluster on this machine, each node a child process')
-    .option('--nodes <n>', `how many nodes, 1 to ${MAX_NODES}`, '3')
-    .option('--data <directory>', 'where the nodes keep their data', './data')
+    .option('--nodes <n>', `number of nodes, 1 to ${MAX_NODES}`, '3')
+    .option('--data <directory>', "parent directory of the nodes' data directories", './data')
     .option(
       '--base-port <port>',
       `client port of the first node; the next node's is ${PORT_STEP} higher`,
@@ -92,19 +92,15 @@ export function addLocal(program: Command): void {
     )
     .option(
       '--etcd-port <port>',
-      `port for clients of etcd of the first node; the next node's is ${ETCD_PORT_STEP} higher; those that are taken are left out`,
+      `etcd client port of the first node; the next node's is ${ETCD_PORT_STEP} higher; ports in use are skipped`,
       String(ETCD_PORT),
     )
-    .option(
-      '--transport <way>',
-      'how the nodes reach each other: tcp, or nats over a server that is started with them',
-      'tcp',
-    )
-    .option('--durability <mode>', 'fsync (default), os or relaxed')
-    .option('--tree <kind>', 'tables (default) or rocksdb')
+    .option('--transport <way>', 'peer transport: tcp, or nats (also starts a NATS server)', 'tcp')
+    .option('--durability <mode>', 'durability mode: fsync (default), os or relaxed')
+    .option('--tree <kind>', 'storage engine: tables (default) or rocksdb')
     .option(
       '--secure',
-      `with TLS, a root user, enforced rights and audit logs; makes what is missing in --certs-dir (default ${DEFAULT_FOLDER})`,
+      `enable TLS, authentication with a root user, and audit logs; creates missing files in --certs-dir (default ${DEFAULT_FOLDER})`,
     )
     .addHelpText('after', '\nExamples:\n  kvorum local --nodes 3 --data ./data\n  kvorum local --secure')
     .action((options: LocalOptions) => {
@@ -197,7 +193,7 @@ class LocalCluster {
     if (this.#certsDir === undefined) return;
     const { initFolder } = await import('./certificates/certificate_folder.ts');
     const { made } = initFolder(this.#certsDir, {});
-    if (made.length > 0) print(`kvorum: made ${made.flatMap(([files]) => files).join(', ')}`);
+    if (made.length > 0) print(`kvorum: created ${made.flatMap(([files]) => files).join(', ')}`);
     // Report a damaged or exposed key here, rather than after the wait for a leader.
     await resolveTransport({ endpoints: [this.#nodes[0]!.client], tls: rootTls(this.#certsDir) });
     checkPrivateFile(signingFiles(this.#certsDir, 'audit').keyFile);
@@ -245,17 +241,19 @@ class LocalCluster {
       if (this.#nodes.every(({ child }) => child === undefined)) this.#finish();
       return;
     }
-    const how = signal === null ? `ended with status ${code}` : `was ended by ${signal}`;
+    const how = signal === null ? `exited with status ${code}` : `was killed by ${signal}`;
     node.failures = Date.now() - node.startedMs < MIN_UPTIME_MS ? node.failures + 1 : 0;
     if (node.failures >= 2 && signal === null) {
-      note(`node ${node.id} (pid ${pid}) ${how} again and is left alone: see ${join(node.data, 'node.log')}`);
+      note(
+        `node ${node.id} (pid ${pid}) ${how} again and will not be restarted: see ${join(node.data, 'node.log')}`,
+      );
       if (this.#nodes.every(({ child }) => child === undefined)) {
         process.exitCode = 1;
         this.#finish();
       }
       return;
     }
-    note(`node ${node.id} (pid ${pid}) ${how}; it is started again in ${RESTART_PAUSE_MS / 1000} s`);
+    note(`node ${node.id} (pid ${pid}) ${how}; restarting it in ${RESTART_PAUSE_MS / 1000} s`);
     setTimeout(async () => {
       await this.#start(node);
       if (node.child !== undefined) note(`node ${node.id} is back as pid ${node.child.pid}`);
@@ -298,7 +296,7 @@ class LocalCluster {
     for (const { id, client, etcd, etcdPort } of this.#nodes)
       if (etcd === undefined)
         note(
-          `port ${etcdPort} is taken by another process: clients of etcd find node ${id} at ${client} only`,
+          `port ${etcdPort} is in use by another process: etcd clients can reach node ${id} only at ${client}`,
         );
     print(
       `\nNode ${leader?.id} leads (term ${leader?.term}), after ${((Date.now() - startedMs) / 1000).toFixed(1)} s.`,
@@ -318,7 +316,7 @@ class LocalCluster {
     let flags = this.#options.basePort === String(FIRST_PORT) ? '' : ` --endpoints ${endpoints}`;
     if (certsDir !== undefined) {
       flags += ` --certs-dir ${shellQuote(certsDir)}`;
-      print('TLS is required, rights are enforced, and each node keeps an audit log. You are root.');
+      print('TLS is required, authentication is enabled, and each node keeps an audit log. You are root.');
     } else if (existsSync(join(data, 'audit')))
       note('kvorum: if this data was made with --secure, start it with --secure: root has no password');
     print(`
@@ -382,7 +380,7 @@ Try, from another terminal in this folder:
     setTimeout(() => {
       for (const { id, child } of this.#nodes) {
         if (child === undefined) continue;
-        note(`node ${id} does not stop: ending it`);
+        note(`node ${id} did not stop in time: killing it`);
         child.kill('SIGKILL');
       }
     }, STOP_WAIT_MS).unref();
@@ -446,11 +444,11 @@ class LocalBroker {
       },
     );
     this.#child = child;
-    child.on('error', (error) => note(`the NATS server does not start: ${error.message}`));
+    child.on('error', (error) => note(`cannot start the NATS server: ${error.message}`));
     child.on('exit', () => {
       child.stdio[3]?.destroy();
       if (this.#stopped) return;
-      note(`the NATS server (pid ${child.pid}) has ended; it is started again`);
+      note(`the NATS server (pid ${child.pid}) exited; restarting it`);
       setTimeout(() => this.#spawn(), BROKER_RESTART_PAUSE_MS);
     });
   }

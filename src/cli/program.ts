@@ -21,25 +21,25 @@ export function createProgram(addCommands: AddCommands): Command {
     .version(VERSION)
     .option(
       '--endpoints <list>',
-      'HOST:PORT,... of nodes (else KVORUM_ENDPOINTS, else the nodes of kvorum local)',
+      'comma-separated HOST:PORT of nodes (default: KVORUM_ENDPOINTS, else the nodes of kvorum local)',
     )
     .option(
       '--user <name>',
-      'who to be, where rights are enforced (else KVORUM_USER); the password comes from --password-file, KVORUM_PASSWORD, KVORUM_PASSWORD_FILE or the prompt',
+      'user name for authentication (default: KVORUM_USER); the password comes from --password-file, KVORUM_PASSWORD, KVORUM_PASSWORD_FILE or a prompt',
     )
     .option(
       '--certs-dir <folder>',
-      'use TLS with the files of `kvorum certs init`, as a node or as a client (else KVORUM_CERTS_DIR)',
+      'directory of TLS files from `kvorum certs init`, for a node or a client (default: KVORUM_CERTS_DIR)',
     )
     .option(
       '--cacert <file>',
-      "connect over TLS: the authority of the nodes' certificates (else KVORUM_CACERT)",
+      'connect over TLS and verify nodes with this CA certificate (default: KVORUM_CACERT)',
     )
-    .option('--cert <file>', 'certificate to show to the nodes: it names the user (else KVORUM_CERT)')
-    .option('--key <file>', 'private key of --cert (else KVORUM_KEY)')
+    .option('--cert <file>', 'client certificate; its common name is the user (default: KVORUM_CERT)')
+    .option('--key <file>', 'private key of --cert (default: KVORUM_KEY)')
     .option('--password-file <file>', 'file with the password of --user')
     .option('--json', 'machine-readable output')
-    .option('--timeout <time>', 'how long a call may take (default 5s; a bare number is milliseconds)')
+    .option('--timeout <time>', 'timeout of each request (default 5s; a bare number is milliseconds)')
     .configureOutput({
       outputError: (text) => note(withoutCredentials(text.trimEnd().replace(UNKNOWN_OPTION, `$1${HIDDEN}'`))),
     })
@@ -52,9 +52,9 @@ Examples:
   kvorum put colour blue           write
   kvorum get colour                read
   kvorum watch colour              see changes
-  kvorum status                    who leads, who follows
-  kvorum top                       the same live, with rates and latencies
-  kvorum COMMAND --help            more about one command`,
+  kvorum status                    show the leader and followers
+  kvorum top                       live status with rates and latencies
+  kvorum COMMAND --help            help for one command`,
     );
 
   addCommands(program);

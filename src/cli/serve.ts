@@ -52,13 +52,13 @@ export function addServe(program: Command): void {
     .addOption(
       new Option(
         '--id <n>',
-        'with --cluster: which of the founders this node is (default: the one with the address of --peer-advertise)',
+        'id of this node in --cluster (default: the member whose address is --peer-advertise)',
       ).env(NODE_VARIABLES.id),
     )
     .addOption(
       new Option(
         '--cluster <list>',
-        'found a cluster: ID=PEERHOST:PORT/CLIENTHOST:PORT,... the same on every founder',
+        'bootstrap a cluster with these initial members: ID=PEERHOST:PORT/CLIENTHOST:PORT,... (the same list on every node)',
       ).env(NODE_VARIABLES.cluster),
     )
     .addOption(
@@ -70,17 +70,17 @@ export function addServe(program: Command): void {
     .addOption(
       new Option(
         '--join-file <file>',
-        'join through the address in this file; without the file found the cluster with --cluster: for nodes that are all started alike',
+        'join through the address in this file, or bootstrap with --cluster if the file is missing; lets all nodes use the same command',
       ).env(NODE_VARIABLES.joinFile),
     )
-    .option('--learner', 'with --join: stay a learner, without a vote')
-    .option('--standby', 'the same: a learner is the spare that takes the place of a dead member');
+    .option('--learner', 'with --join: remain a non-voting learner')
+    .option('--standby', 'alias of --learner; a learner is a spare that can replace a dead member');
   withSettingOptions(command)
     .addHelpText(
       'after',
       `
 Examples:
-  kvorum serve --data ./node                              a cluster of one
+  kvorum serve --data ./node                              a single-node cluster
   kvorum serve --data ./node --certs-dir ./certs          with TLS, signed tokens and an audit log
   kvorum serve --data ./node2 --listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 --join 127.0.0.1:7400
   kvorum serve --data ./a --id 1 --listen 10.0.0.1:7400 --peer-listen 10.0.0.1:7401 \\
@@ -155,11 +155,11 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   await server.stop();
   await tracing?.stop();
   if (failure !== undefined) {
-    note(`kvorum: the node ended: ${failure.message} [${failure.code}]`);
+    note(`kvorum: the node failed: ${failure.message} [${failure.code}]`);
     process.exit(EXIT_FAILED);
   }
   note(
-    `kvorum: this node was removed from its cluster and has stopped [REMOVED]. To add it as a new member, start it with an empty directory and --join; what is in ${options.data} is of no use to it.`,
+    `kvorum: this node was removed from its cluster and has stopped [REMOVED]. To add it as a new member, start it with an empty directory and --join; the data in ${options.data} cannot be reused.`,
   );
   process.exit(0);
 }
@@ -231,11 +231,11 @@ async function warnOfUnknownVariables(): Promise<void> {
 
 function foundersOf(options: ServeOptions): ServerOptions['founders'] {
   if (options.cluster === undefined) {
-    if (options.id !== undefined) throw new KvError('CONFIG_INVALID', '--id goes with --cluster');
+    if (options.id !== undefined) throw new KvError('CONFIG_INVALID', '--id requires --cluster');
     return undefined;
   }
   if (options.join !== undefined)
-    throw new KvError('CONFIG_INVALID', '--cluster and --join exclude each other');
+    throw new KvError('CONFIG_INVALID', '--cluster and --join are mutually exclusive');
   const id = options.id === undefined ? undefined : positiveInteger('--id', options.id);
   return { id, members: parseMembers(options.cluster) };
 }

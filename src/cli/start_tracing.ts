@@ -77,11 +77,11 @@ export function startTracing(
       sdk.start();
       return { tracer: otelTracer(api, realPorts().clock), stop: () => shutDownSdk(sdk, note) };
     } catch (error) {
-      note(`no traces: ${SDK} in ${folder} does not start: ${messageOf(error)}`);
+      note(`tracing is disabled: ${SDK} in ${folder} failed to start: ${messageOf(error)}`);
       return undefined;
     }
   }
-  note(`no traces: OTEL_... variables ask for them, and ${SDK} is not installed: ${INSTALL}`);
+  note(`tracing is disabled: OTEL_... variables are set, but ${SDK} is not installed: ${INSTALL}`);
   return undefined;
 }
 

@@ -44,7 +44,7 @@ export function assertWithinHistory(
     const hasBegun = async (atMs: number): Promise<boolean> =>
       (await admin.revisionAt(key, atMs)) > EMPTY_REVISION;
     if (await hasBegun(timeMs)) return;
-    const problem = `cannot go back to ${new Date(timeMs).toISOString()}`;
+    const problem = `cannot restore to ${new Date(timeMs).toISOString()}`;
     let [before, after] = [timeMs, Math.ceil(nowMs)];
     if (!(await hasBegun(after)))
       throw new KvError('INVALID_ARGUMENT', `${problem}: the store has no writes`);
@@ -56,7 +56,7 @@ export function assertWithinHistory(
     }
     throw new KvError(
       'INVALID_ARGUMENT',
-      `${problem}: the store's history begins at ${new Date(after).toISOString()}; name a later time, or use --revision`,
+      `${problem}: the store's history begins at ${new Date(after).toISOString()}; specify a later time, or use --revision`,
     );
   });
 }

@@ -119,7 +119,10 @@ export class AuthAdmin implements StoreAuth {
     if (keys.permission !== undefined) {
       const { grants } = await this.#call('auth.role', [checkName(role)], options);
       if (!grants.some((grant) => grant.kind === keys.permission && isSameRange(grant, range)))
-        throw new KvError('PERMISSION_NOT_GRANTED', `${role} has no ${keys.permission} grant on these keys`);
+        throw new KvError(
+          'PERMISSION_NOT_GRANTED',
+          `role ${role} has no ${keys.permission} grant on these keys`,
+        );
     }
     await this.#change({ type: 'roleRevoke', role: checkName(role), ...range }, options);
   }
@@ -163,19 +166,23 @@ export class AuthAdmin implements StoreAuth {
       await this.#change(request, options);
     } catch (error) {
       if (!(error instanceof KvError) || !error.message.includes(ACTIONS_UNSUPPORTED_TEXT)) throw error;
-      const message = 'this node or the leader runs a release without actions: upgrade all nodes first';
+      const message =
+        'this node or the leader runs a release that does not support admin actions: upgrade all nodes first';
       throw new KvError('UNSUPPORTED', message, { cause: error });
     }
   }
 
   #toStoredRange(keys: GrantKeys): SelectedKeys {
     if (!hasSelection(keys))
-      throw new KvError('INVALID_ARGUMENT', "a grant names its keys; all keys are { prefix: '' }");
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        "a grant needs a key or a range; use { prefix: '' } for all keys",
+      );
     // `role` reports a grant without an upper bound with an empty end.
     const isUnbounded = keys.permission !== undefined && keys.key !== undefined && keys.end?.length === 0;
     const range = keysOf(isUnbounded ? { start: keys.key } : keys, { maxKeyBytes: this.#maxKeyBytes });
     if (range === undefined)
-      throw new KvError('INVALID_AUTH_MANAGEMENT', 'the range of the grant holds no key');
+      throw new KvError('INVALID_AUTH_MANAGEMENT', 'the key range of the grant is empty');
     return range;
   }
 }
@@ -186,10 +193,10 @@ function isSameRange(a: SelectedKeys, b: SelectedKeys): boolean {
 
 function checkName(value: string): string {
   if (typeof value === 'string') return value;
-  throw new KvError('INVALID_ARGUMENT', `a name is a string, not ${typeof value}`);
+  throw new KvError('INVALID_ARGUMENT', `a name must be a string, not ${typeof value}`);
 }
 
 function checkPassword(value: string | undefined): string | undefined {
   if (value === undefined || typeof value === 'string') return value;
-  throw new KvError('INVALID_ARGUMENT', `a password is a string, not ${typeof value}`);
+  throw new KvError('INVALID_ARGUMENT', `a password must be a string, not ${typeof value}`);
 }

@@ -47,9 +47,9 @@ export function jsonCodec<V>(): Codec<V> {
       try {
         text = JSON.stringify(value, rejectLoss);
       } catch (cause) {
-        throw invalid(`the value has no JSON form: ${messageOf(cause)}`, cause);
+        throw invalid(`the value is not JSON-serializable: ${messageOf(cause)}`, cause);
       }
-      if (text === undefined) throw invalid('the value has no JSON form');
+      if (text === undefined) throw invalid('the value is not JSON-serializable');
       return Buffer.from(text, 'utf8');
     },
     decode(bytes) {
@@ -81,7 +81,9 @@ function rejectLoss(this: Readonly<Record<string, unknown>>, name: string, value
  */
 export function checkedCodec<V>(codec: Codec<V>): Omit<EntryCodec<V, V>, 'key'> {
   if (typeof codec?.encode !== 'function' && typeof codec?.decode !== 'function')
-    throw invalid(`a codec has encode and decode, as jsonCodec() returns it; got ${typeName(codec)}`);
+    throw invalid(
+      `a codec must have encode and decode methods, like the result of jsonCodec(); got ${typeName(codec)}`,
+    );
   return {
     encode(value) {
       try {

@@ -151,4 +151,4 @@ function runningTotals(entry: KeyEntry | undefined, additions: readonly PendingI
 }
 
 const CANNOT_KEEP_EXPIRY =
-  'the key expires: say with ttlMs when it does from now on, 0 for never; the store can keep the expiry once its upgrade is finished';
+  "cannot keep the key's expiry until the cluster upgrade is finished: set ttlMs, or 0 for no expiry";

@@ -285,7 +285,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     const { core } = this;
     const options = this.core.checked(OPTIONS.snapshot, input, extra);
     if (core.channel.snapshot === undefined)
-      throw new KvError('UNSUPPORTED', 'snapshots are not for threads that read');
+      throw new KvError('UNSUPPORTED', 'snapshots are not available in reader threads');
     return core.channel.snapshot(options);
   }
 
@@ -309,7 +309,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   get auth(): StoreAuth {
     const { channel, limits } = this.core;
     if (channel.call === undefined)
-      throw new KvError('UNSUPPORTED', 'users and rights are not for threads that read');
+      throw new KvError('UNSUPPORTED', 'users and roles are not available in reader threads');
     return withCheckedArguments<StoreAuth>(
       new AuthAdmin(channel.call, limits.maxKeyBytes),
       AUTH_CALLS,
@@ -324,7 +324,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   get maintenance(): StoreMaintenance {
     const { channel, limits } = this.core;
     if (channel.call === undefined)
-      throw new KvError('UNSUPPORTED', 'the upkeep of the store is not for threads that read');
+      throw new KvError('UNSUPPORTED', 'maintenance is not available in reader threads');
     const admin = new MaintenanceAdmin(channel.call);
     return withCheckedArguments<StoreMaintenance>(admin, MAINTENANCE_CALLS, limits.strict);
   }

@@ -78,7 +78,7 @@ export class LeaseClient implements StoreLeases {
     this.#core.checkOpen();
     const { call } = this.#core.channel;
     if (call !== undefined) return call;
-    const message = 'leases are not for threads that read: ask in the thread that opened the store';
+    const message = 'leases are not available in reader threads: use the thread that opened the store';
     throw new KvError('UNSUPPORTED', message);
   }
 

@@ -177,7 +177,7 @@ interface OpenWatch {
 function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptions): OpenWatch {
   core.checkOpen();
   const watched = keysOf(options, scope);
-  if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range holds no key');
+  if (watched === undefined) throw new KvError('INVALID_ARGUMENT', 'the watched range is empty');
   const { key: start, end = keyAfter(start) } = watched;
   const request = { start, end, prevKv: options.prevKv ?? false, progressMs: options.progressMs };
   const given = checkRevision(options.fromRevision, 'fromRevision');

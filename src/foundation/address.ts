@@ -56,10 +56,7 @@ export interface ParsedEndpoints {
 export function parseEndpoints(input: unknown): ParsedEndpoints {
   if (!Array.isArray(input) || input.length === 0) {
     const excerpt = (JSON.stringify(input) ?? 'missing').slice(0, MAX_EXCERPT_LENGTH);
-    throw new KvError(
-      'INVALID_ARGUMENT',
-      `endpoints is ${excerpt}, allowed: a list of texts, each HOST:PORT`,
-    );
+    throw new KvError('INVALID_ARGUMENT', `endpoints is ${excerpt}, allowed: an array of HOST:PORT strings`);
   }
   const schemes = new Set<string>();
   const addresses = input.map((endpoint: unknown) => {
@@ -70,8 +67,7 @@ export function parseEndpoints(input: unknown): ParsedEndpoints {
     const how = 'for example "127.0.0.1:7400", "[::1]:7400" or "https://node-1:7400", without a path';
     throw new KvError('INVALID_ARGUMENT', `the endpoint ${excerpt} is not HOST:PORT, ${how}`);
   });
-  if (schemes.size > 1)
-    throw new KvError('INVALID_ARGUMENT', 'endpoints are reached with https:// or with http://, not both');
+  if (schemes.size > 1) throw new KvError('INVALID_ARGUMENT', 'endpoints cannot mix https:// and http://');
   return { addresses, secure: schemes.size === 0 ? undefined : schemes.has('https') };
 }
 

@@ -51,7 +51,7 @@ export function privateFileProblem(
   const readable = owner.uid === uid || owner.uid === ROOT;
   let command = `chmod 600 ${file}`;
   if (!readable) command = sharedByRoot ? `chmod 640 ${file}` : `chown ${owner.uid} ${file} && ${command}`;
-  return `${path} is private, but other users can read or change it (mode ${octalMode}): run ${command}, or mount the secret with mode 0440`;
+  return `${path} holds a secret, but other users can read or change it (mode ${octalMode}): run ${command}, or mount the secret with mode 0440`;
 }
 
 /** Quotes a path for a POSIX shell if necessary. */

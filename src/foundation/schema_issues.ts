@@ -10,7 +10,7 @@ export function describeIssue(issue: z.core.$ZodIssue, input: unknown, rootName:
   for (const step of issue.path) actual = (actual as Record<PropertyKey, unknown> | undefined)?.[step];
   const name = shortened(issue.path.map(String).join('.'), MAX_EXCERPT_LENGTH) || rootName;
   if (issue.code === 'unrecognized_keys')
-    return `${name} has no ${shortened(issue.keys.join(', '), MAX_EXCERPT_LENGTH)}`;
+    return `${name} has no field ${shortened(issue.keys.join(', '), MAX_EXCERPT_LENGTH)}`;
   return `${name} is ${showValue(actual)}, allowed: ${describeAllowed(issue)}`;
 }
 
@@ -26,7 +26,7 @@ export function showValue(value: unknown): string {
   } catch {
     // The value is circular, contains a BigInt or is nested too deeply. The caller reports the actual
     // problem.
-    text = `a value of type ${typeof value} that JSON cannot show`;
+    text = `a value of type ${typeof value} that JSON cannot represent`;
   }
   return shortened(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_EXCERPT_LENGTH);
 }

@@ -78,15 +78,16 @@ function isSame(a: Alarm, b: Alarm): boolean {
 
 const CORRUPT: Refusal = {
   code: 'ALARM_CORRUPT',
-  message: 'the alarm CORRUPT is active: nodes differ, and nothing is written until it is cleared',
+  message:
+    "the alarm CORRUPT is active: the nodes' data differs, and writes are rejected until it is cleared",
 };
 const NO_SPACE: Refusal = {
   code: 'ALARM_NO_SPACE',
-  message: 'the alarm NOSPACE is active: until it is cleared, only deletes and compaction are taken',
+  message: 'the alarm NOSPACE is active: only deletes and compaction are accepted until it is cleared',
 };
 const DISK_FULL: Refusal = {
   code: 'NO_SPACE',
-  message: 'the disk of a node is full: until there is room, only deletes and compaction are taken',
+  message: "a node's disk is full: only deletes and compaction are accepted until space is freed",
 };
 
 /** Whether a command cannot make the store larger. */

@@ -51,13 +51,14 @@ export class Leases {
   grant(command: LeaseGrantCommand, { maxLeases, minLeaseTtlMs }: StateMachineLimits): CommandResult {
     const { revision, timeMs } = this.writer;
     if (command.ttlMs > MAX_LEASE_TTL_MS) {
-      const message = `a lease may live ${MAX_LEASE_TTL_MS} ms`;
+      const message = `lease TTL exceeds ${MAX_LEASE_TTL_MS} ms`;
       return failed('LEASE_TTL_TOO_LARGE', message, revision);
     }
     if (this.table.get(command.lease) !== undefined) {
-      return failed('LEASE_EXISTS', `lease ${command.lease} exists already`, revision);
+      return failed('LEASE_EXISTS', `lease ${command.lease} already exists`, revision);
     }
-    if (this.table.size >= maxLeases) return failed('OVERLOADED', `there are ${maxLeases} leases`, revision);
+    if (this.table.size >= maxLeases)
+      return failed('OVERLOADED', `too many leases: the limit is ${maxLeases}`, revision);
     const id = command.lease === 0n ? this.table.chooseId() : command.lease;
     const { ttlMs } = this.table.grant(id, Math.max(command.ttlMs, minLeaseTtlMs), timeMs);
     return { type: 'lease', revision, lease: id, ttlMs };
@@ -68,7 +69,7 @@ export class Leases {
     if (lease === undefined) return this.notFound(command.lease);
     const victims = this.recordsToDelete(command.lease);
     if (victims === undefined) {
-      const message = 'other commands of the same entry of the log leave no room for this one; try again';
+      const message = 'other commands in the same log entry used up its write limit; try again';
       return failed('OVERLOADED', message, this.writer.revision);
     }
     this.end([command.lease], victims);
@@ -207,11 +208,11 @@ export class LeaseAttachCheck {
     if (liveRecord(this.engine.latest(key))?.lease === id) return undefined;
     const maxKeyBytes = maxAttachedKeyBytes(this.maxKeys);
     if (key.length > maxKeyBytes) {
-      return { code: 'KEY_TOO_LARGE', message: `a key with a lease may have ${maxKeyBytes - 1} bytes` };
+      return { code: 'KEY_TOO_LARGE', message: `leased key exceeds ${maxKeyBytes - 1} bytes` };
     }
     const added = (this.added.get(id) ?? 0) + 1;
     if (lease.keys + added > this.maxKeys) {
-      return { code: 'LEASE_FULL', message: `a lease may have ${this.maxKeys} keys` };
+      return { code: 'LEASE_FULL', message: `too many keys on the lease: the limit is ${this.maxKeys}` };
     }
     this.added.set(id, added);
     return undefined;

@@ -68,7 +68,7 @@ export class QuotaTable {
     const existing = this.index.find(prefix);
     if (existing === undefined) {
       if (entries.length >= MAX_QUOTAS)
-        return { code: 'OVERLOADED', message: `there are ${MAX_QUOTAS} quotas` };
+        return { code: 'OVERLOADED', message: `too many quotas: the limit is ${MAX_QUOTAS}` };
       const usage = { countingFrom: revision, bytes: 0, keys: 0 };
       const limited = { prefix: new Uint8Array(prefix), maxBytes, maxKeys, maxRequestsPerSecond };
       this.index = new PrefixIndex([...entries, { ...limited, ...usage, parent: undefined }]);
@@ -195,7 +195,7 @@ function checkQuota(quota: Quota, bytes: number, keys: number): Refusal | undefi
     return quotaExceeded(prefix, `${maxBytes} bytes`, `${quota.bytes} are used, ${bytes} would be added`);
   }
   if (maxKeys > 0 && keys > 0 && quota.keys + keys > maxKeys) {
-    return quotaExceeded(prefix, `${maxKeys} keys`, `there are ${quota.keys}, ${keys} would be added`);
+    return quotaExceeded(prefix, `${maxKeys} keys`, `${quota.keys} exist, ${keys} would be added`);
   }
   return undefined;
 }

@@ -37,7 +37,7 @@ export const MAX_CACHED_RESULT_BYTES = 512 * 1024;
 /** Maximum size of cached results across all sessions. */
 const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
 
-const KEY_REUSED = 'the Idempotency-Key of this write was used for another one; use the next sequence';
+const KEY_REUSED = 'the Idempotency-Key was already used for a different write; use the next sequence number';
 
 const INITIAL_SLOTS = 16;
 const PACKED_PUT = -1;
@@ -128,14 +128,15 @@ export class SessionTable {
    */
   begin(id: WriteId, nowMs: number, revision: number): CommandResult | undefined {
     const session = this.current?.id === id.session ? this.current : this.sessions.get(id.session);
-    if (session === undefined) return failed('SESSION_EXPIRED', `no session ${id.session}`, revision);
+    if (session === undefined)
+      return failed('SESSION_EXPIRED', `unknown or expired session ${id.session}`, revision);
     this.current = session;
     if (id.acknowledgedBelow > session.acknowledgedBelow)
       this.dropResultsBelow(session, id.acknowledgedBelow);
     session.lastActiveMs = nowMs;
     const sequence = id.sequence;
     if (sequence < session.acknowledgedBelow) {
-      return failed('SESSION_EXPIRED', `sequence ${sequence} was acknowledged already`, revision);
+      return failed('SESSION_EXPIRED', `sequence ${sequence} was already acknowledged`, revision);
     }
     if (sequence - session.acknowledgedBelow >= MAX_SESSION_RESULTS) {
       return failed('OVERLOADED', `more than ${MAX_SESSION_RESULTS} unacknowledged writes`, revision);

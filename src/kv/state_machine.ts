@@ -303,7 +303,8 @@ export class StateMachine {
   private openSession(index: number, limits: StateMachineLimits): CommandResult {
     const session = this.sessions.open(index, this.writer.timeMs, limits);
     const revision = this.writer.revision;
-    if (session === 0) return failed('OVERLOADED', `${this.sessions.size} sessions are open`, revision);
+    if (session === 0)
+      return failed('OVERLOADED', `too many sessions: ${this.sessions.size} are open`, revision);
     return { type: 'session', revision, session };
   }
 
@@ -329,12 +330,20 @@ export class StateMachine {
   private compact(revision: number): CommandResult {
     const current = this.writer.revision;
     if (revision > current) {
-      return failed('FUTURE_REVISION', `revision ${revision} is above the current one, ${current}`, current);
+      return failed(
+        'FUTURE_REVISION',
+        `revision ${revision} is in the future; the current revision is ${current}`,
+        current,
+      );
     }
     // As in etcd, compacting to revision 0 succeeds if nothing is compacted yet.
     if (revision === 0 && this.compactedAt === 0) return { type: 'done', revision: current };
     if (revision <= this.compactedAt) {
-      return failed('COMPACTED', `revision ${revision} is compacted already (${this.compactedAt})`, current);
+      return failed(
+        'COMPACTED',
+        `revision ${revision} is already compacted (compacted at ${this.compactedAt})`,
+        current,
+      );
     }
     this.compactedAt = revision;
     this.times.prune(revision);
@@ -348,7 +357,7 @@ export class StateMachine {
     const { revision } = this.writer;
     const affected = action === 'raise' ? this.alarms.raise(alarm) : this.alarms.clear(alarm);
     if (action === 'raise' && affected === undefined)
-      return failed('OVERLOADED', `${this.alarms.list.length} alarms are active`, revision);
+      return failed('OVERLOADED', `too many alarms: ${this.alarms.list.length} are active`, revision);
     return { type: 'alarms', revision, alarms: affected === undefined ? [] : [affected] };
   }
 
@@ -380,7 +389,7 @@ const STALE_AUTH: Refusal = {
 };
 const AUTH_REQUIRED: Refusal = {
   code: 'AUTH_STALE',
-  message: 'rights came to be enforced meanwhile; try again',
+  message: 'authentication was enabled during the request; try again',
 };
 /** Commands that only nodes can propose. They need no user, even when auth is enabled. */
 const INTERNAL_COMMANDS: ReadonlySet<Command['type']> = new Set([

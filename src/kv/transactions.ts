@@ -309,18 +309,18 @@ class Execution {
   }
 }
 
-const KEY_TOO_LARGE: Refusal = { code: 'KEY_TOO_LARGE', message: `a key may have ${MAX_KEY_BYTES} bytes` };
+const KEY_TOO_LARGE: Refusal = { code: 'KEY_TOO_LARGE', message: `key exceeds ${MAX_KEY_BYTES} bytes` };
 const VALUE_TOO_LARGE: Refusal = {
   code: 'VALUE_TOO_LARGE',
-  message: `a value may have ${MAX_VALUE_BYTES} bytes`,
+  message: `value exceeds ${MAX_VALUE_BYTES} bytes`,
 };
 const TOO_MANY_OPERATIONS: Refusal = {
   code: 'TOO_MANY_OPERATIONS',
-  message: `a transaction may have ${MAX_TXN_OPERATIONS} operations`,
+  message: `transaction exceeds ${MAX_TXN_OPERATIONS} operations`,
 };
 const TXN_TOO_DEEP: Refusal = {
   code: 'TXN_TOO_DEEP',
-  message: `transactions may nest ${MAX_TXN_DEPTH} deep`,
+  message: `transaction nesting exceeds ${MAX_TXN_DEPTH} levels`,
 };
 
 function appendsRevision({ success, failure }: TxnBody): boolean {

@@ -342,32 +342,32 @@ export class VersionSet {
 
 const KEY_NOT_FOUND: Refusal = {
   code: 'KEY_NOT_FOUND',
-  message: 'there is no such key whose value or lease could stay',
+  message: 'key not found: cannot keep its value or lease',
 };
 
 function resultTooLarge(limits: StateMachineLimits): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
-    message: `the records of the result would take more than ${limits.maxCommandBytes} bytes`,
+    message: `the records of the result exceed ${limits.maxCommandBytes} bytes`,
   };
 }
 
 const WRITE_BUDGET_EXCEEDED: Refusal = {
   code: 'REQUEST_TOO_LARGE',
-  message: `deletes of ranges, touches and puts that keep their value may write ${MAX_WRITE_AMPLIFICATION_BYTES} bytes within one entry of the log`,
+  message: `range deletes, touches and puts that keep their value exceed the limit of ${MAX_WRITE_AMPLIFICATION_BYTES} bytes written per log entry`,
 };
 
 export function tooManyDeletes(limits: Pick<StateMachineLimits, 'maxDeleteRangeKeys'>): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
-    message: `the deletes of ranges may remove ${limits.maxDeleteRangeKeys} keys, there are more`,
+    message: `range deletes exceed the limit of ${limits.maxDeleteRangeKeys} keys`,
   };
 }
 
 function tooManyKeys(limits: StateMachineLimits): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
-    message: `the comparisons and ranges of a command may look at ${limits.maxDeleteRangeKeys} keys, there are more`,
+    message: `comparisons and range reads exceed the limit of ${limits.maxDeleteRangeKeys} scanned keys per command`,
   };
 }
 
@@ -385,7 +385,7 @@ function validateRevision(
   if (revision > store.revision) {
     return {
       code: 'FUTURE_REVISION',
-      message: `revision ${revision} is above the current one, ${store.revision}`,
+      message: `revision ${revision} is in the future; the current revision is ${store.revision}`,
     };
   }
   return undefined;

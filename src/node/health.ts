@@ -100,10 +100,10 @@ export class Health {
     const { logger } = this.#options;
     if (hasFreeSpace !== (this.state === 'NO_SPACE') || this.state === 'CORRUPT') return;
     this.state = hasFreeSpace ? 'ok' : 'NO_SPACE';
-    if (hasFreeSpace) logger.info('there is room on the disk again: writes go on');
+    if (hasFreeSpace) logger.info('disk space is available again: accepting writes');
     else
       logger.error(
-        'the disk is full: no writes until there is room, but for deletes where a reserve is left',
+        'the disk is full: writes are rejected until space is freed; deletes are accepted while reserved space remains',
       );
   }
 

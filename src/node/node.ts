@@ -362,7 +362,7 @@ export class KvorumNode {
 
   #housekeepingFailed(error: unknown): void {
     if (error instanceof KvError && error.code === 'NO_SPACE') {
-      this.#options.logger.warn('no room for a checkpoint; trying again', { error });
+      this.#options.logger.warn('no disk space for a checkpoint; retrying', { error });
     } else if (isCorruptionError(error)) this.#repair.reportCorruption(error, false);
     else this.#replica.readyLoop.fail(error);
   }
@@ -371,7 +371,7 @@ export class KvorumNode {
     // Errors caused by shutdown are not failures.
     if (this.#replica.closed) return;
     this.#replica.health.markFailed(error);
-    this.#options.logger.error('the node has failed and takes no more calls', { error });
+    this.#options.logger.error('the node has failed and rejects all further requests', { error });
     this.#failPendingCalls();
     this.#options.onEnd(error);
   }
@@ -381,7 +381,10 @@ export class KvorumNode {
       if (id === this.identity.nodeId) this.#removed();
       else {
         this.#forwarding.notifyRemoved(id).catch((error) => {
-          this.#options.logger.info('a removed node could not be told', { node: id, error });
+          this.#options.logger.info('failed to notify a node of its removal from the cluster', {
+            node: id,
+            error,
+          });
           // It may have connected before the removal was applied. A rejected redial notifies it.
           this.#replica.transport.removePeer(id);
         });
@@ -437,13 +440,14 @@ export class KvorumNode {
       if (raft.role === 'leader' && applier.appliedConfiguration.voters.length > 1)
         await this.#membership.moveLeader(0, deadlineMs);
     } catch (error) {
-      logger.warn('leadership was not handed over', { error });
+      logger.warn('failed to transfer leadership before shutdown', { error });
     }
-    const timeoutError = (): KvError => new KvError('TIMEOUT', 'writes were still under way');
+    const timeoutError = (): KvError =>
+      new KvError('TIMEOUT', 'timed out waiting for pending writes at shutdown');
     try {
       await waiters.until(() => !proposals.pending, deadlineMs, timeoutError);
     } catch (error) {
-      logger.warn('stopping with writes under way', { error });
+      logger.warn('shutting down with writes still pending', { error });
     }
   }
 

@@ -34,7 +34,7 @@ export function decodeNodeState(bytes: Uint8Array): NodeState {
   if (version !== VERSION) {
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `node state has version ${version}, this program reads ${VERSION}`,
+      `node state has unsupported format version ${version}, expected ${VERSION}`,
     );
   }
   const configuration = decodeConfiguration(reader.byteString());

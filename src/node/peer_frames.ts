@@ -55,7 +55,7 @@ export class PeerFrames {
         case FRAME_INTRODUCTION:
           return this.#onIntroduction(from, decodeIntroduction(payload));
         default:
-          throw new KvError('PROTOCOL', `unknown kind of frame ${payload[0]}`);
+          throw new KvError('PROTOCOL', `unknown peer frame type ${payload[0]}`);
       }
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
@@ -74,7 +74,8 @@ export class PeerFrames {
   }
 
   #onIntroduction(from: number, address: string): void {
-    if (!isPeerAddress(address)) throw new KvError('PROTOCOL', 'an introduction without an address');
+    if (!isPeerAddress(address))
+      throw new KvError('PROTOCOL', 'invalid peer address in an introduction frame');
     this.#probeTracing(from);
     if (!this.wasRemoved(from)) this.#replica.readyLoop.onIntroduction(from, address);
   }

@@ -36,7 +36,10 @@ export class Waiters {
     if (this.#stopReason !== undefined) return Promise.reject(this.#stopReason(false));
     if (this.#waiters.length >= MAX_WAITERS)
       return Promise.reject(
-        new KvError('OVERLOADED', `${MAX_WAITERS} calls wait for something here already`),
+        new KvError(
+          'OVERLOADED',
+          `too many requests are waiting on this node (the limit is ${MAX_WAITERS}); try again`,
+        ),
       );
     return new Promise((resolve, reject) => {
       this.#waiters.push({ test, deadlineMs, timeoutError, resolve, reject });

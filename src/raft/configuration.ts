@@ -135,7 +135,8 @@ function majorityResult(ids: readonly NodeId[], votes: ReadonlyMap<NodeId, boole
  */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   const problem = configurationProblem(configuration);
-  if (problem !== undefined) throw new KvError('INVALID_ARGUMENT', `invalid configuration: ${problem}`);
+  if (problem !== undefined)
+    throw new KvError('INVALID_ARGUMENT', `invalid cluster configuration: ${problem}`);
   return new TextEncoder().encode(canonicalText(configuration));
 }
 
@@ -145,7 +146,9 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
  */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   if (bytes.length > MAX_CONFIGURATION_BYTES) {
-    throw corruptConfigurationError(`${bytes.length} bytes, allowed: at most ${MAX_CONFIGURATION_BYTES}`);
+    throw corruptConfigurationError(
+      `size of ${bytes.length} bytes exceeds the limit of ${MAX_CONFIGURATION_BYTES}`,
+    );
   }
   let text: string;
   let value: unknown;
@@ -153,7 +156,7 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
     text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes);
     value = JSON.parse(text);
   } catch (cause) {
-    throw corruptConfigurationError('not JSON in UTF-8', cause);
+    throw corruptConfigurationError('not valid UTF-8 JSON', cause);
   }
   const configuration = readConfiguration(value);
   const problem = configurationProblem(configuration);
@@ -163,7 +166,7 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
 }
 
 function corruptConfigurationError(problem: string, cause?: unknown): KvError {
-  return new KvError('CORRUPT', `invalid configuration: ${problem}`, { cause });
+  return new KvError('CORRUPT', `invalid cluster configuration: ${problem}`, { cause });
 }
 
 function canonicalText(configuration: Configuration): string {
@@ -215,7 +218,7 @@ function readNumber(fields: Map<string, unknown>, name: string): number {
 
 function readString(fields: Map<string, unknown>, name: string): string {
   const value = fields.get(name);
-  if (typeof value !== 'string') throw corruptConfigurationError(`${name} is not a text`);
+  if (typeof value !== 'string') throw corruptConfigurationError(`${name} is not a string`);
   return value;
 }
 
@@ -223,7 +226,8 @@ function readIds(fields: Map<string, unknown>, name: string): NodeId[] {
   const value = fields.get(name);
   if (!Array.isArray(value)) throw corruptConfigurationError(`${name} is not a list`);
   return value.map((id: unknown): NodeId => {
-    if (typeof id !== 'number') throw corruptConfigurationError(`${name} holds something that is not an id`);
+    if (typeof id !== 'number')
+      throw corruptConfigurationError(`${name} contains a value that is not a node id`);
     return id;
   });
 }
@@ -236,11 +240,13 @@ export function configurationProblem(configuration: Configuration): string | und
   }
   if (voters.length === 0 && members.length > 0) return 'no voters';
   const listedIds = new Set([...voters, ...votersOutgoing, ...learners]);
-  if (learners.some((id) => voters.includes(id) || votersOutgoing.includes(id))) return 'a learner votes';
+  if (learners.some((id) => voters.includes(id) || votersOutgoing.includes(id)))
+    return 'a node is both a learner and a voter';
   if (listedIds.size !== members.length || members.some((member) => !listedIds.has(member.id))) {
-    return 'members differ from the ids named in the lists';
+    return 'members does not match the ids of the voters and learners';
   }
-  if (!Number.isSafeInteger(lastId) || lastId < (members.at(-1)?.id ?? 0)) return 'lastId is below an id';
+  if (!Number.isSafeInteger(lastId) || lastId < (members.at(-1)?.id ?? 0))
+    return 'lastId is less than the highest member id';
   for (const { peerAddress, clientAddress } of members) {
     if (peerAddress.length === 0 || Math.max(peerAddress.length, clientAddress.length) > MAX_ADDRESS_LENGTH) {
       return `an address must have 1 to ${MAX_ADDRESS_LENGTH} characters`;

@@ -168,7 +168,7 @@ function checkEntries(
     if (entry.index !== prevIndex + 1 + i || entry.term > term) {
       throw new KvError(
         'PROTOCOL',
-        `append after ${prevIndex}: entry ${i} has index ${entry.index}, term ${entry.term}`,
+        `invalid append after index ${prevIndex}: entry ${i} has unexpected index ${entry.index} or term ${entry.term}`,
       );
     }
     if (entry.kind === ENTRY_CONFIGURATION) {

@@ -228,10 +228,18 @@ export function proposeConfiguration(state: RaftState, change: ConfigurationChan
   if (state.role !== 'leader') return { ok: false, reason: 'notLeader' };
   if (state.transferee !== 0) return { ok: false, reason: 'transferring' };
   if (!state.ownTermCommitted) {
-    return { ok: false, reason: 'changeInProgress', message: 'the leader has not committed in its term yet' };
+    return {
+      ok: false,
+      reason: 'changeInProgress',
+      message: 'the leader has not committed an entry in its term yet; try again',
+    };
   }
   if (isJoint(state.configuration) || state.history.currentIndex > state.view.commitIndex) {
-    return { ok: false, reason: 'changeInProgress', message: 'the last change is not finished yet' };
+    return {
+      ok: false,
+      reason: 'changeInProgress',
+      message: 'the previous membership change is still in progress; try again',
+    };
   }
   const next = nextConfiguration(state, change);
   if ('ok' in next) return next;
@@ -282,7 +290,7 @@ function withLearner(
 
 function withPromotedLearner(state: RaftState, id: NodeId): Configuration | Rejection {
   const old = state.configuration;
-  if (!old.learners.includes(id)) return invalidChange(`${id} is not a learner`);
+  if (!old.learners.includes(id)) return invalidChange(`node ${id} is not a learner`);
   const progress = state.progress.get(id);
   if (progress === undefined || !isCaughtUp(state, progress)) return { ok: false, reason: 'learnerNotReady' };
   return {
@@ -298,7 +306,7 @@ function withReplacedVoter(
   state: RaftState,
   { id, by }: { id: NodeId; by: NodeId },
 ): Configuration | Rejection {
-  if (!state.configuration.voters.includes(id)) return invalidChange(`${id} is not a voter`);
+  if (!state.configuration.voters.includes(id)) return invalidChange(`node ${id} is not a voter`);
   const next = withPromotedLearner(state, by);
   return 'ok' in next ? next : { ...next, voters: next.voters.filter((voter) => voter !== id) };
 }
@@ -318,14 +326,14 @@ function withoutMember(old: Configuration, id: NodeId): Configuration | Rejectio
   if (old.learners.includes(id)) {
     return pruneMembers({ ...old, learners: old.learners.filter((learner) => learner !== id) });
   }
-  if (!old.voters.includes(id)) return invalidChange(`${id} is not a member`);
+  if (!old.voters.includes(id)) return invalidChange(`node ${id} is not a member of the cluster`);
   if (old.voters.length === 1) return invalidChange('the last voter cannot be removed');
   return { ...old, voters: old.voters.filter((voter) => voter !== id), votersOutgoing: old.voters };
 }
 
 function withAddresses(old: Configuration, changed: Member): Configuration | Rejection {
   if (!old.members.some((member) => member.id === changed.id))
-    return invalidChange(`${changed.id} is not a member`);
+    return invalidChange(`node ${changed.id} is not a member of the cluster`);
   const duplicate = old.members.find(
     (member) => member.id !== changed.id && member.peerAddress === changed.peerAddress,
   );

@@ -135,7 +135,7 @@ export class Raft implements RaftCore {
   commitSingleNode(entry: Entry): void {
     const state = this.#state;
     if (state.role !== 'leader' || entry.term !== state.term)
-      throw new Error('decided alone, but not as the leader of this term');
+      throw new Error("single-node commit on a node that is not the leader of the entry's term");
     state.view.commitSingleNode(entry);
   }
 

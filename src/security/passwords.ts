@@ -74,10 +74,11 @@ export class ScryptPasswords implements Passwords {
 
   async hash(password: string, salt: Uint8Array): Promise<Uint8Array> {
     if (isInvalidPassword(password)) {
-      const allowed = `up to ${MAX_PASSWORD_BYTES} bytes, and no zero at the end`;
-      throw new KvError('INVALID_ARGUMENT', `a password may have ${allowed}`);
+      const allowed = `at most ${MAX_PASSWORD_BYTES} bytes and must not end with a NUL byte`;
+      throw new KvError('INVALID_ARGUMENT', `a password must be ${allowed}`);
     }
-    if (salt.length !== SALT_BYTES) throw new RangeError(`a salt of ${salt.length} bytes`);
+    if (salt.length !== SALT_BYTES)
+      throw new RangeError(`invalid salt length: ${salt.length} bytes, expected ${SALT_BYTES}`);
     return encodeHash(this.#cost, salt, await this.#derive(password, salt, this.#cost));
   }
 
@@ -115,7 +116,10 @@ export class ScryptPasswords implements Passwords {
   async #acquireSlot(): Promise<void> {
     if (this.#running >= MAX_RUNNING) {
       if (this.#waiting.length >= MAX_WAITING)
-        throw new KvError('OVERLOADED', `${MAX_WAITING} passwords wait to be checked already; try again`);
+        throw new KvError(
+          'OVERLOADED',
+          `too many pending password checks (limit ${MAX_WAITING}); retry later`,
+        );
       await new Promise<void>((resolve) => this.#waiting.push(resolve));
     }
     this.#running++;

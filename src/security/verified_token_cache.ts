@@ -39,9 +39,12 @@ export class VerifiedTokenCache<Found extends { readonly expiresAtMs: number }> 
     const running = this.#running.get(token);
     if (running !== undefined) return running;
     if (token.length > MAX_TOKEN_LENGTH)
-      throw new KvError('UNAUTHENTICATED', 'the token is not valid here: it is too long');
+      throw new KvError('UNAUTHENTICATED', `invalid token: longer than ${MAX_TOKEN_LENGTH} characters`);
     if (this.#running.size >= MAX_RUNNING)
-      throw new KvError('OVERLOADED', `${MAX_RUNNING} tokens are being checked`);
+      throw new KvError(
+        'OVERLOADED',
+        `too many concurrent token verifications (limit ${MAX_RUNNING}); retry later`,
+      );
     return this.#verify(token, version);
   }
 

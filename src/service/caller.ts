@@ -13,7 +13,7 @@ export interface Caller {
   readonly encrypted: boolean;
 }
 
-/** The properties of a connection from which a door builds a `Caller`. */
+/** The properties of a connection from which a listener builds a `Caller`. */
 export interface RemoteEnd {
   readonly remoteAddress?: string | undefined;
   readonly certificateName?: string | undefined;

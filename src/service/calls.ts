@@ -95,7 +95,7 @@ interface Row<Name extends CallName> {
   readonly tcp?: TcpCall<ArgumentsOf<Name>, AnswerOf<Name>>;
 }
 
-/** A cheap lookup that doors make for their own use. It takes no options and bypasses the middleware. */
+/** A cheap lookup that listeners make for their own use. It takes no options and bypasses the middleware. */
 const LOOKUP = { needs: 'nothing', optionsAt: undefined } as const;
 /** Hashing and flushing take time proportional to the store's size. */
 const SLOW = { attemptTimeoutMs: 120_000 };

@@ -1,5 +1,6 @@
 /**
- * The authenticated identity of a caller. A door determines it and passes it to the service with every call.
+ * The authenticated identity of a caller. A listener determines it and passes it to the service with every
+ * call.
  */
 
 export interface Identity {

@@ -1,5 +1,5 @@
 /**
- * The middleware pipeline around every service call, from any door: limits that may reject the call, and
+ * The middleware pipeline around every service call, from any API: limits that may reject the call, and
  * hooks that count, time or trace it.
  *
  * Middleware sees the caller's identity but does not authorize it. That happens next to the state

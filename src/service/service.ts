@@ -1,6 +1,6 @@
 /**
- * The service interface used by every door, the embedded store and the CLI. Limits, routing and timeouts are
- * implemented once behind it, in node/calls/kv_service.ts.
+ * The service interface used by every listener, the embedded store and the CLI. Limits, routing and timeouts
+ * are implemented once behind it, in node/calls/kv_service.ts.
  *
  * Every call may fail with a KvError. Promises settle within `timeoutMs`, which defaults to the node's
  * `requestTimeoutMs`.
@@ -145,15 +145,15 @@ export interface AuthService {
   identify(token: string, options?: CallOptions): MaybePromise<Identity | undefined>;
   /**
    * Returns the current identity of the user named by a verified certificate's common name, or undefined
-   * while authentication is disabled. This is a cheap lookup, which doors repeat for each request.
+   * while authentication is disabled. This is a cheap lookup, which listeners repeat for each request.
    * @throws KvError UNAUTHENTICATED if there is no such user
    */
   identifyCertificate(commonName: string, caller?: Caller): Identity | undefined;
   /** Whether this node knows authentication to be enabled. This is a cheap lookup. */
   isEnforced(): boolean;
   /**
-   * Denies a caller without a valid login, for a door that will not parse that caller's request. Resolves if
-   * authentication has been disabled meanwhile.
+   * Denies a caller without a valid login, for a listener that will not parse that caller's request. Resolves
+   * if authentication has been disabled meanwhile.
    * @throws KvError USER_EMPTY, UNAUTHENTICATED
    */
   admit(options: CallOptions): Promise<void>;
@@ -275,8 +275,8 @@ export interface Service {
    */
   range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse>;
   /**
-   * Reads one page of a range of any size. The records are copies. No rate limit counts this call, so a door
-   * may use it only to continue a request that `range` or `write` has admitted.
+   * Reads one page of a range of any size. The records are copies. No rate limit counts this call, so a
+   * listener may use it only to continue a request that `range` or `write` has admitted.
    */
   rangePage(request: RangePageRequest, options?: CallOptions): Promise<RangePageResponse>;
   watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle>;

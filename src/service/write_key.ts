@@ -26,5 +26,5 @@ export function writeIdOf(key: string, maxSessionResults: number): WriteId {
 const malformedKeyError = (key: string): KvError =>
   new KvError(
     'INVALID_ARGUMENT',
-    `the key of a write is ${JSON.stringify(key.slice(0, 100))}, allowed: SESSION.SEQUENCE, two whole numbers from 1`,
+    `invalid idempotency key ${JSON.stringify(key.slice(0, 100))}: expected SESSION.SEQUENCE, two positive integers`,
   );

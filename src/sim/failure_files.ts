@@ -59,7 +59,7 @@ export async function writeFailureFiles(options: FailureFilesOptions): Promise<s
   const recorded = await options.rerun(run, true);
   const events = recorded.trace ?? [];
   if (recorded.failure?.invariant !== failure?.invariant) {
-    report += `When recorded the run ended otherwise: ${recorded.failure?.message ?? 'nothing was violated'}\n`;
+    report += `The recorded run had a different outcome: ${recorded.failure?.message ?? 'nothing was violated'}\n`;
   }
   const header = headerOf(run, shrunkPlan);
   const timelineOptions = { failure: recorded.failure, header };

@@ -22,18 +22,18 @@ import { runMany, type SeedReport } from './run_many.ts';
 
 const USAGE = `usage: npm run sim -- [OPTIONS]
 
-  --seed N             the first seed (1)
-  --seeds N            how many seeds (1)
-  --ops N              calls of the clients in each run (2000)
-  --nodes N            size of the cluster (drawn from the seed)
-  --jobs N             processes (1)
+  --seed N             first seed (default 1)
+  --seeds N            number of seeds (default 1)
+  --ops N              client calls per run (default 2000)
+  --nodes N            cluster size (default: derived from the seed)
+  --jobs N             number of parallel processes (default 1)
   --twice              run each seed twice, and compare the traces
-  --within SECONDS     start no seed after so long
+  --within SECONDS     start no new seed after this many seconds
   --kinds A,B          only these kinds of faults: KINDS
-  --plan FILE.json     the faults of a file, instead of drawn ones
+  --plan FILE.json     read the fault plan from a file instead of generating it
   --shrink             search for a smaller run that fails in the same way; its plan goes to shrunk-SEED.json
-  --timeline FILE.txt  write the run as text
-  --html FILE.html     write the run as a page
+  --timeline FILE.txt  write the timeline as text
+  --html FILE.html     write the timeline as an HTML page
 
 Example: npm run sim -- --seed 1 --seeds 100 --jobs 2`;
 
@@ -105,7 +105,10 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
     (name) => values[name] !== undefined && values[name] !== false,
   );
   if (singleSeedOption !== undefined && seeds > 1)
-    throw new KvError('INVALID_ARGUMENT', `--${singleSeedOption} is for one seed, and --seeds is ${seeds}`);
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `--${singleSeedOption} requires a single seed, but --seeds is ${seeds}`,
+    );
   return {
     seed: number('seed', 1, 0),
     seeds,
@@ -266,7 +269,7 @@ class Totals {
 
   print(twice: boolean, wanted: number): void {
     if (this.#runs < wanted)
-      console.log(`${wanted - this.#runs} of ${wanted} seeds were not begun: the time was up`);
+      console.log(`${wanted - this.#runs} of ${wanted} seeds were not started: the time limit was reached`);
     const seconds = (performance.now() - this.#startMs) / 1_000;
     const rate = ((twice ? 2 : 1) * this.#simulatedMs) / 1_000 / seconds;
     console.log(

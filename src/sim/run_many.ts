@@ -109,7 +109,7 @@ async function runProcess(
   if (timeIsUp) return { reported, problem: undefined };
   return {
     reported,
-    problem: hangs ? `nothing was heard of it for ${WORKER_TIMEOUT_MS / 1_000} s` : exitReason,
+    problem: hangs ? `its process was unresponsive for ${WORKER_TIMEOUT_MS / 1_000} s` : exitReason,
   };
 }
 

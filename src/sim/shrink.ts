@@ -91,7 +91,7 @@ export function describeShrink(result: ShrinkResult, planFile: string): string {
     lines.push(`The run did not fail in this way when it was run again (${runs} runs).`);
   else {
     const steps = run.plan.steps.length;
-    const why = ended === 'smallest' ? 'nothing smaller found' : `ended by the bound on ${ended}`;
+    const why = ended === 'smallest' ? 'nothing smaller found' : `stopped at the limit on ${ended}`;
     lines.push(`Shrunk in ${runs} runs (${why}): ${run.ops} calls, ${run.nodes} nodes, ${steps} faults.`);
     lines.push(
       `Left out: ${removed.ops} calls, ${removed.nodes} nodes, ${removed.steps.length} faults; shorter: ${removed.shortened.length} faults.`,
@@ -101,7 +101,7 @@ export function describeShrink(result: ShrinkResult, planFile: string): string {
   }
   for (const { failure: other, run: its, times } of others) {
     lines.push(
-      `On the way ${times} of the runs failed otherwise, the first with ${its.ops} calls, ${its.nodes} nodes and this plan: ${other.invariant}: ${other.message}`,
+      `While shrinking, ${times} of the runs failed differently, the first with ${its.ops} calls, ${its.nodes} nodes and this plan: ${other.invariant}: ${other.message}`,
       formatFaultPlan(its.plan).trimEnd(),
     );
   }

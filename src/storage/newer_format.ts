@@ -28,7 +28,7 @@ export function isNewer({ found, known, checksumMatches }: FormatVersion): boole
 export function newerFormatError(file: string, offset: number, found: number, known: number): KvError {
   return new KvError(
     'UNSUPPORTED_VERSION',
-    `${file} has format version ${found}, and this release reads up to ${known}: a later release wrote it, and its data was not touched`,
+    `${file} has format version ${found}, but this release supports up to ${known}: a newer release wrote it; its data was not touched`,
     { details: { file, offset, formatVersion: found, knownVersion: known } },
   );
 }

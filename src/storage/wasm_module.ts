@@ -297,7 +297,7 @@ export function createWasmMemory(initialBytes: number, maximumBytes: number): Wa
     // V8 reserves far more address space than the memory can ever use.
     const hint =
       'if the address space of the process is limited (ulimit -v), raise the limit or start Node with --disable-wasm-trap-handler';
-    throw new KvError('UNAVAILABLE', `no memory for ${initialBytes} bytes of engine data: ${hint}`, {
+    throw new KvError('UNAVAILABLE', `cannot allocate ${initialBytes} bytes of WebAssembly memory: ${hint}`, {
       cause,
     });
   }
@@ -325,12 +325,18 @@ export const isTrap = (error: unknown): boolean => error instanceof WebAssembly.
 /** Instantiates a build on `memory` and returns its exports. */
 export function instantiateWasm(memory: WasmMemory, build: WasmBuild): WasmExports {
   const abort = (_message: number, _file: number, line: number, column: number): never => {
-    throw new KvError('INTERNAL', `an assertion of the engine's memory failed at line ${line}:${column}`);
+    throw new KvError(
+      'INTERNAL',
+      `assertion failed in the WebAssembly storage engine at line ${line}:${column}`,
+    );
   };
   // Use the raw exports. The loader's wrappers count the arguments on every call.
   const { exports } = instantiateSync(compile(build), { env: { memory, abort } }).instance;
   if (!isWasmExports(exports)) {
-    throw new KvError('INTERNAL', `the ${build} build of the engine is of another version: build it again`);
+    throw new KvError(
+      'INTERNAL',
+      `the ${build} build of the WebAssembly module does not match this release: run "npm run build"`,
+    );
   }
   return exports;
 }

@@ -51,7 +51,7 @@ function detailValue(text: string): string | number | boolean {
     throw new KvError('PROTOCOL', 'malformed bytes: an error detail is not JSON', { cause });
   }
   if (typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') return value;
-  throw malformed('an error detail is not a string, number or truth value');
+  throw malformed('an error detail is not a string, number or boolean');
 }
 
 /** Converts any thrown value to a KvError. Unexpected errors become INTERNAL. */

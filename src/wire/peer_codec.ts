@@ -130,7 +130,7 @@ export function decodeJson(bytes: Uint8Array): unknown {
   try {
     return JSON.parse(utf8.decode(bytes));
   } catch {
-    throw malformed('not JSON');
+    throw malformed('invalid JSON');
   }
 }
 
@@ -145,7 +145,7 @@ export function encodeIntroduction(address: string): Uint8Array {
  */
 export function decodeIntroduction(payload: Uint8Array): string {
   const reader = new ByteReader(payload);
-  if (reader.u8() !== FRAME_INTRODUCTION) throw malformed('no introduction');
+  if (reader.u8() !== FRAME_INTRODUCTION) throw malformed('expected an introduction frame');
   const address = reader.string();
   reader.expectEnd();
   return address;
@@ -165,7 +165,7 @@ export function encodeStoreTime({ term, timeMs }: StoreTime): Uint8Array {
 /** @throws KvError PROTOCOL */
 export function decodeStoreTime(payload: Uint8Array): StoreTime {
   const reader = new ByteReader(payload);
-  if (reader.u8() !== FRAME_TIME) throw malformed('no time');
+  if (reader.u8() !== FRAME_TIME) throw malformed('expected a store time frame');
   const term = reader.varint();
   const timeMs = reader.u64();
   reader.expectEnd();

@@ -134,7 +134,7 @@ function encodeAppend(writer: ByteWriter, message: AppendRequest): Uint8Array[] 
     if (entry.index !== message.prevIndex + 1 + i) {
       throw new KvError(
         'INTERNAL',
-        `entry ${entry.index} in an append request that begins after ${message.prevIndex}`,
+        `non-contiguous entry ${entry.index} in an append request with prevIndex ${message.prevIndex}`,
       );
     }
     writer.varint(entry.term).u8(entry.kind).varint(entry.data.length);
@@ -155,7 +155,7 @@ export function decodeMessage(payload: Uint8Array): Message {
   if (version !== RAFT_MESSAGE_VERSION) {
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `a Raft message of version ${version}; this node speaks version ${RAFT_MESSAGE_VERSION}`,
+      `unsupported Raft message version ${version}; this node supports version ${RAFT_MESSAGE_VERSION}`,
     );
   }
   const type = reader.u8();
@@ -227,7 +227,7 @@ function decodeBody(reader: ByteReader, type: number, from: NodeId, to: NodeId, 
     case TYPE_NUMBERS.timeoutNowRequest:
       return { type: 'timeoutNowRequest', from, to, term };
     default:
-      throw malformed(`no Raft message has the type ${type}`);
+      throw malformed(`unknown Raft message type ${type}`);
   }
 }
 
@@ -236,18 +236,18 @@ function decodeAppend(reader: ByteReader, from: NodeId, to: NodeId, term: number
   const prevTerm = reader.varint();
   const commit = reader.varint();
   const count = reader.count(MIN_ENTRY_HEADER_BYTES);
-  if (prevIndex + count > Number.MAX_SAFE_INTEGER) throw malformed('entry index above 2^53 - 1');
+  if (prevIndex + count > Number.MAX_SAFE_INTEGER) throw malformed('entry index exceeds 2^53 - 1');
   const headersAt = reader.offset;
   // Entry data follows the last header. The first pass finds where it starts, and the second builds the
   // entries.
   let dataBytes = 0;
   for (let i = 0; i < count; i++) {
-    if (reader.varint() > term) throw malformed("an entry's term is above the message's");
-    if (reader.u8() > ENTRY_CONFIGURATION) throw malformed('no entry has this kind');
+    if (reader.varint() > term) throw malformed(`entry term exceeds the message term ${term}`);
+    if (reader.u8() > ENTRY_CONFIGURATION) throw malformed('unknown log entry kind');
     dataBytes += reader.varint();
   }
   if (dataBytes !== reader.remaining)
-    throw malformed(`${dataBytes} bytes of entries announced, ${reader.remaining} there`);
+    throw malformed(`entry data length mismatch: expected ${dataBytes} bytes, got ${reader.remaining}`);
   let dataAt = reader.offset;
   reader.offset = headersAt;
   const bytes = reader.bytes;
@@ -275,7 +275,7 @@ function entryKind(value: number): EntryKind {
     case 2:
       return value;
     default:
-      throw malformed(`no entry has the kind ${value}`);
+      throw malformed(`unknown log entry kind ${value}`);
   }
 }
 
@@ -283,7 +283,8 @@ function decodeSnapshotChunk(reader: ByteReader, from: NodeId, to: NodeId, term:
   const snapshot = readSnapshotMeta(reader);
   const offset = reader.varint();
   const data = reader.rest();
-  if (offset + data.length > snapshot.sizeBytes) throw malformed('a snapshot chunk beyond the snapshot');
+  if (offset + data.length > snapshot.sizeBytes)
+    throw malformed(`snapshot chunk extends past the snapshot size of ${snapshot.sizeBytes} bytes`);
   return { type: 'snapshotChunkRequest', from, to, term, snapshot, offset, data };
 }
 
@@ -313,7 +314,7 @@ function readIds(reader: ByteReader): NodeId[] {
 }
 
 function checkListLength(count: number): number {
-  if (count > MAX_LIST_LENGTH) throw malformed(`${count} members, allowed: at most ${MAX_LIST_LENGTH}`);
+  if (count > MAX_LIST_LENGTH) throw malformed(`too many members: ${count}, the limit is ${MAX_LIST_LENGTH}`);
   return count;
 }
 

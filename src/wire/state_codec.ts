@@ -90,11 +90,11 @@ function readSections(reader: ByteReader): Map<number, Uint8Array> {
   for (let left = reader.count(MIN_SECTION_BYTES); left > 0; left--) {
     const tag = reader.u8();
     if (!SECTIONS.some((section) => section.tag === tag))
-      throw new KvError('UNSUPPORTED', `section ${tag} of the state is unknown to this node`);
-    if (tag <= previous) throw malformed(`section ${tag} out of order`);
+      throw new KvError('UNSUPPORTED', `unknown section ${tag} in the state machine's state`);
+    if (tag <= previous) throw malformed(`state section ${tag} out of order`);
     previous = tag;
     const body = reader.byteString();
-    if (body.length === 0) throw malformed(`section ${tag} is empty`);
+    if (body.length === 0) throw malformed(`state section ${tag} is empty`);
     bodies.set(tag, body);
   }
   return bodies;
@@ -111,11 +111,11 @@ export function decodeState(bytes: Uint8Array): KvState {
   if (version < OLDEST_VERSION || version > STATE_VERSION) {
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `state of version ${version}; this node reads up to ${STATE_VERSION}`,
+      `unsupported state version ${version}; this node supports versions up to ${STATE_VERSION}`,
     );
   }
   const revision = reader.varint();
-  if (revision < 1) throw malformed('revision 0');
+  if (revision < 1) throw malformed('invalid revision 0');
   const compactRevision = reader.varintUpTo(revision, 'the compacted revision');
   const timeMs = reader.varint();
   const lastSessionId = reader.varint();
@@ -170,21 +170,21 @@ function withFingerprints(sessions: readonly SessionState[], body: Uint8Array): 
     }),
   }));
   reader.expectEnd();
-  if (!hasFingerprints(completed)) throw malformed('a section of fingerprints without one');
+  if (!hasFingerprints(completed)) throw malformed('fingerprint section contains no fingerprints');
   return completed;
 }
 
 function decodeSession(reader: ByteReader): SessionState {
   const id = reader.varint();
   const acknowledgedBelow = reader.varint();
-  if (acknowledgedBelow < 1) throw malformed('acknowledgedBelow 0');
+  if (acknowledgedBelow < 1) throw malformed('acknowledgedBelow must be at least 1');
   const lastActiveMs = reader.varint();
   const results: { sequence: number; result: CommandResult }[] = [];
   let previous = acknowledgedBelow - 1;
   for (let left = reader.count(1 + MIN_RESULT_BYTES); left > 0; left--) {
     const sequence = reader.varint();
     if (sequence <= previous || sequence - acknowledgedBelow >= MAX_SESSION_RESULTS) {
-      throw malformed(`result ${sequence} out of order`);
+      throw malformed(`session result ${sequence} out of order`);
     }
     previous = sequence;
     results.push({ sequence, result: decodeResult(reader) });

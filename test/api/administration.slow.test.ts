@@ -145,7 +145,7 @@ function restChecks(address: string, token: string): PermissionChecks {
 }
 
 for (const user of ACTIONS) {
-  test(`who has the action ${user} has no other, whichever the door`, async () => {
+  test(`denies all other admin actions on every API to a user granted only ${user}`, async () => {
     const named = { user, password: PASSWORD };
     const { token } = await testServer.server.service.auth.authenticate(user, PASSWORD);
     const admin = connectAdmin({ endpoints: [testServer.tcp], ports: realPorts(), ...named });

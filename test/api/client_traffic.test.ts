@@ -22,7 +22,7 @@ class CountingStream extends StreamEvents implements ByteStream {
   }
 }
 
-test('bytes of open and closed connections add up', async () => {
+test('sums the traffic bytes of open and closed client connections', async () => {
   const traffic = new ClientTraffic();
   let door: ListenEvents | undefined;
   const accepted: ByteStream[] = [];

@@ -10,7 +10,7 @@ function stream(remoteAddress: string | undefined): ByteStream & EventEmitter {
   return Object.assign(new EventEmitter(), { remoteAddress }) as unknown as ByteStream & EventEmitter;
 }
 
-test('an address counts until its connections are closed or given back, once each', () => {
+test('counts a connection against its IP address until it is closed or released, only once', () => {
   const counts = new ConnectionCounts(2);
   const first = stream('10.0.0.1');
   assert.ok(counts.tryAcquire(first));
@@ -27,7 +27,7 @@ test('an address counts until its connections are closed or given back, once eac
   for (let i = 0; i < 5; i++) assert.ok(counts.tryAcquire(stream(undefined)), 'no address, no count');
 });
 
-test('of IPv6 the network counts, in whatever form it is written', () => {
+test('counts IPv6 connections per network prefix, however the address is spelled', () => {
   const same = ['2001:db8:0:1::1', '2001:DB8:0:1:2:3:4:5', '2001:db8:0:1::', '2001:db8::1:0:0:0:9'];
   assert.equal([...new Set(same.map(addressLimitKey))], ['2001:db8:0:1']);
   assert.is(addressLimitKey('fe80::1%eth0'), 'fe80:0:0:0');

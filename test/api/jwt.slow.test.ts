@@ -94,7 +94,7 @@ async function gatewayGetStatus(headers: Record<string, string>): Promise<number
   return answer.status;
 }
 
-test('a token is taken in both headers, with and without Bearer, by REST and the JSON gateway', async () => {
+test('REST and the JSON gateway accept a JWT in either header, with or without Bearer', async () => {
   const token = await login(basicAuth('ann'));
   assert.is(token.split('.').length, 3);
   for (const headers of [
@@ -114,7 +114,7 @@ test('a token is taken in both headers, with and without Bearer, by REST and the
   }
 });
 
-test('a valid token gives another, until the password changes', async () => {
+test('exchanges a valid token for a new one, and invalidates both when the password changes', async () => {
   const token = await login(basicAuth('ann'));
   const next = await login(`Bearer ${token}`);
   assert.is.not(next, token);
@@ -125,7 +125,7 @@ test('a valid token gives another, until the password changes', async () => {
   assert.is(await putStatus({ authorization: await login(basicAuth('ann')) }), 200);
 });
 
-test('a token that only names a user stands for the user as of now', async () => {
+test("applies the user's current permissions to an etcd-style JWT that only names the user", async () => {
   await using root = await asRoot();
   // A token with the claims that etcd issues.
   const token = await signedJwt({ username: 'ann', revision: 1, exp: inSeconds(600) }, first);
@@ -145,7 +145,7 @@ test('a token that only names a user stands for the user as of now', async () =>
   assert.is(await putStatus({ token }), 200);
 });
 
-test('users of an outside issuer have the roles of their tokens; root and who has a password keep theirs', async () => {
+test("takes roles from an external issuer's JWT, except for root and users with a password", async () => {
   await using root = await asRoot();
   const bob = await externalToken({ sub: 'bob', roles: ['app', 'root', 'unknown'] });
   assert.is(await putStatus({ token: bob }), 200);
@@ -169,7 +169,7 @@ test('users of an outside issuer have the roles of their tokens; root and who ha
   assert.is(await login(`Bearer ${bob}`), bob, 'its issuer says how long it lasts');
 });
 
-test('a signing key is replaced while clients are at work', async () => {
+test('rotates the JWT signing key while clients keep working', async () => {
   const token = await login(basicAuth('ann'));
   const [failures, stop] = [[] as string[], new AbortController()];
   const working = (async () => {
@@ -182,7 +182,7 @@ test('a signing key is replaced while clients are at work', async () => {
     eventually('the keys to be read again', () =>
       logger.messagesAt('info').filter(isReplaced).length >= count ? true : undefined,
     );
-  const isReplaced = (line: string): boolean => line === 'the keys of tokens were replaced';
+  const isReplaced = (line: string): boolean => line === 'reloaded the token keys';
   writePrivateFile(directory, 'pub.pem', publicPem(second) + publicPem(first));
   await replaced(1);
   writePrivateFile(directory, 'priv.pem', privatePem(second));
@@ -196,7 +196,7 @@ test('a signing key is replaced while clients are at work', async () => {
   assert.equal([await putStatus({ token }), await putStatus({ token: next })], [401, 200]);
 });
 
-test('a certificate names a user at no cost, and no token is ever logged', async () => {
+test('identifies a user by client certificate, and never logs a JWT', async () => {
   const identity = server.service.auth.identifyCertificate('ann') as Identity;
   assert.is(identity.user, 'ann');
   assert.not.match(JSON.stringify(logger.lines), /eyJ/);

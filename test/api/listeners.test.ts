@@ -58,7 +58,7 @@ async function metricsOf(server: Server): Promise<Map<string, number>> {
   );
 }
 
-test('every door goes through the pipeline: hooks hear each call, and its counts and times stand in /metrics', async () => {
+test('runs the middleware hooks and records /metrics for calls on every API', async () => {
   const heard: string[] = [];
   const trace: Middleware = {
     begin: ({ operation }) => void heard.push(`begin ${operation}`),
@@ -104,7 +104,7 @@ test('every door goes through the pipeline: hooks hear each call, and its counts
   });
 });
 
-test('requests past a quota a second are refused through every door, others are served; what was refused in apply counts by its code', () =>
+test('rejects requests above a rate quota on every API, and counts rejections by error code', () =>
   withServer({}, async (server) => {
     const { etcdAddress = '' } = server;
     const { quotas } = server.service;
@@ -157,7 +157,7 @@ function dial(
   return { socket, said };
 }
 
-test('an address has so many connections, over all doors; other addresses are not concerned, and what is closed makes room', () =>
+test('limits connections per IP address across all listeners, and frees a slot on close', () =>
   withServer({ door: { maxConnectionsPerAddress: 3 } }, async (server) => {
     const { clientAddress, etcdAddress = '' } = server;
     const hello = frame(OPCODE.HELLO, 0, (writer) =>
@@ -172,7 +172,10 @@ test('an address has so many connections, over all doors; other addresses are no
     for (const { said } of open) assert.ok((await said).length > 0);
     const tooMany = await dial(clientAddress, '127.0.0.1', hello).said;
     assert.is(tooMany[4], OPCODE.ERROR);
-    assert.ok(tooMany.includes('all 3 connections that one address may have'), tooMany.toString('latin1'));
+    assert.ok(
+      tooMany.includes('too many connections from one address: the limit is 3'),
+      tooMany.toString('latin1'),
+    );
     assert.is((await dial(etcdAddress, '127.0.0.1', status).said).length, 0);
     if (!(await skipUnlessLoopbackRange())) {
       const other = dial(etcdAddress, '127.0.0.2', status);
@@ -189,7 +192,7 @@ test('an address has so many connections, over all doors; other addresses are no
     for (const { socket } of open) socket.destroy();
   }));
 
-test('large values that nobody reads stay within the bound of all answers, and are given back', () =>
+test('keeps unread large responses within the total memory limit, and releases them', () =>
   withServer({ door: { maxQueuedBytes: 16 * MIB } }, async (server) => {
     const store = await connect({ endpoints: [server.clientAddress], timeoutMs: 60_000 });
     await store.put('large', new Uint8Array(6 * MIB));

@@ -22,7 +22,7 @@ import { u32 } from './grpc/h2_server.ts';
 
 const LARGE = 'AAAA'.repeat(SMALL_REQUEST_BYTES / 2);
 
-test('pauses after each long step, and keeps the next request out between two steps', async () => {
+test('yields after each slow parse step, without starting the next request in between', async () => {
   const time = new TestTime();
   const ports = time.ports();
   const steps: string[] = [];
@@ -42,7 +42,7 @@ test('pauses after each long step, and keeps the next request out between two st
   assert.equal(await Promise.all(results), [2, 4]);
 });
 
-test('parses one quick request a turn, past one that fails and one that goes on running', async () => {
+test('parses one small request per event loop turn, even after a failing or long-running one', async () => {
   const ports = new TestTime().ports();
   let begun = 0;
   const queue = (parse: () => unknown) => parseInTurn(ports, { decode: () => begun++, parse });
@@ -56,7 +56,7 @@ test('parses one quick request a turn, past one that fails and one that goes on 
   assert.is(await last, 'last');
 });
 
-test('lets go of a request at once when its client has gone', async () => {
+test('drops a request from the parse queue as soon as its client disconnects', async () => {
   const time = new TestTime();
   const ports = time.ports();
   await parseInTurn(ports, { decode: Date.now, parse: () => (time.nowMs += 500) });
@@ -71,7 +71,7 @@ test('lets go of a request at once when its client has gone', async () => {
   assert.is(queued.deref(), undefined);
 });
 
-test('large requests over REST, the gateway and gRPC wait for the queue, and small ones do not', async () => {
+test('queues large REST, gateway and gRPC requests for parsing, but not small ones', async () => {
   const time = new TestTime();
   const ports = time.ports();
   const service = new FakeService();

@@ -47,12 +47,12 @@ class Recorder implements Middleware {
   }
 }
 
-test('with nothing around it the service is itself', () => {
+test('returns the service unwrapped when there is no middleware', () => {
   const service = new FakeService();
   assert.is(withMiddleware(service, new Clock(), []), service);
 });
 
-test('each call is told of before and after, with who asks; answers at once and promises, groups, and failures', async () => {
+test('calls middleware hooks with the caller before and after sync, async and failed calls', async () => {
   const recorder = new Recorder('x');
   const fake = new FakeService();
   const service = withMiddleware(fake, new Clock(), [recorder]);
@@ -80,7 +80,7 @@ test('each call is told of before and after, with who asks; answers at once and 
   ]);
 });
 
-test('who refuses ends the call for those before, and nobody after hears of it', async () => {
+test('skips later middleware and notifies earlier middleware when one rejects a call', async () => {
   const [outer, limit, inner] = [new Recorder('outer'), new Recorder('limit'), new Recorder('inner')];
   limit.refuse = ({ operation }) => operation === 'write';
   const fake = new FakeService();
@@ -96,7 +96,7 @@ test('who refuses ends the call for those before, and nobody after hears of it',
   assert.is(service.members, service.members);
 });
 
-test('ends the call for all others, and keeps its result, when a hook throws after it', async () => {
+test('runs the other hooks and keeps the result when a middleware hook throws after a call', async () => {
   const outer = new Recorder('outer');
   const thrown: unknown[] = [];
   const broken = {

@@ -21,7 +21,7 @@ async function failingChecks(life: NodeLifecycle, path: string): Promise<string[
   return names;
 }
 
-test('a start is over when all its steps are; until then the node is alive and not ready', async () => {
+test('reports live but not ready until all startup steps finish', async () => {
   const life = new NodeLifecycle();
   const reads = ['data_corruption', 'serializable_read', 'linearizable_read'];
   assert.equal(await failingChecks(life, '/startupz'), ['data_directory', 'log_replay', 'catch_up']);
@@ -48,7 +48,7 @@ test('a start is over when all its steps are; until then the node is alive and n
     assert.is(await failingChecks(life, path), undefined, path);
 });
 
-test('a node without a leader, with a full disk or told to stop is alive; only a failure asks for a restart', async () => {
+test('liveness fails only on a node failure, not without a leader, on a full disk or at shutdown', async () => {
   const service = new FakeService();
   const life = NodeLifecycle.of(service);
   service.store.leader = 0;
@@ -65,7 +65,7 @@ test('a node without a leader, with a full disk or told to stop is alive; only a
   assert.equal(await failingChecks(life, '/livez'), ['node_failure']);
 });
 
-test('however many ask, the node reads once; a read that fails is the reason', async () => {
+test('shares one read among concurrent health probes, and reports its error when it fails', async () => {
   const service = new FakeService();
   service.store.leader = 1;
   const life = NodeLifecycle.of(service);

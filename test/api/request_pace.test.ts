@@ -4,7 +4,7 @@ import { RequestPace } from '../../src/api/request_pace.ts';
 import { test } from '../suite.ts';
 import { TestTime } from '../test_time.ts';
 
-test('grows while requests are cheap, and shrinks at once when they get dear', async () => {
+test('starts more requests per event loop turn while they are fast, and fewer once they are slow', async () => {
   const time = new TestTime();
   let resume = (): void => undefined;
   const pace = new RequestPace(time.ports(), () => resume());

@@ -73,7 +73,7 @@ class SimulatedRead {
   }
 }
 
-test('an answer of any size is possible while little else is held, even one above the bound', async () => {
+test('allows a response above the memory budget when little else is buffered', async () => {
   const { budget, connect } = setup();
   connect('10.0.0.1').setOutput(MIB);
   const large = new SimulatedRead(connect('10.0.0.1'), 100 * MIB);
@@ -83,7 +83,7 @@ test('an answer of any size is possible while little else is held, even one abov
   assert.is(budget.heldBytes, MIB);
 });
 
-test('clients that do not read hold a share: smaller answers go on beside them, and other addresses have room for large ones', async () => {
+test('limits stalled clients to a share of the response budget, so others are still served', async () => {
   const { budget, connect } = setup();
   const stuck = Array.from({ length: 20 }, () => new SimulatedRead(connect('10.0.0.1'), 20 * MIB));
   await settled();
@@ -100,7 +100,7 @@ test('clients that do not read hold a share: smaller answers go on beside them, 
   assert.ok(watcher.mayAddTo(60_000), 'but never for good');
 });
 
-test('reads that wait go on in their order when others have read; clients that are known to read come first', async () => {
+test('resumes reads that wait for response memory in order, with active readers first', async () => {
   const { connect } = setup();
   const known = connect('10.0.0.1');
   new SimulatedRead(known, 10 * MIB).read();
@@ -122,7 +122,7 @@ test('reads that wait go on in their order when others have read; clients that a
   assert.ok(third.restarts < 5, `read ${third.restarts} times from the beginning`);
 });
 
-test('addresses take turns', async () => {
+test('shares the response memory budget round-robin among client addresses', async () => {
   const { connect } = setup();
   const made = async (): Promise<string> => {
     await settled();
@@ -137,7 +137,7 @@ test('addresses take turns', async () => {
   assert.is(await made(), 'xx-x');
 });
 
-test('large answers that are made at the same time all come to their end', async () => {
+test('completes all concurrent large responses under the response memory budget', async () => {
   const { budget, connect, time } = setup();
   const readings: SimulatedRead[] = [];
   let peak = 0;
@@ -166,7 +166,7 @@ test('large answers that are made at the same time all come to their end', async
   assert.ok(peak <= LIMIT, `${peak} bytes`);
 });
 
-test('who waits until the request times out is told OVERLOADED', async () => {
+test('returns OVERLOADED when a request times out waiting for response memory', async () => {
   const { connect, time, budget } = setup();
   new SimulatedRead(connect('10.0.0.1'), 24 * MIB);
   const late = new SimulatedRead(connect('10.0.0.1'), 20 * MIB, 1_000);
@@ -177,7 +177,7 @@ test('who waits until the request times out is told OVERLOADED', async () => {
   assert.equal([budget.waitingReads, budget.heldBytes, time.timers], [0, 24 * MIB, 0]);
 });
 
-test('a client that takes nothing for three seconds is closed if others wait for what it holds, and only then', async () => {
+test('disconnects a client stalled for 3 s only when others wait for its response memory', async () => {
   const { connect, time, closed, logged } = setup();
   const slow = connect('10.0.0.1', 'slow');
   new SimulatedRead(slow, 12 * MIB);
@@ -194,7 +194,7 @@ test('a client that takes nothing for three seconds is closed if others wait for
   assert.is(waiting.outcome, 'waits');
   assert.equal(logged, [
     {
-      message: 'closed a client that does not read its answers while others wait for memory',
+      message: 'disconnected a slow client to free the memory of its unread responses',
       address: '10.0.0.1',
       heldBytes: 10 * MIB,
       stalledMs: 60_500,
@@ -205,7 +205,7 @@ test('a client that takes nothing for three seconds is closed if others wait for
   assert.is(waiting.outcome, 'made');
 });
 
-test('a connection that ends gives everything back, and what it waits for ends', async () => {
+test('releases response memory and cancels pending waits when a connection closes', async () => {
   const { budget, connect, time } = setup();
   const gone = connect('10.0.0.1');
   new SimulatedRead(gone, 24 * MIB);

@@ -252,7 +252,7 @@ const APIS: readonly (readonly [name: string, dial: Dial, overloaded: string])[]
 ];
 
 for (const [name, dial, overloaded] of APIS) {
-  test(`${name}: answers that nobody reads stay within the bound, and others are answered beside them`, async () => {
+  test(`limits the memory of unread responses, and keeps serving other clients (${name})`, async () => {
     if (await skipUnlessLoopbackRange()) return;
     const lab = await start();
     const { answers } = lab;
@@ -276,7 +276,7 @@ for (const [name, dial, overloaded] of APIS) {
   });
 }
 
-test('watches and scans of clients that do not read are held back, and go on when they do', async () => {
+test('pauses watches and scans while the client does not read, and resumes them when it does', async () => {
   const lab = await start();
   const clients = await Promise.all(
     Array.from({ length: SLOW_CLIENTS }, async () => {

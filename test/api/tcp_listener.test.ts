@@ -17,7 +17,7 @@ import { frame, getFields, putFields, socketTurns, watchFields, withListener } f
 
 useVirtualTime({ paced: true });
 
-test('a put and a get are answered; a missing key reads as absent; the time-out is passed on', () =>
+test('the TCP listener serves put and get, reports a missing key, and forwards the timeout', () =>
   withListener(async (door, service, dial) => {
     const client = dial();
     await client.hello();
@@ -34,7 +34,7 @@ test('a put and a get are answered; a missing key reads as absent; the time-out 
     assert.is(door.connections(), 1);
   }));
 
-test('thousands of pipelined requests are all answered, in chunks cut anywhere', () =>
+test('answers thousands of pipelined TCP requests split at arbitrary byte boundaries', () =>
   withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello();
@@ -60,7 +60,7 @@ test('thousands of pipelined requests are all answered, in chunks cut anywhere',
     assert.ok(answers().every(({ opcode }) => opcode === OPCODE.RESULT));
   }));
 
-test('a connection lets others run after a few long requests', () =>
+test('yields to other TCP connections after a few slow requests', () =>
   withListener(async (_door, service, dial) => {
     let [inTurn, most] = [0, 0];
     service.before = () => {
@@ -76,7 +76,7 @@ test('a connection lets others run after a few long requests', () =>
     assert.ok(most <= 16, `${most} requests in one turn`);
   }));
 
-test('requests past the bound wait in the socket and are begun when others end', () =>
+test('leaves requests above the in-flight limit in the socket until others finish', () =>
   withListener(
     async (_door, service, dial) => {
       let release: () => void = () => {};
@@ -100,7 +100,7 @@ test('requests past the bound wait in the socket and are begun when others end',
     { maxRequestsPerConnection: 4 },
   ));
 
-test('an unknown opcode, a malformed payload and a foreign key space are errors of that request alone', () =>
+test('fails only the one request on an unknown opcode, malformed payload or wrong key space', () =>
   withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello();
@@ -125,7 +125,7 @@ test('an unknown opcode, a malformed payload and a foreign key space are errors 
     assert.is((await client.next(10)).opcode, OPCODE.RESULT);
   }));
 
-test('garbage, a wrong first frame, a second HELLO and an unknown version get an error and the connection is closed', () =>
+test('closes a TCP connection with an error on garbage, a bad handshake or an unknown version', () =>
   withListener(async (door, _service, dial) => {
     const garbage = dial();
     garbage.socket.write('GET / HTTP/1.1\r\n\r\n');
@@ -162,7 +162,7 @@ test('garbage, a wrong first frame, a second HELLO and an unknown version get an
     await until(() => door.connections() === 0);
   }));
 
-test('a frame above the limit is refused by its length alone', () =>
+test('rejects an oversized TCP frame by its length prefix', () =>
   withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello();
@@ -175,7 +175,7 @@ test('a frame above the limit is refused by its length alone', () =>
     await client.until(() => client.ended);
   }));
 
-test('an answer that is longer than the client takes becomes an error, and says that a write was applied', () =>
+test("returns an error when a response exceeds the client's limit, and flags an applied write", () =>
   withListener(async (_door, _service, dial) => {
     const client = dial();
     await client.hello(1024);
@@ -193,7 +193,7 @@ test('an answer that is longer than the client takes becomes an error, and says 
     assert.is((await client.nextError(3)).maybeApplied, true);
   }));
 
-test('errors of the service reach the client with code, flags and details; foreign errors are INTERNAL', () =>
+test('sends errors to TCP clients with code, flags and details, and unexpected ones as INTERNAL', () =>
   withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello();
@@ -216,7 +216,7 @@ test('errors of the service reach the client with code, flags and details; forei
     }
   }));
 
-test('a client that does not read is not served beyond the bound, and its neighbour is', () =>
+test('stops serving a TCP client that does not read at the buffer limit, and serves others', () =>
   withListener(
     async (_door, service, dial) => {
       const slow = dial();
@@ -240,7 +240,7 @@ test('a client that does not read is not served beyond the bound, and its neighb
     { maxQueuedBytesPerConnection: 64 * 1024 },
   ));
 
-test('a client that asks for much at once and reads it is never held back for good', () =>
+test('never stalls a TCP client that pipelines many requests and reads the responses', () =>
   withListener(
     async (_door, _service, dial) => {
       const client = dial();
@@ -255,7 +255,7 @@ test('a client that asks for much at once and reads it is never held back for go
     { maxQueuedBytesPerConnection: 64 * 1024 },
   ));
 
-test('a connection past the bound is told so and closed', () =>
+test('sends an error and closes a TCP connection above the connection limit', () =>
   withListener(
     async (door, _service, dial) => {
       const [first, second] = [dial(), dial()];
@@ -270,7 +270,7 @@ test('a connection past the bound is told so and closed', () =>
     { maxConnections: 2 },
   ));
 
-test('a client that never says HELLO is closed; one that falls silent is pinged and then closed', () =>
+test('disconnects a client that never sends HELLO, and an idle one after an unanswered ping', () =>
   withListener(
     async (door, _service, dial) => {
       const mute = dial();
@@ -295,7 +295,7 @@ test('a client that never says HELLO is closed; one that falls silent is pinged 
     { handshakeTimeoutMs: 100 },
   ));
 
-test('close says goodbye, lets running requests finish, ends streams and takes no new ones', () =>
+test('TCP shutdown sends GOAWAY, finishes running requests, ends streams and rejects new ones', () =>
   withListener(async (door, service, dial) => {
     let release: () => void = () => {};
     const gate = new Promise<void>((resolve) => {
@@ -323,7 +323,7 @@ test('close says goodbye, lets running requests finish, ends streams and takes n
     assert.is(door.connections(), 0);
   }));
 
-test('close does not wait for ever', () =>
+test('TCP listener shutdown waits only a limited time for running requests', () =>
   withListener(
     async (door, service, dial) => {
       service.before = () => new Promise<void>(() => {});
@@ -338,7 +338,7 @@ test('close does not wait for ever', () =>
     { closeTimeoutMs: 20 },
   ));
 
-test('an address that is taken is refused with its name', async () => {
+test('fails to listen and names the address when it is already in use', async () => {
   await withListener(async (door) => {
     const config = parseConfig({ door: { clientListen: door.address } });
     const service = new FakeService();

@@ -12,7 +12,7 @@ import { until } from '../waiting.ts';
 
 import { getFields, putFields, toStoredKey, watchFields, withListener } from './raw_client.ts';
 
-test('a scan streams pages of one revision as far as its credit goes, and can be cancelled', () =>
+test('streams scan pages at one revision up to the flow-control credit, and can be cancelled', () =>
   withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello();
@@ -81,7 +81,7 @@ test('a scan streams pages of one revision as far as its credit goes, and can be
     assert.is((await client.nextError(13)).code, 'COMPACTED');
   }));
 
-test('a page or an event that the client cannot take ends its stream; a single page can be cancelled while it is fetched', () =>
+test('ends a stream when a page or event is too large for the client, and cancels a page fetch', () =>
   withListener(async (door, service, dial) => {
     const client = dial();
     await client.hello(1024);
@@ -133,7 +133,7 @@ test('a page or an event that the client cannot take ends its stream; a single p
     assert.is((await other.next(9)).opcode, OPCODE.RESULT);
   }));
 
-test('a watch says from where it delivers, stops at the end of its credit, and goes on in order', () =>
+test('a TCP watch reports its start revision, pauses without credit, and resumes in order', () =>
   withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello();
@@ -164,7 +164,7 @@ test('a watch says from where it delivers, stops at the end of its credit, and g
     await until(() => service.store.watcherCount === 0);
   }));
 
-test('a revision larger than a frame arrives in parts', () =>
+test('splits a watch revision that is larger than a TCP frame', () =>
   withListener(async (_door, service, dial) => {
     const client = dial();
     await client.hello(4096);

@@ -14,7 +14,7 @@ import { test } from '../suite.ts';
 import { turns } from '../waiting.ts';
 import { FakeService } from './fake_service.ts';
 
-test('refuses a contender past the limit of its node, until others have left', async () => {
+test('rejects a lock waiter above the per-node limit until others leave', async () => {
   const [service, ports] = [new FakeService(), realPorts()];
   let fail = (_: KvError): void => undefined;
   const written = new Promise<never>((_, reject) => (fail = reject));
@@ -31,7 +31,7 @@ test('refuses a contender past the limit of its node, until others have left', a
   assert.is(await acquire(), 'NO_LEADER');
 });
 
-test('a range that waits for its next page has let go of the last one', async () => {
+test('releases the previous page of a range while it waits for the next one', async () => {
   const service = new FakeService();
   for (const name of ['a', 'b', 'c'])
     service.store.apply(decodeCommand(encodePut(name, key(name), 0, 0, 0, 0)));

@@ -29,7 +29,7 @@ async function withWildcard(
   }
 }
 
-test('clients of etcd are told the address by which they came, over gRPC and as JSON', () =>
+test('advertises the dialed address to etcd clients when listening on a wildcard address', () =>
   withWildcard(async (_server, port, peerPort) => {
     for (const host of (await skipUnlessLoopbackRange()) ? ['127.0.0.1'] : ['127.0.0.1', '127.0.0.2']) {
       const answer = await fetch(`http://${host}:${port}/v3/cluster/member/list`, {

@@ -13,7 +13,7 @@ import { startServer } from '../../src/server.ts';
 import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 
-test('members and statuses have the address by which the client came', async () => {
+test('advertises the dialed address to TCP clients when listening on a wildcard address', async () => {
   if (await skipUnlessLoopbackRange()) return;
   const path = mkdtempSync(join(tmpdir(), 'kvorum-wildcard-'));
   const door = { clientListen: '0.0.0.0:0', peerListen: '0.0.0.0:0' };

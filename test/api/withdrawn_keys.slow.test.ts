@@ -68,7 +68,7 @@ async function httpWatch(url: string, token: string, body?: object): Promise<{ e
 }
 
 for (const [name, { publish, claims }] of Object.entries(SOURCES))
-  test(`ends connections and watches when ${name} withdraws their key, and keeps the others`, async () => {
+  test(`ends only the affected connections and watches when ${name} withdraws a JWT signing key`, async () => {
     const directory = temporaryDirectory();
     const node = await startTestServer({ auth: await publish(directory, [old, next]) });
     const stores: Store[] = [];

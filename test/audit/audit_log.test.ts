@@ -23,7 +23,7 @@ function keyPair(kind: 'ec' | 'ed25519') {
   return { signer: new HeadSigner(secret, 'key.pem'), verifier: new HeadVerifier(open, 'public.pem') };
 }
 
-test('records are written together, in order, and go on after a restart', async () => {
+test('writes audit records in ordered batches, and continues the log after a restart', async () => {
   const lab = new AuditLab();
   const log = await lab.open();
   const writesBefore = lab.disk.counts.get('write') ?? 0;
@@ -49,7 +49,7 @@ test('records are written together, in order, and go on after a restart', async 
   assert.is((await verifyLog(lab.disk, FOLDER)).sound, true);
 });
 
-test('one folder has one writer', async () => {
+test('allows only one writer per audit log directory', async () => {
   const lab = new AuditLab();
   const log = await lab.open();
   assert.is(await codeOf(() => lab.open()), 'LOCKED');
@@ -57,7 +57,7 @@ test('one folder has one writer', async () => {
   await (await lab.open()).close();
 });
 
-test('records wait for a full disk; those that find no room are counted, and the log says so when it goes on', async () => {
+test('buffers audit records while the disk is full, and logs how many were dropped', async () => {
   const lab = new AuditLab({ bufferBytes: 64 * 1024 });
   const log = await lab.open();
   log.add('put', put('before'));
@@ -87,7 +87,7 @@ test('records wait for a full disk; those that find no room are counted, and the
   assert.is(lab.logger.messagesAt('error').length, 1);
 });
 
-test('a disk that is full at the start, and one that fails at any operation, cost no record', async () => {
+test('loses no audit record when the disk is full at startup or any disk operation fails', async () => {
   for (let operation = 1; operation <= 12; operation++) {
     const lab = new AuditLab({ fileSizeBytes: 300, maxFiles: 2 });
     lab.disk.failAt(operation);
@@ -104,7 +104,7 @@ test('a disk that is full at the start, and one that fails at any operation, cos
   }
 });
 
-test('a line that a crash has torn is put right, and what was left of it stays in the log', async () => {
+test('repairs an audit log line torn by a crash, and preserves the fragment', async () => {
   const lab = new AuditLab();
   await lab.fill(3);
   const whole = await lab.text('audit-001.jsonl');
@@ -127,7 +127,7 @@ test('a line that a crash has torn is put right, and what was left of it stays i
   }
 });
 
-test('a power failure at any operation leaves a log that goes on', async () => {
+test('continues the audit log after a power failure at any disk operation', async () => {
   for (let operation = 1; operation <= 14; operation++) {
     const lab = new AuditLab({ fileSizeBytes: 400 });
     lab.disk.crashAt(operation);
@@ -146,7 +146,7 @@ test('a power failure at any operation leaves a log that goes on', async () => {
   }
 });
 
-test('files end by size and by day; the oldest are removed, and the log says which', async () => {
+test('rotates audit files by size and by day, and records which old files it deletes', async () => {
   const lab = new AuditLab({ fileSizeBytes: 2_000, maxFiles: 3 });
   await lab.fill(900);
   assert.is((await lab.fileNames()).length, 3);
@@ -173,7 +173,7 @@ test('files end by size and by day; the oldest are removed, and the log says whi
   assert.is((await verifyLog(small.disk, FOLDER)).sound, true);
 });
 
-test('a first file that somebody else removed is missed', async () => {
+test('audit verification reports a missing file when the first one was deleted externally', async () => {
   const lab = new AuditLab({ fileSizeBytes: 2_000 });
   await lab.fill(500);
   await lab.disk.remove(`${FOLDER}/audit-001.jsonl`);
@@ -185,7 +185,7 @@ test('a first file that somebody else removed is missed', async () => {
 });
 
 for (const kind of ['ec', 'ed25519'] as const) {
-  test(`with a key of kind ${kind} the log is signed at its start, every minute, every 1,000 records and at its end`, async () => {
+  test(`signs the audit log at start, every minute, every 1,000 records and at close (${kind} key)`, async () => {
     const { signer, verifier } = keyPair(kind);
     const lab = new AuditLab({}, signer);
     const log = await lab.open();

@@ -74,7 +74,7 @@ const put = (name: string): PutOp => ({
   ignoreLease: false,
 });
 
-test('a write has its keys, its revision and who asked from where', () => {
+test('audits a write with its keys, revision, user and client address', () => {
   const { log, middleware } = setup();
   const request = encodeCommand({ type: 'write', id: ID, operation: put('a "b"') });
   const caller = callerOf('rest', { remoteAddress: '10.0.0.7', certificateName: 'ann' });
@@ -100,7 +100,7 @@ test('a write has its keys, its revision and who asked from where', () => {
   assert.is(log.last.result, 'QUOTA_EXCEEDED');
 });
 
-test('a transaction lists what it wrote, apart from what it looked at, up to a bound', () => {
+test('audits the written and the read keys of a transaction separately, up to a limit', () => {
   const { write } = setup();
   const compare: Compare = {
     target: 'value',
@@ -133,7 +133,7 @@ test('a transaction lists what it wrote, apart from what it looked at, up to a b
   assert.equal([keys.length, more], [16, 984]);
 });
 
-test('lists only the keys of the executed branch when transactions are nested', () => {
+test('audits only the keys of the executed branch when transactions are nested', () => {
   const { write } = setup();
   const nested = (name: string, ...more: Operation[]) =>
     ({
@@ -148,7 +148,7 @@ test('lists only the keys of the executed branch when transactions are nested', 
   assert.equal(write(txn, answer).keys, ['a-then', 'b-then', 'c-else', 'd-else']);
 });
 
-test('records a copy of the log at its start, when it goes back, and once a minute', () => {
+test("audits a backup's Raft log reads at the start, on a rewind, and once a minute", () => {
   const { log, middleware, clock } = setup();
   const caller = callerOf('kvorum', {});
   const isRecorded = (from: number, count: number, more: Partial<ServiceCall> = {}): boolean => {
@@ -169,7 +169,7 @@ test('records a copy of the log at its start, when it goes back, and once a minu
   assert.ok(isRecorded(9, 1, { identity: { ...ANN, user: 'bob' } }), 'another user');
 });
 
-test('records protocol and address when a certificate names no user', () => {
+test('audits the protocol and address when a client certificate names no user', () => {
   const { log, clock } = setup();
   const identifyCertificate = (): never => {
     throw new KvError('UNAUTHENTICATED', 'no such user');
@@ -181,7 +181,7 @@ test('records protocol and address when a certificate names no user', () => {
   assert.equal([user, door, address, certificate], ['eve', 'grpc', '10.0.0.7', 'eve']);
 });
 
-test('no password, token or value is recorded, whatever the call', () => {
+test('never writes a password, token or value to the audit log', () => {
   const { log, middleware } = setup({ reads: true });
   const requests: Record<string, unknown> = {
     'auth.identify': SECRET,
@@ -208,7 +208,7 @@ test('no password, token or value is recorded, whatever the call', () => {
   assert.not.match(log.texts.join('\n'), SECRET);
 });
 
-test('a granted action is told from a key of the same name', () => {
+test('distinguishes a granted admin action from a key of the same name in the audit log', () => {
   const { log, middleware } = setup();
   const grants = [
     actionGrant('members'),
@@ -224,7 +224,7 @@ test('a granted action is told from a key of the same name', () => {
   ]);
 });
 
-test('reads are recorded if that is wanted, or if they were denied; keep-alives are counted', () => {
+test('audits reads only when enabled or denied, and counts keep-alives', () => {
   const get = call('get', { key: key('a') });
   for (const reads of [false, true]) {
     const { log, middleware, clock } = setup({ reads });
@@ -243,7 +243,7 @@ test('reads are recorded if that is wanted, or if they were denied; keep-alives 
   }
 });
 
-test('where the log is required, what cannot be recorded is rejected before it is done', () => {
+test('rejects a call before running it when auditing is required and cannot record it', () => {
   const { log, middleware } = setup({ required: true });
   log.accepts = false;
   const rejected = (operation: string): unknown => {
@@ -262,7 +262,7 @@ test('where the log is required, what cannot be recorded is rejected before it i
   assert.is(rejected('write'), undefined);
 });
 
-test('different keys are told apart, however long or strange they are', () => {
+test('keeps different keys distinct in the audit log, even long or binary ones', () => {
   const keys = [
     'a',
     'é\u202e',
@@ -285,7 +285,7 @@ test('different keys are told apart, however long or strange they are', () => {
   for (const text of shown) assert.ok(text.length < 450);
 });
 
-test('writes are recorded after their answers, but before any later call and at a flush', () => {
+test('writes the audit record after the response, but before any later call and on flush', () => {
   const { log, clock } = setup();
   const later: (() => void)[] = [];
   const afterAnswers = (run: () => void) => later.push(run);

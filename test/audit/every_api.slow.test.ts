@@ -33,7 +33,7 @@ const readRecords = (folder: string): Row[] =>
     .map((line) => JSON.parse(line));
 
 if (binaries !== undefined)
-  test('who, by which door and from where; no value, password or token', async () => {
+  test('audits user, API and client address on every API, but no value, password or token', async () => {
     const nats = await NatsServer.start(binaries['nats-server']);
     const [folder, path] = [join(temporaryDirectory(), 'audit'), temporaryDirectory()];
     const { privateKey, publicKey } = generateKeyPairSync('ed25519');
@@ -167,11 +167,11 @@ if (binaries !== undefined)
     const head = await kvorum(['audit', 'head', folder]);
     const foreign = `${'0'.repeat(64)}:${records.length + 5}`;
     const cut = await kvorum(['audit', 'verify', folder, '--head', head.stdout.trim(), '--head', foreign]);
-    assert.equal([cut.status, /once had record/.test(cut.stdout)], [1, true]);
+    assert.equal([cut.status, /the saved head is record/.test(cut.stdout)], [1, true]);
     assert.is((await kvorum(['audit', 'verify', join(folder, 'none')])).status, 2);
   });
 
-test('a folder that another node has, or a key that others can read, keeps a server from starting', async () => {
+test('refuses to start when the audit directory is in use or others can read the signing key', async () => {
   const folder = temporaryDirectory();
   const start = (audit: object) =>
     startServer({

@@ -44,7 +44,7 @@ const MISHAPS: Readonly<Record<string, (file: string, directory: string) => void
 
 // Windows does not let other programs move open files.
 for (const [name, mishap] of process.platform === 'win32' ? [] : Object.entries(MISHAPS))
-  test(`logs an error and continues in a new file when ${name}`, async () => {
+  test(`logs an error and continues the audit log in a new file when ${name}`, async () => {
     const { log, logger, directory, file, open, until, has } = await openOnDisk();
     mishap(file, directory);
     log.add('put', put('after'));
@@ -56,7 +56,7 @@ for (const [name, mishap] of process.platform === 'win32' ? [] : Object.entries(
     assert.is((await verifyLog(new NodeDisk(), directory)).sound, name.includes('copy'));
   });
 
-test('notices the loss when idle, and verifies again when the file is put back', async () => {
+test('detects a lost audit file while idle, and verifies again once the file is restored', async () => {
   const { log, directory, file, until, has } = await openOnDisk();
   fs.renameSync(file, `${file}.1`);
   await until('a new file', () => has('audit-002.jsonl', 'file lost'));
@@ -65,7 +65,7 @@ test('notices the loss when idle, and verifies again when the file is put back',
   assert.is((await verifyLog(new NodeDisk(), directory)).sound, true);
 });
 
-test('stops accepting calls while the folder cannot be created again', async () => {
+test('stops accepting calls while the audit directory cannot be recreated', async () => {
   const { log, directory, until, has } = await openOnDisk();
   fs.rmSync(directory, { recursive: true });
   fs.writeFileSync(directory, '');
@@ -76,7 +76,7 @@ test('stops accepting calls while the folder cannot be created again', async () 
   await log.close();
 });
 
-test('keeps the records that wait for a full disk when the file is removed to free space', async () => {
+test('keeps buffered audit records when the file is deleted to free a full disk', async () => {
   const lab = new AuditLab();
   await lab.fill(3);
   const log = await lab.open();
@@ -96,7 +96,7 @@ test('keeps the records that wait for a full disk when the file is removed to fr
   );
 });
 
-test('continues to remove old files when one of them is gone already', async () => {
+test('continues to prune old audit files when one is already gone', async () => {
   const lab = new AuditLab({ maxFiles: 2 });
   const log = await lab.open();
   for (let day = 1; day <= 5; day++) {

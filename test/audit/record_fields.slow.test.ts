@@ -148,7 +148,7 @@ async function callEtcd(transport: EtcdTransport, [method, json, name]: NonNulla
 }
 
 if (binaries !== undefined)
-  test('records user, protocol, address and what was set when a call comes over any protocol', async () => {
+  test('audits user, protocol, address and the changed fields for calls on every protocol', async () => {
     const nats = await NatsServer.start(binaries['nats-server']);
     const directory = temporaryDirectory();
     const one = await startTestServer({ nats: { servers: nats.address }, audit: { directory } });

@@ -68,7 +68,7 @@ async function linePositions(lab: AuditLab): Promise<LinePosition[]> {
 }
 
 for (const [name, damage] of Object.entries(DAMAGES)) {
-  test(`a line that was ${name} is found`, async () => {
+  test(`audit verification detects a line that was ${name}`, async () => {
     const lab = new AuditLab({ fileSizeBytes: 9_000 });
     await lab.fill(RECORDS);
     const whole = new Map<string, string>();
@@ -101,7 +101,7 @@ for (const [name, damage] of Object.entries(DAMAGES)) {
   });
 }
 
-test('an end that was cut off is found by a head that was noted before', async () => {
+test('detects a truncated audit log by comparing it with a previously saved head', async () => {
   const lab = new AuditLab({ fileSizeBytes: 9_000 });
   await lab.fill(RECORDS);
   const head = await readHead(lab.disk, FOLDER);
@@ -113,14 +113,14 @@ test('an end that was cut off is found by a head that was noted before', async (
   await lab.replace(last, `${lines.slice(0, -1).join('\n')}\n`);
   assert.is((await verifyLog(lab.disk, FOLDER)).sound, true);
   const cut = await verifyLog(lab.disk, FOLDER, { heads });
-  assert.match(cut.problems[0]?.message ?? '', `once had record ${head.sequence}`);
+  assert.match(cut.problems[0]?.message ?? '', `the saved head is record ${head.sequence}`);
   await lab.disk.remove(`${FOLDER}/${last}`);
   assert.is((await verifyLog(lab.disk, FOLDER, { heads })).problems[0]?.kind, 'cut off');
   const foreign: ChainedRecord = { sequence: 5, hash: 'f'.repeat(64) };
   assert.is((await verifyLog(lab.disk, FOLDER, { heads: [foreign] })).problems[0]?.kind, 'wrong head');
 });
 
-test('a log that was made anew without the key is found, signatures left out or copied', async () => {
+test('detects an audit log forged without the key, with signatures omitted or copied', async () => {
   const { privateKey, publicKey } = generateKeyPairSync('ed25519');
   const signer = new HeadSigner(privateKey.export({ type: 'pkcs8', format: 'pem' }), 'key');
   const keys = [new HeadVerifier(publicKey.export({ type: 'spki', format: 'pem' }), 'key')];

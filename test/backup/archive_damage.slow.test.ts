@@ -58,7 +58,7 @@ async function buildArchive(lab: ClusterLab): Promise<MemoryTarget> {
   return target;
 }
 
-test('a restore is exact or refused, and names what is left, when any one object is lost', () =>
+test('restores exact data, or refuses and lists what remains, when any backup object is lost', () =>
   withLab(1, async (lab) => {
     const sound = await buildArchive(lab);
     const liveLog = namesOf(sound, /\.log$/).slice(2);
@@ -75,23 +75,23 @@ test('a restore is exact or refused, and names what is left, when any one object
         const revision = Number(/use --revision (\d+)/.exec(message)?.[1]);
         assert.equal((await restoreKeys(target, { revision })).keys, KEYS.slice(0, 2 + at), message);
         const timeMs = (await readArchiveStatus(target))!.progress!.confirmedMs;
-        assert.match((await failureOf(restoreKeys(target, { timeMs }))).message, "can't go back");
+        assert.match((await failureOf(restoreKeys(target, { timeMs }))).message, 'cannot restore to');
         assert.is((await problemsOf(target)).length, 1, `${name} ${fault}`);
         if (fault === 'gone') assert.match((await statusProblems(target)).join(), 'missing or damaged');
       }
   }));
 
-test('a restore says which damaged snapshot it has replaced by an older one', () =>
+test('names the corrupt snapshot when a restore falls back to an older one', () =>
   withLab(1, async (lab) => {
     const target = await buildArchive(lab);
     const part = namesOf(target, /\.part$/).at(-1)!;
     inflict(target, part, 'damaged');
     const { keys, notes } = await restoreKeys(target);
-    assert.equal([keys, notes], [KEYS, [`skipped an unusable object: ${part}: the checksum is wrong`]]);
+    assert.equal([keys, notes], [KEYS, [`skipped an unusable object: ${part}: checksum mismatch`]]);
   }));
 
 for (const when of ['runs', 'is stopped'])
-  test(`notices within a minute and heals when an object is lost while the archiver ${when}`, () =>
+  test(`repairs the backup within a minute when an object is lost while the archiver ${when}`, () =>
     withLab(1, async (lab) => {
       const sound = await buildArchive(lab);
       const logs = namesOf(sound, /\.log$/);
@@ -139,7 +139,7 @@ async function waitForAudit(target: MemoryTarget): Promise<void> {
   await until(() => target.listings.slice(before).filter((prefix) => prefix === 'parts/').length >= 2);
 }
 
-test('one of two archivers stands by again when the lease is deleted and both hold its term', () =>
+test('returns one of two active archivers to standby after their lease object is deleted', () =>
   withLab(1, async (lab) => {
     const target = new MemoryTarget();
     const first = startArchiver(target, new LabSource(lab));
@@ -152,7 +152,7 @@ test('one of two archivers stands by again when the lease is deleted and both ho
     assert.ok(first.logger.messagesAt('warn').includes('another archiver has taken the lease'));
   }));
 
-test('fails visibly until a quiet store has a snapshot again when its only one is gone', () =>
+test("reports a failure until a new snapshot exists when an idle store's only one is lost", () =>
   withLab(1, async (lab) => {
     await put(lab, KEYS);
     const target = new MemoryTarget();
@@ -163,9 +163,9 @@ test('fails visibly until a quiet store has a snapshot again when its only one i
     };
     for (const name of namesOf(target, /^(generations|parts)/)) target.objects.delete(name);
     const says = async (): Promise<boolean> =>
-      /a new snapshot is due/.test((await statusProblems(target)).join());
+      /taking a new snapshot/.test((await statusProblems(target)).join());
     await until(says, 'the status to say so', MINUTE_MS);
-    assert.match(running.archiver.problem, 'a new snapshot is due');
+    assert.match(running.archiver.problem, 'taking a new snapshot');
     target.beforePut = () => undefined;
     await until(async () => (await statusProblems(target)).length === 0, 'healing', WAIT_MS);
     await running.stop();
@@ -173,7 +173,7 @@ test('fails visibly until a quiet store has a snapshot again when its only one i
     assert.is(namesOf(target, /history/).length, 2);
   }));
 
-test('writes the only snapshot of a quiet store again before a lifecycle rule expires it', () =>
+test('rewrites the only snapshot of an idle store before a bucket lifecycle rule expires it', () =>
   withLab(1, async (lab) => {
     await put(lab, KEYS);
     const target = new MemoryTarget();
@@ -193,7 +193,7 @@ test('writes the only snapshot of a quiet store again before a lifecycle rule ex
     assert.equal((await restoreKeys(target)).keys, KEYS);
   }));
 
-test('keeps a sound snapshot when retention runs and the newer ones are damaged', () =>
+test('keeps an intact snapshot when retention runs and the newer ones are corrupt', () =>
   withLab(1, async (lab) => {
     const target = await buildArchive(lab);
     const running = startArchiver(target, new LabSource(lab), { snapshotEveryMs: 1 });
@@ -212,7 +212,7 @@ const auditOf = (target: MemoryTarget, rereadBytesPerDay?: number): ArchiveAudit
     ...{ snapshotEveryMs: DAY_MS, keepMs: undefined, onDamage: () => undefined },
   });
 
-test('reads a bounded amount in each round, and every object in time', () =>
+test('verifies a bounded amount of the backup per round and every object eventually', () =>
   withLab(1, async (lab) => {
     const target = new MemoryTarget();
     await archiveOnce(target, new LabSource(lab), keyNames(0, 12));

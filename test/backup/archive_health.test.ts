@@ -38,7 +38,7 @@ const problems = (
 ): readonly string[] =>
   healthOf(coverageOf(listingOf(names), { status }), status, { nowMs, maxLagMs: 120_000 }).problems;
 
-test('an archive is fine while its archiver is heard and has everything, however long nothing was written', () => {
+test('reports a healthy backup when the archiver is alive and caught up, however idle the store', () => {
   assert.equal(problems([snapshot, log], STATUS), []);
   assert.is(
     healthOf(coverageOf(listingOf([snapshot, log]), { status: STATUS }), STATUS, { nowMs: 0, maxLagMs: 1 })
@@ -47,17 +47,17 @@ test('an archive is fine while its archiver is heard and has everything, however
   );
 });
 
-test('each thing that is wrong is said', () => {
+test('lists each problem of an unhealthy backup in its status', () => {
   assert.equal(problems([], undefined), [
     'there is no snapshot: nothing can be restored',
-    'nobody has archived here',
+    'no archiver has written to this location',
   ]);
   assert.equal(problems([snapshot, log], STATUS, 2_400_000), [
-    'the archiver host:1 was last heard 6 min 40 s ago',
+    'the archiver host:1 last renewed its lease 6 min 40 s ago',
     'the archive is 6 min 40 s behind',
   ]);
   assert.equal(problems([snapshot, log], { ...STATUS, released: true }), [
-    'no archiver runs: the last one, host:1, was stopped',
+    'no archiver is running: the last one, host:1, was stopped',
   ]);
   const failing = { ...STATUS, progress: { ...progress, problem: 'the disk is full' } };
   assert.equal(problems([snapshot, log], failing), ['the disk is full']);
@@ -65,7 +65,7 @@ test('each thing that is wrong is said', () => {
   assert.ok(problems([snapshot, log], newer).includes('the newest generation has no snapshot yet'));
 });
 
-test('Prometheus is told how far behind the archive is, at an address of its own', async () => {
+test("exposes the backup lag to Prometheus on the archiver's own listener", async () => {
   const text = backupMetrics(
     { ...STANDBY, state: 'archiving', progress: { ...progress, clusterIndex: 12 } },
     2_005_000,
@@ -90,7 +90,7 @@ test('Prometheus is told how far behind the archive is, at an address of its own
   server.close();
 });
 
-test('is ready only when it archives or stands by without a problem', async () => {
+test('reports the archiver as ready only when it is active or on standby without a problem', async () => {
   const views = [
     [STANDBY, 200],
     [{ ...STANDBY, state: 'archiving', progress }, 200],

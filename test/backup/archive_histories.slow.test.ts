@@ -78,7 +78,7 @@ for (const hidesLineage of [false, true]) {
   const nodes = hidesLineage ? 'without marks' : 'with marks';
 
   for (const logged of [[], ['a1', 'a2']])
-    test(`begins an unrelated generation when a cluster ${nodes} is founded again after ${logged.length} segments`, async () => {
+    test(`starts a new backup generation when a cluster ${nodes} is recreated (${logged.length} segments)`, async () => {
       const target = new MemoryTarget();
       const first = await start(undefined, hidesLineage);
       await put(first.lab, ['a0']);
@@ -95,7 +95,7 @@ for (const hidesLineage of [false, true]) {
       assert.equal(await problemsOf(target), []);
     });
 
-  test(`begins a generation when a node ${nodes} is rolled back while the archiver runs`, async () => {
+  test(`starts a new backup generation when a node ${nodes} is rolled back during archiving`, async () => {
     const target = new MemoryTarget();
     const [source, copy] = await startWithCopy(hidesLineage);
     const running = startArchiver(target, source);
@@ -115,7 +115,7 @@ for (const hidesLineage of [false, true]) {
     assert.match(notes.join('\n'), /^using generation 2 .*\ngeneration 1 .* lacks.*--generation 1$/);
   });
 
-  test(`continues an archive without records when a node ${nodes} has only restarted`, async () => {
+  test(`continues a backup that has no history records when a node ${nodes} only restarted`, async () => {
     for (const logged of [[], ['a1']]) {
       const target = new MemoryTarget();
       const [source] = await startWithCopy(true);
@@ -130,7 +130,7 @@ for (const hidesLineage of [false, true]) {
   });
 }
 
-test('begins a generation when a machine is rolled back with its memory, which keeps the mark', async () => {
+test('starts a new backup generation when a machine is rolled back together with its memory', async () => {
   const target = new MemoryTarget();
   const [first, copy] = await startWithCopy();
   await archiveOnce(target, first, ['a1']);
@@ -145,7 +145,7 @@ test('begins a generation when a machine is rolled back with its memory, which k
   assert.equal(await keysOf(target), ['b1', 'b2', 'base']);
 });
 
-test('covers no time before a generation began, and the idle time until it ended', async () => {
+test('treats a backup generation as restorable from its start to its end, idle time included', async () => {
   const target = new MemoryTarget();
   const source = await start();
   await put(source.lab, ['precious']);
@@ -161,7 +161,7 @@ test('covers no time before a generation began, and the idle time until it ended
   const isRefused = async (): Promise<void> =>
     assert.match(
       (await failureOf(restoreKeys(target, { generation: '2', timeMs }))).message,
-      "can't go back",
+      'cannot restore to',
     );
   await isRefused();
   assert.ok((await new ArchiveReader(target).coverage()).stretches[1]!.fromMs > timeMs, 'as status shows it');
@@ -169,7 +169,7 @@ test('covers no time before a generation began, and the idle time until it ended
   await isRefused();
 });
 
-test('takes the generation that held the store at the time when a cluster was restored to an earlier point', async () => {
+test('picks the backup generation that was live at the target time after an earlier restore', async () => {
   const target = new MemoryTarget();
   await archiveOnce(target, await start(), ['a1', 'a2']);
   const timeMs = (await new ArchiveReader(target).plan()).to.timeMs;
@@ -180,14 +180,14 @@ test('takes the generation that held the store at the time when a cluster was re
   assert.not.match((await statusProblems(target)).join(), 'unrelated');
 });
 
-test('relates a restored cluster to a generation without marks', async () => {
+test('links a restored cluster to a backup generation that has no history markers', async () => {
   const target = new MemoryTarget();
   await archiveOnce(target, await start(undefined, true), ['a1']);
   await archiveOnce(target, await start((await restoreNode(target, {})).disk), ['b1']);
   assert.equal(await keysOf(target), ['a1', 'b1']);
 });
 
-test('raises the revision beyond every generation when an earlier point is restored', async () => {
+test('raises the revision above every backup generation when an earlier point is restored', async () => {
   const target = new MemoryTarget();
   await archiveOnce(target, await start(), ['a1', 'a2']);
   const restored = await restoreNode(target, {});
@@ -197,17 +197,17 @@ test('raises the revision beyond every generation when an earlier point is resto
   assert.is((await restoreNode(target, { generation: '1' }, 0)).revision, 1_005);
 });
 
-test('does not fill a lost end from another generation that used the same revisions', async () => {
+test("does not fill a backup's lost end from another generation with the same revisions", async () => {
   const target = new MemoryTarget();
   const [first, copy] = await startWithCopy();
   await archiveOnce(target, first, ['a1', 'a2']);
   await archiveOnce(target, await start(copy), ['b1']);
   target.objects.delete([...target.objects.keys()].findLast((name) => name.endsWith('.log'))!);
-  assert.match((await failureOf(restoreKeys(target, { revision: 3 }))).message, "can't go back");
+  assert.match((await failureOf(restoreKeys(target, { revision: 3 }))).message, 'cannot restore to');
   assert.match((await failureOf(restoreKeys(target))).message, 'use --generation 2 --revision 2');
 });
 
-test('retention keeps the last state of a generation unless a later one continues it', async () => {
+test('retains the last state of a backup generation unless a later one continues it', async () => {
   const target = new MemoryTarget();
   await archiveOnce(target, await start(), ['other']);
   await archiveOnce(target, await start(), ['a1', 'a2']);
@@ -234,7 +234,7 @@ function deleteObjects(target: MemoryTarget, pattern: RegExp): void {
 }
 
 for (const isContinued of [false, true])
-  test(`reports an older generation that lost its only snapshot when the next is ${isContinued ? 'restored from it' : 'unrelated'}`, async () => {
+  test(`reports an old backup generation that lost its only snapshot when the next is ${isContinued ? 'restored from it' : 'unrelated'}`, async () => {
     const target = new MemoryTarget();
     const first = await start();
     await put(first.lab, ['a1']);
@@ -250,7 +250,7 @@ for (const isContinued of [false, true])
     assert.equal(await problemsOf(target), []);
   });
 
-test('names a way that works to drop the newest generation when only the lease is left of it', async () => {
+test('suggests a working remedy when only the lease is left of the newest backup generation', async () => {
   const target = new MemoryTarget();
   const source = await start();
   await archiveOnce(target, source, ['a1']);
@@ -265,7 +265,7 @@ test('names a way that works to drop the newest generation when only the lease i
   assert.equal([await keysOf(target), await problemsOf(target)], [['a1', 'a2'], []]);
 });
 
-test('lists the generations by history when it refuses to choose', async () => {
+test('lists the backup generations by cluster history when a restore is ambiguous', async () => {
   const target = new MemoryTarget();
   await archiveOnce(target, await start(), ['a1']);
   await archiveOnce(target, await start(), ['other']);
@@ -280,7 +280,7 @@ test('lists the generations by history when it refuses to choose', async () => {
   ]);
 });
 
-test('a standby archiver fails visibly when the lease holder archives another cluster', async () => {
+test('reports an error on a standby archiver when the active one backs up another cluster', async () => {
   const target = new MemoryTarget();
   const source = await start();
   const active = startArchiver(target, source);

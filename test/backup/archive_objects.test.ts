@@ -48,7 +48,7 @@ const assertRejects = async (work: Promise<unknown>, code: string, words: RegExp
   assert.match((error as KvError).message, words);
 };
 
-test('names carry what a listing has to say, in characters that every store and signature takes as they are', () => {
+test('encodes backup metadata in object names with characters safe for any object store', () => {
   assert.is(
     segmentName(segment),
     'generations/00000003-ffffffffffffffff/log/0000000000000007-0000000000000009.r12.t1000-2000.e4.log',
@@ -64,7 +64,7 @@ test('names carry what a listing has to say, in characters that every store and 
   }
 });
 
-test('what was sealed comes back: plain, compressed, encrypted, and both', async () => {
+test('round-trips a backup object that is plain, compressed, encrypted or both', async () => {
   const key = encryptionKeyOf(new Uint8Array(32).fill(7));
   const content = Buffer.from('a text that repeats itself, '.repeat(100));
   for (const compress of [false, true]) {
@@ -77,7 +77,7 @@ test('what was sealed comes back: plain, compressed, encrypted, and both', async
   }
 });
 
-test('damage anywhere, another name, another kind and another key are found', async () => {
+test('rejects a backup object that is corrupt, renamed, of another kind or under another key', async () => {
   const key = encryptionKeyOf(new Uint8Array(32).fill(7));
   const options = { compress: true, key, random };
   const sealed = Buffer.from(await sealObject('a', KIND_LOG, Buffer.from('content'), options));
@@ -87,14 +87,14 @@ test('damage anywhere, another name, another kind and another key are found', as
     await assertRejects(openObject('a', KIND_LOG, damaged, key), 'CORRUPT', /^a: /);
     await assertRejects(openObject('a', KIND_LOG, sealed.subarray(0, at), key), 'CORRUPT', /^a: /);
   }
-  await assertRejects(openObject('b', KIND_LOG, sealed, key), 'CORRUPT', /another name/);
-  await assertRejects(openObject('a', KIND_PART, sealed, key), 'CORRUPT', /another kind/);
+  await assertRejects(openObject('b', KIND_LOG, sealed, key), 'CORRUPT', /modified or renamed/);
+  await assertRejects(openObject('a', KIND_PART, sealed, key), 'CORRUPT', /type does not match its name/);
   await assertRejects(openObject('a', KIND_LOG, sealed, undefined), 'CONFIG_INVALID', /--encrypt-key-file/);
   const other = encryptionKeyOf(new Uint8Array(32).fill(8));
   await assertRejects(openObject('a', KIND_LOG, sealed, other), 'CONFIG_INVALID', /another key/);
 });
 
-test('a key file holds 32 bytes as people and tools save them', () => {
+test('reads a 32-byte encryption key from a file in the common encodings', () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-key-'));
   try {
     const bytes = Buffer.from(Array.from({ length: 32 }, (_, at) => at * 5));
@@ -128,7 +128,7 @@ test('a key file holds 32 bytes as people and tools save them', () => {
   }
 });
 
-test('a segment holds the entries that its name says, or is refused', () => {
+test('rejects an archived log segment whose entries do not match its name', () => {
   const content = encodeSegment({ previousTerm: 1, entries });
   const decoded = decodeSegment(segment, content);
   assert.is(decoded.previousTerm, 1);
@@ -136,7 +136,7 @@ test('a segment holds the entries that its name says, or is refused', () => {
     decoded.entries.map((entry) => ({ ...entry, data: Buffer.from(entry.data).toString() })),
     entries.map((entry) => ({ ...entry, data: Buffer.from(entry.data).toString() })),
   );
-  assert.throws(() => decodeSegment({ ...segment, last: 10 }, content), /not what its name says/);
+  assert.throws(() => decodeSegment({ ...segment, last: 10 }, content), /does not match its name/);
   assert.throws(() => decodeSegment(segment, content.subarray(0, 9)), /malformed/);
   const backwards = encodeSegment({ previousTerm: 5, entries });
   assert.throws(() => decodeSegment(segment, backwards), /entry 7 is malformed/);

@@ -26,7 +26,7 @@ import {
 
 useVirtualTime();
 
-test('every write comes after the snapshot once and in order, through restarts of the archiver and changes of the leader', async () => {
+test('archives every write once and in order across archiver restarts and leader changes', async () => {
   await withLab(3, async (lab) => {
     const target = new MemoryTarget();
     const source = new LabSource(lab);
@@ -53,7 +53,7 @@ test('every write comes after the snapshot once and in order, through restarts o
   });
 });
 
-test('a place that is away or full stops nothing and loses nothing; status and log say so', async () => {
+test('reports an unreachable or full backup target, keeps running and loses no write', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     const running = startArchiver(target, new LabSource(lab));
@@ -69,11 +69,11 @@ test('a place that is away or full stops nothing and loses nothing; status and l
     assert.is(running.archiver.progress?.problem, '');
     await running.stop();
     assert.equal(await archivedPuts(target), keyNames(0, 40));
-    assert.ok(running.logger.messagesAt('warn').includes('the archive can not be written'));
+    assert.ok(running.logger.messagesAt('warn').includes('cannot write to the archive'));
   });
 });
 
-test('of two archivers one works; the other takes over when it has ended, and when it was cut off', async () => {
+test('runs one of two archivers and fails over when it exits or is partitioned', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     const source = new LabSource(lab);
@@ -105,7 +105,7 @@ test('of two archivers one works; the other takes over when it has ended, and wh
   });
 });
 
-test('where the place overwrites objects against their condition, a lock in the cluster keeps archivers apart', async () => {
+test('excludes a second archiver by a cluster lock when the target ignores conditional writes', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     target.isConditional = false;
@@ -118,7 +118,7 @@ test('where the place overwrites objects against their condition, a lock in the 
     await until(() => one.archiver.state === 'archiving', 'the first to work', WAIT_MS);
     const two = startArchiver(target, new LabSource(lab), { lock });
     await until(
-      () => two.logger.messagesAt('warn').some((line) => line.includes('a lock in the cluster')),
+      () => two.logger.messagesAt('warn').some((line) => line.includes('a cluster lock')),
       'the warning',
       WAIT_MS,
     );
@@ -129,7 +129,7 @@ test('where the place overwrites objects against their condition, a lock in the 
   });
 });
 
-test('archives only while it holds the lock and the lease when the place rejects conditional writes', async () => {
+test('archives only while holding the lock and the lease when the target rejects conditional writes', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     target.putIfAbsent = async () => Promise.reject(new KvError('INVALID_ARGUMENT', 'not implemented'));
@@ -151,7 +151,7 @@ test('archives only while it holds the lock and the lease when the place rejects
   });
 });
 
-test('lets one archiver start when two that share no lock write the same lease', async () => {
+test('starts only one archiver when two without a shared lock write the same lease object', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     target.isConditional = false;
@@ -164,7 +164,7 @@ test('lets one archiver start when two that share no lock write the same lease',
   });
 });
 
-test('renews the lease when old leases cannot be deleted', async () => {
+test("renews the archiver's lease when old lease objects cannot be deleted", async () => {
   const target = new MemoryTarget();
   target.delete = async () => Promise.reject(new KvError('PERMISSION_DENIED', 'locked'));
   const { clock } = testPorts;
@@ -183,7 +183,7 @@ test('renews the lease when old leases cannot be deleted', async () => {
   }
 });
 
-test('a log that was cut before it was archived is a gap at once, and a new snapshot goes on after it', async () => {
+test('reports a gap and takes a new snapshot when the log is truncated before it is archived', async () => {
   const storage = { logRetainBytes: 0, segmentSizeBytes: 64 * 1024, checkpointLogBytes: 1024 * 1024 };
   const lab = await ClusterLab.start(1, { storage, backup: { retainLogBytes: 0 } }, new Map(), 50);
   try {
@@ -218,7 +218,7 @@ test('a log that was cut before it was archived is a gap at once, and a new snap
   }
 });
 
-test('an archiver without the key of the archive ends with what is wrong, and gives the lease back', async () => {
+test('exits with an error and releases the lease when the archiver lacks the encryption key', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     const random = testPorts.random;
@@ -235,7 +235,7 @@ test('an archiver without the key of the archive ends with what is wrong, and gi
   });
 });
 
-test('after a restore the archive goes on, in a new generation', async () => {
+test('continues the backup in a new generation after a restore', async () => {
   await withLab(1, async (before) =>
     withLab(1, async (restored) => {
       const target = new MemoryTarget();

@@ -46,7 +46,7 @@ function setUp() {
   return { target, outcomes };
 }
 
-test('rejects all times while the leader reports an offset, and earlier ones afterwards', async () => {
+test("rejects restores by time during a leader's clock offset, and later only for earlier times", async () => {
   const { target, outcomes } = setUp();
   assert.equal(await outcomes({}, 5), ['fine']);
   assert.is(await target.get('clock.json'), undefined);
@@ -55,13 +55,13 @@ test('rejects all times while the leader reports an offset, and earlier ones aft
   assert.equal(await outcomes({ reliableFromMs: 0 }, 499), [REJECTED], 'a new leader knows less');
 });
 
-test("rejects times while the store clock differs from the archiver's clock", async () => {
+test("rejects restores by time while the cluster clock differs from the archiver's clock", async () => {
   const { outcomes } = setUp();
   assert.equal(await outcomes({ storeAheadMs: -60_000 }, 5), [REJECTED]);
   assert.equal(await outcomes({ storeAheadMs: 1_000 }, 5), ['fine']);
 });
 
-test('keeps rejecting the times of a cluster that was replaced while its clock was off', async () => {
+test('keeps rejecting restores by time for a cluster replaced while its clock was wrong', async () => {
   const { outcomes } = setUp();
   await outcomes({ isOff: true });
   assert.equal(await outcomes({ isOff: false, clusterId: '2', generation: '2' }, 999_999, 1_000_000), [
@@ -70,7 +70,7 @@ test('keeps rejecting the times of a cluster that was replaced while its clock w
   ]);
 });
 
-test('rejects all times of a generation that was rolled back while its clock was off', async () => {
+test('rejects restores by time for a backup generation rolled back while its clock was wrong', async () => {
   const { target, outcomes } = setUp();
   await outcomes({ isOff: true });
   assert.equal(await outcomes({ isOff: false, generation: '2' }, 999_999), [REJECTED]);
@@ -79,7 +79,7 @@ test('rejects all times of a generation that was rolled back while its clock was
   assert.equal([await later('1'), await later('2')], [REJECTED, 'fine']);
 });
 
-test('keeps rejecting times when one copy of the record is removed', async () => {
+test('keeps rejecting restores by time when one copy of the clock offset record is removed', async () => {
   const { target, outcomes } = setUp();
   await outcomes({ isOff: true });
   await target.delete('clock.json');
@@ -88,7 +88,7 @@ test('keeps rejecting times when one copy of the record is removed', async () =>
   assert.ok(await target.get('clock.json'));
 });
 
-test('rewrites a record that was removed or damaged', async () => {
+test("rewrites the backup's clock offset record when it is removed or corrupt", async () => {
   const { target, outcomes } = setUp();
   await outcomes({ reliableFromMs: 500 });
   for (const name of COPIES) await target.delete(name);

@@ -14,7 +14,7 @@ import { test } from '../suite.ts';
 const REQUEST = { from: 5, archived: 4, maxBytes: 1, waitMs: 0 };
 const { signal } = new AbortController();
 
-test('all members are asked in turn, so that all of them keep their log', () =>
+test('polls all members in turn so that each retains its log for the backup', () =>
   withCluster(3, async (nodes) => {
     const endpoints = nodes.map(({ proxy }) => proxy.address);
     const source = new ClusterLogSource(() => new ClusterClient({ endpoints, ports: realPorts() }), 'reader');
@@ -33,7 +33,7 @@ test('all members are asked in turn, so that all of them keep their log', () =>
     source.close();
   }));
 
-test('a node that does not know the question is named as what it is; a closed client is made anew', () =>
+test('reports a node that does not support log reads, and recreates a closed client', () =>
   withCluster(1, async ([node]) => {
     const { service, proxy } = node!;
     let made = 0;
@@ -47,7 +47,7 @@ test('a node that does not know the question is named as what it is; a closed cl
     const error = await failureOf(source.page(REQUEST, signal));
     assert.is(
       `${error.code}: ${error.message}`,
-      'UNSUPPORTED: a node is of a release that knows no continuous backup: upgrade the cluster',
+      'UNSUPPORTED: a node runs a release without continuous backup: upgrade the cluster',
     );
     service.before = () => {
       throw new KvError('CLUSTER_MISMATCH', 'another one');

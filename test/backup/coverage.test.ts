@@ -36,7 +36,7 @@ const plan = (names: readonly string[], moment: RestorePoint, confirmedMs = 0): 
   return `${found.snapshot.index} + ${found.segments.map(({ first, last }) => `${first}-${last}`)}`;
 };
 
-test('a stretch begins with a snapshot and ends where the log breaks off', () => {
+test('computes a restorable range from a snapshot to the first gap in the archived log', () => {
   const names = [
     log(1, 4),
     snapshot(5),
@@ -56,12 +56,12 @@ test('a stretch begins with a snapshot and ends where the log breaks off', () =>
   assert.equal(stretches([snapshot(3)]), ['1: 3 then  to 3']);
 });
 
-test('merged segments take the place of those that they were made of', () => {
+test('uses merged log segments instead of the segments they were made from', () => {
   const names = [snapshot(0), log(1, 2), log(3, 4), log(1, 6), log(5, 6), log(7, 7)];
   assert.equal(stretches(names), ['1: 0 then 1-6,7-7 to 7']);
 });
 
-test('a restore gets the newest snapshot before its moment, and no more of the log than it needs', () => {
+test('plans a restore from the newest snapshot before the target and only the log it needs', () => {
   const names = [snapshot(5), log(6, 8), log(9, 12), snapshot(10), log(13, 20)];
   assert.is(plan(names, {}), '10 + 9-12,13-20');
   assert.is(plan(names, { timeMs: 950 }), '5 + 6-8,9-12');
@@ -71,23 +71,26 @@ test('a restore gets the newest snapshot before its moment, and no more of the l
   assert.is(plan(names, { timeMs: 9_000 }, 9_000), '10 + 9-12,13-20', 'nothing was written since');
 });
 
-test('a moment that is not there is refused, with those that are', () => {
+test('rejects a restore point that the backup does not cover and lists the covered ranges', () => {
   const names = [snapshot(5), log(6, 8), snapshot(12), log(13, 20)];
   for (const [moment, asked] of [
     [{ revision: 9 }, 'revision 9'],
     [{ revision: 21 }, 'revision 21'],
     [{ revision: 4 }, 'revision 4'],
   ] as const)
-    assert.throws(() => plan(names, moment), `can't go back to ${asked}; it can to: 5 to 8, 12 to 20`);
+    assert.throws(
+      () => plan(names, moment),
+      `cannot restore to ${asked}; restorable ranges: 5 to 8, 12 to 20`,
+    );
   assert.throws(
     () => plan(names, { timeMs: 2_001 }, 2_000),
     /1970-01-01T00:00:01.200Z to 1970-01-01T00:00:02.000Z/,
   );
   assert.throws(() => plan([], {}), /no snapshot/);
-  assert.throws(() => plan(names, { generation: 'x' }), /no snapshot of the generation x/);
+  assert.throws(() => plan(names, { generation: 'x' }), /no snapshot of generation x/);
 });
 
-test('after a restore a new generation begins, and the old one can still be asked for', () => {
+test('starts a new backup generation after a restore and keeps the old one restorable', () => {
   const names = [snapshot(5), log(6, 8), snapshot(3, 2), log(4, 7, 2)];
   assert.equal(stretches(names), ['1: 5 then 6-8 to 8', '2: 3 then 4-7 to 7']);
   assert.equal(coverageOf(listingOf(names)).gaps, []);

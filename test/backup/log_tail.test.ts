@@ -33,7 +33,7 @@ const page = (more: Partial<LogPage> = {}): LogPage => ({
   ...more,
 });
 
-test('entries wait until they are archived, with times that never go back', () => {
+test('buffers log entries until they are archived and keeps their timestamps monotonic', () => {
   const tail = new LogTail(POSITION);
   assert.is(tail.appendPage(page({ entries: [noop(11, 4), command(12, 4, 900)] })), 'follows');
   assert.is(
@@ -53,7 +53,7 @@ test('entries wait until they are archived, with times that never go back', () =
   assert.is(tail.pendingSegment(2), undefined);
 });
 
-test('another history is told from a log that was cut, and from a node that is only new', () => {
+test('distinguishes a diverged cluster history from a truncated log and from a new node', () => {
   const fit = (more: Partial<LogPage>) => new LogTail(POSITION).appendPage(page(more));
   assert.is(fit({ clusterId: '8' }), 'other', 'a restored cluster');
   assert.is(fit({ appliedIndex: 9 }), 'other', 'a cluster that has lost the end of its log');
@@ -65,7 +65,7 @@ test('another history is told from a log that was cut, and from a node that is o
   assert.is(fresh.termOf(10), 6, 'learned from the first page');
 });
 
-test('segments of one size are merged once there are many, and large ones stay', () => {
+test('merges archived log segments of similar size when there are many, except large ones', () => {
   const run = (sizes: readonly number[]): SizedSegment[] =>
     sizes.map((sizeBytes, at) => ({
       sizeBytes,
@@ -90,7 +90,7 @@ test('segments of one size are merged once there are many, and large ones stay',
   assert.is(segmentsToMerge(broken), undefined, 'not over a gap');
 });
 
-test('a merged segment holds the same entries and is not merged again', async () => {
+test('keeps all entries in a merged log segment and does not merge it again', async () => {
   const target = new MemoryTarget();
   const options = { target, seal: SEAL_OPTIONS, leaseTerm: 5 };
   const segments: SizedSegment[] = [];
@@ -121,7 +121,7 @@ test('a merged segment holds the same entries and is not merged again', async ()
   );
 });
 
-test('a segment with more entries than a call takes arguments is merged', async () => {
+test('merges a log segment with more entries than a function call can take as arguments', async () => {
   const options = { target: new MemoryTarget(), seal: { ...SEAL_OPTIONS, compress: true }, leaseTerm: 1 };
   const segments: SizedSegment[] = [];
   let first = 1;

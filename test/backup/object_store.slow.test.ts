@@ -36,10 +36,10 @@ if (binaries !== undefined) {
     await killAll();
   });
 
-  test('a real object store keeps what every place must keep', async () =>
+  test('a real S3 object store passes the conformance checks for backup targets', async () =>
     checkTarget(await openTarget('s3://bucket/conformance', { ports: realPorts(), env: store.env })));
 
-  test('nothing is lost when the archiver is killed: another takes over', async () => {
+  test('loses no write when the archiver is killed and another takes over', async () => {
     const directory = temporaryDirectory();
     const [clientPort = 0, peerPort = 0] = await freePorts(2);
     const node = await serve({ data: join(directory, 'node'), clientPort, peerPort });
@@ -87,7 +87,7 @@ if (binaries !== undefined) {
 
     const ended = await status();
     assert.equal([ended.ranges.length, ended.gaps], [1, []]);
-    assert.match(ended.problems.join(), /no archiver runs/);
+    assert.match(ended.problems.join(), /no archiver is running/);
     const verified = await kvorum(['backup', 'verify', ...place], { env });
     assert.is(verified.status, 0, verified.stdout);
     assert.match(verified.stdout, /^sound: \d+ objects/);

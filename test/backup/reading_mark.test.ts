@@ -18,7 +18,7 @@ const { random } = testPorts;
 const snapshot = { generation: generationOf(1, '7').name, index: 5, revision: 5, timeMs: 1, leaseTerm: 1 };
 const denied = new KvError('PERMISSION_DENIED', 'read only');
 
-test('a restore marks its snapshot, says so again and again, and ends it', async () => {
+test('marks a snapshot as in use during a restore, renews the marker and then removes it', async () => {
   const target = new MemoryTarget();
   const release = await markReading(target, snapshot, acceleratedPorts(READER_MARK_TTL_MS / 100));
   const [name = ''] = [...target.objects.keys()];
@@ -29,7 +29,7 @@ test('a restore marks its snapshot, says so again and again, and ends it', async
   assert.is(target.objects.size, 0);
 });
 
-test('who may only read restores without a mark; other failures are told', async () => {
+test('restores without an in-use marker when access is read-only, and reports other errors', async () => {
   const target = new MemoryTarget();
   target.outageError = denied;
   await (await markReading(target, snapshot, testPorts))();
@@ -39,14 +39,14 @@ test('who may only read restores without a mark; other failures are told', async
   assert.is(await codeOf(markReading(target, snapshot, testPorts)), 'UNAVAILABLE');
 });
 
-test('ends a restore without an error when its mark cannot be deleted', async () => {
+test('finishes a restore without an error when its in-use marker cannot be deleted', async () => {
   const target = new MemoryTarget();
   target.delete = async () => Promise.reject(denied);
   await (await markReading(target, snapshot, testPorts))();
   assert.is(target.objects.size, 1);
 });
 
-test('a place is tried before anything is archived', async () => {
+test('probes the backup target for write, delete and conditional write support', async () => {
   const target = new MemoryTarget();
   assert.equal(await probeTarget(target, random), { isConditional: true, undeletable: undefined });
   assert.is(target.objects.size, 0);

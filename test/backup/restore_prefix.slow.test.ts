@@ -73,7 +73,7 @@ async function simulateAccidentalDelete(store: Store): Promise<number> {
   return revision;
 }
 
-test('missing keys come back; what was written since stays unless told otherwise; keys outside are not touched', () =>
+test('restores missing keys under a prefix, keeps newer writes by default and touches no others', () =>
   withStore(async (store) => {
     const revision = await simulateAccidentalDelete(store);
     const { counts, examples } = await prefixDifference(optionsFor(store, revision));
@@ -103,7 +103,7 @@ test('missing keys come back; what was written since stays unless told otherwise
     assert.is((await contentOf(store))['apple'], 'changed outside');
   }));
 
-test('a run that was cut off is ended by the next one', () =>
+test('completes an interrupted prefix restore when it is run again', () =>
   withStore(async (store) => {
     const revision = await simulateAccidentalDelete(store);
     let left = 1;
@@ -118,7 +118,7 @@ test('a run that was cut off is ended by the next one', () =>
     assert.is(await store.count({ prefix: 'app/' }), 251);
   }));
 
-test('what somebody writes while it runs stays', () =>
+test('keeps concurrent writes made during a prefix restore', () =>
   withStore(async (store) => {
     const revision = await simulateAccidentalDelete(store);
     let isFirst = true;
@@ -132,7 +132,7 @@ test('what somebody writes while it runs stays', () =>
     assert.is(text(await store.get('app/100')), 'just now');
   }));
 
-test('keys come back with their lease and time to live, or not at all when those have ended', () =>
+test('restores keys with their lease and TTL, and skips them when those have expired', () =>
   withStore(async (store) => {
     const kept = await store.leases.grant({ ttlMs: 60_000 });
     const gone = await store.leases.grant({ ttlMs: 60_000 });
@@ -154,7 +154,7 @@ test('keys come back with their lease and time to live, or not at all when those
     assert.ok(Math.abs(after - before) < 2_000);
   }));
 
-test('removes the time to live and the lease that keys got after the restore point', () =>
+test('removes a TTL or lease that a key gained after the restore point', () =>
   withStore(async (store) => {
     await store.put('app/overwritten', 'good');
     await store.put('app/leased', 'good');
@@ -170,7 +170,7 @@ test('removes the time to live and the lease that keys got after the restore poi
     assert.equal(entries, new Array(3).fill(['good', undefined, undefined]));
   }));
 
-test('restores the time to live and the lease that keys have lost, and writes nothing when run again', () =>
+test('restores the TTL and lease that keys have lost, and writes nothing when run again', () =>
   withStore(async (store) => {
     const { id } = await store.leases.grant({ ttlMs: 60_000 });
     await store.put('app/leased', '1', { lease: id });
@@ -185,7 +185,7 @@ test('restores the time to live and the lease that keys have lost, and writes no
     assert.is((await restorePrefix(options)).restored, 0);
   }));
 
-test('deletes a rewritten key whose old lease has ended only in exact mode', () =>
+test('deletes a rewritten key whose old lease has ended only when the restore is in exact mode', () =>
   withStore(async (store) => {
     const { id } = await store.leases.grant({ ttlMs: 60_000 });
     const { revision } = await store.put('app/lock', 'old holder', { lease: id });
@@ -198,7 +198,7 @@ test('deletes a rewritten key whose old lease has ended only in exact mode', () 
     assert.is(await store.get('app/lock'), undefined);
   }));
 
-test('neither restores nor deletes the keys of lock and election contenders', () =>
+test('skips the keys of locks and elections in a prefix restore', () =>
   withStore(async (store) => {
     const { id } = await store.leases.grant({ ttlMs: 60_000 });
     const own = id.toString(16);

@@ -110,7 +110,7 @@ function restoreOutcome(coverage: Coverage, timeMs: number | undefined, number: 
 const without = (objects: readonly ArchiveObject[], names: readonly string[]): ArchiveObject[] =>
   objects.filter(({ name }) => !names.includes(name));
 
-test('every moment that status promises can be restored after any number of prunings, and the newest always', () => {
+test('keeps every advertised restore point, and always the newest, after any number of prunings', () => {
   const plan = fc.tuple(
     fc.array(step, { minLength: 1, maxLength: 40 }),
     fc.integer({ min: 1, max: 30 }),
@@ -145,7 +145,7 @@ test('every moment that status promises can be restored after any number of prun
   );
 });
 
-test('one snapshot more is kept than it takes, and what a restore reads for as long as it says so', () => {
+test('retains one extra backup snapshot, and any snapshot that a running restore has marked', () => {
   const objects = buildArchive(['snapshot', 'log', 'snapshot', 'log', 'snapshot', 'log', 'snapshot', 'log']);
   const nowMs = START + 8 * HOUR;
   const kept = (all: readonly ArchiveObject[]): number[] =>
@@ -161,7 +161,7 @@ test('one snapshot more is kept than it takes, and what a restore reads for as l
   assert.ok(removableObjects([...objects, old], { keepMs: HOUR, nowMs }).includes(old.name));
 });
 
-test('parts without a snapshot go after a day: until then one may be on its way', () => {
+test('prunes the parts of an unfinished snapshot upload only after a day', () => {
   const place = { generation: generationOf(1, '7').name, index: 99, leaseTerm: 3 };
   const part = { name: partName(partFolder(place), 0), sizeBytes: 1, modifiedMs: START };
   assert.equal(removableObjects([part], { keepMs: HOUR, nowMs: START + 23 * HOUR }), []);

@@ -83,7 +83,7 @@ function processSetting({ home }: Lab, output: string, exitCode = 0): string {
   return `credential_process = "${process.execPath}" "${file}" --password hidden\n`;
 }
 
-test('assumes the role of a profile with the credentials of its source', () =>
+test('assumes the role of an AWS profile with the credentials of its source profile', () =>
   withLab(async (lab) => {
     writeFileSync(join(lab.home, 'token'), 'account\n');
     const options = 'external_id = a&b\nduration_seconds = 900\nrole_session_name = mine\n';
@@ -107,7 +107,7 @@ test('assumes the role of a profile with the credentials of its source', () =>
     assert.is(lab.stub.requests.length, cases.length);
   }));
 
-test('takes the credentials that credential_process prints', () =>
+test('uses the AWS credentials that credential_process prints', () =>
   withLab(async (lab) => {
     lab.stub.sessionToken = 'printed';
     const output = JSON.stringify({ Version: 1, ...KEY_FIELDS, SessionToken: 'printed', Expiration: null });
@@ -115,7 +115,7 @@ test('takes the credentials that credential_process prints', () =>
     assert.equal([lab.stub.objects.size, lab.asked], [1, []]);
   }));
 
-test('names the setting and takes no other identity when a profile cannot be used', () =>
+test('names the setting and tries no other identity when an AWS profile is unusable', () =>
   withLab(async (lab) => {
     const role = 'role_arn = r\n';
     const cases: readonly (readonly [string, RegExp])[] = [
@@ -157,7 +157,7 @@ test('reports a failed credential_process without its arguments or output', () =
     }
   }));
 
-test('asks the agent of ECS when the task has a relative URI', async () => {
+test('fetches credentials from the ECS agent when the task has a relative credentials URI', async () => {
   const urls: string[] = [];
   const source = new CredentialSource({
     env: { HOME: '/nonexistent', AWS_CONTAINER_CREDENTIALS_RELATIVE_URI: '/v2/credentials/id' },
@@ -173,7 +173,7 @@ test('asks the agent of ECS when the task has a relative URI', async () => {
   assert.equal(urls, ['http://169.254.170.2/v2/credentials/id']);
 });
 
-test('retries a credential service that fails, with one request for concurrent calls', () =>
+test('retries a failing credential service and shares one request among concurrent calls', () =>
   withLab(async (lab) => {
     lab.faults = [500, 429];
     const target = await lab.open('');
@@ -184,7 +184,7 @@ test('retries a credential service that fails, with one request for concurrent c
     assert.is(lab.asked.length, 1);
   }));
 
-test('uses valid credentials while their service is down, and none that have expired', () =>
+test('uses cached credentials until they expire when the credential service is down', () =>
   withLab(async (lab) => {
     const target = await lab.open('');
     await put(target);
@@ -202,7 +202,7 @@ test('uses valid credentials while their service is down, and none that have exp
     target.close();
   }));
 
-test('fetches new credentials when the store says that the token has expired', () =>
+test('fetches new credentials when S3 reports that the token has expired', () =>
   withLab(async (lab) => {
     const target = await lab.open('');
     lab.stub.fault = ({ headers }) =>
@@ -213,7 +213,7 @@ test('fetches new credentials when the store says that the token has expired', (
     assert.is(lab.asked.length, 3);
   }));
 
-test('reports a retryable error when the keys vanish from a file that had them', () =>
+test('reports a retryable error when the keys vanish from the AWS credentials file', () =>
   withLab(async (lab) => {
     const target = await lab.open(`[default]\n${KEYS}`, { AWS_CONTAINER_CREDENTIALS_FULL_URI: '' });
     await put(target);

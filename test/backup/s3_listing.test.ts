@@ -14,7 +14,7 @@ for (const [what, xml] of [
   ['repeats the token of the request', withToken('sent')],
   ['is cut off', '<ListBucketResult><Contents><Key>a</Key></Contents>'],
 ] as const)
-  test(`fails when an incomplete listing ${what}`, () =>
+  test(`fails when an incomplete S3 listing ${what}`, () =>
     assert.throws(
       () => parseListing(xml, '', 'sent'),
       (error: unknown) => error instanceof KvError && error.code === 'PROTOCOL',

@@ -39,7 +39,7 @@ async function withStub(use: (stub: S3Stub, target: ArchiveTarget) => Promise<vo
   }
 }
 
-test('a directory keeps what every place must keep, readable by its owner only', () =>
+test('a directory passes the conformance checks for backup targets, with owner-only access', () =>
   withTempDirectory(async (path) => {
     const root = join(path, 'new', 'archive');
     const target = await openTarget(` ${root} `, { ports: realPorts(), env: {}, create: true });
@@ -50,7 +50,7 @@ test('a directory keeps what every place must keep, readable by its owner only',
     assert.is((await failureOf(target.get('c/empty'))).code, 'CANCELLED');
   }));
 
-test('writes to a directory on Windows, where the fsync of a directory fails', () =>
+test('writes a backup to a directory on Windows, where the fsync of a directory fails', () =>
   withTempDirectory(async (path) => {
     const sample = await openFile(path);
     const handles: FileHandle = Object.getPrototypeOf(sample);
@@ -73,7 +73,7 @@ test('writes to a directory on Windows, where the fsync of a directory fails', (
     }
   }));
 
-test('a directory that is not there is an error, and no empty archive', () =>
+test('reports an error instead of an empty backup when the backup directory is missing', () =>
   withTempDirectory(async (path) => {
     const target = await openTarget(join(path, 'unmounted'), { ports: realPorts(), env: {} });
     for (const work of [listNames(target), target.get('a'), target.put('a', bytes)]) {
@@ -83,7 +83,7 @@ test('a directory that is not there is an error, and no empty archive', () =>
     }
   }));
 
-test('writes to a copy of an archive that lacks the empty staging directory', () =>
+test('writes to a copied backup directory that lacks the empty staging directory', () =>
   withTempDirectory(async (path) => {
     const target = await openTarget(path, { ports: realPorts(), env: {}, create: true });
     await target.put('leases/a', bytes);
@@ -94,7 +94,7 @@ test('writes to a copy of an archive that lacks the empty staging directory', ()
     assert.is((await failureOf(target.put('b', bytes))).code, 'UNAVAILABLE');
   }));
 
-test('what a killed run left unfinished goes when it is old', () =>
+test('removes the stale temporary files of a killed backup run', () =>
   withTempDirectory(async (path) => {
     const later = { ...realPorts(), clock: { ...realPorts().clock, wallMs: () => Date.now() + 7_200_000 } };
     await openTarget(path, { ports: realPorts(), env: {}, create: true });
@@ -105,7 +105,7 @@ test('what a killed run left unfinished goes when it is old', () =>
     assert.equal(readdirSync(join(path, 'unfinished')), []);
   }));
 
-test('an object store keeps the same, with listings in pages, below its prefix only', () =>
+test('an S3 target passes the conformance checks, pages its listings and stays in its prefix', () =>
   withStub(async (stub, target) => {
     stub.pageSize = 2;
     stub.objects.set('other', { bytes, modified: new Date() });
@@ -113,7 +113,7 @@ test('an object store keeps the same, with listings in pages, below its prefix o
     assert.ok([...stub.objects.keys()].every((key) => key === 'other' || key.startsWith('some/place/')));
   }));
 
-test('what passes is tried again; an answer that was lost does not turn a success into a refusal', () =>
+test('retries transient S3 errors and does not report a conflict when a success response is lost', () =>
   withStub(async (stub, target) => {
     let left = 3;
     stub.fault = () => (left-- > 0 ? 'refuse' : 'none');
@@ -134,7 +134,7 @@ test('what passes is tried again; an answer that was lost does not turn a succes
     assert.is((await waiting).code, 'CANCELLED');
   }));
 
-test('retries when the store reports a timeout, throttling or a body damaged in transit', () =>
+test('retries when S3 reports a timeout, throttling or a body corrupted in transit', () =>
   withStub(async (stub, target) => {
     const codes = [
       'RequestTimeout',
@@ -160,7 +160,7 @@ test('retries when the store reports a timeout, throttling or a body damaged in 
     assert.is(stub.requests.length, 1);
   }));
 
-test('writes to a bucket with Object Lock, and reports its refusal to delete', () =>
+test('writes to an S3 bucket with Object Lock and reports its refusal to delete', () =>
   withStub(async (stub, target) => {
     stub.fault = ({ method, headers }) =>
       method === 'PUT' && headers['content-md5'] === undefined ? [400, 'InvalidRequest'] : 'none';
@@ -169,7 +169,7 @@ test('writes to a bucket with Object Lock, and reports its refusal to delete', (
     assert.match((await probeTarget(target, realPorts().random)).undeletable ?? '', /ObjectLocked/);
   }));
 
-test('finds no conditional writes when the store rejects If-None-Match', () =>
+test('reports conditional writes as unsupported when the object store rejects If-None-Match', () =>
   withStub(async (stub, target) => {
     const { random } = realPorts();
     for (const fault of [
@@ -187,7 +187,7 @@ test('finds no conditional writes when the store rejects If-None-Match', () =>
     assert.is((await failureOf(probeTarget(target, random))).code, 'UNAVAILABLE', 'an outage proves nothing');
   }));
 
-test('trusts the authorities of AWS_CA_BUNDLE or ca_bundle, and no others', () =>
+test('trusts only the certificate authorities in AWS_CA_BUNDLE or ca_bundle when one is set', () =>
   withTempDirectory(async (home) => {
     const nowMs = Date.now();
     const ca = makeAuthority({ name: 'store', nowMs });
@@ -215,7 +215,7 @@ test('trusts the authorities of AWS_CA_BUNDLE or ca_bundle, and no others', () =
     }
   }));
 
-test('wrong keys, a wrong bucket and a wrong token are refused at once, and say so without secrets', () =>
+test('fails at once without leaking secrets when the S3 keys, bucket or token are wrong', () =>
   withStub(async (stub) => {
     const refusal = async (env: Record<string, string>, place = 's3://bucket'): Promise<string> => {
       const target = await openTarget(place, { ports: portsWithoutBackoff(), env: { ...stub.env, ...env } });
@@ -228,11 +228,11 @@ test('wrong keys, a wrong bucket and a wrong token are refused at once, and say 
       /PERMISSION_DENIED .*SignatureDoesNotMatch/,
     );
     assert.match(await refusal({ AWS_SESSION_TOKEN: 'x' }), /PERMISSION_DENIED .*InvalidToken/);
-    assert.match(await refusal({}, 's3://nobody'), /NOT_FOUND .*make the bucket first/);
+    assert.match(await refusal({}, 's3://nobody'), /NOT_FOUND .*create the bucket first/);
     assert.match(await refusal({ AWS_ACCESS_KEY_ID: '' }), /CONFIG_INVALID .*AWS_ACCESS_KEY_ID/);
   }));
 
-test('credentials come from the environment, from the files of a profile, or from the service of a container', () =>
+test('reads S3 credentials from the environment, profile files or the container service', () =>
   withStub(async (stub) =>
     withTempDirectory(async (home) => {
       const { AWS_ENDPOINT_URL_S3: endpoint = '' } = stub.env;
@@ -304,7 +304,7 @@ test('credentials come from the environment, from the files of a profile, or fro
     }),
   ));
 
-test('places are taken as people type them, and others are refused', async () => {
+test('parses the common forms of a backup target location and rejects others', async () => {
   assert.equal(parseS3Url('S3://my.bucket//a/b/'), { bucket: 'my.bucket', root: 'a/b/' });
   assert.equal(parseS3Url('s3://bucket'), { bucket: 'bucket', root: '' });
   for (const wrong of ['s3://', 's3:///x', 's3://bucket/a b', 's3://bucket/../x', 'gs://bucket', ''])
@@ -318,7 +318,7 @@ test('places are taken as people type them, and others are refused', async () =>
   assert.match(error.message, /must be a URL/);
 });
 
-test('rejects a place that can be read in two ways', async () => {
+test('rejects an ambiguous backup target location', async () => {
   const open = (place: string) => openTarget(place, { ports: realPorts(), env: {} });
   const urls = ['s3:/bucket', 's3:bucket', 's3//bucket', 'gs://b', 'https://b.example/x', 'arn:aws:s3:::b'];
   const files = ['file://', 'file://backup/x', 'file:backup', 'file:///a#b', 'file:///100%'];

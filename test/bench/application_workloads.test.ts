@@ -7,7 +7,7 @@ import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 
-test('ranks stay below their count, and the first is drawn about twice as often as the second', () => {
+test('the Zipf generator stays in range and draws rank 1 about twice as often as rank 2', () => {
   const rank = zipfian(1_000, seeded(1));
   const drawn = new Array(1_000).fill(0);
   for (let i = 0; i < 50_000; i++) drawn[rank()]++;
@@ -16,7 +16,7 @@ test('ranks stay below their count, and the first is drawn about twice as often 
   assert.ok(drawn.slice(500).some((count) => count > 0));
 });
 
-test('after the same steps, Kvorum, LMDB and LevelDB hold the same entries', async () => {
+test('Kvorum, LMDB and LevelDB hold the same entries after the same benchmark workload', async () => {
   const values = [1, 2, 3].map((byte) => new Uint8Array(8).fill(byte));
   const contents = [];
   for (const [peer, open] of Object.entries(ORDERED_STORES)) {

@@ -15,14 +15,14 @@ const ratio: Bar = {
   required: 3,
 };
 
-test('a ratio is met from its bar on, and not below', () => {
+test('a benchmark ratio passes at or above its target, and fails below it', () => {
   const met = evaluateBar(ratio, [put('kvorum', 3_000), put('etcd', 1_000)]);
   assert.is(met?.met, true);
   assert.is(met?.text, 'put: kvorum / etcd, throughput: 3.00x (wanted: at least 3.00x)');
   assert.is(evaluateBar(ratio, [put('kvorum', 2_999), put('etcd', 1_000)])?.met, false);
 });
 
-test('a fixed bar can be a ceiling', () => {
+test('a fixed benchmark target can be an upper limit', () => {
   const bar: Bar = { of: { peer: 'kvorum', case: 'm' }, metric: 'rssMb', is: 'at most', required: 1_024 };
   assert.is(evaluateBar(bar, [{ peer: 'kvorum', case: 'm', rssMb: 1_025 }])?.met, false);
   const met = evaluateBar(bar, [{ peer: 'kvorum', case: 'm', rssMb: 512 }]);
@@ -30,7 +30,7 @@ test('a fixed bar can be a ceiling', () => {
   assert.is(met?.text, 'm: kvorum, memory: 512 MiB (wanted: at most 1,024 MiB)');
 });
 
-test('the best of several peers is the one to beat; who was not measured does not count', () => {
+test('compares a benchmark with the best competitor, and ignores unmeasured ones', () => {
   const best: Bar = { ...ratio, over: ['etcd', 'lmdb', 'js-map'].map((peer) => ({ peer, case: 'put' })) };
   const rows = [put('kvorum', 3_000), put('etcd', 500), put('lmdb', 1_500)];
   const verdict = evaluateBar(best, rows);
@@ -40,7 +40,7 @@ test('the best of several peers is the one to beat; who was not measured does no
   assert.is(evaluateBar(best, [put('kvorum', 3_000)]), undefined);
 });
 
-test('every bar names a metric and a peer in words of its own', () => {
+test('describes every benchmark target with its case name and no undefined field', () => {
   for (const bar of BARS) {
     const over = bar.over === undefined ? [] : 'peer' in bar.over ? [bar.over] : bar.over;
     const rows = [bar.of, ...over].map((which) => ({ ...which, [bar.metric]: bar.required }));
@@ -50,7 +50,7 @@ test('every bar names a metric and a peer in words of its own', () => {
   }
 });
 
-test('without both sides there is no verdict', () => {
+test('gives no benchmark verdict when either side is unmeasured', () => {
   assert.is(evaluateBar(ratio, [put('kvorum', 3_000)]), undefined);
   assert.is(evaluateBar(ratio, [put('etcd', 3_000)]), undefined);
   for (const bar of BARS) assert.is(evaluateBar(bar, []), undefined);

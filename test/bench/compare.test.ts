@@ -9,7 +9,7 @@ const rounds = (rates: number[], name = 'put', peer = 'kvorum') =>
   rates.map((opsPerSecond) => ({ peer, case: name, opsPerSecond }));
 const verdict = (before: number[], now: number[]) => compareRounds(rounds(before), rounds(now))[0]?.verdict;
 
-test('a verdict needs an interval that excludes 1, and a difference of five per cent', () => {
+test('reports a benchmark change only when it is significant and at least 5%', () => {
   assert.is(verdict([100, 110, 105, 95], [80, 90, 85, 75]), 'slower');
   assert.is(verdict([80, 90, 85, 75], [100, 110, 105, 95]), 'faster');
   assert.is(verdict([100, 110, 105], [80, 101, 85]), 'within the noise');
@@ -17,18 +17,18 @@ test('a verdict needs an interval that excludes 1, and a difference of five per 
   assert.is(verdict([100], [50]), 'within the noise');
 });
 
-test('fails a case when its speed over all rounds is below half', () => {
+test('fails a benchmark when its speed over all rounds drops below half', () => {
   const tooSlow = (now: number[]) => casesTooSlow(compareRounds(rounds([100, 100, 100, 100]), rounds(now)));
   assert.equal(tooSlow([45, 49, 52, 45]), ['put']);
   assert.equal(tooSlow([55, 51, 52, 55]), []);
   assert.equal(tooSlow([100, 20, 100, 100]), [], 'one stalled round');
 });
 
-test('a slow spell that hits both versions of a round hides no regression', () => {
+test('detects a benchmark regression despite a slowdown that affects both versions', () => {
   assert.is(verdict([100, 50, 200, 70, 140], [85, 42, 171, 60, 118]), 'slower');
 });
 
-test('the interval is that of a paired t-test on the logarithms', () => {
+test('computes the confidence interval by a paired t-test on logarithms', () => {
   const { ratio, low, high } = pairedRatio([Math.E, Math.E ** 2, Math.E ** 3], [1, 1, 1]);
   // The mean is 2, its standard error 1 / sqrt(3), and t is 9.925.
   assert.equal(
@@ -37,7 +37,7 @@ test('the interval is that of a paired t-test on the logarithms', () => {
   );
 });
 
-test('twelve rounds that scatter by a tenth find a loss of a fifth, and seldom one that is not there', () => {
+test('detects a 20% regression in 12 rounds with 10% noise, with few false positives', () => {
   const random = seeded(1);
   const rates = (mean: number) => Array.from({ length: 12 }, () => mean * (0.83 + 0.34 * random()));
   const slower = (mean: number) =>
@@ -46,7 +46,7 @@ test('twelve rounds that scatter by a tenth find a loss of a fifth, and seldom o
   assert.ok(slower(100) < 10);
 });
 
-test('rows of other peers and cases of only one version are left out', () => {
+test('excludes other databases and cases of only one version from a benchmark comparison', () => {
   const now = [...rounds([3, 1, 2]), ...rounds([9], 'new'), ...rounds([50, 60], 'put', 'lmdb')];
   const compared = compareRounds(rounds([6, 2, 4]), now);
   assert.equal(

@@ -14,7 +14,7 @@ const row = (peer: string, name: string, opsPerSecond: number): BenchResult => (
 const widths = (svg: string): number[] =>
   [...svg.matchAll(/<rect [^>]*width="([\d.]+)" height="13"/g)].map((match) => Number(match[1]));
 
-test('a bar for each peer of each case, as long as its logarithm', () => {
+test('draws one log-scale bar per engine and case in the benchmark chart', () => {
   const svg = drawChart(
     [
       row('kvorum', 'embedded get 100k', 100_000),
@@ -34,7 +34,7 @@ test('a bar for each peer of each case, as long as its logarithm', () => {
   assert.not.match(svg, 'cluster');
 });
 
-test('names and machines are text, not markup; bytes are shown where they are known', () => {
+test('escapes names in the benchmark chart, and shows byte counts when known', () => {
   const odd: BenchResult = { ...row('a<b>&"c"', 'embedded scan', 2e6), mbPerSecond: 2_080 };
   const svg = drawChart([odd], 'x < y & "z"');
   assertWellFormed(svg);
@@ -43,7 +43,7 @@ test('names and machines are text, not markup; bytes are shown where they are kn
   assert.is(escapeXml(`<&>"`), '&lt;&amp;&gt;&quot;');
 });
 
-test('nothing measured gives a chart without bars; rows without a rate are left out', () => {
+test('omits rows without a rate from the benchmark chart, and draws no bars without data', () => {
   for (const results of [
     [],
     [{ peer: 'kvorum', case: 'embedded scan' }],
@@ -55,13 +55,13 @@ test('nothing measured gives a chart without bars; rows without a rate are left 
   }
 });
 
-test('the chart needs nothing from elsewhere and follows the colours of the page', () => {
+test("the benchmark chart is self-contained and follows the page's color scheme", () => {
   const svg = drawChart([row('kvorum', 'embedded scan', 1e6)], '');
   assert.match(svg, 'prefers-color-scheme: dark');
   assert.not.match(svg.replace('http://www.w3.org/2000/svg', ''), /https?:|@import|@font-face|<script|href/);
 });
 
-test('numbers are short', () => {
+test('abbreviates numbers in the benchmark chart', () => {
   const cases: [number, string][] = [
     [0.5, '0.50'],
     [999, '999'],
@@ -74,7 +74,7 @@ test('numbers are short', () => {
   for (const [value, expected] of cases) assert.is(shortNumber(value), expected);
 });
 
-test('a scale begins at a power of ten below its values and ends at the greatest', () => {
+test('starts a chart axis at a power of ten below the values and ends it at the maximum', () => {
   const scale = new LogScale([2_000, 400_000]);
   assert.equal(scale.decades, [1_000, 10_000, 100_000]);
   assert.is(scale.at(1_000), 0);

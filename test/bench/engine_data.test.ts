@@ -14,7 +14,7 @@ const texts = (kind: KeyKind): string[] => {
   return Array.from({ length: COUNT }, (_, n) => keys.at(n).toString('latin1'));
 };
 
-test('the same keys, once sorted and once shuffled', () => {
+test('generates the same benchmark keys in sorted and in shuffled order', () => {
   const sorted = texts('sorted');
   const shuffled = texts('shuffled');
   assert.equal(sorted, [...sorted].sort());
@@ -25,7 +25,7 @@ test('the same keys, once sorted and once shuffled', () => {
   for (const key of sorted) assert.is(key.length, KEY_BYTES);
 });
 
-test('absent keys are none of the others, and lie between them', () => {
+test('generates absent benchmark keys that sort between the existing ones', () => {
   const present = new Set(texts('sorted'));
   const sorted = [...present].sort();
   const absent = texts('absent');
@@ -39,7 +39,7 @@ test('absent keys are none of the others, and lie between them', () => {
   assert.ok(inside >= COUNT - 10, `${inside} lie before the last key`);
 });
 
-test('positions go round, and a key stays as it is while many others are asked for', () => {
+test('wraps benchmark key indexes around, and keeps a returned key unchanged by later calls', () => {
   const keys = new KeySet(COUNT, 'shuffled');
   const first = keys.at(0);
   const text = first.toString('latin1');
@@ -49,7 +49,7 @@ test('positions go round, and a key stays as it is while many others are asked f
   assert.is(keys.id(COUNT), keys.id(0));
 });
 
-test('a value belongs to its key, whatever the order of the keys', () => {
+test('derives each benchmark value from its key, regardless of key order', () => {
   const data = new Dataset(new KeySet(COUNT, 'shuffled'));
   const sorted = data.withKeys('sorted');
   for (let n = 0; n < COUNT; n++)
@@ -64,7 +64,7 @@ test('a value belongs to its key, whatever the order of the keys', () => {
   for (const value of values) assert.is(value.length, VALUE_BYTES);
 });
 
-test('a wrong answer is found', () => {
+test('detects a wrong value returned during a benchmark', () => {
   const data = new Dataset(new KeySet(COUNT, 'sorted'));
   data.check(5, new Uint8Array(data.valueOf(5)));
   assert.throws(() => data.check(5, undefined), /key 5 is not there/);

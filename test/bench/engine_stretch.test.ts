@@ -26,7 +26,7 @@ function operations(seen: number[]): Operation[] {
   ];
 }
 
-test('so many operations are run, from the first, one after another', async () => {
+test('runs the requested number of benchmark operations in sequence', async () => {
   const [now, promise, read] = operations([]).map(({ kind }) => kind);
   assert.equal([now, promise, read], ['now', 'promise', 'read']);
   for (const [i, expected] of [
@@ -44,7 +44,7 @@ test('so many operations are run, from the first, one after another', async () =
   }
 });
 
-test('time ends a stretch as well', async () => {
+test('ends a benchmark run when its time limit is reached', async () => {
   for (const operation of operations([])) {
     const stretch = await timeOperations(operation, 0, { operations: 1e9, seconds: 0.002 });
     assert.ok(stretch.operations > 0);
@@ -52,7 +52,7 @@ test('time ends a stretch as well', async () => {
   }
 });
 
-test('what fails while it is timed, or is wrong, ends the stretch', async () => {
+test('aborts a benchmark run when an operation fails or returns a wrong result', async () => {
   const wrong = (): never => {
     throw new Error('wrong');
   };
@@ -72,7 +72,7 @@ test('what fails while it is timed, or is wrong, ends the stretch', async () => 
   }
 });
 
-test('a row holds medians, bytes a second, and the share of garbage collection', () => {
+test('reports medians, bytes per second and GC share in a benchmark result', () => {
   const stretches: TimedRun[] = [1_000, 4_000, 2_000].map((count, i) => ({
     ...toTimedRun(count, 0, 1_000),
     gcPercent: i,
@@ -86,7 +86,7 @@ test('a row holds medians, bytes a second, and the share of garbage collection',
   assert.is(scaleRate(stretches[0]!, 10).opsPerSecond, 10_000);
 });
 
-test('a row has percentiles when its stretches have samples', () => {
+test('reports percentiles when a benchmark run has latency samples', () => {
   const latency = new LatencyHistogram();
   latency.recordMs(1);
   const row = toResult('kvorum', 'a case', [toTimedRun(1, 0, 1, latency)], { note: '' });
@@ -95,7 +95,7 @@ test('a row has percentiles when its stretches have samples', () => {
   assert.not.ok('gcPercent' in row);
 });
 
-test('only what lies within the stretch counts as its garbage collection', () => {
+test('counts only the GC time that overlaps the measured interval', () => {
   const span = (startTime: number, duration: number) => ({ startTime, duration });
   const spans = [span(0, 5), span(8, 4), span(15, 1), span(18, 10), span(40, 1)];
   assert.is(overlapMs(spans, 10, 20), 2 + 1 + 2);

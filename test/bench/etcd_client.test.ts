@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import { EtcdClient, encodeMessage, findField } from '../../bench/etcd_client.ts';
 import { test } from '../suite.ts';
 
-test('fields are encoded as gRPC and protobuf have them, and found again', () => {
+test("the benchmark's etcd client encodes and decodes gRPC protobuf fields", () => {
   const message = encodeMessage([Buffer.from('k'), Buffer.alloc(300, 7)]);
   assert.equal([...message.subarray(0, 12)], [0, 0, 0, 1, 50, 0x0a, 1, 0x6b, 0x12, 0xac, 0x02, 7]);
   const body = message.subarray(5);
@@ -17,7 +17,7 @@ test('fields are encoded as gRPC and protobuf have them, and found again', () =>
   assert.is(findField(body, 3), undefined);
 });
 
-test('a message that is cut off is refused', () => {
+test("the benchmark's etcd client rejects a truncated message", () => {
   const body = encodeMessage([Buffer.from('key')]).subarray(5);
   for (let length = 1; length < body.length; length++)
     assert.throws(() => findField(body.subarray(0, length), 1));
@@ -59,14 +59,14 @@ async function failure(call: Promise<unknown>): Promise<string> {
   throw new Error('the call did not fail');
 }
 
-test('a put is acknowledged by a message with a header', async () => {
+test("the benchmark's etcd client treats a response with a header as an acknowledged put", async () => {
   await withServer(encodeMessage([Buffer.alloc(4)]), OK, async (client, paths) => {
     await client.put(Buffer.from('k'), Buffer.from('v'));
     assert.equal(paths, ['/etcdserverpb.KV/Put']);
   });
 });
 
-test('a value is read from the first key-value, and a missing key gives undefined', async () => {
+test("the benchmark's etcd client returns the first value, or undefined for a missing key", async () => {
   const value = Buffer.from('the value');
   const pair = encodeMessage([
     Buffer.from('k'),
@@ -84,7 +84,7 @@ test('a value is read from the first key-value, and a missing key gives undefine
   });
 });
 
-test('a status other than 0 fails the call, whatever the message says', async () => {
+test("the benchmark's etcd client fails a call on a nonzero gRPC status", async () => {
   const bad = { 'grpc-status': '14', 'grpc-message': 'etcdserver: no leader' };
   await withServer(encodeMessage([Buffer.alloc(4)]), bad, async (client) => {
     assert.match(
@@ -94,7 +94,7 @@ test('a status other than 0 fails the call, whatever the message says', async ()
   });
 });
 
-test('half a message is no acknowledgement', async () => {
+test("the benchmark's etcd client does not count a partial response as an acknowledgement", async () => {
   await withServer(encodeMessage([Buffer.alloc(4)]).subarray(0, 7), OK, async (client) => {
     assert.match(await failure(client.put(Buffer.from('k'), Buffer.from('v'))), 'not one whole message');
   });

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { LatencyHistogram, median } from '../../bench/latency.ts';
 import { test } from '../suite.ts';
 
-test('a percentile is within 1.6 % (or a tenth of a microsecond) of the exact one', () => {
+test('estimates latency percentiles within 1.6% or 0.1 µs of the exact value', () => {
   const samples = fc.array(fc.double({ min: 0.0001, max: 100_000, noNaN: true }), {
     minLength: 1,
     maxLength: 300,
@@ -21,7 +21,7 @@ test('a percentile is within 1.6 % (or a tenth of a microsecond) of the exact on
   );
 });
 
-test('two histograms added are one of all samples; none gives no number', () => {
+test('merges two latency histograms, and gives no percentile for an empty one', () => {
   const a = new LatencyHistogram();
   const b = new LatencyHistogram();
   for (let i = 1; i <= 50; i++) a.recordMs(i);
@@ -33,7 +33,7 @@ test('two histograms added are one of all samples; none gives no number', () => 
   assert.ok(Math.abs(a.percentileUs(0.99) - 99_000) < 1_600);
 });
 
-test('a histogram comes back whole from the counts that another thread sends', () => {
+test('rebuilds a latency histogram from the counts sent by another thread', () => {
   const sent = new LatencyHistogram();
   for (let i = 1; i <= 100; i++) sent.recordMs(i);
   const received = LatencyHistogram.fromCounts(structuredClone(sent.toCounts()));
@@ -44,7 +44,7 @@ test('a histogram comes back whole from the counts that another thread sends', (
   assert.throws(() => LatencyHistogram.fromCounts(new Float64Array(3)), /3 counts/);
 });
 
-test('what lies outside is counted at the edge', () => {
+test('counts out-of-range latencies in the first or last histogram bucket', () => {
   const histogram = new LatencyHistogram();
   histogram.recordMs(-1);
   histogram.recordMs(1e9);
@@ -53,7 +53,7 @@ test('what lies outside is counted at the edge', () => {
   assert.ok(histogram.percentileUs(1) > 4.2e8);
 });
 
-test('the median of an even number is the lower middle', () => {
+test('takes the lower middle value as the median of an even number of samples', () => {
   assert.is(median([3, 1, 2]), 2);
   assert.is(median([4, 1, 3, 2]), 2);
   assert.ok(Number.isNaN(median([])));

@@ -30,7 +30,7 @@ function openssl(...args: string[]): string {
 const isInvalidArgument = (pattern: RegExp) => (error: unknown) =>
   error instanceof KvError && error.code === 'INVALID_ARGUMENT' && pattern.test(error.message);
 
-test('openssl finds nothing wrong with them, and each is good for its purpose alone', () => {
+test('issues certificates that openssl verifies, each only for its intended purpose', () => {
   const all = [ca, node, server, client, revoked].map(({ certificate }) => certificate);
   assert.is(
     openssl(...STRICT_VERIFY_ARGS, ca.certificate, ...all),
@@ -49,7 +49,7 @@ test('openssl finds nothing wrong with them, and each is good for its purpose al
   ]);
 });
 
-test('years after 2049, long lists of names, a serial of choice', () => {
+test('issues certificates with dates after 2049, many SANs and a chosen serial number', () => {
   const old = makeAuthority({ name: 'Prüfstelle', days: 36_500, nowMs });
   const hosts = Array.from({ length: 300 }, (_, i) => `host-${i}.example.com`);
   const made = issueCertificate(old, {
@@ -69,7 +69,7 @@ test('years after 2049, long lists of names, a serial of choice', () => {
   assert.equal(namesOf(raw), { commonName: '名', hosts, uris: [] });
 });
 
-test('an authority that openssl made issues certificates, too', () => {
+test('issues certificates from a CA created by openssl', () => {
   const curve = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-384', '-nodes'];
   const files = ['-keyout', 'own-key.pem', '-out', 'own.pem'];
   openssl(
@@ -95,12 +95,15 @@ test('an authority that openssl made issues certificates, too', () => {
   const swapped = { certificatePem, keyPem: ca.keyPem };
   const issue = (authority: typeof swapped) => () =>
     issueCertificate(authority, { commonName: 'ann', usage: 'client', nowMs });
-  assert.throws(issue(swapped), isInvalidArgument(/key does not belong to its certificate/));
-  assert.throws(issue(client), isInvalidArgument(/is of no authority/));
-  assert.throws(issue({ certificatePem: 'x', keyPem: '' }), isInvalidArgument(/certificate cannot be read/));
+  assert.throws(issue(swapped), isInvalidArgument(/key does not match the CA certificate/));
+  assert.throws(issue(client), isInvalidArgument(/is not a CA certificate/));
+  assert.throws(
+    issue({ certificatePem: 'x', keyPem: '' }),
+    isInvalidArgument(/cannot read the CA certificate/),
+  );
 });
 
-test('names are read back as they were given, in one spelling', () => {
+test('reads certificate names back in normalized form', () => {
   const hosts = [
     'DB1.example.com.',
     '*.example.com',
@@ -131,7 +134,7 @@ test('names are read back as they were given, in one spelling', () => {
   );
 });
 
-test('what cannot stand in a certificate is refused', () => {
+test('rejects values that are not valid in a certificate', () => {
   for (const host of [
     '',
     'a:7400',
@@ -157,11 +160,11 @@ test('what cannot stand in a certificate is refused', () => {
   assert.throws(() => certificates.issue('x', { serial: 0n }), isInvalidArgument(/^serial is /));
   assert.throws(
     () => certificates.issue('x', { nowMs: nowMs + 20 * YEAR_MS }),
-    isInvalidArgument(/has expired/),
+    isInvalidArgument(/CA certificate expired/),
   );
 });
 
-test('a list of revoked certificates grows, names each once, and only those of its authority', () => {
+test('adds each revoked certificate to the CRL once, and only if its CA issued it', () => {
   const first = readFileSync(revocationList, 'utf8');
   const pems = [client, revoked].map(({ certificatePem }) => certificatePem);
   const second = issueRevocationList(ca, pems, { nowMs: nowMs + 1, earlier: first });
@@ -182,11 +185,11 @@ test('a list of revoked certificates grows, names each once, and only those of i
   const other = makeAuthority({ name: 'test authority', nowMs });
   assert.throws(
     () => issueRevocationList(other, pems, { nowMs }),
-    isInvalidArgument(/not of this authority/),
+    isInvalidArgument(/not issued by this CA/),
   );
   assert.throws(
     () => issueRevocationList(other, [], { nowMs, earlier: first }),
-    isInvalidArgument(/not of this authority/),
+    isInvalidArgument(/not signed by this CA/),
   );
   assert.throws(
     () => issueRevocationList(ca, [ca.certificatePem], { nowMs }),
@@ -197,7 +200,7 @@ test('a list of revoked certificates grows, names each once, and only those of i
   assert.is(openssl(...check, 'empty.pem', client.certificate), `${client.certificate}: OK\n`);
 });
 
-test('whatever is cut off or changed in a certificate or list, reading it ends with an answer or a KvError', () => {
+test('parses a truncated or corrupted certificate or CRL, or throws a KvError', () => {
   const list = pemBlocks(readFileSync(revocationList, 'utf8'))[0]!.der;
   const read = (bytes: Buffer): void => {
     for (const reader of [namesOf, readRevocationList])

@@ -61,7 +61,7 @@ async function handshake(
 const revocations = issueRevocationList(ca, [revoked.certificatePem], { nowMs });
 const serverOptions = { ...certAndKey(node), ca: ca.certificatePem, crl: revocations };
 
-test('a client is known by its name; revoked, expired and foreign ones are refused', async () => {
+test('identifies a TLS client by name, and rejects revoked, expired and untrusted certificates', async () => {
   const from = (who: CertificateAndKey) =>
     handshake(serverOptions, { ...certAndKey(who), ca: ca.certificatePem });
   assert.is(await from(client), 'ann');
@@ -77,13 +77,13 @@ test('a client is known by its name; revoked, expired and foreign ones are refus
   assert.is(await handshake(strict, { ...certAndKey(revoked), ca: ca.certificatePem }), 'ECONNRESET');
 });
 
-test('a client refuses a server of another name, and one that has only the certificate of a client', async () => {
+test('a TLS client rejects a server with the wrong name or a client-only certificate', async () => {
   const ours = { ...certAndKey(client), ca: ca.certificatePem };
   assert.is(await handshake(serverOptions, ours, 'elsewhere.example'), 'ERR_TLS_CERT_ALTNAME_INVALID');
   assert.is(await handshake({ ...serverOptions, ...certAndKey(client) }, ours), 'INVALID_PURPOSE');
 });
 
-test('while an authority is replaced both are trusted, each with a list of its own', async () => {
+test('trusts both CAs, each with its own CRL, during CA rotation', async () => {
   const next = makeAuthority({ name: 'test authority', nowMs });
   const later = issueCertificate(next, { commonName: 'eve', usage: 'client', nowMs });
   const trusted = ca.certificatePem + next.certificatePem;

@@ -62,7 +62,7 @@ function processes(): string[] {
     });
 }
 
-test('rounds of faults end with every promise kept, and nothing is left behind', async () => {
+test('chaos rounds violate no guarantee and leave no resources behind', async () => {
   const before = leftovers();
   const chaos = startChaos(['--rounds', ROUNDS, '--seconds', SECONDS, '--seed', SEED, '--jobs', '2']);
   const status = await chaos.ended;
@@ -72,7 +72,7 @@ test('rounds of faults end with every promise kept, and nothing is left behind',
   assert.equal(leftovers(), before);
 });
 
-test('a cluster moves from TCP to NATS and back while clients write, and its histories hold', async () => {
+test('keeps histories consistent while a cluster migrates from TCP to NATS and back under load', async () => {
   const faults = 'moveWay,killServer,moveLeader,kill';
   const chaos = startChaos([
     ...['--rounds', ROUNDS, '--seconds', SECONDS, '--seed', SEED, '--jobs', '2'],
@@ -87,7 +87,7 @@ test('a cluster moves from TCP to NATS and back while clients write, and its his
   assert.ok(Math.min(...kilobytes) > 100, `${kilobytes} kB over NATS`);
 });
 
-test('a run that is told to stop in the middle leaves no process, mount, namespace or directory', async () => {
+test('an interrupted chaos run leaves no process, mount, namespace or directory behind', async () => {
   if (skipUnlessLinux('/proc')) return;
   const before = leftovers();
   const args = ['--rounds', '2', '--seconds', '60', '--seed', '100', '--jobs', '2'];
@@ -112,7 +112,7 @@ test('a run that is told to stop in the middle leaves no process, mount, namespa
   assert.not.match(namespaces.stdout.toString(), new RegExp(`kc${chaos.pid}n`));
 });
 
-test('the same seed draws the same plan, another seed another', () => {
+test('generates the same chaos plan for the same seed, and a different one for another', () => {
   const draw = (seed: number) => JSON.stringify(drawPlan({ seed, seconds: 30 }));
   assert.is(draw(7), draw(7));
   assert.is.not(draw(7), draw(8));

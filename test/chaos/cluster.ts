@@ -31,7 +31,7 @@ const PAGE_BYTES = 4096;
 /** Error messages that the injected faults legitimately cause. */
 const EXPECTED_ERRORS = [
   'kvorum: this node was removed from its cluster',
-  'the disk is full: no writes until there is room',
+  'the disk is full: writes are rejected until space is freed',
 ];
 const START_TIMEOUT_MS = 90_000;
 const STOP_TIMEOUT_MS = 30_000;

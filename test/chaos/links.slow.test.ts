@@ -122,7 +122,7 @@ async function waitForDelivery(): Promise<void> {
   await sleep(150);
 }
 
-test('a link without a fault passes bytes both ways, and the end of a connection', async () => {
+test('the chaos proxy forwards bytes and closes in both directions when there is no fault', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     dialer.socket.write('x'.repeat(3_000_000));
@@ -135,7 +135,7 @@ test('a link without a fault passes bytes both ways, and the end of a connection
   });
 });
 
-test('a cut resets both ends, and each new connection until it is lifted', async () => {
+test('the chaos proxy resets existing and new connections while a link is cut', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     lab.links.set(...FORWARD, { kind: 'cut' });
@@ -150,7 +150,7 @@ test('a cut resets both ends, and each new connection until it is lifted', async
   });
 });
 
-test('a cut of the way back alone ends connections as well', async () => {
+test('the chaos proxy ends connections when only the return direction is cut', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     lab.links.set(...REVERSE, { kind: 'cut' });
@@ -160,7 +160,7 @@ test('a cut of the way back alone ends connections as well', async () => {
   });
 });
 
-test('a silent link swallows: no byte, no end, no reset; the other direction goes on; afterwards the connection is reset', async () => {
+test('the chaos proxy drops all traffic in a blackholed direction, and resets it afterwards', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     const [incoming] = lab.listener.connections;
@@ -181,7 +181,7 @@ test('a silent link swallows: no byte, no end, no reset; the other direction goe
   });
 });
 
-test('a silent link lets new connections be made and says nothing on them', async () => {
+test('the chaos proxy accepts new connections on a blackholed link, but sends nothing', async () => {
   await withLab(async (lab) => {
     lab.links.set(...FORWARD, { kind: 'silent' });
     const dialer = await lab.dial();
@@ -194,7 +194,7 @@ test('a silent link lets new connections be made and says nothing on them', asyn
   });
 });
 
-test('a connection that lost nothing survives a silence', async () => {
+test('the chaos proxy keeps a connection that lost no bytes while the link was blackholed', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     lab.links.set(...FORWARD, { kind: 'silent' });
@@ -204,7 +204,7 @@ test('a connection that lost nothing survives a silence', async () => {
   });
 });
 
-test('a held link delivers everything, in order, when it is let go', async () => {
+test('the chaos proxy delivers all bytes in order when a paused link resumes', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     lab.links.set(...FORWARD, { kind: 'held' });
@@ -239,17 +239,17 @@ async function transferTimeMs(fault: LinkFault, sizeBytes: number): Promise<numb
   return elapsedMs;
 }
 
-test('a delayed link delays, by its jitter too', async () => {
+test('the chaos proxy delays bytes by the configured latency and jitter', async () => {
   const elapsedMs = await transferTimeMs({ kind: 'delayed', delayMs: 200, jitterMs: 100 }, 10);
   assert.ok(elapsedMs >= 245, `${elapsedMs} ms`);
 });
 
-test('a throttled link takes as long as its rate says', async () => {
+test('the chaos proxy throttles a link to the configured rate', async () => {
   const elapsedMs = await transferTimeMs({ kind: 'throttled', bytesPerSecond: 1_000_000 }, 400_000);
   assert.ok(elapsedMs >= 390, `${elapsedMs} ms`);
 });
 
-test('bytes that a new connection has overtaken arrive late, on the old one, and then it ends', async () => {
+test("the chaos proxy delivers an old connection's bytes after a newer one's, then closes it", async () => {
   await withLab(async (lab) => {
     const old = await openConnection(lab);
     lab.links.set(...FORWARD, { kind: 'held' });
@@ -272,7 +272,7 @@ test('bytes that a new connection has overtaken arrive late, on the old one, and
   });
 });
 
-test('faults of other links leave a connection alone', async () => {
+test('the chaos proxy leaves a connection alone when the fault is on another link', async () => {
   await withLab(async (lab) => {
     const dialer = await openConnection(lab);
     lab.links.set('node-1', 'node-3', { kind: 'cut' });
@@ -282,7 +282,7 @@ test('faults of other links leave a connection alone', async () => {
   });
 });
 
-test('who speaks no protocol of ours is shown out', async () => {
+test('the chaos proxy resets a connection that uses an unknown protocol', async () => {
   await withLab(async (lab) => {
     const dialer = await lab.dial();
     await eventually('the hello to pass', () => (lab.listener.text.length > 0 ? true : undefined));
@@ -296,7 +296,7 @@ test('who speaks no protocol of ours is shown out', async () => {
   });
 });
 
-test('a client is known by the name in its hello', () => {
+test('the chaos proxy identifies a client by the name in its HELLO frame', () => {
   const writer = new ByteWriter();
   const start = beginFrame(writer, OPCODE.HELLO, 0);
   writeHello(writer, { minVersion: 1, maxVersion: 1, maxFrameBytes: 4096, name: 'client-3' });

@@ -49,7 +49,7 @@ test.after(async () => {
   await node.command.stop();
 });
 
-test('users and roles are made, shown, used and taken away', async () => {
+test('the CLI creates, shows, uses and deletes users and roles', async () => {
   await assertRejected(['auth', 'enable'], 'ROOT_USER_NOT_FOUND');
   await assertRejected(['user', 'add', 'root'], 'INVALID_ARGUMENT');
   await assertRejected(['user', 'add', 'root', '--password-stdin'], 'INVALID_ARGUMENT');
@@ -64,7 +64,7 @@ test('users and roles are made, shown, used and taken away', async () => {
   await succeeds(['role', 'revoke', 'app', 'x', '--to', 'y']);
   await assertRejected(['role', 'grant', 'app', 'all', 'k'], 'INVALID_ARGUMENT');
   await succeeds(['user', 'grant-role', 'ann', 'app']);
-  assert.match(await succeeds(['auth', 'status']), /^rights are not enforced/);
+  assert.match(await succeeds(['auth', 'status']), /^authentication is disabled/);
   await succeeds(['auth', 'enable']);
 
   const root = { KVORUM_USER: 'root', KVORUM_PASSWORD: 'secret' };
@@ -105,7 +105,7 @@ test('users and roles are made, shown, used and taken away', async () => {
   await succeeds(['auth', 'disable'], root);
 });
 
-test('a password comes from a file, and one on the command line is not seen by others for long', async () => {
+test('reads a password from a file, and hides a command-line password from the process list', async () => {
   const root = { KVORUM_USER: 'root', KVORUM_PASSWORD: 'secret' };
   await succeeds(['auth', 'enable']);
   const file = `${temporaryDirectory()}/password`;

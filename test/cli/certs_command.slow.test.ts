@@ -31,10 +31,10 @@ const issueNode = (request: Parameters<typeof issueForNode>[1]) => issueForNode(
 const error = (pattern: RegExp) => (thrown: unknown) =>
   thrown instanceof KvError && pattern.test(thrown.message);
 
-test('an authority, a node, a user, and one who is revoked', async () => {
+test('kvorum certs creates a CA, issues node and user certificates, and revokes one', async () => {
   const early = await kvorum(['certs', 'client', 'ann', ...dir]);
   assert.is(early.status, 1);
-  assert.match(early.stderr, /there is no authority in .*certs init/);
+  assert.match(early.stderr, /no CA found in .*certs init/);
 
   const made = await kvorum(['certs', 'init', '--cluster', 'shop', ...dir]);
   assert.is(made.stdout, `${pathOf('ca.pem')}\n${pathOf('ca-key.pem')}\n`);
@@ -69,13 +69,13 @@ test('an authority, a node, a user, and one who is revoked', async () => {
   assert.match(shown.stderr, /is a private key, not a certificate/);
 });
 
-test('an authority is never overwritten, nor is half of one', () => {
+test('never overwrites an existing CA, even when only one of its files exists', () => {
   const before = readFileSync(pathOf('ca.pem'));
-  assert.throws(() => initFolder(directory, { cluster: 'main' }), error(/ca\.pem is there already/));
+  assert.throws(() => initFolder(directory, { cluster: 'main' }), error(/ca\.pem already exists/));
   const half = pathOf('half');
   mkdirSync(half);
   writeFileSync(join(half, 'ca-key.pem'), 'mine');
-  assert.throws(() => initFolder(half, {}), error(/ca-key\.pem is there already/));
+  assert.throws(() => initFolder(half, {}), error(/ca-key\.pem already exists/));
   // Simulates another command creating the file after the existence check.
   assert.throws(
     () => writeFiles([{ path: join(half, 'ca-key.pem'), text: 'new', secret: true }], false),
@@ -86,7 +86,7 @@ test('an authority is never overwritten, nor is half of one', () => {
   assert.throws(() => initFolder(pathOf('x'), { cluster: 'a/b' }), error(/^the cluster is "a\/b"/));
 });
 
-test('init adds what a folder lacks and changes no file when it runs again', async () => {
+test('certs init adds missing files and changes no existing file when run again', async () => {
   const folder = temporaryDirectory();
   const contents = () => readdirSync(folder).map((name) => `${name} ${readFileSync(join(folder, name))}`);
   initFolder(folder, { hosts: ['db1.example.com'] });
@@ -94,7 +94,7 @@ test('init adds what a folder lacks and changes no file when it runs again', asy
   const complete = contents();
   const again = await kvorum(['certs', 'init', '--dir', folder]);
   assert.equal([again.status, contents()], [1, complete]);
-  assert.throws(() => initFolder(folder, { hosts: ['db2.example.com'] }), error(/but not for db2/));
+  assert.throws(() => initFolder(folder, { hosts: ['db2.example.com'] }), error(/but does not cover db2/));
   for (const name of ['audit-key.pem', 'audit-pub.pem']) rmSync(join(folder, name));
   const older = contents();
   const { made } = JSON.parse((await kvorum(['certs', 'init', '--certs-dir', folder, '--json'])).stdout);
@@ -102,7 +102,7 @@ test('init adds what a folder lacks and changes no file when it runs again', asy
   assert.equal(contents().slice(2), older);
 });
 
-test('a node without an id; the hosts of this machine', () => {
+test('issues a node certificate without a node ID, by default for the local host names', () => {
   const joining = issueNode({ hosts: ['DB9.example.com', '::1'] });
   assert.match(joining.certificate, /node-DB9\.example\.com-[0-9a-f]{12}\.pem$/);
   assert.equal(namesIn(joining.certificate).uris, ['kvorum://shop']);
@@ -113,7 +113,7 @@ test('a node without an id; the hosts of this machine', () => {
   for (const host of ['localhost', '127.0.0.1', '::1']) assert.ok(hosts.includes(host), host);
 });
 
-test('names of users stay in the folder, and each has files of its own', () => {
+test("keeps each user's certificate files separate and inside the directory, whatever the name", () => {
   const before = readdirSync(directory).length;
   const names = [
     '../../up',
@@ -144,7 +144,7 @@ test('names of users stay in the folder, and each has files of its own', () => {
   assert.throws(() => issueForClient(directory, '', undefined), error(/1 to 64 characters/));
 });
 
-test('earlier ones stay revoked, and a list without new ones is the same', () => {
+test('keeps earlier revocations when the CRL is rewritten', () => {
   assert.is(revoke(directory, [pathOf('client-bob.pem'), pathOf('client-bob.pem')]).count, 2);
   assert.is(revoke(directory, []).count, 2);
   assert.throws(
@@ -157,7 +157,7 @@ test('earlier ones stay revoked, and a list without new ones is the same', () =>
   rmSync(pathOf('revoked.pem'));
 });
 
-test('a certificate as editors and other systems save it, and what is none', () => {
+test('reads certificates saved by editors and other systems, and rejects non-certificates', () => {
   const pem = readFileSync(pathOf('node-2.pem'), 'utf8');
   const [expected] = describeFile(pathOf('node-2.pem'), nowMs);
   const save = (content: string | Uint8Array): string => {
@@ -177,11 +177,14 @@ test('a certificate as editors and other systems save it, and what is none', () 
   assert.match(asText(describeFile(pathOf('other'), nowMs + 1e12)[0]!), /^ {2}until .* \(EXPIRED\)$/m);
   const wrong: [string | Uint8Array, RegExp][] = [
     ['', /is empty$/],
-    ['hello', /is no certificate in PEM/],
-    [new X509Certificate(pem).raw.subarray(0, 300), /is in DER, but no certificate/],
-    [pem.slice(0, 300), /is cut off or damaged/],
+    ['hello', /is not a PEM certificate/],
+    [new X509Certificate(pem).raw.subarray(0, 300), /is DER but not a certificate/],
+    [pem.slice(0, 300), /is truncated or damaged/],
     [pem.replace(/\n.{20}/, '\n'), /is damaged: /],
-    ['-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n', /holds no certificate but: PUBLIC KEY$/],
+    [
+      '-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n',
+      /contains no certificate, found: PUBLIC KEY$/,
+    ],
   ];
   for (const [content, message] of wrong)
     assert.throws(() => describeFile(save(content), nowMs), error(message), String(message));
@@ -189,7 +192,7 @@ test('a certificate as editors and other systems save it, and what is none', () 
   assert.throws(() => describeFile(pathOf('missing'), nowMs), error(/^cannot read .*ENOENT/));
 });
 
-test('a command that cannot write leaves what was there', () => {
+test('keeps existing certificate files intact when a write fails', () => {
   const kept = readFileSync(pathOf('client-bob-key.pem'), 'utf8');
   const before = readdirSync(directory);
   const files = [

@@ -35,7 +35,7 @@ function file(name: string, lines: readonly string[]): string {
   return path;
 }
 
-test('a linearizable history: 0, and no picture', async () => {
+test('check-history exits with 0 and writes no HTML report for a linearizable history', async () => {
   const path = file('fine.jsonl', STALE.slice(0, 4));
   const { status, stdout } = await run([path, '--model', 'kv']);
   assert.is(status, 0);
@@ -43,7 +43,7 @@ test('a linearizable history: 0, and no picture', async () => {
   assert.not(existsSync(`${path}.html`));
 });
 
-test('a violation: 1, the window in print, and a picture beside the file', async () => {
+test('check-history exits with 1, prints the violation and writes an HTML report', async () => {
   const path = file('stale.jsonl', STALE);
   const { status, stdout, stderr } = await run([path]);
   assert.is(status, 1);
@@ -59,7 +59,7 @@ test('a violation: 1, the window in print, and a picture beside the file', async
   assert.not.match(html, /<x>|<script|https?:/);
 });
 
-test('--html says where, --no-html draws nothing, --json is for programs', async () => {
+test('check-history honors --html, --no-html and --json', async () => {
   const path = file('other.jsonl', STALE);
   const picture = `${directory}/picture.html`;
   const { status, stdout } = await run([path, '--html', picture, '--json']);
@@ -73,10 +73,10 @@ test('--html says where, --no-html draws nothing, --json is for programs', async
   assert.not(existsSync(`${path}.html`));
   const unwritable = await run([path, '--html', `${directory}/nowhere/picture.html`]);
   assert.is(unwritable.status, 1);
-  assert.match(unwritable.stderr, /the picture could not be written/);
+  assert.match(unwritable.stderr, /cannot write the diagram/);
 });
 
-test('transactions: 1 with the ring', async () => {
+test('check-history exits with 1 and draws the cycle for non-serializable transactions', async () => {
   const lines = [
     '{"process":0,"type":"invoke","f":"txn","value":[["append",1,1],["r",2,null]]}',
     '{"process":1,"type":"invoke","f":"txn","value":[["append",2,1],["r",1,null]]}',
@@ -90,7 +90,7 @@ test('transactions: 1 with the ring', async () => {
   assert.match(readFileSync(`${path}.html`, 'utf8'), /class="arrow"/);
 });
 
-test('what can not be read or decided: 2, with a reason and without a stack', async () => {
+test('check-history exits with 2 and no stack trace on unreadable or undecidable input', async () => {
   const cases: readonly (readonly [readonly string[], string, RegExp])[] = [
     [['-'], '{"process":0', /standard input: line 1: is not JSON/],
     [[`${directory}/absent.jsonl`], '', /absent\.jsonl: ENOENT/],
@@ -112,7 +112,7 @@ test('what can not be read or decided: 2, with a reason and without a stack', as
   assert.is((await run(['--help'])).status, 0);
 });
 
-test('a search that runs out of time is undecided: 2', async () => {
+test('check-history exits with 2 when its search times out', async () => {
   // A hard case for any checker: 100 operations of unknown outcome on one key, with non-unique values.
   const plan = { operations: 3_000, processes: 10, keys: 1, values: 3, writes: 0.4, cas: 0.2, unknown: 100 };
   const lines = simulate(plan, seeded(1)).map((event) => JSON.stringify(event));

@@ -47,7 +47,7 @@ function roleOf(id: number, role: (node: NodeStatus) => boolean): Promise<NodeSt
   );
 }
 
-test('nodes that join one after the other become voters by themselves, a learner stays one', async () => {
+test('promotes joining nodes to voters automatically, unless they join as learners', async () => {
   nodes.push(await start(0));
   nodes.push(await start(1, ['--join', nodes[0]!.endpoint]));
   await roleOf(2, ({ role }) => role === 'follower');
@@ -60,7 +60,7 @@ test('nodes that join one after the other become voters by themselves, a learner
   assert.match(table, /\n3 +learner +127\.0\.0\.1/);
 });
 
-test('status tells of every node, for people and for programs', async () => {
+test('kvorum status reports every node, as text and as JSON', async () => {
   const { stdout } = await kvorum(['status', '--json', '--endpoints', nodes[2]!.endpoint]);
   const { nodes: all }: { nodes: NodeStatus[] } = JSON.parse(stdout);
   assert.equal(
@@ -82,7 +82,7 @@ test('status tells of every node, for people and for programs', async () => {
   );
 });
 
-test('a learner is promoted, leadership moves, and a member is removed', async () => {
+test('the CLI promotes a learner, transfers leadership and removes a member', async () => {
   assert.match(await succeeds('member', 'promote', '3'), /\n3 +voter /);
   assert.match(await succeeds('move-leader', '2'), /^node 2 leads\n$/);
   await roleOf(2, ({ role }) => role === 'leader');
@@ -104,14 +104,14 @@ test('a learner is promoted, leadership moves, and a member is removed', async (
   await succeeds('member', 'remove', '4');
 });
 
-test('a member that was started at another address says so, and is put on record there by the command that it names', async () => {
+test('a member restarted at a new address reports it and names the command that updates it', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const data1 = `${data}/node-1`;
   await nodes[1]!.command.stop();
   // The two-voter cluster has no quorum until this node is back, so the node keeps its peer address.
   const moved = await serve({ data: data1, clientPort, peerPort: ports[3]! });
   const line = await eventually('the warning', () =>
-    moved.command.stderr.split('\n').find((one) => one.includes('has this node on record')),
+    moved.command.stderr.split('\n').find((one) => one.includes('the member list has this node at')),
   );
   const { command }: { command: string } = JSON.parse(line);
   assert.is(
@@ -128,12 +128,12 @@ test('a member that was started at another address says so, and is put on record
   await eventually('its place', async () =>
     (await statusOf([nodes[0]!.endpoint])).find(({ id, role }) => id === 2 && role !== 'learner'),
   );
-  assert.not.match(nodes[1]!.command.stderr, /has this node on record/);
+  assert.not.match(nodes[1]!.command.stderr, /the member list has this node at/);
   assert.match(await fails('member', 'update', '2'), /--peer-advertise, --advertise, or both/);
   assert.match(await fails('member', 'update', '2', '--advertise', '0.0.0.0:1'), /0\.0\.0\.0:1/);
 });
 
-test('what cannot be done is refused with the reason', async () => {
+test('rejects invalid cluster commands with the reason', async () => {
   assert.match(await fails('member', 'remove', '9'), /MEMBER_NOT_FOUND/);
   assert.match(await fails('member', 'promote', '9'), /MEMBER_NOT_FOUND/);
   assert.match(await fails('move-leader', '9'), /9/);
@@ -144,7 +144,7 @@ test('what cannot be done is refused with the reason', async () => {
   assert.match(await fails('member', 'add', taken), /missing required argument 'client-host:port'/);
 });
 
-test('without a majority, status shows who is left and says that nobody leads', async () => {
+test('kvorum status shows the remaining members and no leader when quorum is lost', async () => {
   const nodesLeft = await statusOf([nodes[0]!.endpoint]);
   const leader = nodesLeft.find(({ role }) => role === 'leader')!;
   const gone = nodes.find(({ id }) => id === leader.id)!;
@@ -152,10 +152,10 @@ test('without a majority, status shows who is left and says that nobody leads', 
   await gone.command.stop('SIGKILL');
   const status = await kvorum(['status', '--endpoints', left.endpoint]);
   assert.is(status.status, 0, status.stderr);
-  assert.match(status.stderr, /no leader at the moment/);
+  assert.match(status.stderr, /no leader; if quorum/);
   const put = await kvorum(['put', 'a', '1', '--endpoints', left.endpoint, '--timeout', '500']);
   assert.is(put.status, 1);
-  assert.match(put.stderr, /`kvorum status` shows/);
+  assert.match(put.stderr, /[Cc]heck `kvorum status`/);
 });
 
 test.after(killAll);

@@ -56,7 +56,7 @@ test.after(async () => {
   await node.command.stop();
 });
 
-test('what was put is got, and deleted once', async () => {
+test('the CLI gets a key after put, and deletes it only once', async () => {
   assert.match(await succeeds(['put', 'colour', 'blue']), /^OK revision \d+\n$/);
   assert.is(await succeeds(['get', 'colour']), 'blue');
   assert.is(await succeeds(['get', 'colour', '--level', 'sequential']), 'blue');
@@ -71,7 +71,7 @@ test('what was put is got, and deleted once', async () => {
   assert.match(missing.stderr, /no key "colour"/);
 });
 
-test('--json gives one document for each result, wherever the option stands', async () => {
+test('--json prints one JSON document per result, at any position on the command line', async () => {
   const [put] = await json(['put', 'j', '1']);
   assert.is(put!['key'], 'j');
   const revision = put!['revision'];
@@ -84,7 +84,7 @@ test('--json gives one document for each result, wherever the option stands', as
   assert.is((await json(['del', 'j'], 2))[0]!['deleted'], false);
 });
 
-test('a value from standard input arrives and leaves byte for byte, text or not', async () => {
+test('put from stdin and get preserve a text or binary value byte for byte', async () => {
   const bytes = Uint8Array.from({ length: 70_000 }, (_, i) => (i * 7) & 0xff);
   await succeeds(['put', 'logo', '-'], bytes);
   const { stdoutBytes } = await run(['get', 'logo']);
@@ -97,7 +97,7 @@ test('a value from standard input arrives and leaves byte for byte, text or not'
   assert.is(await succeeds(['get', 'empty']), '');
 });
 
-test('put appends the revision to the key, or keeps its expiry, when asked to', async () => {
+test('kvorum put appends the revision to the key, or keeps its TTL, when asked to', async () => {
   const put = ['put', 'journal/', 'a', '--append-revision', '--ttl', '1h', '--json'];
   const { key, revision } = JSON.parse(await succeeds(put));
   assert.is(key, `journal/${String(revision).padStart(16, '0')}`);
@@ -110,7 +110,7 @@ test('put appends the revision to the key, or keeps its expiry, when asked to', 
   await succeeds(['del', key]);
 });
 
-test('a key put with --ttl expires', async () => {
+test('expires a key that was put with --ttl', async () => {
   await succeeds(['put', 'session', 'alice', '--ttl', '700']);
   const expired = await eventually('the key to expire', async () => {
     const ended = await run(['get', 'session']);
@@ -119,7 +119,7 @@ test('a key put with --ttl expires', async () => {
   assert.match(expired.stderr, /no key/);
 });
 
-test('scan shows a prefix or a range in order, backwards, in part, keys only and as of a revision', async () => {
+test('kvorum scan lists a prefix or range, reversed, limited, keys-only or at a revision', async () => {
   for (const name of ['a', 'b', 'c']) await succeeds(['put', `user/${name}`, name.toUpperCase()]);
   assert.is(await succeeds(['scan', 'user/']), 'user/a\tA\nuser/b\tB\nuser/c\tC\n');
   assert.is(
@@ -146,7 +146,7 @@ test('scan shows a prefix or a range in order, backwards, in part, keys only and
   assert.is(await succeeds(['get', 'user/a', '--revision', revision]), 'A');
 });
 
-test('scan sorts and filters as ranges can, and count counts', async () => {
+test('kvorum scan sorts and filters keys, and kvorum count counts them', async () => {
   const revisions: string[] = [];
   for (const [name, value] of ['a2', 'b1', 'c3', 'a2'].map((word) => [word[0], word[1]] as const))
     revisions.push(String((await json(['put', `sort/${name}`, value!]))[0]!['revision']));
@@ -174,14 +174,14 @@ test('scan sorts and filters as ranges can, and count counts', async () => {
   for (const name of ['a', 'b', 'c', 'd']) await succeeds(['put', `large/${name}`, '-'], large);
   const cut = await run(['scan', 'large/', '--sort-by', 'version', '--limit', '10']);
   assert.is(cut.status, 0);
-  assert.match(cut.stderr, /there are more/);
+  assert.match(cut.stderr, /more keys match/);
   const refused = await run(['scan', 'large/', '--sort-by', 'version']);
   assert.is(refused.status, 1);
   assert.match(refused.stderr, /REQUEST_TOO_LARGE/);
   for (const name of ['a', 'b', 'c', 'd']) await succeeds(['del', `large/${name}`]);
 });
 
-test('a transaction does one thing when its conditions hold and the other when they do not', async () => {
+test('kvorum txn runs the success branch when its compares hold, else the failure branch', async () => {
   await succeeds(['put', 'stock', '5']);
   const take = [
     'txn',
@@ -208,7 +208,7 @@ test('a transaction does one thing when its conditions hold and the other when t
   assert.is(results[0]!.entry.value, 'base64:/wA=');
 });
 
-test('a transaction within another, and ranges in it, say what they found', async () => {
+test('kvorum txn prints the results of nested transactions and ranges', async () => {
   await succeeds(['put', 'nest/a', '1']);
   await succeeds(['put', 'nest/b', '2']);
   const words = [
@@ -248,7 +248,7 @@ test('a transaction within another, and ranges in it, say what they found', asyn
   assert.is(inner.previous.value, '3');
 });
 
-test('get and scan show the past by a time', async () => {
+test('kvorum get and scan read past values by timestamp', async () => {
   await succeeds(['put', 'then/a', 'old']);
   const time = Date.now() + 5;
   while (Date.now() < time + 1_100) await sleep(20);
@@ -263,7 +263,7 @@ test('get and scan show the past by a time', async () => {
   assert.match(wrong.stderr, /--at-time is "yesterday"/);
 });
 
-test('watch prints events from a past revision on and as they happen, and ends with status 0 on SIGINT', async () => {
+test('kvorum watch prints past and live events, and exits with 0 on SIGINT', async () => {
   const first = await json(['put', 'w/1', 'one']);
   const from = String(first[0]!['revision']);
   const flags = ['--endpoints', node.endpoint];
@@ -293,7 +293,7 @@ test('watch prints events from a past revision on and as they happen, and ends w
   );
 });
 
-test('bench prints its rates, and leaves none of its keys behind', async () => {
+test('kvorum bench prints its throughput and deletes its keys', async () => {
   const flags = ['bench', '--operations', '6000', '--concurrency', '256', '--value-size', '10'];
   const rows = await json(flags);
   assert.equal(
@@ -306,7 +306,7 @@ test('bench prints its rates, and leaves none of its keys behind', async () => {
   assert.match(table, /^case +per second +p50 us/);
 });
 
-test('a failure has status 1 and says what to do; with --json it is a document on standard error', async () => {
+test('a failed command exits with 1 and gives advice, as JSON on stderr with --json', async () => {
   const [port] = await freePorts(1);
   const nobody = ['--endpoints', `127.0.0.1:${port}`, '--timeout', '400'];
   const human = await kvorum(['get', 'a', ...nobody]);
@@ -321,7 +321,7 @@ test('a failure has status 1 and says what to do; with --json it is a document o
   assert.is(error.retryable, true);
 });
 
-test('wrong usage is named, with the way to help', async () => {
+test('reports a CLI usage error and points to the help', async () => {
   const wrong: [string[], RegExp][] = [
     [['put'], /missing required argument 'key'[\s\S]*--help/],
     [['gett', 'a'], /unknown command 'gett'[\s\S]*Did you mean get\?/],
@@ -355,7 +355,7 @@ test('wrong usage is named, with the way to help', async () => {
   });
 });
 
-test('every command explains itself, with examples', async () => {
+test('every CLI command has help text with examples', async () => {
   const commands = [
     'put',
     'get',

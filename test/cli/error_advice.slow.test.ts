@@ -15,12 +15,12 @@ reuseCommandProcess();
 const root = temporaryDirectory();
 const PORTS = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--etcd-listen', 'none'];
 
-test('gives no advice on nodes or disks when a path is wrong or a restore was interrupted', async () => {
+test('gives no node or disk advice in an error about a wrong path or an interrupted restore', async () => {
   writeFileSync(`${root}/file`, '');
   symlinkSync('gone', `${root}/link`);
   mkdirSync(`${root}/cut/${RESTORE_DIRECTORY}`, { recursive: true });
   for (const [args, lastLine] of [
-    [['backup', 'verify', '--to', `${root}/nope`], 'Check the place of the archive'],
+    [['backup', 'verify', '--to', `${root}/nope`], 'Check that the backup location'],
     [['serve', '--data', `${root}/file`, ...PORTS], 'Check the path'],
     [['restore', `${root}/file`, '--data', `${root}/link`], 'Check the path'],
     [['serve', '--data', `${root}/cut`, ...PORTS], 'run "kvorum restore" again'],
@@ -28,17 +28,17 @@ test('gives no advice on nodes or disks when a path is wrong or a restore was in
     assert.match((await kvorum(args)).stderr.trim().split('\n').at(-1)!, lastLine);
 });
 
-test('gives advice on the archive when the archive failed, and on the node otherwise', () => {
+test('gives backup advice when the backup archive failed, and node advice otherwise', () => {
   const object = `${logFolder(generationOf(1, '7').name)}x.log`;
   assert.match(adviceFor(damagedObject(object, 'the checksum is wrong'), 'restore')!, 'backup verify');
-  assert.match(adviceFor(s3Error('get', 403, '', 'here'), 'backup list')!, 'place of the archive');
+  assert.match(adviceFor(s3Error('get', 403, '', 'here'), 'backup list')!, 'backup location');
   assert.match(
     adviceFor(new KvError('CORRUPT', 'data/log/1: the checksum is wrong'), 'serve')!,
     'kvorum check',
   );
 });
 
-test('advises by the last attempt when retries end in a timeout', () => {
+test('bases the error advice on the last attempt when retries time out', () => {
   const cause = new KvError('UNAVAILABLE', 'the audit log cannot be written', {
     details: { reason: 'auditRequired' },
   });
@@ -47,7 +47,7 @@ test('advises by the last attempt when retries end in a timeout', () => {
   assert.match(adviceFor(new KvError('TIMEOUT', 'no answer'), 'serve')!, '--join');
 });
 
-test('advises by cause and command when one code has several causes', async () => {
+test('chooses the error advice by cause and command when one code has several causes', async () => {
   const one = await startTestServer();
   const store = one.embedded();
   writeFileSync(`${root}/snapshot`, 'x');

@@ -83,7 +83,7 @@ test.after(async () => {
   await node.command.stop();
 });
 
-test('a lease is granted, shown, kept alive, revoked with its keys', async () => {
+test('the CLI grants, shows and renews a lease, and revokes it with its keys', async () => {
   const id = await succeeds(['lease', 'grant', '60000']);
   assert.match(id, /^[0-9a-f]{1,16}$/);
   assert.is(await succeeds(['lease', 'grant', '60000', '--id', 'beef']), 'beef');
@@ -118,7 +118,7 @@ test('a lease is granted, shown, kept alive, revoked with its keys', async () =>
     [['lease', 'ttl', 'xyz'], /lease "xyz" is not a number/],
     [['lease', 'grant', '0'], /TTL is "0"/],
     [['put', 'a', 'b', '--lease', '4711'], /LEASE_NOT_FOUND/],
-    [['elect', 'office'], /a VALUE is needed/],
+    [['elect', 'office'], /missing VALUE/],
     [['elect', 'office', 'me', '--listen'], /takes no VALUE/],
     [['lock', 'l', '--wait', 'x'], /--wait is "x"/],
   ] as const) {
@@ -128,7 +128,7 @@ test('a lease is granted, shown, kept alive, revoked with its keys', async () =>
   }
 });
 
-test('a lock runs its command with the fence, and ends with its status', async () => {
+test("kvorum lock passes the fencing token to its command and exits with the command's status", async () => {
   const script = 'echo "$KVORUM_LOCK_KEY $KVORUM_LOCK_FENCE $KVORUM_LOCK_LEASE"; exit 7';
   const ended = await run(['lock', 'status', '--', 'sh', '-c', script]);
   assert.is(ended.status, 7);
@@ -143,7 +143,7 @@ test('a lock runs its command with the fence, and ends with its status', async (
   assert.is(await succeeds(['lease', 'list']), '');
 });
 
-test('a signal is passed on, and the lock released; one that waits leaves its place', async () => {
+test('on a signal, kvorum lock forwards it and releases the lock, or leaves the wait queue', async () => {
   const trap = 'trap "echo asked; exit 3" TERM; echo runs; while :; do sleep 0.05; done';
   const holder = start(['lock', 'job', '--', 'sh', '-c', trap]);
   await holder.line(/runs/);
@@ -164,7 +164,7 @@ test('a signal is passed on, and the lock released; one that waits leaves its pl
   await waitForKeyCount('job/', 0);
 });
 
-test('a lock that is lost ends its command; a holder that dies is replaced when its lease ends', async () => {
+test('kvorum lock stops its command on losing the lock, and takes over from a dead holder', async () => {
   const loop = 'echo runs; while :; do sleep 0.05; done';
   const loser = start(['lock', 'lost', '--', 'sh', '-c', loop]);
   await loser.line(/runs/);
@@ -172,7 +172,7 @@ test('a lock that is lost ends its command; a holder that dies is replaced when 
   await succeeds(['lease', 'revoke', key!.split('/')[1]!]);
   const ended = await loser.ended;
   assert.is(ended.status, 1);
-  assert.match(ended.stderr, /the lock is lost[\s\S]*LEASE_EXPIRED/);
+  assert.match(ended.stderr, /lock lost[\s\S]*LEASE_EXPIRED/);
   const dead = start(['lock', 'lost', '--ttl', '1000', '--', 'sh', '-c', 'echo "runs $$"; exec sleep 60']);
   const pid = Number((await dead.line(/runs/)).split(' ')[1]);
   dead.child.kill('SIGKILL');
@@ -180,7 +180,7 @@ test('a lock that is lost ends its command; a holder that dies is replaced when 
   signal(pid, 'SIGKILL');
 });
 
-test('etcdctl lock and kvorum lock exclude one another', async () => {
+test('etcdctl lock and kvorum lock are mutually exclusive', async () => {
   if (binaries === undefined) return;
   const held = `${directory}/held`;
   const log = `${directory}/log`;
@@ -208,7 +208,7 @@ test('etcdctl lock and kvorum lock exclude one another', async () => {
   assert.is((await second).status, 0);
 });
 
-test('elect: one leads at a time, etcdctl or kvorum, and both see who', async () => {
+test('etcdctl elect and kvorum elect share one leader at a time, and both observe it', async () => {
   if (binaries === undefined) return;
   const listener = start(['elect', 'office', '--listen', '--json']);
   const anna = start(['elect', 'office', 'anna']);

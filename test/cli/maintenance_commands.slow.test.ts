@@ -42,7 +42,7 @@ test.before(async () => {
 });
 test.after(killAll);
 
-test('history is dropped up to a revision, and no read shows what is gone', async () => {
+test('the CLI compacts history up to a revision, and compacted revisions become unreadable', async () => {
   for (const value of ['one', 'two', 'three']) await run(0, 'put', 'counted', value);
   const { modRevision } = JSON.parse((await run(0, 'get', 'counted', '--json')).stdout);
   assert.is((await run(0, 'get', 'counted', '--revision', String(modRevision - 1))).stdout, 'two');
@@ -51,23 +51,23 @@ test('history is dropped up to a revision, and no read shows what is gone', asyn
     /^compacted at \d+; the store is at \d+\n$/,
   );
   const gone = await run(1, 'get', 'counted', '--revision', String(modRevision - 1));
-  assert.match(gone.stderr, /COMPACTED[\s\S]*Leave --revision or --from out/);
+  assert.match(gone.stderr, /COMPACTED[\s\S]*Omit --revision or --from/);
   assert.is((await run(0, 'get', 'counted', '--revision', String(modRevision))).stdout, 'three');
   assert.match((await run(1, 'compact', '1000000')).stderr, /FUTURE_REVISION/);
   assert.match((await run(1, 'compact', 'all')).stderr, /revision is "all"/);
 });
 
-test('an upgrade is looked at and finished', async () => {
+test('the CLI shows the upgrade status and finalizes the upgrade', async () => {
   const before = await run(0, 'upgrade', 'status');
   assert.match(before.stdout, /^node +peers +release +knows *\n1 +\S+ +\d+\.\d+\.\d+ +2/);
-  assert.match(before.stdout, 'level in force: 0');
+  assert.match(before.stdout, 'active feature level: 0');
   assert.is(before.stderr, 'nothing to wait for\n', 'a new cluster finishes by itself');
   const finished = JSON.parse((await run(0, 'upgrade', 'finish', '--json')).stdout);
   assert.equal([finished.level, finished.waitingFor, finished.members.length], [finished.knownLevel, '', 3]);
-  assert.match((await run(0, 'upgrade', 'status')).stdout, `level in force: ${finished.knownLevel}`);
+  assert.match((await run(0, 'upgrade', 'status')).stdout, `active feature level: ${finished.knownLevel}`);
 });
 
-test('the hashes of all members agree', async () => {
+test('kvorum hash reports the same hash for all members', async () => {
   const { stdout, stderr } = await run(0, 'hash');
   const hashes = [...stdout.matchAll(/^[123] +([0-9a-f]{16}) +(\d+)$/gm)].map(
     ([, hash, versions]) => `${hash} ${versions}`,
@@ -79,7 +79,7 @@ test('the hashes of all members agree', async () => {
   assert.equal([members.length, differing], [3, []]);
 });
 
-test('an alarm is raised, refuses writes, and is cleared', async () => {
+test('a raised alarm rejects writes until the CLI clears it', async () => {
   assert.match((await run(0, 'alarm', 'list')).stderr, /no such alarm/);
   assert.is((await run(0, 'alarm', 'raise', 'nospace', '2')).stdout, 'active: nospace 2\n');
   assert.equal(JSON.parse((await run(0, 'alarm', 'list', '--json')).stdout).alarms.length, 1);
@@ -90,7 +90,7 @@ test('an alarm is raised, refuses writes, and is cleared', async () => {
   assert.match((await run(1, 'alarm', 'raise', 'smoke')).stderr, /allowed: nospace, corrupt/);
 });
 
-test('a snapshot of a running cluster becomes a node that holds all of it, and goes on', async () => {
+test('restores a snapshot of a running cluster into a working node with all the data', async () => {
   for (let i = 0; i < 20; i++) await run(0, 'put', `kept/${i}`, `value ${i}`);
   const lease = JSON.parse((await run(0, 'lease', 'grant', '600000', '--json')).stdout).lease;
   await run(0, 'put', 'leased', 'x', '--lease', lease);

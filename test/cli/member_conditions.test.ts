@@ -13,7 +13,7 @@ import { test } from '../suite.ts';
 
 const NOW_MS = Date.UTC(2026, 11, 24, 8, 30);
 
-test('a dead member has its time, and what becomes of it', () => {
+test('shows since when a member is dead and when it will be replaced', () => {
   const text = (condition: object, hasSpare = true): string =>
     conditionText({ id: 3, ...condition }, hasSpare, NOW_MS);
   const since = 'dead since 2026-12-24T08:00:00Z';
@@ -26,7 +26,7 @@ test('a dead member has its time, and what becomes of it', () => {
   assert.is(text({ silentMs, replacedInMs: 0 }, false), `${since}, not replaced: there is no spare`);
 });
 
-test('the leader of the newest term is believed', () => {
+test('takes member health from the leader with the highest term', () => {
   const node = (role: string, term: number, silentMs: number) =>
     ({ role, term, metrics: memberHealthMetrics([{ id: 3, silentMs }]) }) as unknown as NodeStatus;
   const nodes = [node('leader', 4, 9_000), node('leader', 5, 7_000), node('follower', 6, 1_000)];
@@ -36,7 +36,7 @@ test('the leader of the newest term is believed', () => {
   assert.equal([...conditionTexts([{ id: 3 }] as MemberInfo[], []).keys()], []);
 });
 
-test('settings: a node that only restarts is not dead, and nobody is replaced unless asked for', () => {
+test('disables automatic member replacement by default, and rejects a delay under 10 s', () => {
   const { membership } = parseConfig({});
   assert.is(membership.replaceAfterMs, 0);
   assert.is(membership.priority, DEFAULT_PRIORITY);

@@ -29,18 +29,18 @@ function clashesIn(program: Command): string[] {
   });
 }
 
-test('has no long or short flag twice at any depth', () => {
+test('defines no long or short CLI flag twice across nested commands', () => {
   assert.equal(clashesIn(createProgram(addAllCommands)), SHARED);
 });
 
-test('finds a clash when one is planted', () => {
+test('detects a deliberately duplicated CLI flag', () => {
   const program = createProgram((root) => {
     root.command('a').option('-x, --one').command('b').option('-x, --json').option('-V');
   });
   assert.equal(clashesIn(program), ['a b --json', 'a b -x', 'a b -V']);
 });
 
-test('hands the value of every option to its own command', () => {
+test('passes each CLI option value to the command that defines it', () => {
   const program = createProgram(addAllCommands);
   const lost: string[] = [];
   for (const command of treeOf(program).slice(1)) {

@@ -29,7 +29,7 @@ test.before(async () => {
 });
 test.after(() => killAll());
 
-test('quotas are set, listed with what there is, met and removed', async () => {
+test('the CLI sets, lists and removes quotas, and shows their usage', async () => {
   assert.match((await run(0, 'quota', 'list')).stderr, /no quotas/);
   await run(0, 'put', 'a/1', 'value');
   assert.is((await run(0, 'quota', 'set', 'a/', '--bytes', '1K', '--keys', '2')).stdout, 'set\n');
@@ -54,7 +54,7 @@ test('quotas are set, listed with what there is, met and removed', async () => {
   assert.match((await run(1, 'quota', 'set', 'a/', '--keys', '0')).stderr, /--keys/);
 });
 
-test('with rights enforced only root sees and sets them', async () => {
+test('only root can list and set quotas when authentication is enabled', async () => {
   await run(0, 'user', 'add', 'root', '--password', 'pw');
   await run(0, 'user', 'grant-role', 'root', 'root');
   await run(0, 'user', 'add', 'eve', '--password', 'pw');

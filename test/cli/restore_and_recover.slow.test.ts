@@ -81,7 +81,7 @@ async function writeArchive(server: Server, directory: string): Promise<void> {
   await target.put(name, await sealObject(name, KIND_SNAPSHOT, list, seal));
 }
 
-test('keys come back into the running cluster from its history and from an archive; a new cluster is made of either', async () => {
+test('restores keys from history or a backup, into the running cluster or a new one', async () => {
   const server = await startOn(`${data}/one`);
   const endpoints = ['--endpoints', server.clientAddress];
   try {
@@ -94,8 +94,8 @@ test('keys come back into the running cluster from its history and from an archi
     const into = [...endpoints, 'restore', '--into-cluster', '--prefix', 'app/', '--revision', `${revision}`];
 
     const shown = await run(...into, '--dry-run');
-    assert.match(shown, /^1 +deleted since +come back +app\/a$/m);
-    assert.match(shown, /^1 +changed since +stay; --replace gives them their old value +app\/b$/m);
+    assert.match(shown, /^1 +deleted since +are restored +app\/a$/m);
+    assert.match(shown, /^1 +changed since +stay; --replace reverts them +app\/b$/m);
     assert.match((await failureOf(run(...into))).message, '--yes');
     assert.is(await store.get('app/a'), undefined, 'nothing is written without a yes');
     const restored = JSON.parse(await run('--json', ...into, '--yes'));
@@ -130,7 +130,7 @@ test('keys come back into the running cluster from its history and from an archi
   assert.is(late.code, 'NOT_FOUND');
 });
 
-test('warns when keys come from the archive of another cluster, but not from that of its parent', async () => {
+test('warns when restoring keys from a backup of another cluster, unless it is the parent', async () => {
   const { write } = process.stderr;
   for (const [name, isForeign] of [
     ['new', false],
@@ -149,11 +149,11 @@ test('warns when keys come from the archive of another cluster, but not from tha
       process.stderr.write = write;
       await server.stop();
     }
-    assert.is(warnings.includes(`neither that of this cluster (${server.clusterId})`), isForeign, warnings);
+    assert.is(warnings.includes(`neither this cluster (${server.clusterId})`), isForeign, warnings);
   }
 });
 
-test('refuses an undo to a time before the first write, and says when no key has the prefix', async () => {
+test('rejects a rollback to before the first write, and reports a prefix that matches no key', async () => {
   const server = await startOn(`${data}/young`);
   const store = await connect({ endpoints: [server.clientAddress] });
   const undo = (prefix: string, at: string): Promise<string> =>
@@ -176,19 +176,19 @@ test('refuses an undo to a time before the first write, and says when no key has
   }
 });
 
-test('options that do not go together are refused with what is missing', async () => {
+test('rejects invalid combinations of restore options and names the missing one', async () => {
   const refused: readonly (readonly [string, string])[] = [
-    ['restore', 'restore what?'],
+    ['restore', 'nothing to restore'],
     ['restore a.snap', '--data is missing'],
     ['restore a.snap --from b --data c', 'either'],
-    ['restore a.snap --at now --data c', 'one moment only'],
+    ['restore a.snap --at now --data c', 'a single revision'],
     ['restore --from b --at now --revision 4 --data c', 'either'],
     ['restore a.snap --data c --prefix app/', '--into-cluster'],
     ['restore --into-cluster --at now', '--prefix'],
     ['restore --into-cluster --prefix app/', '--at or --revision'],
     ['restore a.snap --into-cluster', 'no snapshot file'],
     ['restore --into-cluster --prefix app/ --at now --data c', '--data'],
-    ['restore a.snap --generation 1 --data c', 'goes with --from'],
+    ['restore a.snap --generation 1 --data c', 'requires --from'],
     ['restore a.snap --data ~/c', 'unexpanded'],
     ['recover a b', '--compare'],
     ['recover --compare /none /nothing', 'none of the directories'],
@@ -207,7 +207,7 @@ async function copyToRealDisk(disk: MemoryDisk, from: string, to: string): Promi
   }
 }
 
-test('of two members that are left the one with more becomes a cluster of one', async () => {
+test('recovers a single-node cluster from the more up-to-date of two surviving members', async () => {
   const lab = await ClusterLab.start(3);
   const leader = await lab.leader();
   const [behind, ahead] = [...lab.nodes.values()].filter((node) => node !== leader);
@@ -229,7 +229,7 @@ test('of two members that are left the one with more becomes a cluster of one', 
   const recovered = JSON.parse(await run('--json', 'recover', directories[1], '--yes'));
   assert.equal([recovered.nodeId, recovered.from.others.length], [ahead!.id, 2]);
   assert.match((await failureOf(run('recover', '--compare', ...directories))).message, '2 clusters');
-  assert.match(await run('recover', directories[0], '--yes', '--bump-revision', '5'), 'alone');
+  assert.match(await run('recover', directories[0], '--yes', '--bump-revision', '5'), 'only member');
 
   const server = await startOn(directories[1]);
   const store = await connect({ endpoints: [server.clientAddress] });

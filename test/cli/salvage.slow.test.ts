@@ -33,7 +33,7 @@ function damageTable(path: string): void {
   writeFileSync(file, bytes);
 }
 
-test('it applies a put over a damaged block, and names the key', async () => {
+test('salvage applies a put over a corrupt block, and names the affected key', async () => {
   const path = await crashedAfter('put');
   assert.match((await kvorum(['check', '--salvage', path])).stderr, 'nothing to salvage');
   damageTable(path);
@@ -49,7 +49,7 @@ test('it applies a put over a damaged block, and names the key', async () => {
   }
 });
 
-test('it says when only a backup helps, and still lists the damage', async () => {
+test('salvage lists the corruption and reports when only a backup can help', async () => {
   const path = await crashedAfter('delete');
   damageTable(path);
   const { stdout, stderr } = await kvorum(['check', '--salvage', path]);
@@ -57,11 +57,11 @@ test('it says when only a backup helps, and still lists the damage', async () =>
   assert.match(stdout, '1 damages');
 });
 
-test('it sets a lost log aside', async () => {
+test('salvage moves an unrecoverable log aside', async () => {
   const path = await crashedAfter('put');
   rmSync(join(path, 'log'), { recursive: true });
   const { status, stdout, stderr } = await kvorum(['check', '--salvage', path]);
-  assert.match(stderr, 'the store goes on after entry');
+  assert.match(stderr, 'the store resumes after entry');
   assert.match(stdout, /LOST: .*an unknown number of writes/);
   assert.not.match(stdout + stderr, 'sound');
   assert.is(status, 0);

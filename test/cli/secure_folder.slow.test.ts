@@ -40,7 +40,7 @@ async function serveWith(folder: string) {
   return { node, endpoint, run, audit: join(data, 'audit') };
 }
 
-test('warns when a node starts without the revocation list, and when the list is made anew', async () => {
+test('warns when a node starts without the CRL, and when the CRL is recreated', async () => {
   const folder = newFolder();
   const list = join(folder, 'revoked.pem');
   rmSync(list);
@@ -53,7 +53,7 @@ test('warns when a node starts without the revocation list, and when the list is
   assert.not.match((await kvorum(['certs', 'init', '--dir', temporaryDirectory()])).stderr, 'missing');
 });
 
-test('names the user in the log and the audit log when a certificate is revoked', async () => {
+test('names the user in the server log and audit log when a certificate is revoked', async () => {
   const folder = newFolder();
   const { certificate, key } = issueForClient(folder, 'ann', undefined);
   const { node, endpoint, run, audit } = await serveWith(folder);
@@ -74,7 +74,7 @@ test('names the user in the log and the audit log when a certificate is revoked'
   assert.match(stderr, 'kvorum certs client NAME');
 });
 
-test('keeps a certificate for revoking when it is issued again', async () => {
+test('keeps the old certificate for later revocation when it is reissued', async () => {
   const folder = newFolder();
   const certs = (...args: string[]) => kvorum(['certs', ...args, '--dir', folder]);
   const { certificate } = issueForClient(folder, 'ann', undefined);
@@ -92,7 +92,7 @@ test('keeps a certificate for revoking when it is issued again', async () => {
   assert.match((await certs('node', '--name', 'shared')).stderr, 'node-shared.pem.');
 });
 
-test('audit verify checks signatures when it is given the folder', async () => {
+test('audit verify checks signatures when given the certificate directory', async () => {
   const folder = newFolder();
   const { node, audit } = await serveWith(folder);
   await node.stop();
@@ -104,12 +104,12 @@ test('audit verify checks signatures when it is given the folder', async () => {
   assert.is((await verify('--certs-dir', temporaryDirectory())).status, 2);
 });
 
-test('audit verify exits with 2 when its command line is wrong', async () => {
+test('audit verify exits with 2 on a usage error', async () => {
   for (const args of [['x', '--kye', 'y'], ['x', '--key'], []])
     assert.is((await kvorum(['audit', 'verify', ...args])).status, 2, args.join(' '));
 });
 
-test('advises to add the user when a certificate names none', async () => {
+test('suggests adding the user when a client certificate names an unknown one', async () => {
   const folder = newFolder();
   issueForClient(folder, 'eve', undefined);
   const { node, run } = await serveWith(folder);
@@ -119,12 +119,12 @@ test('advises to add the user when a certificate names none', async () => {
   assert.match(stderr, 'kvorum user add NAME --no-password');
 });
 
-test('says that the folder is complete when init runs again', async () => {
+test('reports that the certificate directory is complete when init runs again', async () => {
   const { stderr } = await kvorum(['certs', 'init', '--dir', newFolder()]);
-  assert.match(stderr, /is complete.*certs client/);
+  assert.match(stderr, /no file is missing.*certs client/);
 });
 
-test('names a command that exists when it runs outside the clone', () => {
+test('suggests a runnable command when the CLI runs outside the source checkout', () => {
   const hintIn = (cwd: string): string => {
     const script = '"$0" "$1" certs init --dir "$2" 2>&1';
     const args = ['-c', script, process.execPath, MAIN, temporaryDirectory()];

@@ -45,7 +45,7 @@ function flipBit(file: string, offset: number): void {
   closeSync(fd);
 }
 
-test('a data directory serves one process at a time; a second one is refused and ends', async () => {
+test('a second server exits with an error when the data directory is in use', async () => {
   const data = join(temporaryDirectory(), 'node');
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data, clientPort, peerPort });
@@ -56,11 +56,11 @@ test('a data directory serves one process at a time; a second one is refused and
   assert.is(ended.status, 0, ended.stderr);
 });
 
-test('an address that is taken is named, with what to do, and the process ends', async () => {
+test('kvorum serve exits with the address and advice when the address is in use', async () => {
   const [port, other] = (await freePorts(2)) as [number, number];
   const holder = await listenOn(port);
   const taken = new RegExp(
-    `cannot listen on 127\\.0\\.0\\.1:${port}: .*EADDRINUSE.*\\nIf another process.*--listen`,
+    `cannot listen on 127\\.0\\.0\\.1:${port}: .*EADDRINUSE.*\\nStop the process.*--listen`,
   );
   const data = temporaryDirectory();
   const addresses = [`127.0.0.1:${port}`, `127.0.0.1:${other}`] as const;
@@ -77,7 +77,7 @@ test('an address that is taken is named, with what to do, and the process ends',
   holder?.close();
 });
 
-test('a wrong setting is named with what was given and what is allowed', async () => {
+test('reports an invalid setting with the given value and the allowed values', async () => {
   const data = temporaryDirectory();
   let files = 0;
   const withConfig = (text: string): string[] => {
@@ -93,7 +93,7 @@ test('a wrong setting is named with what was given and what is allowed', async (
     assertRejected(withConfig('{"storage":{"colour":"blue"}}'), /unknown setting storage\.colour/),
     assertRejected(withConfig('{"node":3}'), /line 1: .*node is 3, allowed/),
     assertRejected(withConfig('{'), /is not JSON/),
-    assertRejected(withConfig('[1]'), /holds no object with settings/),
+    assertRejected(withConfig('[1]'), /must contain an object of settings/),
     assertRejected(serveArgs(`${data}/node`, '--config', `${data}/none.json`), /none\.json can't be read/),
     assertRejected(serveArgs(`${data}/node`, '--config', ''), /settings file is empty/),
     assertRejected(
@@ -101,7 +101,7 @@ test('a wrong setting is named with what was given and what is allowed', async (
       /"maybe", allowed: fsync, os, relaxed/,
     ),
     assertRejected(serveArgs(`${data}/node`, '--log-level', 'loud'), /node\.logLevel is "loud"/),
-    assertRejected(serveArgs(`${data}/node`, '--id', '1'), /--id goes with --cluster/),
+    assertRejected(serveArgs(`${data}/node`, '--id', '1'), /--id requires --cluster/),
     assertRejected(serveArgs(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
     assertRejected(
       serveArgs(`${data}/node`, '--cluster', '1=a:1', '--id', '1'),
@@ -115,7 +115,7 @@ test('a wrong setting is named with what was given and what is allowed', async (
     ),
     assertRejected(
       serveArgs(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'),
-      /exclude each other/,
+      /mutually exclusive/,
     ),
     assertRejected(['serve'], /required option '--data <directory>' not specified/),
     assertRejected(
@@ -130,7 +130,7 @@ test('a wrong setting is named with what was given and what is allowed', async (
   ]);
 });
 
-test('a file that names nobody to join through, and a port for probes with TLS, are refused', async () => {
+test('rejects a --join-file without a valid address, and an https --listen-metrics-urls', async () => {
   const data = temporaryDirectory();
   const joinFile = join(data, 'join');
   writeFileSync(joinFile, 'nowhere\n');
@@ -140,7 +140,7 @@ test('a file that names nobody to join through, and a port for probes with TLS, 
   await assertRejected(probes, /--listen-metrics-urls: .*"https:\/\/127\.0\.0\.1:1", allowed/);
 });
 
-test('check finds a directory sound, and one flipped bit in its log, its manifest or a table', async () => {
+test('kvorum check passes an intact directory and finds a flipped bit in log, manifest or table', async () => {
   const data = join(temporaryDirectory(), 'node');
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const config = {
@@ -190,10 +190,10 @@ test('check finds a directory sound, and one flipped bit in its log, its manifes
     flipBit(file, offset);
   }
   assert.is((await kvorum(['check', data])).status, 0, 'the bits are back');
-  await assertRejected(['check', temporaryDirectory()], /there is no node\.json in it/);
+  await assertRejected(['check', temporaryDirectory()], /node\.json is missing/);
 });
 
-test('kvorum local starts a cluster, says how to use it, restarts a node that died, and ends with its nodes', async () => {
+test('kvorum local starts a cluster, prints usage, restarts a dead node and stops all on exit', async () => {
   const data = temporaryDirectory();
   const cluster = await startLocal(3, data, await localBasePort(3));
   const { command, endpoints } = cluster;
@@ -208,7 +208,7 @@ test('kvorum local starts a cluster, says how to use it, restarts a node that di
   );
   assert.match(
     command.stderr,
-    new RegExp(`node ${victim.id} \\(pid ${victim.pid}\\) was ended by SIGKILL; it is started again`),
+    new RegExp(`node ${victim.id} \\(pid ${victim.pid}\\) was killed by SIGKILL; restarting it`),
   );
   assert.match(command.stderr, new RegExp(`node ${victim.id} is back as pid ${back.pid}`));
   const ended = await command.stop('SIGINT');
@@ -217,7 +217,7 @@ test('kvorum local starts a cluster, says how to use it, restarts a node that di
     assert.throws(() => process.kill(pid, 0), /ESRCH/, `${pid} has ended`);
 });
 
-test('kvorum local says where clients of etcd find a node whose port for them is taken', async () => {
+test('kvorum local prints the etcd endpoint of a node whose default etcd port is in use', async () => {
   const [etcdPort] = await freePorts(1);
   const taken = await listenOn(etcdPort!);
   const basePort = await localBasePort(1);
@@ -230,12 +230,12 @@ test('kvorum local says where clients of etcd find a node whose port for them is
   assert.is(status, 0, stderr);
   assert.match(
     stderr,
-    `port ${etcdPort} is taken by another process: clients of etcd find node 1 at 127.0.0.1:${basePort} only`,
+    `port ${etcdPort} is in use by another process: etcd clients can reach node 1 only at 127.0.0.1:${basePort}`,
   );
   assert.not.match(stdout, /etcdctl/);
 });
 
-test('nodes end by themselves when kvorum local is killed', async () => {
+test('nodes exit when their kvorum local parent process is killed', async () => {
   const { command, endpoints } = await startLocal(1, temporaryDirectory(), await localBasePort(1));
   const [{ pid }] = (await statusOf(endpoints)) as [NodeStatus];
   command.child.kill('SIGKILL');
@@ -249,12 +249,12 @@ test('nodes end by themselves when kvorum local is killed', async () => {
   });
 });
 
-test('the command can be run as a program, as npx does', () => {
+test('the CLI entry point is directly executable, as npx requires', () => {
   for (const main of [MAIN, PACKED_MAIN])
     assert.ok((statSync(main).mode & 0o111) !== 0, `${main} is not executable: the build must set its mode`);
 });
 
-test('a node that cannot reach the cluster it is to join says so and ends', async () => {
+test('a node exits with an error when it cannot reach the cluster to join', async () => {
   const [port] = await freePorts(1);
   const command = new Command(serveArgs(join(temporaryDirectory(), 'node'), '--join', `127.0.0.1:${port}`));
   const ended = await command.ended;

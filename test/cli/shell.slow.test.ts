@@ -35,13 +35,13 @@ async function bash(script: string): Promise<{ stdout: string; stderr: string }>
   return promisify(execFile)('bash', ['-c', own + script], { cwd: directory, env });
 }
 
-test('what a file gave is what a file gets', async () => {
+test("preserves a file's bytes through put and get with shell redirection", async () => {
   writeFileSync(join(directory, 'notes'), 'first\r\nsecond\n\n');
   await bash('kvorum put notes - < notes && kvorum get notes > copy');
   assert.is(readFileSync(join(directory, 'copy'), 'utf8'), 'first\r\nsecond\n\n');
 });
 
-test('a reader that has enough ends a command quietly', async () => {
+test('a command exits quietly when its output pipe is closed early', async () => {
   const store = await connect({ endpoints: [node.endpoint] });
   await store.batch(
     Array.from({ length: 300 }, (_, i) => ({ type: 'put', key: `many/${i}`, value: 'v'.repeat(2_000) })),
@@ -56,7 +56,7 @@ test('a reader that has enough ends a command quietly', async () => {
   assert.match(full.stderr, /^kvorum: the output can't be written: ENOSPC.*\n$/);
 });
 
-test('the verbs that people guess', async () => {
+test('accepts set, ls, rm and get --prefix as command aliases', async () => {
   const { stdout } = await bash(`
     kvorum set guess/1 one > /dev/null
     kvorum set guess/2 two > /dev/null
@@ -69,13 +69,13 @@ test('the verbs that people guess', async () => {
   assert.is(JSON.parse(lines.at(-1)!).key, 'guess/2');
 });
 
-test('a key that was printed can be typed, whatever its bytes', async () => {
+test('accepts any printed key as CLI input, even a binary one', async () => {
   await bash(`kvorum put $'odd/\\001' 1 && kvorum put 'base64:b2RkLwE=' 2`);
   const { stdout } = await bash('kvorum ls odd/; kvorum get "$(kvorum ls odd/)"');
   assert.is(stdout, 'base64:b2RkLwE=\n2');
 });
 
-test('a prefix is deleted however many keys it has; everything only when it is asked for', async () => {
+test('deletes a prefix of any size, and deletes all keys only when explicitly asked', async () => {
   const { stdout } = await bash(
     'kvorum count many/; kvorum del many/ --prefix | cut -d, -f1; kvorum count many/',
   );
@@ -83,18 +83,21 @@ test('a prefix is deleted however many keys it has; everything only when it is a
   const flags = ['--endpoints', node.endpoint];
   const refused = await kvorum(['del', '', '--prefix', ...flags]);
   assert.is(refused.status, 1);
-  assert.match(refused.stderr, /the prefix is empty; --all deletes every key/);
-  assert.match((await kvorum(['del', 'a', '--all', ...flags])).stderr, /--all stands alone/);
-  assert.match((await kvorum(['del', ...flags])).stderr, /which key\?/);
+  assert.match(refused.stderr, /the prefix is empty; use --all to delete every key/);
+  assert.match(
+    (await kvorum(['del', 'a', '--all', ...flags])).stderr,
+    /--all deletes every key and cannot be combined/,
+  );
+  assert.match((await kvorum(['del', ...flags])).stderr, /missing key/);
   assert.is((await kvorum(['del', 'nothing/', '--prefix', ...flags])).status, 2);
   assert.match((await kvorum(['del', '--all', ...flags])).stdout, /^deleted \d+, revision \d+\n$/);
   assert.is((await kvorum(['count', ...flags])).stdout, '0\n');
 });
 
-test('watch says what it watches', async () => {
+test('kvorum watch prints which keys it is watching', async () => {
   const flags = ['--endpoints', node.endpoint];
   const watches: [string[], string][] = [
-    [['watch', 'user/'], 'watching the key "user/"; for all that begin so: --prefix\n'],
+    [['watch', 'user/'], 'watching the key "user/"; use --prefix to watch all keys that begin with it\n'],
     [['watch', 'user'], 'watching the key "user"\n'],
     [['watch', 'user/', '--prefix'], 'watching all keys that begin with "user/"\n'],
     [['watch'], 'watching every key\n'],
@@ -107,7 +110,7 @@ test('watch says what it watches', async () => {
   }
 });
 
-test('where nobody listens it is said at once, with the way to start nodes; the command goes on trying', async () => {
+test('reports at once that no node is listening, suggests starting one, and keeps retrying', async () => {
   const [clientPort, peerPort] = await freePorts(2);
   const late = new Command([
     'put',
@@ -119,7 +122,7 @@ test('where nobody listens it is said at once, with the way to start nodes; the 
     '20s',
   ]);
   await eventually('the note', () =>
-    /nobody listens at 127\.0\.0\.1:\d+; trying for 20 s\. To start nodes on this machine: \S+( kvorum)? local/.test(
+    /no node is listening at 127\.0\.0\.1:\d+; retrying for 20 s\. To start nodes on this machine: \S+( kvorum)? local/.test(
       late.stderr,
     )
       ? true
@@ -131,7 +134,7 @@ test('where nobody listens it is said at once, with the way to start nodes; the 
   await started.command.stop();
 });
 
-test('a wrong password says so', async () => {
+test('the CLI reports a wrong password', async () => {
   const flags = ['--endpoints', node.endpoint];
   for (const args of [
     ['user', 'add', 'root', '--password-stdin'],
@@ -142,11 +145,11 @@ test('a wrong password says so', async () => {
   const wrong = await kvorum(['get', 'a', '--user', 'root:guess', ...flags]);
   assert.is(wrong.status, 1);
   assert.match(wrong.stderr, /password.*\[AUTH_FAILED\]/);
-  assert.match((await kvorum(['get', 'a', '--user', 'root', ...flags])).stderr, /a user needs a password/);
+  assert.match((await kvorum(['get', 'a', '--user', 'root', ...flags])).stderr, /missing password/);
   assert.is((await kvorum(['auth', 'disable', '--user', 'root:secret', ...flags])).status, 0);
 });
 
-test('bash completes commands, what is beneath them, and options', async () => {
+test('bash completion covers commands, subcommands and options', async () => {
   const completed = async (...words: string[]): Promise<string> => {
     const typed = words.map((word) => `'${word}'`).join(' ');
     const { stdout } = await bash(

@@ -87,7 +87,7 @@ function onTerminal(args: readonly string[]) {
   };
 }
 
-test('keeps running, and opens no debugger, when SIGHUP, SIGUSR1, SIGUSR2 or SIGPIPE arrive', async () => {
+test('keeps running, and opens no debugger, on SIGHUP, SIGUSR1, SIGUSR2 or SIGPIPE', async () => {
   const { command: local, endpoints } = await startLocal(1, temporaryDirectory(), await localBasePort(1));
   const backup = new Command(backupPlace(endpoints[0]!).args);
   const node = new Command((await nodePlace()).args);
@@ -108,7 +108,7 @@ for (const [what, output] of [
   ['a full pipe', fullPipe],
   ['on a full disk', () => '/dev/full'],
 ] as const)
-  test(`serves, and ends at SIGTERM, when the log is ${what}`, async () => {
+  test(`keeps serving, and exits on SIGTERM, when the log output is ${what}`, async () => {
     if (output !== fullPipe && skipUnlessLinux('/dev/full')) return;
     const { args, endpoint } = await nodePlace();
     const node = new Command(args, redirectedTo(output()));
@@ -120,7 +120,7 @@ for (const [what, output] of [
     assert.is((await node.stop()).status, 0);
   });
 
-test('stops in order when SIGTERM arrives twice under a parent such as `local`', async () => {
+test('shuts down gracefully when SIGTERM arrives twice under a parent such as kvorum local', async () => {
   const probes = `127.0.0.1:${(await freePorts(1))[0]}`;
   const env = { ...process.env, KVORUM_PROBES_LISTEN: probes, KVORUM_PROBES_DRAIN_MS: '4000' };
   const { args } = await nodePlace();
@@ -141,7 +141,7 @@ test('stops in order when SIGTERM arrives twice under a parent such as `local`',
   assert.is(node.exitCode, 0);
 });
 
-test('logs text on a terminal, and stops in order when the terminal closes or is paused', async () => {
+test('logs text to a terminal, and shuts down gracefully when the terminal closes or is paused', async () => {
   if (skipUnlessLinux("util-linux's script")) return;
   const { args, endpoint } = await nodePlace();
   const node = onTerminal(args);

@@ -9,7 +9,7 @@ const parseToIso = (text: string): string => new Date(parseTimestamp('--at', tex
 const localIso = (...parts: [number, number, number, number, number, number?]): string =>
   new Date(...parts).toISOString();
 
-test('moments as people type them', () => {
+test('parses timestamps in the formats that users commonly type', () => {
   assert.is(parseToIso('2026-12-18T10:00Z'), '2026-12-18T10:00:00.000Z');
   assert.is(parseToIso(' 2026-12-18t10:00:30.5z '), '2026-12-18T10:00:30.500Z');
   assert.is(parseToIso('2026-12-18 10:00 UTC'), '2026-12-18T10:00:00.000Z');
@@ -24,7 +24,7 @@ test('moments as people type them', () => {
   assert.is(parseToIso('1797589800000'), '2026-12-18T10:30:00.000Z');
 });
 
-test('what is no moment, or lies ahead, is refused with what is allowed', async () => {
+test('rejects an invalid or future timestamp and lists the allowed formats', async () => {
   const wrong = [
     '',
     'yesterday',
@@ -46,7 +46,7 @@ test('what is no moment, or lies ahead, is refused with what is allowed', async 
   assert.is(await codeOf(() => parseToIso('2026-12-19')), 'INVALID_ARGUMENT');
 });
 
-test('rejects a local time that a clock change repeats or skips', () => {
+test('rejects a local time that a daylight saving change repeats or skips', () => {
   const zone = process.env['TZ'];
   process.env['TZ'] = 'Europe/Berlin';
   try {

@@ -12,7 +12,7 @@ function run(tool: string, option: string) {
 }
 
 for (const tool of TOOLS) {
-  test(`${tool} --help`, () => {
+  test(`${tool} prints usage for --help, and exits with 2 on an unknown option`, () => {
     const { status, stdout, stderr } = run(tool, '--help');
     assert.equal([status, stderr], [0, '']);
     assert.match(stdout, /^usage: npm run \w+ -- .*\n[\s\S]+\n {2}--[\s\S]+\nExample: npm run /);

@@ -21,7 +21,7 @@ function assertRejected(run: () => unknown, code: KvError['code'], text: string)
   assert.unreachable(`${text} was taken`);
 }
 
-test('words are split at white space; quotes hold them together, a backslash takes the next character as it is', () => {
+test('splits txn input at whitespace, honoring quotes and backslash escapes', () => {
   assert.equal(splitWords('put a b'), ['put', 'a', 'b']);
   assert.equal(splitWords('  put\ta   "b c"  '), ['put', 'a', 'b c']);
   assert.equal(splitWords(`put a 'say "hi"'`), ['put', 'a', 'say "hi"']);
@@ -29,10 +29,10 @@ test('words are split at white space; quotes hold them together, a backslash tak
   assert.equal(splitWords('put a ""'), ['put', 'a', '']);
   assert.equal(splitWords('put a x"y z"'), ['put', 'a', 'xy z']);
   assert.equal(splitWords(''), []);
-  assertRejected(() => splitWords('put a "b'), 'INVALID_ARGUMENT', 'quote is not closed');
+  assertRejected(() => splitWords('put a "b'), 'INVALID_ARGUMENT', 'unterminated quote');
 });
 
-test('each kind of condition becomes its compare', () => {
+test('parses each kind of txn condition into a compare', () => {
   assert.equal(parseCondition('exists a'), { key: 'a', exists: true });
   assert.equal(parseCondition('missing a'), { key: 'a', exists: false });
   assert.equal(parseCondition('value a = "b c"'), { key: 'a', value: 'b c', is: '=' });
@@ -49,7 +49,7 @@ test('each kind of condition becomes its compare', () => {
   assert.equal(parseCondition('version range a b > 1'), { key: 'a', end: 'b', version: 1, is: '>' });
 });
 
-test('what is no condition is refused', () => {
+test('rejects an invalid txn condition', () => {
   for (const text of [
     '',
     'exists',
@@ -68,7 +68,7 @@ test('what is no condition is refused', () => {
   assertRejected(() => parseCondition('version a = many'), 'INVALID_ARGUMENT', '"many"');
 });
 
-test('each operation is understood, and what is none is refused', () => {
+test('parses each txn operation, and rejects invalid ones', () => {
   assert.equal(parseOperation('put a "b c"'), { type: 'put', key: 'a', value: 'b c' });
   assert.equal(parseOperation('put a ""'), { type: 'put', key: 'a', value: '' });
   assert.equal(parseOperation('del a'), { type: 'delete', key: 'a' });
@@ -151,7 +151,7 @@ test('each operation is understood, and what is none is refused', () => {
   }
 });
 
-test('a founder is ID=PEER/CLIENT', () => {
+test('parses an initial cluster member as ID=PEER/CLIENT', () => {
   assert.equal(parseMember('1=10.0.0.1:7401/db1:7400'), {
     id: 1,
     peerAddress: '10.0.0.1:7401',
@@ -161,13 +161,13 @@ test('a founder is ID=PEER/CLIENT', () => {
     assertRejected(() => parseMember(text), 'CONFIG_INVALID', text);
 });
 
-test('endpoints are HOST:PORT, IPv6 in brackets', () => {
+test('parses endpoints as HOST:PORT, with IPv6 in brackets', () => {
   assert.equal(endpointsOf({ endpoints: 'a:1, [::1]:2' }), ['a:1', '[::1]:2']);
   for (const text of ['', 'a', 'a:', ':1', 'a:1,', '::1:2'])
     assertRejected(() => endpointsOf({ endpoints: text }), 'INVALID_ARGUMENT', 'HOST:PORT');
 });
 
-test('numbers are whole, in range, and named when they are not', () => {
+test('rejects a numeric CLI argument that is not an integer in range, and names it', () => {
   assert.is(positiveInteger('--limit', '5'), 5);
   assert.is(positiveInteger('--limit', '0', 0), 0);
   for (const text of ['', ' ', '0', '-1', '1.5', 'x', '99999999999999999999'])
@@ -178,7 +178,7 @@ test('numbers are whole, in range, and named when they are not', () => {
     );
 });
 
-test('bytes that are text are shown as text, others in base64; columns are as wide as their widest cell', () => {
+test('prints bytes as text or else base64, and sizes table columns to the widest cell', () => {
   assert.is(displayBytes(Buffer.from('grün')), 'grün');
   assert.is(displayBytes(Uint8Array.of(0xff, 0x00)), 'base64:/wA=');
   assert.is(
@@ -190,7 +190,7 @@ test('bytes that are text are shown as text, others in base64; columns are as wi
   );
 });
 
-test('0x before an ID that `kvorum lease` prints names the same lease, also with the top bit set', () => {
+test('accepts a printed lease ID with a 0x prefix, even when its top bit is set', () => {
   for (const lease of [16n, 2n ** 63n - 1n, -(2n ** 63n), -1n])
     assert.is(Reflect.get(parseCondition(`lease a = 0x${leaseText(lease)}`), 'lease'), lease);
 });

@@ -10,7 +10,7 @@ function bytesOf(typed: string): Uint8Array {
   return typeof key === 'string' ? encode(key) : key;
 }
 
-test('text is shown as it is, anything else as base64', () => {
+test('prints a text key unchanged and a binary key as base64', () => {
   assert.is(displayBytes(encode('grüße\nzwei')), 'grüße\nzwei');
   assert.is(displayBytes(encode('\ufeffmark')), '\ufeffmark');
   assert.is(displayBytes(Uint8Array.of(0xff, 0)), 'base64:/wA=');
@@ -19,13 +19,13 @@ test('text is shown as it is, anything else as base64', () => {
   assert.is(displayKey(encode('user/1')), 'user/1');
 });
 
-test('a key that was typed as text stays that text', () => {
+test('keeps a key typed as plain text unchanged', () => {
   // None of these is the printed base64 form of a key.
   for (const typed of ['user/1', 'base64:', 'base64:dXNlcg==', 'base64:%', 'base64:/wA', 'BASE64:/wA='])
     assert.is(parseKeyArgument(typed), typed);
 });
 
-test('whatever the bytes of a key: printed and typed again they are the same', () => {
+test('any key round-trips through CLI output and CLI input', () => {
   const anyKey = fc.oneof(
     fc.uint8Array({ minLength: 1, maxLength: 20 }),
     fc.string({ minLength: 1, unit: 'grapheme' }).map(encode),

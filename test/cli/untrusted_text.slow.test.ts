@@ -25,7 +25,7 @@ function isHarmless(output: string): boolean {
 
 test.after(killAll);
 
-test('escapes line breaks and terminal controls when it prints names and keys', async () => {
+test('escapes line breaks and terminal control characters when printing names and keys', async () => {
   const one = await startTestServer();
   const store = one.embedded();
   const unsafe: string[] = [];
@@ -70,7 +70,7 @@ test('escapes line breaks and terminal controls when it prints names and keys', 
   assert.equal(unsafe, []);
 });
 
-test('keeps a name on one line when it logs as JSON or as text', () => {
+test('keeps a name with line breaks on one log line, in JSON and text format', () => {
   for (const format of ['json', 'text'] as const) {
     let output = '';
     const write = (line: string): void => {
@@ -82,7 +82,7 @@ test('keeps a name on one line when it logs as JSON or as text', () => {
   }
 });
 
-test('hides the password when an error quotes an argument or a file', async () => {
+test('redacts the password when an error quotes an argument or a file', async () => {
   const yaml = (name: string, password: string): string => {
     writeFileSync(join(root, name), `nats:\n  password: ${password}\n`);
     return join(root, name);

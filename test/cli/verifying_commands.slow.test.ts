@@ -117,10 +117,10 @@ test('audit verify fails when the log is forged, empty or missing, or the key is
     [
       [[at('audit'), ...key, `--key=${other.open}`], 0, /^sound: .*signed up to/s],
       [[at('audit'), '--cert', 'client.pem', '--key', other.secret], 0, /signatures were not checked/],
-      [[at('audit'), '--key', other.open], 1, /which was not given/],
+      [[at('audit'), '--key', other.open], 1, /which was not provided/],
       [[at('audit'), '--key', MISSING], 2, /--key can't be read/],
-      [[at('audit'), '--key', file('empty.pub', '')], 2, /does not hold a public key/],
-      [[rechained(forge), ...key], 1, /is not that of the log/],
+      [[at('audit'), '--key', file('empty.pub', '')], 2, /must contain a public key/],
+      [[rechained(forge), ...key], 1, /invalid signature in record/],
       [
         [
           rechained((all) =>
@@ -133,7 +133,7 @@ test('audit verify fails when the log is forged, empty or missing, or the key is
         1,
         /not signed/,
       ],
-      [[rechained((all) => all.slice(0, -1)), ...key], 1, /ends with a stop that is not signed/],
+      [[rechained((all) => all.slice(0, -1)), ...key], 1, /ends with an unsigned stop record/],
       [[altered('audit', /jsonl$/, () => '')], 2, /no audit records/],
       [[EMPTY_FOLDER], 2, /no audit records/],
       [[MISSING], 2, /ENOENT/],
@@ -141,7 +141,7 @@ test('audit verify fails when the log is forged, empty or missing, or the key is
   );
 });
 
-test('audit show reads --since like every other time', () =>
+test('audit show parses --since like every other time option', () =>
   expectAll(
     ['audit', 'show', at('audit'), '--operation', 'put', '--since'],
     [
@@ -157,15 +157,15 @@ test('backup verify fails when the archive is forged, empty or missing', () =>
     ['backup', 'verify', '--to'],
     [
       [[at('archive')], 0, /^sound/],
-      [[altered('archive', /\.part$/, flipped)], 1, /checksum is wrong/],
+      [[altered('archive', /\.part$/, flipped)], 1, /checksum mismatch/],
       [[at('archive'), '--encrypt-key-file', file('backup.key', '5a'.repeat(32))], 1, /is not encrypted/],
       [[altered('archive', /\.(part|snapshot|log)$/, () => '')], 1, /NOT SOUND/],
       [[EMPTY_FOLDER], 1, /nothing to verify/],
-      [[MISSING], 1, /is not there/],
+      [[MISSING], 1, /does not exist/],
     ],
   ));
 
-test('check fails when the directory is forged, empty or missing', () => {
+test('kvorum check fails when the data directory is forged, empty or missing', () => {
   const withoutFolders = altered('data', /^$/, () => undefined);
   for (const name of ['log', 'log.durable', 'tree'])
     fs.rmSync(join(withoutFolders, name), { recursive: true });
@@ -177,11 +177,11 @@ test('check fails when the directory is forged, empty or missing', () => {
     [
       [[at('data')], 0, /: sound\n/],
       [[altered('data', /\.log$|MANIFEST/, flipped)], 1, /\d damages/],
-      [[altered('data', /^(log|tree)/, () => undefined)], 1, /the log is gone/],
+      [[altered('data', /^(log|tree)/, () => undefined)], 1, /the log is missing/],
       [[withoutData], 1, /nothing to check/],
-      [[withoutFolders], 1, /the log is gone/],
-      [[EMPTY_FOLDER], 1, /holds no node/],
-      [[MISSING], 1, /holds no node/],
+      [[withoutFolders], 1, /the log is missing/],
+      [[EMPTY_FOLDER], 1, /is not a Kvorum data directory/],
+      [[MISSING], 1, /is not a Kvorum data directory/],
     ],
   );
 });
@@ -208,7 +208,7 @@ test('config check fails when the file is wrong, empty or missing', () =>
   expectAll(
     ['config', 'check'],
     [
-      [[file('sound.yaml', 'node:\n  logLevel: warn\n')], 0, /1 setting, all right/],
+      [[file('sound.yaml', 'node:\n  logLevel: warn\n')], 0, /1 setting, valid/],
       [[file('wrong.yaml', 'node:\n  logLevl: warn\n')], 1, /line 2/],
       [[file('empty.yaml', '')], 1, /nothing to check/],
       [[file('empty.json', '')], 1, /line 1/],
@@ -216,7 +216,7 @@ test('config check fails when the file is wrong, empty or missing', () =>
     ],
   ));
 
-test('hash fails when a member differs or gives no hash, or no node answers', async () => {
+test('kvorum hash fails when a member differs or returns no hash, or no node responds', async () => {
   let differing: number[] = [];
   const forger: Middleware = {
     end: ({ operation }, _tookMs, _error, answer) => {
@@ -237,7 +237,7 @@ test('hash fails when a member differs or gives no hash, or no node answers', as
     differing = [];
     await server.service.memberAdd({ peerAddress: nobody, clientAddress: nobody });
     await expectAll(hash, [
-      [[], 2, /1 of 2 members gave no hash/],
+      [[], 2, /1 of 2 members returned no hash/],
       [['--timeout', '300ms', '--endpoints', nobody], 1, /UNAVAILABLE|TIMEOUT/],
       [['--endpoints', ''], 1, /is not HOST:PORT/],
     ]);

@@ -30,7 +30,7 @@ function setAccess(path: string, mode: number): void {
   fs.chownSync(path, OWNER, -1);
 }
 
-test('snapshot save writes through a link, keeps the access of the file, and refuses a pipe', async () => {
+test("snapshot save follows a symlink, keeps the file's permissions, and rejects a pipe", async () => {
   const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
   const node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
   try {
@@ -51,7 +51,7 @@ test('snapshot save writes through a link, keeps the access of the file, and ref
   }
 });
 
-test('snapshot save leaves the draft of another run alone, unless it was abandoned', async () => {
+test('snapshot save keeps the temporary file of another run unless it was abandoned', async () => {
   const server = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' };
   const node = await startServer({ path: at('node'), logger: silentLogger, config: { server } });
   try {
@@ -69,7 +69,7 @@ test('snapshot save leaves the draft of another run alone, unless it was abandon
   }
 });
 
-test('names a draft in a directory that can be written and not listed', () => {
+test('picks a temporary file name in a directory that is writable but not listable', () => {
   fs.mkdirSync(at('drop'), 0o300);
   fs.chownSync(at('drop'), OWNER, -1);
   fs.chmodSync(root, 0o711);
@@ -83,7 +83,7 @@ test('names a draft in a directory that can be written and not listed', () => {
   }
 });
 
-test('refuses an empty path, a backup into a data directory, and a directory as a snapshot', async () => {
+test('rejects an empty path, a backup into a data directory, and a directory as a snapshot', async () => {
   for (const start of [open, startServer])
     await start({ path: '' }).then(
       () => assert.unreachable('it opened'),
@@ -102,7 +102,7 @@ test('refuses an empty path, a backup into a data directory, and a directory as 
   assert.not.ok(fs.existsSync(at('node/unfinished')));
 });
 
-test('restore fills the directory behind a link, with files of its owner', async () => {
+test("restore follows a symlink to a directory, and gives the files that directory's owner", async () => {
   fs.mkdirSync(at('volume/lost+found'), { recursive: true });
   setAccess(at('volume'), 0o750);
   fs.symlinkSync(at('volume'), at('link'));
@@ -115,13 +115,13 @@ test('restore fills the directory behind a link, with files of its owner', async
   assert.is(text(await store.get('key')), 'value');
 });
 
-test('restore leaves a dangling link alone', async () => {
+test('restore leaves a dangling symlink untouched', async () => {
   fs.symlinkSync(at('unmounted/data'), at('dangling'));
   assert.is.not((await kvorum(['restore', at('backup'), '--data', at('dangling')])).status, 0);
   assert.ok(fs.lstatSync(at('dangling')).isSymbolicLink());
 });
 
-test('certs writes through a link and keeps the owner of a key', async () => {
+test('kvorum certs writes through a symlink and keeps the owner of a key file', async () => {
   const issue = ['certs', 'client', 'ann', '--dir', at('certs')];
   await kvorum(['certs', 'init', '--dir', at('certs')]);
   await kvorum(issue);

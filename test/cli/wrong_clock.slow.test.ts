@@ -60,7 +60,7 @@ async function archiveOnce(address: string, directory: string): Promise<void> {
   }
 }
 
-test('rejects a time, and restores the right TTL, when the clock of the caller is wrong', () =>
+test("rejects a timestamp, and restores the correct TTL, when the caller's clock is wrong", () =>
   withServer('caller', async (store, address) => {
     const { revision } = await store.put('app/a', '1', { ttlMs: HOUR_MS });
     const before = (await store.getEntry('app/a'))?.expiresAtMs ?? 0;
@@ -72,7 +72,7 @@ test('rejects a time, and restores the right TTL, when the clock of the caller i
     assert.ok(Math.abs(((await store.getEntry('app/a'))?.expiresAtMs ?? 0) - before) < HOUR_MS / 60);
   }));
 
-test('shows the offset and rejects --at, also from an archive, when one start had a fast clock', async () => {
+test('reports the clock offset and rejects --at after a node ran with a fast clock', async () => {
   const { now } = Date;
   Date.now = () => now() + 2 * HOUR_MS;
   await withServer('ahead', (store) => store.put('other', '1')).finally(() => {

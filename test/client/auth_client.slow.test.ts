@@ -31,7 +31,7 @@ const connectAs = (nodes: readonly FakeNode[], user: string, password: string) =
     realPorts(),
   );
 
-test('a client authenticates once, and shows its token to the other nodes', () =>
+test('the client authenticates once and reuses its token on the other nodes', () =>
   withCluster(3, async (nodes, _store, openUnauthenticated) => {
     enableAuth(nodes);
     const unauthenticatedAttempts = await openUnauthenticated(500);
@@ -50,7 +50,7 @@ test('a client authenticates once, and shows its token to the other nodes', () =
     }
   }));
 
-test('a wrong password fails at once, and says so', () =>
+test('the client fails immediately with a clear error on a wrong password', () =>
   withCluster(1, async (nodes) => {
     enableAuth(nodes);
     assert.is(await codeOf(() => connectAs(nodes, 'ann', 'wrong')), 'AUTH_FAILED');
@@ -60,7 +60,7 @@ test('a wrong password fails at once, and says so', () =>
     }
   }));
 
-test('a client is told to authenticate again, and does, in calls and watches; rights that come to be enforced are no surprise', () =>
+test('the client reauthenticates calls and watches on demand, also when auth is enabled later', () =>
   withCluster(1, async (nodes) => {
     const { auth } = (nodes[0] as FakeNode).service;
     const kv = await connectAs(nodes, 'ann', 'pa');
@@ -90,7 +90,7 @@ test('a client is told to authenticate again, and does, in calls and watches; ri
     }
   }));
 
-test('a token is replaced before it ends, and a client that has nothing else is never refused', () =>
+test('the client refreshes its token before expiry, so a token-only client is never rejected', () =>
   withCluster(1, async (nodes) => {
     enableAuth(nodes);
     const [{ service, proxy }] = nodes as [FakeNode];
@@ -165,7 +165,7 @@ const authenticateEverywhere = async (kv: Store, nodes: readonly FakeNode[]): Pr
     await kv.get('a', { level: 'eventual' });
 };
 
-test('a call, a watch or a snapshot that was refused for want of a name goes on at the same node, once that knows it', () =>
+test('retries a call, watch or snapshot on the same node after reauthenticating there', () =>
   withCluster(3, async (nodes) => {
     enableAuth(nodes);
     const kv = await connectAs(nodes, 'ann', 'pa');
@@ -196,7 +196,7 @@ test('a call, a watch or a snapshot that was refused for want of a name goes on 
     }
   }));
 
-test('a node that cannot say who a client is does not hold it up: the call goes on elsewhere', () =>
+test('the client retries on another node when a node cannot authenticate it', () =>
   withCluster(2, async (nodes) => {
     enableAuth(nodes);
     const kv = await connectAs(nodes, 'ann', 'pa');
@@ -222,7 +222,7 @@ test('a node that cannot say who a client is does not hold it up: the call goes 
     }
   }));
 
-test('users and rights, from a program: on a server, and in this process', async () => {
+test('manages users and permissions through the library, remotely and embedded', async () => {
   const directory = await fs.mkdtemp(path.join(os.tmpdir(), 'kvorum-auth-'));
   const listen = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' };
   const named = new Set<string>();

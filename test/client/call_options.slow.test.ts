@@ -166,7 +166,7 @@ async function assertNoUnhandledRejections(): Promise<void> {
 }
 
 for (const { name, works, stuck } of [embedded, clustered]) {
-  test(`${name}: a signal that was aborted before keeps every call from happening`, () =>
+  test(`runs no call when its signal is already aborted (${name})`, () =>
     works(async (store) => {
       const { revision } = await store.range();
       await eachCall(async (call) => {
@@ -179,14 +179,14 @@ for (const { name, works, stuck } of [embedded, clustered]) {
       await assertNoUnhandledRejections();
     }));
 
-  test(`${name}: the first call of a store may be one that was aborted`, async () => {
+  test(`leaves no unhandled rejection when a store's first call is already aborted (${name})`, async () => {
     await works(async (store) => {
       await store.close();
     });
     await assertNoUnhandledRejections();
   });
 
-  test(`${name}: a signal that is aborted at once ends every call, or comes too late`, () =>
+  test(`cancels or completes every call when its signal is aborted right after it starts (${name})`, () =>
     works(async (store) => {
       await eachCall(async (call) => {
         const controller = new AbortController();
@@ -201,7 +201,7 @@ for (const { name, works, stuck } of [embedded, clustered]) {
       await assertNoUnhandledRejections();
     }));
 
-  test(`${name}: a call that is over leaves no listener behind, and hears nothing of a later abort`, () =>
+  test(`removes the abort listener when a call finishes, and ignores a later abort (${name})`, () =>
     works(async (store) => {
       const controller = new AbortController();
       const { signal } = controller;
@@ -214,7 +214,7 @@ for (const { name, works, stuck } of [embedded, clustered]) {
       await assertNoUnhandledRejections();
     }));
 
-  test(`${name}: a signal ends every call that waits for others`, () =>
+  test(`cancels every blocking call when its signal is aborted (${name})`, () =>
     stuck(async (store) => {
       await eachCall(async (call) => {
         const controller = new AbortController();
@@ -230,7 +230,7 @@ for (const { name, works, stuck } of [embedded, clustered]) {
       await assertNoUnhandledRejections();
     }));
 
-  test(`${name}: a call ends when its time is over`, () =>
+  test(`fails a call when its timeout expires (${name})`, () =>
     stuck(async (store) => {
       await eachCall(async (call) => {
         if (call.endsQuietly) return undefined;
@@ -250,7 +250,7 @@ for (const { name, works, stuck } of [embedded, clustered]) {
       await assertNoUnhandledRejections();
     }));
 
-  test(`${name}: a huge time-out is a long one`, () =>
+  test(`does not expire a call early when its timeout is huge (${name})`, () =>
     works(async (store) => {
       for (const timeoutMs of HUGE_TIMEOUTS_MS) {
         await eachCall(async (call) => {

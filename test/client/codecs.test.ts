@@ -7,7 +7,7 @@ import { test } from '../suite.ts';
 
 const firstOf = (stream: AsyncIterable<unknown>): Promise<unknown> => stream[Symbol.asyncIterator]().next();
 
-test('every write refuses a value that its codec would change or cannot encode', async () => {
+test('every write rejects a value that its codec would alter or cannot encode', async () => {
   await using bytes = await open({ memory: true });
   const circle: unknown[] = [];
   circle.push(circle);
@@ -41,7 +41,7 @@ test('every write refuses a value that its codec would change or cannot encode',
   assert.match(error.message, 'jsonCodec()');
 });
 
-test('the codecs keep what has a usual form in text or JSON', async () => {
+test('the text and JSON codecs accept values that have a standard representation', async () => {
   await using store = await open({ memory: true, codec: jsonCodec() });
   await store.put('k', { at: new Date(0), none: undefined, list: [null, '😀'], url: new URL('a:b') });
   assert.equal(await store.get('k'), { at: '1970-01-01T00:00:00.000Z', list: [null, '😀'], url: 'a:b' });

@@ -21,7 +21,7 @@ async function rejectionOf(call: () => Promise<unknown>): Promise<string> {
   throw new Error('it was taken');
 }
 
-test('many add to one counter, and each is told a sum of its own', async () => {
+test('returns a distinct sum to each concurrent increment of one counter', async () => {
   const other = await open({ memory: true });
   const sums = await Promise.all(Array.from({ length: 500 }, () => other.increment('visits')));
   assert.equal(
@@ -33,11 +33,11 @@ test('many add to one counter, and each is told a sum of its own', async () => {
   await other.close();
 });
 
-test('what is no number is refused, and what can be added beside it is added', async () => {
+test('rejects an increment of a non-numeric value, and applies the concurrent valid ones', async () => {
   await store.put('name', 'Ada');
   assert.match(
     await rejectionOf(() => store.increment('name')),
-    /INVALID_ARGUMENT: .*"name" is no whole number: "Ada"/,
+    /INVALID_ARGUMENT: .*"name" is not an integer: "Ada"/,
   );
   assert.match(await rejectionOf(() => store.increment('n', { by: 0.5 })), /by is 0.5/);
   const [large, small] = await Promise.allSettled([
@@ -48,10 +48,10 @@ test('what is no number is refused, and what can be added beside it is added', a
   assert.is(small!.status, 'rejected');
   assert.is(await store.increment('n', { by: 1 - Number.MAX_SAFE_INTEGER }), 1);
   const ofOthers: object = { ttl: 5 };
-  assert.match(await rejectionOf(() => store.increment('n', ofOthers)), /ttlMs is meant/);
+  assert.match(await rejectionOf(() => store.increment('n', ofOthers)), /use ttlMs/);
 });
 
-test('a counter keeps its lease; one that expires by itself is not made to last by accident', async () => {
+test("increment keeps a counter's lease and TTL unless a new TTL is given", async () => {
   const { id } = await store.leases.grant({ ttlMs: 60_000 });
   await store.put('leased', '1', { lease: id });
   assert.is(await store.increment('leased'), 2);
@@ -64,7 +64,7 @@ test('a counter keeps its lease; one that expires by itself is not made to last 
   assert.is((await store.getEntry('window'))!.expiresAtMs, undefined);
 });
 
-test('keys are text wherever they are read, and one that is none is refused', async () => {
+test('returns keys as strings from every read in text-key mode, and rejects binary keys', async () => {
   const texts = await open({ memory: true, keys: 'utf8' });
   await texts.put('user/ä', '1');
   const keys: string[] = [];
@@ -86,7 +86,7 @@ test('keys are text wherever they are read, and one that is none is refused', as
   await texts.put(Uint8Array.of(0xff), 'bytes');
   assert.match(
     await rejectionOf(() => texts.getEntry(Uint8Array.of(0xff))),
-    /UNSUPPORTED: .*bytes ff is no text/,
+    /UNSUPPORTED: .*bytes ff is not valid UTF-8/,
   );
   await texts.close();
   const otherKeys = { memory: true, keys: 'latin1' } as unknown as { memory: true };

@@ -55,7 +55,7 @@ async function putFiveKeys(store: Store, prefix: string): Promise<number[]> {
   return revisions;
 }
 
-testOnBothStores('ranges are sorted, limited, filtered and counted', async (store, prefix) => {
+testOnBothStores('sorts, limits, filters and counts ranges', async (store, prefix) => {
   const revisions = await putFiveKeys(store, prefix);
   const all = await store.range({ prefix });
   assert.is(keys(all.entries).replaceAll(prefix, ''), 'a b c d e');
@@ -93,23 +93,20 @@ testOnBothStores('ranges are sorted, limited, filtered and counted', async (stor
   assert.is(await store.count({ key: `${prefix}x` }), 0);
 });
 
-testOnBothStores(
-  'entries without values have none, also where a codec could not read nothing',
-  async (store, prefix) => {
-    const typed = store.withCodec(jsonCodec<{ n: number }>());
-    await typed.put(`${prefix}a`, { n: 1 });
-    const { entries } = await typed.range({ prefix, keysOnly: true });
-    const value: undefined = entries[0]!.value;
-    assert.is(value, undefined);
-    for await (const entry of typed.scan({ prefix, keysOnly: true })) assert.is(entry.value, undefined);
-    const full = await typed.range({ prefix });
-    assert.is(full.entries[0]!.value.n, 1);
-    const { results } = await typed.txn({ then: [{ type: 'range', prefix, keysOnly: true }] });
-    assert.is(results[0]?.type === 'range' && results[0].entries[0]!.value, undefined);
-  },
-);
+testOnBothStores('keys-only reads return no values and do not call the codec', async (store, prefix) => {
+  const typed = store.withCodec(jsonCodec<{ n: number }>());
+  await typed.put(`${prefix}a`, { n: 1 });
+  const { entries } = await typed.range({ prefix, keysOnly: true });
+  const value: undefined = entries[0]!.value;
+  assert.is(value, undefined);
+  for await (const entry of typed.scan({ prefix, keysOnly: true })) assert.is(entry.value, undefined);
+  const full = await typed.range({ prefix });
+  assert.is(full.entries[0]!.value.n, 1);
+  const { results } = await typed.txn({ then: [{ type: 'range', prefix, keysOnly: true }] });
+  assert.is(results[0]?.type === 'range' && results[0].entries[0]!.value, undefined);
+});
 
-testOnBothStores('what makes no sense is refused before it is sent', async (store, prefix) => {
+testOnBothStores('rejects invalid requests before sending them', async (store, prefix) => {
   const refused = (promise: Promise<unknown>): Promise<KvError> => rejects(promise, 'INVALID_ARGUMENT');
   await refused(store.range({ limit: 0 }));
   await refused(store.range({ limit: 1.5 }));
@@ -151,7 +148,7 @@ testOnBothStores('what makes no sense is refused before it is sent', async (stor
 });
 
 testOnBothStores(
-  'transactions nest, read ranges, compare ranges and leases, and tell what they replaced',
+  'transactions nest, read ranges, compare ranges and leases, and return previous values',
   async (store, prefix) => {
     await putFiveKeys(store, prefix);
     const key = (name: string): string => prefix + name;
@@ -221,7 +218,7 @@ testOnBothStores(
   },
 );
 
-testOnBothStores('the past is read by revision and by time, by every read', async (store, prefix) => {
+testOnBothStores('every read supports a past revision or timestamp', async (store, prefix) => {
   const key = `${prefix}k`;
   await store.put(key, 'old');
   const before = one.server.service.status().revision;
@@ -262,7 +259,7 @@ async function timeOf(store: Store, revision: number): Promise<number> {
   }
 }
 
-testOnBothStores('a scan of the past goes on where it began, page after page', async (store, prefix) => {
+testOnBothStores('a scan of past data stays at the same revision across pages', async (store, prefix) => {
   const written: { type: 'put'; key: string; value: string }[] = [];
   for (let i = 0; i < 2_500; i++)
     written.push({ type: 'put', key: `${prefix}${String(i).padStart(5, '0')}`, value: 'v' });

@@ -7,7 +7,7 @@ import { increment } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-test('a rejected increment is not applied when its batch is retried', async () => {
+test('does not apply a rejected increment when its batch is retried', async () => {
   const store = await open({ memory: true });
   try {
     let transactions = 0;
@@ -33,7 +33,7 @@ test('a rejected increment is not applied when its batch is retried', async () =
   }
 });
 
-test('compare-and-set follows only a refusal that changed nothing, and the single write is tried again later', async () => {
+test('increment falls back to compare-and-set only when unsupported, and retries natively later', async () => {
   let nowMs = 1;
   const counters = new Counters({ wallMs: () => nowMs, monotonicMs: () => nowMs });
   const attempt = (error?: KvError) =>

@@ -72,7 +72,7 @@ function codeOf({ signal }: LeaseKeeper): ErrorCode | undefined {
   return signal.reason instanceof KvError ? signal.reason.code : undefined;
 }
 
-test('it renews three times in a life, until it is closed', async () => {
+test('renews a lease three times per TTL until keep-alive is closed', async () => {
   const world = new KeeperFixture();
   const keeper = world.keeper();
   await world.advanceTo(1_000 + 10 * TTL_MS);
@@ -86,7 +86,7 @@ test('it renews three times in a life, until it is closed', async () => {
   assert.not(keeper.signal.aborted);
 });
 
-test('renewals that fail are tried again; the loss is told before the lease can have ended, with the reason', async () => {
+test('retries failed lease renewals, and reports the loss before the lease can expire', async () => {
   const world = new KeeperFixture();
   const keeper = world.keeper();
   const cause = new KvError('UNAVAILABLE', 'cut off');
@@ -104,7 +104,7 @@ test('renewals that fail are tried again; the loss is told before the lease can 
   assert.is(world.timers, 0);
 });
 
-test('one renewal that comes through is enough; its time counts from when it was sent', async () => {
+test('keeps a lease after one successful renewal, counting the TTL from when it was sent', async () => {
   const world = new KeeperFixture();
   const keeper = world.keeper();
   let answer: (value: { revision: number; ttlMs: number }) => void = () => undefined;
@@ -124,7 +124,7 @@ test('one renewal that comes through is enough; its time counts from when it was
   assert.is(world.timers, 0, 'an answer that comes later changes nothing');
 });
 
-test('a lease that the store knows no more is lost at once, and so is all with a store that closes', async () => {
+test('reports a lease as lost immediately when it is not found or the store closes', async () => {
   const world = new KeeperFixture();
   const gone = world.keeper();
   world.answer = async () => ({ revision: 1, ttlMs: 0 });
@@ -137,7 +137,7 @@ test('a lease that the store knows no more is lost at once, and so is all with a
   assert.is(world.timers, 0);
 });
 
-test('a lease of years is kept alive, with timers that Node can have', async () => {
+test('keeps a lease with a TTL of years alive without overflowing Node timers', async () => {
   const world = new KeeperFixture();
   const ttlMs = 9_000_000_000_000;
   const keeper = world.keeper(ttlMs);

@@ -30,7 +30,7 @@ function abortCodeOf(signal: AbortSignal): ErrorCode | undefined {
   return signal.reason instanceof KvError ? signal.reason.code : undefined;
 }
 
-test('a lease is granted, holds keys, tells its time and is revoked with them', async () => {
+test('grants a lease, attaches keys, reports its TTL and revokes it with its keys', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const lease = await store.leases.grant({ ttlMs: 60_000 });
@@ -63,7 +63,7 @@ test('a lease is granted, holds keys, tells its time and is revoked with them', 
   });
 });
 
-test('a lease that is kept alive stays; closed, it ends; revoked by another, its keeper hears of it', async () => {
+test('a lease lives while kept alive, ends on close, and reports revocation by another client', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const { id } = await store.leases.grant({ ttlMs: 300 });
@@ -84,7 +84,7 @@ test('a lease that is kept alive stays; closed, it ends; revoked by another, its
   });
 });
 
-test('two contend for a lock: one has it at a time, in order, with growing fences', async () => {
+test('grants a lock to one contender at a time, in order, with increasing fencing tokens', async () => {
   await withLab(async (lab) => {
     const leader = await lab.leader();
     const follower = lab.follower(leader);
@@ -114,7 +114,7 @@ test('two contend for a lock: one has it at a time, in order, with growing fence
   }, 3);
 });
 
-test('who gives up waiting leaves no place behind', async () => {
+test('removes a waiter from the lock queue when it gives up', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const first = await store.lock('l');
@@ -134,7 +134,7 @@ test('who gives up waiting leaves no place behind', async () => {
   });
 });
 
-test('locks share a lease that they are given, which outlives them', async () => {
+test('several locks can share one lease, which outlives them', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const lease = await store.leases.keepAlive((await store.leases.grant({ ttlMs: 5_000 })).id);
@@ -155,7 +155,7 @@ test('locks share a lease that they are given, which outlives them', async () =>
   });
 });
 
-test('a lock is lost with its lease, or its key, and the holder hears of it at once; the waiter has it', async () => {
+test('notifies the holder and grants the lock to the waiter when its lease or key is deleted', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const first = await store.lock('l', { ttlMs: 60_000 });
@@ -181,7 +181,7 @@ test('a lock is lost with its lease, or its key, and the holder hears of it at o
   });
 });
 
-test('a lock is held through the death of the leader', async () => {
+test('keeps a lock held when the Raft leader dies', async () => {
   await withLab(async (lab) => {
     const leader = await lab.leader();
     const { store } = lab.follower(leader);
@@ -202,7 +202,7 @@ test('a lock is held through the death of the leader', async () => {
   }, 3);
 });
 
-test('who is cut off hears of the loss before the store gives the lock to another', async () => {
+test('a partitioned holder learns that it lost the lock before another client acquires it', async () => {
   await withLab(async (lab) => {
     const leader = await lab.leader();
     const cut = lab.follower(leader);
@@ -223,7 +223,7 @@ test('who is cut off hears of the loss before the store gives the lock to anothe
   }, 3);
 });
 
-test('an election has one leader, whom the others observe, until it resigns', async () => {
+test('an election has one leader, observed by the other candidates, until it resigns', async () => {
   await withLab(async (lab) => {
     const leader = await lab.leader();
     const election = leader.store.election('office');
@@ -258,7 +258,7 @@ test('an election has one leader, whom the others observe, until it resigns', as
   }, 3);
 });
 
-test('with the same lease a candidate keeps its office and says something new', async () => {
+test('a leader that campaigns again with the same lease stays leader and updates its value', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const lease = await store.leases.keepAlive((await store.leases.grant({ ttlMs: 5_000 })).id);
@@ -274,7 +274,7 @@ test('with the same lease a candidate keeps its office and says something new', 
   });
 });
 
-test('closing the store ends what stands on its leases', async () => {
+test('closing the store ends the locks and elections that use its leases', async () => {
   await withLab(async (lab) => {
     const { store } = await lab.leader();
     const lock = await store.lock('l');

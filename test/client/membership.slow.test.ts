@@ -16,7 +16,7 @@ function memberRequestCount({ service }: FakeNode): number {
   return service.calls.filter((name) => name === 'members').length;
 }
 
-test('a client is told of new members, and has connections to them before it needs them', () =>
+test('the client learns of new members and connects to them in advance', () =>
   withCluster(3, async ([first, second, third], store, open) => {
     store.members = [memberOf(first!)];
     const kv = await open();
@@ -28,7 +28,7 @@ test('a client is told of new members, and has connections to them before it nee
     assert.is(second!.proxy.connectionsMade, 1);
   }));
 
-test('a client that no node tells of changes asks no more often than it must', () =>
+test('the client limits member list polling when no node pushes membership changes', () =>
   withCluster(1, async ([only], _store, open) => {
     const kv = await open();
     await kv.put('k', 'v');
@@ -41,7 +41,7 @@ test('a client that no node tells of changes asks no more often than it must', (
     assert.ok(memberRequestCount(only!) - before <= 1, `asked ${memberRequestCount(only!) - before} times`);
   }));
 
-test('a member that an answer left out is asked again when nobody else is there', () =>
+test('the client retries a member missing from a stale member list when no other is reachable', () =>
   withCluster(2, async ([first, second], store, open) => {
     const kv = await open();
     await kv.put('k', 'v');
@@ -55,7 +55,7 @@ test('a member that an answer left out is asked again when nobody else is there'
     assert.ok(await kv.get('k'));
   }));
 
-test('a node that was named and is no member any longer is left, though it answers', () =>
+test('the client stops using a configured endpoint that is no longer a member', () =>
   withCluster(2, async ([first, second], store, open) => {
     const kv = await open();
     await kv.put('k', 'v');
@@ -68,7 +68,7 @@ test('a node that was named and is no member any longer is left, though it answe
     assert.is(first!.service.calls.length, before);
   }));
 
-test('a node that was named by another address than its own is kept', () =>
+test("the client keeps a configured endpoint that differs from the node's advertised address", () =>
   withCluster(2, async ([first, second], store, open) => {
     store.members = [{ ...memberOf(first!), clientAddress: second!.proxy.address }];
     const kv = await open();
@@ -78,7 +78,7 @@ test('a node that was named by another address than its own is kept', () =>
     assert.is(first!.door.connections(), 1);
   }));
 
-test('of many former members those known longest are forgotten', () =>
+test('the client forgets the oldest former members when it knows too many', () =>
   withCluster(2, async ([first, second], store, open) => {
     const kv = await open();
     await kv.put('k', 'v');
@@ -97,7 +97,7 @@ test('of many former members those known longest are forgotten', () =>
     await until(() => second!.proxy.connectionsMade > before);
   }));
 
-test('who asks for a change of members learns of it from the answer', () =>
+test('the client updates its member list from the response to its own membership change', () =>
   withCluster(2, async ([first, second]) => {
     await using admin = connectAdmin({
       endpoints: [first!.proxy.address],

@@ -39,32 +39,32 @@ async function keysOf(entries: AsyncIterable<{ readonly key: Uint8Array }>): Pro
 const removal = (bounds: object): Loose => ({ then: [{ type: 'deleteRange', ...bounds }] });
 
 const REJECTED_CASES: readonly [call: (loose: Loose) => unknown, says: string][] = [
-  [(s) => s.txn(removal({ prefixx: 'k1' })), 'knows no prefixx: prefix is meant'],
-  [(s) => s.txn(removal({ prefix: undefined })), "all keys are { prefix: '' }"],
-  [(s) => s.deleteRange({ prefxi: 'k1' }), 'deleteRange knows no prefxi: prefix is meant'],
-  [(s) => s.deleteRange({}), "all keys are { prefix: '' }"],
+  [(s) => s.txn(removal({ prefixx: 'k1' })), 'has no option prefixx: use prefix'],
+  [(s) => s.txn(removal({ prefix: undefined })), "use { prefix: '' } for all keys"],
+  [(s) => s.deleteRange({ prefxi: 'k1' }), 'deleteRange has no option prefxi: use prefix'],
+  [(s) => s.deleteRange({}), "use { prefix: '' } for all keys"],
   [(s) => s.deleteRange('user/'), 'deleteRange takes an object'],
-  [(s) => s.txn(removal({})), "all keys are { prefix: '' }"],
-  [(s) => s.txn({ if: [{ key: 'a', exists: true }], then: [] }), 'txn knows no if: compare is meant'],
-  [(s) => s.txn({ compare: [{ key: 'a', vesion: 1 }], then: [] }), 'knows no vesion: version is meant'],
-  [(s) => s.put('a', 'x', { ttl: 5 }), 'put knows no ttl: ttlMs is meant, in milliseconds'],
-  [(s) => s.put('a', 'x', { TTLms: 5 }), 'put knows no TTLms: ttlMs is meant'],
+  [(s) => s.txn(removal({})), "use { prefix: '' } for all keys"],
+  [(s) => s.txn({ if: [{ key: 'a', exists: true }], then: [] }), 'txn has no option if: use compare'],
+  [(s) => s.txn({ compare: [{ key: 'a', vesion: 1 }], then: [] }), 'has no option vesion: use version'],
+  [(s) => s.put('a', 'x', { ttl: 5 }), 'put has no option ttl: use ttlMs, in milliseconds'],
+  [(s) => s.put('a', 'x', { TTLms: 5 }), 'put has no option TTLms: use ttlMs'],
   [
     (s) => s.put('a', 'x', 1_000),
-    'put takes an object with ttlMs, keepTtl, appendRevision, lease, signal, timeoutMs; this is a number',
+    'put takes an object with ttlMs, keepTtl, appendRevision, lease, signal, timeoutMs; got a number',
   ],
-  [(s) => s.batch([{ type: 'put', key: 'a', value: 'x', ttl: 5 }]), 'knows no ttl'],
+  [(s) => s.batch([{ type: 'put', key: 'a', value: 'x', ttl: 5 }]), 'has no option ttl'],
   [(s) => s.touch('user/1', 5), 'touch takes an object'],
   [(s) => s.touch('user/1', {}), 'touch needs ttlMs'],
-  [(s) => s.get('user/1', { levle: 'eventual' }), 'get knows no levle: level is meant'],
-  [(s) => keysOf(s.scan({ prefx: 'user/' })), 'scan knows no prefx: prefix is meant'],
-  [(s) => s.range({ from: 'user/' }), 'range knows no from: start is meant'],
-  [(s) => s.watch({ perfix: 'user/' }).next(), 'watch knows no perfix: prefix is meant'],
+  [(s) => s.get('user/1', { levle: 'eventual' }), 'get has no option levle: use level'],
+  [(s) => keysOf(s.scan({ prefx: 'user/' })), 'scan has no option prefx: use prefix'],
+  [(s) => s.range({ from: 'user/' }), 'range has no option from: use start'],
+  [(s) => s.watch({ perfix: 'user/' }).next(), 'watch has no option perfix: use prefix'],
   [() => (open as Loose)('./x'), 'open takes an object with path'],
-  [() => (open as Loose)({ dir: './x' }), 'open knows no dir: path is meant'],
+  [() => (open as Loose)({ dir: './x' }), 'open has no option dir: use path'],
 ];
 
-test('misspelt options, and those of other stores, are refused with the word that is meant', async () => {
+test('rejects misspelled options and those of other stores, and suggests the right name', async () => {
   for (const [call, says] of REJECTED_CASES) {
     const error = await Promise.resolve(call(store)).then(
       () => undefined,
@@ -77,14 +77,14 @@ test('misspelt options, and those of other stores, are refused with the word tha
   assert.equal(await keysOf(store.scan()), KEYS, 'nothing has happened');
 });
 
-test('what resembles nothing is passed over, as is what is undefined', async () => {
+test('ignores options that are undefined or resemble no known option', async () => {
   const loose: Loose = store;
   await loose.put('user/1', 'y', { requestId: 7, ttl: undefined });
   assert.is((await store.getEntry('user/1'))?.expiresAtMs, undefined);
   await loose.batch([{ type: 'put', key: 'user/1', value: 'z', table: 'users' }]);
 });
 
-test('ranges by a prefix alone, and by the bounds that other stores have', async () => {
+test('accepts a range given as a prefix or with the bound options of other stores', async () => {
   assert.equal(await keysOf(store.scan('user/')), KEYS.slice(1));
   assert.equal(await keysOf(store.scan({ gte: 'user/1', lt: 'user/3' })), ['user/1', 'user/2']);
   assert.equal(await keysOf(store.scan({ gt: 'user/1', lte: 'user/3' })), ['user/2', 'user/3']);

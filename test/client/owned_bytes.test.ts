@@ -111,19 +111,19 @@ async function checkAll(store: Store): Promise<void> {
 }
 
 for (const durability of ['fsync', 'os'] as const) {
-  test(`an embedded store shares no bytes with its callers (${durability})`, async () => {
+  test(`an embedded store shares no buffers with its callers (${durability})`, async () => {
     await using store = await open({ path: temporaryDirectory(), config: { storage: { durability } } });
     await checkAll(store);
   });
 }
 
-test('a connected store shares no bytes with its callers', async () => {
+test('a remote client shares no buffers with its callers', async () => {
   const server = await startTestServer();
   const store = await connect({ endpoints: [server.tcp], timeoutMs: 30_000 });
   await checkAll(store).finally(() => store.close().then(server.stop));
 });
 
-test('reads of tables and of reader threads share no bytes', async () => {
+test('reads from SSTables and reader threads return unshared buffers', async () => {
   const path = temporaryDirectory();
   const writer = await open({ path });
   await writer.batch(PAGED_KEYS.map((key) => ({ type: 'put', key, value: key })));

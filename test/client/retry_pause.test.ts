@@ -7,12 +7,12 @@ import { test } from '../suite.ts';
 const longestMs = (code: ErrorCode, attempts: number): number =>
   retryPauseMs(new KvError(code, 'x'), attempts, () => 1);
 
-test('while the cluster elects a leader pauses do not grow', () => {
+test('does not increase the retry backoff during a leader election', () => {
   for (const code of ['NOT_LEADER', 'NO_LEADER', 'UNAVAILABLE', 'CLOSED'] as const)
     for (let attempts = 1; attempts <= 16; attempts++) assert.is(longestMs(code, attempts), 50);
 });
 
-test('pauses grow, up to a bound, in a longer outage and where a node is overloaded', () => {
+test('increases the retry backoff up to a limit during a long outage or overload', () => {
   assert.equal(
     [1, 2, 3, 4, 5, 500].map((attempts) => longestMs('OVERLOADED', attempts)),
     [50, 100, 200, 400, 400, 400],
@@ -23,7 +23,7 @@ test('pauses grow, up to a bound, in a longer outage and where a node is overloa
   );
 });
 
-test('pauses are jittered', () => {
+test('adds jitter to the retry backoff', () => {
   assert.is(
     retryPauseMs(new KvError('OVERLOADED', 'x'), 4, () => 0.25),
     100,

@@ -99,7 +99,7 @@ test('a put that cannot be encoded does not block later writes', async () => {
   assert.is(await put(), 'put');
 });
 
-test('starts one timer and wakes each write once when many writes wait', async () => {
+test('starts one timer and wakes each write once when many writes are queued', async () => {
   const lab = new Lab(8);
   const keys = numbered(500);
   let promises = 0;
@@ -112,13 +112,13 @@ test('starts one timer and wakes each write once when many writes wait', async (
   assert.ok(promises < 40 * keys.length, `${promises} promises`);
 });
 
-test('keeps the order of calls when a write is called as another completes', async () => {
+test('keeps the write order when a write is issued as another completes', async () => {
   const lab = new Lab(1);
   await Promise.all([lab.put('a').then(() => lab.put('d')), lab.put('b'), lab.put('c'), lab.answerAll()]);
   assert.equal(lab.keys, ['a', 'b', 'c', 'd']);
 });
 
-test('sends the writes of an expired session again in order, ahead of the queue', async () => {
+test('resends the writes of an expired session in order, ahead of queued writes', async () => {
   const lab = new Lab(3);
   const puts = ['a', 'b', 'c', 'd', 'e'].map((key) => lab.put(key));
   await settled();
@@ -130,7 +130,7 @@ test('sends the writes of an expired session again in order, ahead of the queue'
   );
 });
 
-test('keeps one deadline when the session expires', async () => {
+test("keeps a write's original deadline when its session expires", async () => {
   const lab = new Lab(1);
   await Promise.all([lab.put('opens the session'), lab.answerAll()]);
   const outcome = failureOf(lab.put('a'));
@@ -163,7 +163,7 @@ test('rejects each queued write at its own deadline and never sends it', async (
   assert.is(lab.time.timers, 0);
 });
 
-test('cancels queued writes through one listener when they share a signal', async () => {
+test('cancels queued writes through one abort listener when they share a signal', async () => {
   const lab = new Lab(1);
   const abort = new AbortController();
   const { signal } = abort;
@@ -181,7 +181,7 @@ test('cancels queued writes through one listener when they share a signal', asyn
   assert.equal(lab.keys, ['first', 'last']);
 });
 
-test('holds a write only for the start revisions that were requested before it', async () => {
+test('delays a write only for earlier watches that still wait for their start revision', async () => {
   const lab = new Lab(8);
   const watch = (): unknown => lab.channel.startRevision?.(Uint8Array.of(1), 'eventual', {});
   const puts = [lab.put('a'), watch(), lab.put('b'), watch(), lab.put('c'), watch(), lab.put('d')];
@@ -197,7 +197,7 @@ test('holds a write only for the start revisions that were requested before it',
   await Promise.all([...puts, lab.answerAll()]);
 });
 
-test('rejects a long queue without recursion when every send throws', async () => {
+test('rejects a long write queue without recursion when every send throws', async () => {
   const lab = new Lab(1);
   const codes = numbered(20_000).map((key) => codeOf(lab.put(key)));
   await settled();
@@ -206,7 +206,7 @@ test('rejects a long queue without recursion when every send throws', async () =
   assert.equal([...new Set(await Promise.all(codes))], ['fine', 'CLOSED']);
 });
 
-test('frees refused writes while the write ahead of them is still pending', async () => {
+test('frees rejected writes while an earlier write is still pending', async () => {
   setFlagsFromString('--expose-gc');
   const collectGarbage: () => void = runInNewContext('gc');
   const lab = new Lab(1);

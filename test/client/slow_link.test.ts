@@ -13,7 +13,7 @@ const SLOW = 2_000;
 const VERY_SLOW = 125;
 const value = new Uint8Array(8 * MIB).fill(118);
 
-test('a large value is sent once, however long that takes', () =>
+test('sends a large value only once over a slow link', () =>
   withSlowLink(SLOW, async (link) => {
     const { store, carried, service, nowMs } = link;
     await store.put('small', 'x');
@@ -26,7 +26,7 @@ test('a large value is sent once, however long that takes', () =>
     assert.is(link.connections, 1);
   }));
 
-test('a large answer is asked for once, even if it takes longer than a silent client may live', () =>
+test('requests a large response only once, even when it takes longer than the idle timeout', () =>
   withSlowLink(1e9, async (link) => {
     await link.store.put('large', value);
     link.rate = VERY_SLOW;
@@ -36,7 +36,7 @@ test('a large answer is asked for once, even if it takes longer than a silent cl
     assert.is(link.connections, 1);
   }));
 
-test('calls behind a large one wait for it', () =>
+test('calls queued after a large request on a slow link wait for it', () =>
   withSlowLink(SLOW, async ({ store, carried }) => {
     await store.put('small', 'x');
     const large = store.put('large', value, { timeoutMs: 30_000 });
@@ -46,7 +46,7 @@ test('calls behind a large one wait for it', () =>
     assert.ok(carried.up < 1.01 * value.length, `${carried.up} bytes`);
   }));
 
-test('a link that stops in the middle of a large value is given up', () =>
+test('drops a connection that stalls in the middle of a large value', () =>
   withSlowLink(SLOW, async (link) => {
     await link.store.put('small', 'x');
     const beganMs = link.nowMs();
@@ -66,7 +66,7 @@ test('a link that stops in the middle of a large value is given up', () =>
     await large;
   }));
 
-test('a call ends at its own time-out while its value is still on the way', () =>
+test('times out a call while its value is still being sent', () =>
   withSlowLink(VERY_SLOW, async ({ store, nowMs }) => {
     await store.put('small', 'x');
     const beganMs = nowMs();

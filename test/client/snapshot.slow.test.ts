@@ -44,7 +44,7 @@ function chunksOf(count: number, onChunk: (at: number) => void | Promise<void>):
   return { revision: 9, ...all, withTrailer: () => all };
 }
 
-test('a snapshot of a running store, in this process and over TCP, restores to the same store', () =>
+test('a snapshot of a running store, embedded or over TCP, restores to the same data', () =>
   inDirectory(async (directory) => {
     const one = await startTestServer();
     try {
@@ -80,7 +80,7 @@ test('a snapshot of a running store, in this process and over TCP, restores to t
     }
   }));
 
-test('a client that does not read holds the node back, and gets every byte when it does', async () => {
+test('pauses a snapshot stream while the client does not read, and loses no bytes', async () => {
   await withCluster(1, async ([node], _store, openClient) => {
     let pulled = 0;
     const count = 200;
@@ -101,7 +101,7 @@ test('a client that does not read holds the node back, and gets every byte when 
   });
 });
 
-test('a snapshot that breaks off says so, and leaves the file that was there', () =>
+test('reports an interrupted snapshot download and keeps the existing file', () =>
   inDirectory(async (directory) => {
     await withCluster(1, async ([node], _store, openClient) => {
       const client = await openClient();
@@ -117,7 +117,7 @@ test('a snapshot that breaks off says so, and leaves the file that was there', (
           if (at === 30) throw new KvError('UNAVAILABLE', 'newer snapshots have replaced this one');
         });
       const error = await rejects(save('old'), 'UNAVAILABLE');
-      assert.match(error.message, /broke off after 7864320 of 13107200 bytes.*replaced/);
+      assert.match(error.message, /interrupted after 7864320 of 13107200 bytes.*replaced/);
       // The connection is lost.
       node!.service.snapshot = async () =>
         chunksOf(50, (at) => {
@@ -132,7 +132,7 @@ test('a snapshot that breaks off says so, and leaves the file that was there', (
     });
   }));
 
-test('another node is asked where one has none to give; a right that is missing is not', async () => {
+test('retries a snapshot request on UNAVAILABLE, but not on PERMISSION_DENIED', async () => {
   await withCluster(1, async ([node], _store, openClient) => {
     const client = await openClient();
     let asked = 0;
@@ -157,7 +157,7 @@ test('another node is asked where one has none to give; a right that is missing 
   });
 });
 
-test('whoever stops reading lets go of the snapshot', async () => {
+test('releases a snapshot when the client stops reading it', async () => {
   await withCluster(1, async ([node], _store, openClient) => {
     const client = await openClient();
     let released = false;

@@ -86,7 +86,7 @@ async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   return list;
 }
 
-test('what is wrong with a call is said before anything is sent', async () => {
+test('the client rejects invalid arguments before sending anything', async () => {
   const channel = new DirectChannel();
   const kv = openStore(channel);
   const long = 'k'.repeat(17);
@@ -137,7 +137,7 @@ test('what is wrong with a call is said before anything is sent', async () => {
   assert.is(channel.reads.length, 0);
 });
 
-test('commands carry what the caller said', async () => {
+test("the client builds commands that carry the caller's arguments", async () => {
   const channel = new DirectChannel();
   const kv = openStore(channel);
   await kv.put('k', 'v', { ttlMs: 9 });
@@ -196,7 +196,7 @@ test('commands carry what the caller said', async () => {
   );
 });
 
-test('results of a transaction come back in order, with values decoded', async () => {
+test('returns transaction results in order, with decoded values', async () => {
   const kv = openStore().withCodec(jsonCodec<number[]>());
   await kv.put('a', [1]);
   const answer = await kv.txn({
@@ -220,7 +220,7 @@ test('results of a transaction come back in order, with values decoded', async (
   assert.equal(removed.results, [{ type: 'delete', deleted: 1 }, { type: 'put' }]);
 });
 
-test('sequential reads never go behind what was seen', async () => {
+test('sequential reads request at least the last revision that the client has seen', async () => {
   const channel = new DirectChannel();
   const kv = openStore(channel);
   await kv.put('a', '1');
@@ -234,7 +234,7 @@ test('sequential reads never go behind what was seen', async () => {
   assert.is(Buffer.from((await kv.get('a', { revision: 1 }))!).toString(), '1');
 });
 
-test('a scan pins the first page\u2019s revision and asks no node for more than that', async () => {
+test('a scan pins the revision of its first page and requires no newer one from any node', async () => {
   const channel = new DirectChannel();
   const kv = createStore({
     channel,
@@ -262,7 +262,7 @@ test('a scan pins the first page\u2019s revision and asks no node for more than 
   assert.is(channel.reads.length, before + 2);
 });
 
-test('a watch gives events with their previous values and ends with the channel\u2019s error', async () => {
+test("a watch yields events with previous values, and ends with the connection's error", async () => {
   const channel = new DirectChannel();
   const kv = openStore(channel).withCodec(stringCodec);
   await kv.put('a', 'x');
@@ -273,7 +273,7 @@ test('a watch gives events with their previous values and ends with the channel\
   assert.is((await failureOf(iterator.next())).code, 'COMPACTED');
 });
 
-test('codecs refuse what has no form', async () => {
+test('codecs reject values that they cannot encode', async () => {
   const kv = openStore();
   const json = kv.withCodec(jsonCodec<unknown>());
   assert.is((await failureOf(json.put('a', undefined))).code, 'INVALID_ARGUMENT');
@@ -282,7 +282,7 @@ test('codecs refuse what has no form', async () => {
   assert.is((await failureOf(kv.withCodec(stringCodec).get('a'))).code, 'INVALID_ARGUMENT');
 });
 
-test('an unexpected result is an error: a failed one with its own code', async () => {
+test('throws on an unexpected result type, and uses the error code of a failed result', async () => {
   const channel = new DirectChannel();
   const kv = openStore(channel);
   channel.answer = () => ({ type: 'done', revision: 1 });
@@ -298,7 +298,7 @@ test('an unexpected result is an error: a failed one with its own code', async (
   for (const call of calls()) assert.is((await failureOf(call)).code, 'NO_SPACE');
 });
 
-test('closing closes the channel once, for all forms of the store', async () => {
+test('closes the shared connection once when any view of the store is closed', async () => {
   const channel = new DirectChannel();
   const kv = openStore(channel);
   {
@@ -311,7 +311,7 @@ test('closing closes the channel once, for all forms of the store', async () => 
   assert.is((await failureOf(all(kv.watch()))).code, 'CLOSED');
 });
 
-test('writes share a session, number themselves, and say which are answered', async () => {
+test('writes share a session, carry sequence numbers, and acknowledge received responses', async () => {
   const channel = new DirectChannel(true);
   const kv = openStore(channel);
   await Promise.all([kv.put('a', '1'), kv.put('b', '2'), kv.delete('a')]);
@@ -327,7 +327,7 @@ test('writes share a session, number themselves, and say which are answered', as
   assert.is(channel.commands.at(-1)!.type, 'closeSession');
 });
 
-test('a write under a lost session is sent again under a new one, unless it may have been applied', async () => {
+test('resends a write in a new session when its session is lost, unless it may have been applied', async () => {
   const channel = new DirectChannel(true);
   const kv = openStore(channel);
   await kv.put('a', '1');
@@ -343,7 +343,7 @@ test('a write under a lost session is sent again under a new one, unless it may 
   assert.equal(await kv.put('a', '5'), { revision: 3 });
 });
 
-test('a session that cannot be opened fails its writes, and the next write tries again', async () => {
+test('fails pending writes when a session cannot be opened, and retries on the next write', async () => {
   const channel = new DirectChannel(true);
   const kv = openStore(channel);
   channel.answer = () => ({ type: 'failed', revision: 0, code: 'OVERLOADED', message: 'too many sessions' });
@@ -357,7 +357,7 @@ test('a session that cannot be opened fails its writes, and the next write tries
   assert.equal(await kv.put('a', '1'), { revision: 1 });
 });
 
-test('a full window makes writes wait, and an out-of-order answer does not move it', () => {
+test('queues writes when the session window is full, even after an out-of-order response', () => {
   const session = new WriteSession(2);
   assert.is(session.tryBegin(), undefined);
   session.opened(7);
@@ -373,7 +373,7 @@ test('a full window makes writes wait, and an out-of-order answer does not move 
   assert.is(session.id, 0);
 });
 
-test('a prefix names exactly the keys that begin with it, 0xff bytes included', () => {
+test('a prefix matches exactly the keys that start with it, including 0xff bytes', () => {
   const bytes = fc.uint8Array({ maxLength: 4 }).map((list) => list.map((byte) => (byte > 200 ? 0xff : byte)));
   fc.assert(
     fc.property(bytes, bytes, (prefix, key) => {
@@ -391,7 +391,7 @@ test('a prefix names exactly the keys that begin with it, 0xff bytes included', 
   assert.is(given.toString(), 'ab', 'the prefix itself is left alone');
 });
 
-test('half a character is no key: all halves are the same bytes', async () => {
+test('rejects a key that contains an unpaired UTF-16 surrogate', async () => {
   const kv = await open({ memory: true });
   for (const call of [
     () => kv.put('party 🎉'.slice(0, 7), '1'),
@@ -400,13 +400,13 @@ test('half a character is no key: all halves are the same bytes', async () => {
   ])
     await call().then(
       () => assert.unreachable('it was taken'),
-      (error: Error) => assert.match(error.message, 'half a character'),
+      (error: Error) => assert.match(error.message, 'lone surrogate'),
     );
   await kv.put('party 🎉', 'whole');
   await kv.close();
 });
 
-test('a large batch reuses the buffer of one that has succeeded, never of one pending or timed out', async () => {
+test('reuses the buffer of a successful large batch, never of a pending or timed-out one', async () => {
   const writes: { bytes: Uint8Array; settle(error?: KvError): void }[] = [];
   const channel = new DirectChannel();
   channel.write = (bytes) =>

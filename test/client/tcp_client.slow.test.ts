@@ -21,7 +21,7 @@ useVirtualTime({ paced: true });
 
 const wireCode: Record<string, ErrorCode> = { lost: 'UNAVAILABLE' };
 
-test('everything that a store can do works over the wire', () =>
+test('every store operation works over TCP', () =>
   withCluster(1, async (_nodes, _store, open) => {
     const kv = await open();
     assert.equal(await kv.put('a', 'one'), { revision: 1 });
@@ -48,7 +48,7 @@ test('everything that a store can do works over the wire', () =>
     assert.equal(await typed.get('j', { level: 'sequential' }), { n: 5 });
   }));
 
-test('a scan of many pages is complete, in both directions, and survives the loss of its node', () =>
+test('completes a multi-page scan in both directions, even when its node fails', () =>
   withCluster(2, async (nodes, _store, open) => {
     const kv = await open();
     const names = Array.from({ length: 2500 }, (_, i) => `k${String(i).padStart(4, '0')}`);
@@ -68,7 +68,7 @@ test('a scan of many pages is complete, in both directions, and survives the los
     assert.equal(back, names.slice(500, 2000).reverse());
   }));
 
-test('watches end when another cluster answers in place of theirs, as after a restore', () =>
+test('ends watches when a different cluster responds, as after a restore', () =>
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     await waitForConnection(kv, nodes[1]!);
@@ -84,7 +84,7 @@ test('watches end when another cluster answers in place of theirs, as after a re
     assert.is((await watching).code, 'CLUSTER_MISMATCH');
   }));
 
-test('a write whose answer is lost is repeated and applied once', () =>
+test('retries a write whose response is lost, and applies it once', () =>
   withCluster(1, async (nodes, store, open) => {
     const { proxy } = nodes[0]!;
     const kv = await open();
@@ -106,7 +106,7 @@ test('a write whose answer is lost is repeated and applied once', () =>
     assert.is(store.revision, 11);
   }));
 
-test('a writer goes on at another node when the leader dies', () =>
+test('the client continues writing on another node when the leader dies', () =>
   withCluster(3, async (nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
@@ -120,7 +120,7 @@ test('a writer goes on at another node when the leader dies', () =>
     assert.is(store.revision, 2);
   }));
 
-test('a first write that runs out of time says what kept it from its session', () =>
+test('reports why no session could be opened when the first write times out', () =>
   withCluster(1, async ([node], _store, open) => {
     const kv = await open(300);
     node!.service.before = (name) => {
@@ -134,12 +134,12 @@ test('a first write that runs out of time says what kept it from its session', (
       assert.instance(error, KvError);
       return String(error);
     };
-    assert.match(await failureOf(), /no answer in time; .* NO_LEADER: an election is under way/);
+    assert.match(await failureOf(), /request timed out; .* NO_LEADER: an election is under way/);
     // Other calls wait for the same session to open, and may have a shorter timeout.
-    assert.match(await failureOf(50), /no session for writes could be opened in time/);
+    assert.match(await failureOf(50), /timed out opening a write session/);
   }));
 
-test('writes go to the leader that a NOT_LEADER names, and wait through a time without leader', () =>
+test('redirects writes to the leader named by NOT_LEADER, and waits while there is no leader', () =>
   withCluster(2, async (nodes, store, open) => {
     const [first, second] = nodes as [FakeNode, FakeNode];
     const kv = await open();
@@ -162,7 +162,7 @@ test('writes go to the leader that a NOT_LEADER names, and wait through a time w
     assert.ok(second.service.calls.includes('write'));
   }));
 
-test('an expired session is replaced; a write with an unknown outcome is not repeated under the new one', () =>
+test('replaces an expired session without retrying a write whose outcome is unknown', () =>
   withCluster(1, async (nodes, store, open) => {
     const { proxy } = nodes[0]!;
     const kv = await open();
@@ -185,7 +185,7 @@ test('an expired session is replaced; a write with an unknown outcome is not rep
     assert.is(store.revision, 4);
   }));
 
-test('a call ends with its time-out or its signal and says truthfully whether it may have been applied', () =>
+test('reports whether a timed-out or aborted call may have been applied', () =>
   withCluster(1, async (nodes, _store, open) => {
     const { service } = nodes[0]!;
     const kv = await open();
@@ -215,7 +215,7 @@ test('a call ends with its time-out or its signal and says truthfully whether it
     assert.is(refused.maybeApplied, false);
   }));
 
-test('a node that goes silent is noticed and its calls are answered elsewhere', () =>
+test('detects an unresponsive node and retries its calls on another', () =>
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
@@ -229,7 +229,7 @@ test('a node that goes silent is noticed and its calls are answered elsewhere', 
     assert.is(store.revision, 2);
   }));
 
-test('a watch goes on across reconnects without gaps and duplicates', () =>
+test('resumes a watch across reconnects without gaps or duplicates', () =>
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     const writer = await open();
@@ -256,7 +256,7 @@ test('a watch goes on across reconnects without gaps and duplicates', () =>
     await until(() => store.watcherCount === 0);
   }));
 
-test('a watcher that does not consume holds the node back instead of growing', () =>
+test('a slow watch consumer applies backpressure instead of buffering without limit', () =>
   withCluster(1, async (nodes, _store, open) => {
     const kv = await open();
     const value = Buffer.alloc(256 * 1024, 'v');
@@ -276,7 +276,7 @@ test('a watcher that does not consume holds the node back instead of growing', (
     await iterator.return?.(undefined);
   }));
 
-test('a watch on what was compacted, or on nothing, fails; one with an aborted signal is empty', () =>
+test('a watch fails on a compacted revision or invalid range, and is empty when already aborted', () =>
   withCluster(1, async (_nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
@@ -288,7 +288,7 @@ test('a watch on what was compacted, or on nothing, fails; one with an aborted s
     assert.is((await first({ signal: AbortSignal.abort() })).done, true);
   }));
 
-test('connect says which endpoints were tried and why each failed', async () => {
+test('connect() reports which endpoints it tried and why each failed', async () => {
   const closed = await FaultyProxy.start('127.0.0.1:1');
   const { address } = closed;
   await closed.close();
@@ -302,7 +302,7 @@ test('connect says which endpoints were tried and why each failed', async () => 
   assert.is((await failureOf(connectWith({ endpoints: [] }, testPorts))).code, 'INVALID_ARGUMENT');
 });
 
-test('all endpoints that are named are tried, however many there are', () =>
+test('the client tries every configured endpoint, however many there are', () =>
   withCluster(1, async (nodes) => {
     if (await skipUnlessLoopbackRange()) return;
     const dead = await FaultyProxy.start('127.0.0.1:1');
@@ -317,7 +317,7 @@ test('all endpoints that are named are tried, however many there are', () =>
     assert.is((await failureOf(connectWith({ endpoints: tooMany }, testPorts))).code, 'INVALID_ARGUMENT');
   }));
 
-test('many calls at once all succeed within the bounds of a connection', () =>
+test('completes many concurrent calls within the limits of one connection', () =>
   withCluster(
     1,
     async (_nodes, store, open) => {
@@ -330,7 +330,7 @@ test('many calls at once all succeed within the bounds of a connection', () =>
     { maxRequestsPerConnection: 3 },
   ));
 
-test('a node that says goodbye is left without an error', () =>
+test('the client switches nodes without an error when a node sends GOAWAY', () =>
   withCluster(2, async (nodes, store, open) => {
     const kv = await open();
     await kv.put('a', '1');
@@ -344,7 +344,7 @@ test('a node that says goodbye is left without an error', () =>
     assert.is(store.revision, 101);
   }));
 
-test('a closed store refuses calls and ends its watches', () =>
+test('a closed store rejects calls and ends its watches', () =>
   withCluster(1, async (_nodes, store, open) => {
     const kv = await open();
     const iterator = kv.watch()[Symbol.asyncIterator]();
@@ -359,7 +359,7 @@ test('a closed store refuses calls and ends its watches', () =>
     assert.is(store.sessions.size, 0);
   }));
 
-test('the admin client speaks every administrative request', () =>
+test('the admin client supports every administrative request', () =>
   withCluster(1, async (nodes) => {
     const { service, proxy } = nodes[0]!;
     await using admin = connectAdmin({ endpoints: [proxy.address], ports: testPorts, timeoutMs: 1_000 });

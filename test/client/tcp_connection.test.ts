@@ -124,7 +124,7 @@ function call(
   });
 }
 
-test('a greeting that is none, of another version, an error, or missing, fails the connection with its reason', async () => {
+test('fails to connect, with the reason, on an invalid, incompatible or missing handshake', async () => {
   const greetings: [Responder, string][] = [
     [(_opcode, _id, send) => send(OPCODE.PONG, 0), 'UNAVAILABLE'],
     [(_opcode, _id, send) => send(OPCODE.WELCOME, 0, welcome(2)), 'UNSUPPORTED_VERSION'],
@@ -140,7 +140,7 @@ test('a greeting that is none, of another version, an error, or missing, fails t
   }
 });
 
-test('unreadable answers, unknown frames and errors of the whole connection lose it, and its calls hear so', async () => {
+test('drops the connection and fails its calls on a malformed frame or connection-level error', async () => {
   const answers: Responder[] = [
     (_opcode, id, send) => send(OPCODE.RESULT, id),
     (_opcode, _id, send) => send(0xee, 0),
@@ -166,7 +166,7 @@ test('unreadable answers, unknown frames and errors of the whole connection lose
   }
 });
 
-test('streams end with the answer or with the connection; PING is answered; PONG tells the leader', () =>
+test('ends streams with their response or connection, answers PING, and learns the leader by PONG', () =>
   withServer(
     (opcode, id, send) => {
       if (opcode === OPCODE.WATCH) {
@@ -205,7 +205,7 @@ test('streams end with the answer or with the connection; PING is answered; PONG
     },
   ));
 
-test('a request longer than the node takes is refused here, and the connection goes on', () =>
+test("the client rejects a request above the node's size limit, and keeps the connection", () =>
   withServer(
     (_opcode, id, send) => send(OPCODE.RESULT, id, (w) => void w.u8(1)),
     async (connect) => {
@@ -227,7 +227,7 @@ test('a request longer than the node takes is refused here, and the connection g
     },
   ));
 
-test('sweeps time calls out and give a silent node up, but not right after this process itself was paused', () =>
+test('times out calls and drops a silent node, except right after the client process was paused', () =>
   withServer(
     () => {},
     async (connect, heard) => {
@@ -253,7 +253,7 @@ test('sweeps time calls out and give a silent node up, but not right after this 
     },
   ));
 
-test('GOAWAY lets what was begun be answered and takes nothing more', () =>
+test('the client finishes in-flight calls after GOAWAY and sends no new ones', () =>
   withServer(
     (_opcode, id, send) => {
       send(OPCODE.GOAWAY, 0, (w) => encodeError(w, new KvError('UNAVAILABLE', 'closing')));

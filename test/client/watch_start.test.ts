@@ -43,7 +43,7 @@ async function valuesOf(
 }
 
 for (const kind of ['embedded', 'connected'] as const) {
-  test(`a watch delivers exactly the writes after its call (${kind})`, async () => {
+  test(`a watch delivers exactly the writes made after watch() is called (${kind})`, async () => {
     const store = stores[kind];
     await stores.embedded.put(kind, 'before');
     const watches = [store.watch({ key: kind }), store.withTextKeys().watch({ prefix: kind })];
@@ -53,7 +53,7 @@ for (const kind of ['embedded', 'connected'] as const) {
     for (const watch of watches) assert.equal(await valuesOf(watch, async () => {}), ['first', undefined]);
   });
 
-  test(`an observer yields every leader since its call (${kind})`, async () => {
+  test(`an election observer yields every leader since it was created (${kind})`, async () => {
     const election = stores[kind].election(`office of ${kind}`);
     await (await election.campaign('before')).resign();
     const first = await election.campaign('a');
@@ -64,7 +64,7 @@ for (const kind of ['embedded', 'connected'] as const) {
     assert.equal(await valuesOf(leaders, () => election.campaign('last')), ['a', 'b', 'c']);
   });
 
-  test(`a watch fails when its start is compacted before it is iterated (${kind})`, async () => {
+  test(`a watch fails when its start revision is compacted before iteration begins (${kind})`, async () => {
     const store = stores[kind];
     const watch = store.watch({ key: 'late' });
     await store.put('late', 'lost');
@@ -76,7 +76,7 @@ for (const kind of ['embedded', 'connected'] as const) {
   });
 }
 
-test('a write is sent only when the watch before it has its start, and keeps its own timeout', async () => {
+test("delays a write until an earlier watch has its start revision, within the write's timeout", async () => {
   const store = stores.connected;
   await store.put('held', 'before');
   proxy.toClient = () => false;
@@ -91,7 +91,7 @@ test('a write is sent only when the watch before it has its start, and keeps its
   assert.equal(await valuesOf(watch, () => store.put('held', 'last')), ['first']);
 });
 
-test('a watch that is called while the connection is down delivers the writes of every client', async () => {
+test('a watch created while disconnected delivers the writes of every client', async () => {
   const store = stores.connected;
   await store.put('outage', 'before');
   const { connectionsMade } = proxy;

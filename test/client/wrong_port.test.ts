@@ -17,16 +17,16 @@ test.after(() => one.stop());
 const failureAt = async (address: string): Promise<string> =>
   (await rejects(connect({ endpoints: [address], timeoutMs: 500 }), 'UNAVAILABLE')).message;
 
-test('names HTTP and the client port when it dials the etcd or the probe port', async () => {
+test('points to the client port when the client dials the etcd or probe HTTP port by mistake', async () => {
   for (const message of await Promise.all([one.etcd, probes].map(failureAt)))
     assert.match(message, /speaks HTTP.*etcd.*server\.clientListen/);
 });
 
-test('names the peer port when it dials that', async () => {
+test('reports the mistake when the client dials the peer port', async () => {
   assert.match(await failureAt(one.server.peerAddress), 'the peer port');
 });
 
-test('names TLS when it dials a TLS port without it', async () => {
+test('suggests TLS when the client dials a TLS port without it', async () => {
   const certificates = testCertificates();
   const own = certificates.server;
   const secure = await startTestServer({ tls: { certFile: own.certificate, keyFile: own.key } });

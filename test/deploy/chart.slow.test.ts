@@ -83,7 +83,7 @@ const archiverOf = (manifests: readonly Manifest[]): PodSpec =>
 
 const variablesOf = (set: StatefulSet): EnvVar[] => set.spec!.template.spec!.containers[0]!.env!;
 
-test('several sets of values give manifests that lint, have the types of Kubernetes, and name settings that exist', () => {
+test('the Helm chart renders valid manifests with known settings for several sets of values', () => {
   if (helm === undefined) return;
   const rendered = [{}, FULL_VALUES, SMALL_VALUES].map((values) => {
     const lint = runHelm(helm, 'lint', values);
@@ -103,7 +103,7 @@ test('several sets of values give manifests that lint, have the types of Kuberne
   );
 });
 
-test('values that mean nothing are refused, with their names', () => {
+test('the Helm chart rejects invalid values by name', () => {
   if (helm === undefined) return;
   const wrong: readonly (readonly [object, RegExp])[] = [
     [{ replica: 5 }, /'replica' not allowed/],
@@ -139,7 +139,7 @@ test('values that mean nothing are refused, with their names', () => {
   }
 });
 
-test('accepts a cluster that was scaled down or stopped, and a backup to a mounted volume', () => {
+test('the Helm chart accepts a scaled-down or stopped cluster, and a backup to a mounted volume', () => {
   if (helm === undefined) return;
   const backup = { enabled: true, to: '/backup/a', ...mounted('backup') };
   const resources = { requests: { cpu: '1500m', memory: 1e9 }, limits: { cpu: 2, memory: '0.95Gi' } };
@@ -147,7 +147,7 @@ test('accepts a cluster that was scaled down or stopped, and a backup to a mount
   assert.is(runHelm(helm, 'template', { replicas: 1 }, CHART, '--is-upgrade').status, 0);
 });
 
-test('gives the pods their digest, volumes and user ids', () => {
+test('the Helm chart sets the image digest, volumes and user IDs of the pods', () => {
   if (helm === undefined) return;
   const manifests = render(helm, FULL_VALUES);
   const pods = { keys: nodesOf(manifests).spec!.template.spec!, authority: archiverOf(manifests) };
@@ -165,7 +165,7 @@ test('gives the pods their digest, volumes and user ids', () => {
   assert.equal(reused.securityContext, nodesOf(render(helm)).spec!.template.spec!.securityContext);
 });
 
-test('gives the backup its own user and probes, and the user of joinAs when it has none', () => {
+test('the Helm chart gives the backup its own user and probes, defaulting to the joinAs user', () => {
   if (helm === undefined) return;
   const userOf = ({ containers }: PodSpec): unknown =>
     containers[0]!.env!.find(({ name }) => name === 'KVORUM_USER')!.valueFrom!.secretKeyRef!.name;
@@ -182,7 +182,7 @@ test('gives the backup its own user and probes, and the user of joinAs when it h
   assert.is(shared.containers[0]!.livenessProbe, undefined, 'a probe of another port would restart it');
 });
 
-test('renders as a subchart with an alias and a condition', () => {
+test('the Helm chart renders as a subchart with an alias and a condition', () => {
   if (helm === undefined) return;
   const parent = temporaryDirectory();
   cpSync(CHART, join(parent, 'charts/kvorum'), { recursive: true });
@@ -205,7 +205,7 @@ test('renders as a subchart with an alias and a condition', () => {
   assert.equal(rendered(false), []);
 });
 
-test('the chart has the alerts of Prometheus, and names the job that they look for', () => {
+test('the Helm chart includes the Prometheus alerts and the job name that they select', () => {
   const [rules, copy] = ['deploy/prometheus', 'deploy/helm/kvorum/files'].map((folder) =>
     readFileSync(join(ROOT, folder, 'rules.yaml'), 'utf8'),
   );
@@ -225,7 +225,7 @@ test('the chart has the alerts of Prometheus, and names the job that they look f
   );
 });
 
-test('the plain manifests are the chart with its defaults', () => {
+test("the plain Kubernetes manifests match the Helm chart's default output", () => {
   if (helm === undefined) return;
   const { output } = runHelm(helm, 'template');
   const plain = readFileSync(join(ROOT, PLAIN_MANIFESTS_PATH), 'utf8');
@@ -237,7 +237,7 @@ test('the plain manifests are the chart with its defaults', () => {
   assert.not.match(plain, /stores/, 'they can be applied in any namespace');
 });
 
-test('what breaks clusters of this kind is not there: membership in hooks, nodes that wait for each other, names that move', () => {
+test('the Helm chart has no membership hooks, ordered pod startup or unstable pod names', () => {
   const { spec } = nodesOf(parseManifests(readFileSync(join(ROOT, PLAIN_MANIFESTS_PATH), 'utf8')));
   assert.is(spec!.podManagementPolicy, 'Parallel');
   const pod = spec!.template.spec!;
@@ -263,7 +263,7 @@ test('what breaks clusters of this kind is not there: membership in hooks, nodes
   assert.is(budget.maxUnavailable, 1);
 });
 
-test('only pods that are named may join: those beyond the founders, and founders that were replaced', () => {
+test('the Helm chart lets only added or replaced pods join an existing cluster', () => {
   if (helm === undefined) return;
   const joining = (values: object): unknown =>
     findManifest(render(helm, values), 'ConfigMap', 'kvorum-join')['data'];

@@ -49,7 +49,7 @@ async function checkHealth(command: readonly string[], path: string, status: num
   return code;
 }
 
-test('the variables of the image and of its three nodes are settings, and name one cluster', () => {
+test('the Docker image and its three-node example set only valid settings, for one cluster', () => {
   const variables = [...instruction(lastStage(), 'ENV').matchAll(/(\w+)=(\S+)/g)].map(([, name, value]) => [
     name,
     value,
@@ -85,7 +85,7 @@ test('the variables of the image and of its three nodes are settings, and name o
   assert.ok(services.every(({ ports }) => ports.every((port) => port.startsWith('127.0.0.1:'))));
 });
 
-test('health checks end with 0 only where the node answers that it is well', async () => {
+test('container health checks exit with 0 only when the node reports healthy', async () => {
   const image: string[] = JSON.parse(/CMD (\[.*\])$/.exec(instruction(lastStage(), 'HEALTHCHECK'))![1]!);
   const [first] = Object.values(compose.services);
   const checks = [
@@ -100,18 +100,18 @@ test('health checks end with 0 only where the node answers that it is well', asy
   }
 });
 
-test('builds and runs on one release of Node with long-term support', () => {
+test('the Docker image builds and runs on a single Node LTS release', () => {
   const text = readFileSync(join(ROOT, 'Dockerfile'), 'utf8');
   const [build, run] = [...text.matchAll(/^FROM node:(\d+)-/gm)].map(([, major]) => Number(major));
   assert.is(build, run);
   assert.ok(run! >= 24, `Node ${run}`);
 });
 
-test('lets any user of group 0 write to the volume', () => {
+test('the Docker image lets any user in group 0 write to the data volume', () => {
   assert.match(instruction(lastStage(), 'RUN'), '--group=0 --mode=0770 /var/lib/kvorum');
 });
 
-test('the builder is sent what the image is built from, and no more', () => {
+test('the Docker build context contains only the files that the image needs', () => {
   const lines = readFileSync(join(ROOT, '.dockerignore'), 'utf8').split('\n');
   assert.ok(lines.includes('*'));
   const sent = lines.filter((line) => line.startsWith('!')).map((line) => join(ROOT, line.slice(1)));

@@ -63,7 +63,7 @@ async function waitUntilReady(pod: Pod): Promise<void> {
   });
 }
 
-test('a cluster lives through all that its pods go through', async () => {
+test('a cluster keeps accepting writes through the lifecycle events of its Kubernetes pods', async () => {
   if (await skipUnlessLoopbackRange()) return;
   const { pods, graceMs, mayJoin } = clusterOf(parseManifests(readFileSync(PLAIN_MANIFESTS_PATH, 'utf8')), 4);
   const [first, second, third, fourth] = pods as [Pod, Pod, Pod, Pod];
@@ -110,7 +110,7 @@ test('a cluster lives through all that its pods go through', async () => {
 
   fourth.start();
   assert.is(await fourth.ended, 1, 'nobody has told it to join');
-  assert.match(fourth.output, /none of the founders/);
+  assert.match(fourth.output, /not an initial member/);
   mayJoin(fourth);
   fourth.start();
   await waitUntilReady(fourth);
@@ -148,7 +148,7 @@ test('a cluster lives through all that its pods go through', async () => {
   for (const pod of pods) pod.signal('SIGKILL');
 });
 
-test('one certificate serves all pods, on all ports, and a pod that joins', async () => {
+test('one certificate works for all pods and ports, including a pod that joins later', async () => {
   const helm = requireBinaries(['helm'])?.helm;
   if (helm === undefined || (await skipUnlessLoopbackRange())) return;
   const secret = 'kvorum-tls';

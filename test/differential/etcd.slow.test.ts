@@ -43,7 +43,7 @@ const EXPIRY_ROUNDS = 2;
 const binaries = requireBinaries(['etcd']);
 
 if (binaries !== undefined) {
-  test('random requests are answered as etcd answers them', async () => {
+  test('returns the same responses as etcd to random requests', async () => {
     const [kvorum, follower, etcd] = await Promise.all([
       startKvorum(MAX_OPERATIONS),
       startFollower(MAX_OPERATIONS),

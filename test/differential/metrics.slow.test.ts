@@ -38,7 +38,7 @@ function typesOfMethods({ values }: Scrape): Map<string, string> {
   return types;
 }
 
-test('every name of etcd is one of etcd, and looks the same', async () => {
+test('every etcd-named metric has the same type, labels and buckets as in etcd', async () => {
   const found = requireBinaries(['etcd']);
   if (found === undefined) return;
   const servers = await Promise.all([

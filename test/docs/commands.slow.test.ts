@@ -27,7 +27,8 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
     replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
   },
   'docs/reference/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
-  'docs/guide/data_model.md': ONE_NODE,
+  'docs/getting_started.md': { replace: { './kvorum ': 'kvorum ' } },
+  'docs/guide/transactions.md': ONE_NODE,
   'docs/guide/leases_and_locks.md': {
     before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
   },

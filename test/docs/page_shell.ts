@@ -58,7 +58,7 @@ npm() {
   case "$*" in
     start) kvorum serve --data ./started ;;
     # The test of the package installs.
-    install*) ;;
+    install* | ci) ;;
     # What takes minutes has its own place in continuous integration: here its options are read.
     'run sim'*) shift 3; "$NODE" "$ROOT/build/src/sim/main.js" "$@" --seeds 1 --ops 50 ;;
     'run chaos'*) shift 3; "$NODE" "$ROOT/build/test/chaos/main.js" "$@" --plan ;;

@@ -17,10 +17,12 @@ import { test } from '../suite.ts';
 import { type Block, blocksOf, PAGES, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 30_000;
-/** Pages whose programs are covered by other tests. */
-const TESTED_ELSEWHERE: Readonly<Record<string, string>> = {
-  'README.md': 'docs/readme.slow.test.ts',
-  'docs/guide/testing_your_app.md': 'sim/your_app',
+/** How many of a page's first programs run here, if other tests cover the rest. */
+const PROGRAM_COUNTS: Readonly<Record<string, number>> = {
+  // docs/readme.slow.test.ts
+  'README.md': 0,
+  // sim/your_app
+  'docs/guide/testing_your_app.md': 1,
 };
 
 const directory = temporaryDirectory();
@@ -40,7 +42,7 @@ test.before(async () => {
 /** Returns the imports and declarations that a snippet assumes from earlier in its page. */
 function prelude(text: string): string {
   const lines: string[] = [];
-  const imported = /import \{ (.*?) \} from 'kvorum'/.exec(text)?.[1]?.split(', ') ?? [];
+  const imported = /import \{ (.*?) \} from 'kvorum(?:\/client)?'/.exec(text)?.[1]?.split(', ') ?? [];
   const others = ['connect', 'KvError', 'open'].filter(
     (one) => !imported.includes(one) && !text.includes(`const ${one} =`),
   );
@@ -60,15 +62,19 @@ async function run({ page, line, text }: Block): Promise<void> {
     format: 'esm',
   });
   const file = join(directory, `program-${line}.mjs`);
-  const addressed = code.replaceAll('127.0.0.1:7400', node.endpoint);
+  // A watch that waits for the reader's input ends after a second.
+  const shortened = code.replace(/AbortSignal\.timeout\(\w+\)/g, 'AbortSignal.timeout(1_000)');
+  const addressed = shortened.replaceAll('127.0.0.1:7400', node.endpoint);
   writeFileSync(file, addressed.replaceAll('127.0.0.1:4222', nats?.address ?? ''));
   const options = { cwd: directory, timeout: LIMIT_MS };
   const { stderr } = await promisify(execFile)(process.execPath, [file], options);
   assert.is(stderr, '', `${page}:${line}`);
 }
 
-for (const page of PAGES.filter((name) => TESTED_ELSEWHERE[name] === undefined)) {
-  const blocks = blocksOf(page).filter(({ language }) => language === 'ts' || language === 'js');
+for (const page of PAGES) {
+  const blocks = blocksOf(page)
+    .filter(({ language }) => language === 'ts' || language === 'js')
+    .slice(0, PROGRAM_COUNTS[page]);
   if (blocks.length === 0 || (page === 'docs/operations/nats.md' && binaries === undefined)) continue;
   test(`the programs of ${page}`, async () => {
     for (const { text } of blocks) {

@@ -86,7 +86,7 @@ test('three commands start a cluster that serves root, refuses strangers and kee
   assert.is(await codeOf(read(tlsOf('foreign', 'root'))), 'AUTH_FAILED');
   assert.is(await codeOf(read(tlsOf('certs', 'eve'))), 'USER_EMPTY');
   const unknown = await kvorum([...put, '--user', 'mallory'], { env });
-  assert.match(unknown.stderr, 'a user needs a password', 'an unknown user must not act as root');
+  assert.match(unknown.stderr, 'missing password', 'an unknown user must not act as root');
 
   assert.is((await cluster.stop('SIGINT')).status, 0);
   const verify = /^ {2}(.* audit verify .*)$/m;
@@ -107,7 +107,7 @@ test('local --secure makes the folder, and fails without locking the data when r
   process.chdir(temporaryDirectory());
   const args = [...local, ...ports, '--nodes', '1'];
   const failed = await kvorum(args, { env: { KVORUM_TLS_CLIENT_CERT_AUTH: 'no' }, limitMs: 60_000 });
-  assert.match(failed.stderr, 'nobody could act as root');
+  assert.match(failed.stderr, 'no client could log in as root');
   assert.is(failed.status, 1);
   const cluster = await startLocal('--nodes', '1');
   await succeed(put);

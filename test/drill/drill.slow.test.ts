@@ -14,7 +14,7 @@ import { Report } from './report.ts';
 test.after(killAll);
 
 if (requireBinaries(['prometheus', 'weed']) !== undefined) {
-  test('a year of an operator in a minute', async () => {
+  test('passes all eight steps of the short operations drill', async () => {
     const report = new Report(() => undefined);
     try {
       await drill(report, { small: true });

@@ -202,7 +202,7 @@ async function useStore(store: Store): Promise<void> {
   await watch;
 }
 
-test('a client of a node that answers nonsense', async () => {
+test('the client settles every call when a node sends corrupted responses', async () => {
   const lab = await ClusterLab.start(1);
   const config = parseConfig({ door: { clientListen: '127.0.0.1:0' } });
   const { service } = (await lab.leader()).node;
@@ -251,7 +251,7 @@ test('a client of a node that answers nonsense', async () => {
   }
 });
 
-test('a node whose greeting says that it takes no frames is refused, and no unhandled error is left', async () => {
+test('the client cleanly rejects a node whose handshake allows no frames', async () => {
   const welcome = (maxFrameBytes: number, maxRequests: number) =>
     frame(OPCODE.WELCOME, 0, (writer) =>
       writeWelcome(writer, {
@@ -276,7 +276,7 @@ test('a node whose greeting says that it takes no frames is refused, and no unha
     const error: unknown = await connect({ endpoints: [`127.0.0.1:${address.port}`], timeoutMs: 100 }).catch(
       (refusal: unknown) => refusal,
     );
-    assert.ok(error instanceof KvError && /takes frames of/.test(error.message), String(error));
+    assert.ok(error instanceof KvError && /unusable limits: frames of/.test(error.message), String(error));
   }
   await new Promise((resolve) => server.close(resolve));
 });

@@ -455,7 +455,7 @@ function check(codec: Codec<unknown>, bytes: Uint8Array): void {
 }
 
 for (const codec of codecs) {
-  test(`${codec.name}: spoilt bytes are refused, or are another valid input`, () => {
+  test(`rejects corrupted bytes or decodes them as another valid input (${codec.name})`, () => {
     fc.assert(
       fc.property(codec.valid, codec.valid, steps, (bytes, other, how) =>
         check(codec, mutate(bytes, other, how)),
@@ -466,7 +466,7 @@ for (const codec of codecs) {
     assert.ok(refused > 0 && taken + refused >= RUNS, `${taken} taken, ${refused} refused`);
   });
 
-  test(`${codec.name}: noise and every cut`, () => {
+  test(`decodes or rejects random bytes and every truncation (${codec.name})`, () => {
     fc.assert(
       fc.property(noise, (bytes) => check(codec, bytes)),
       edgeParameters(Math.ceil(RUNS / 4)),
@@ -480,7 +480,7 @@ for (const codec of codecs) {
   });
 }
 
-test('an error with a detail that is no finite number can be passed on', () => {
+test('encodes an error whose details contain a non-finite number', () => {
   const tell = (error: KvError): KvError => {
     const writer = new ByteWriter();
     encodeError(writer, error);
@@ -497,7 +497,7 @@ test('an error with a detail that is no finite number can be passed on', () => {
   assert.is(tell(heard).code, 'OVERLOADED');
 });
 
-test('the guard itself sees what is allocated, how often bytes are read, and foreign errors', () => {
+test('the fuzzing guard detects allocations, repeated reads and unexpected errors', () => {
   const bytes = new Uint8Array(10);
   const claims = (run: () => unknown) => () => guarded('guard', bytes, ['PROTOCOL'], run);
   assert.throws(

@@ -87,7 +87,7 @@ function parseWithDecoder(stream: Uint8Array, chunks: readonly Uint8Array[]): Pa
   return { frames, error: outcome.ok ? undefined : outcome.error.code };
 }
 
-test('the client protocol: spoilt streams in any chunks', () => {
+test('the client frame parser handles corrupted streams in any chunking', () => {
   fc.assert(
     fc.property(payloads, steps, noise, chunkSizes, (list, how, other, sizes) => {
       const valid = Buffer.concat(list.map((one, i) => frame(i, i, (writer) => void writer.raw(one))));
@@ -99,7 +99,7 @@ test('the client protocol: spoilt streams in any chunks', () => {
   );
 });
 
-test('peers: spoilt streams in any chunks', () => {
+test('the peer frame parser handles corrupted streams in any chunking', () => {
   fc.assert(
     fc.property(payloads, steps, noise, chunkSizes, (list, how, other, sizes) => {
       const stream = mutate(Buffer.concat(list.map(framed)), other, how);
@@ -110,7 +110,7 @@ test('peers: spoilt streams in any chunks', () => {
   );
 });
 
-test('noise in any chunks', () => {
+test('frame parsers handle random bytes in any chunking', () => {
   fc.assert(
     fc.property(noise, chunkSizes, (stream, sizes) => {
       assert.equal(
@@ -123,7 +123,7 @@ test('noise in any chunks', () => {
   );
 });
 
-test('a frame that claims the largest length and drips in takes memory for what has come only', () => {
+test('allocates memory only for received bytes when a maximum-length frame arrives slowly', () => {
   const large = 1 << 27;
   const reader = new FrameReader(large);
   const header = new Uint8Array(9);

@@ -304,7 +304,7 @@ async function withRealNode(run: (door: TcpListener, lab: ClusterLab) => Promise
   }
 }
 
-test('spoilt requests to a real node harm nobody else', async () => {
+test('corrupted requests to a real node do not affect other clients', async () => {
   await withRealNode(async (door, lab) => {
     await fc.assert(
       fc.asyncProperty(mutatedRequests(dataRequest), async (requests) => {
@@ -322,7 +322,7 @@ test('spoilt requests to a real node harm nobody else', async () => {
   });
 });
 
-test('spoilt requests about members, and unknown opcodes, harm nobody else', async () => {
+test('corrupted membership requests and unknown opcodes do not affect other clients', async () => {
   await withListener(async (door) => {
     await fc.assert(
       fc.asyncProperty(mutatedRequests(adminRequest), async (requests) => {
@@ -339,7 +339,7 @@ test('spoilt requests about members, and unknown opcodes, harm nobody else', asy
   });
 });
 
-test('spoilt streams: frames cut, spliced and with wrong lengths', async () => {
+test('the TCP listener survives truncated, spliced and wrong-length frames', async () => {
   await withListener(async (door) => {
     await fc.assert(
       fc.asyncProperty(
@@ -367,7 +367,7 @@ test('spoilt streams: frames cut, spliced and with wrong lengths', async () => {
   });
 });
 
-test('a time-out of the wire is cut to the longest one allowed', async () => {
+test("clamps a request's timeout to the maximum allowed", async () => {
   await withListener(async (_door, service, dialed) => {
     const client = dialed();
     await client.hello();
@@ -378,7 +378,7 @@ test('a time-out of the wire is cut to the longest one allowed', async () => {
   });
 });
 
-test('a session whose sequences end at the largest number can be closed', () => {
+test('closes a session whose sequence numbers have reached the maximum integer', () => {
   const store = new Store();
   for (const behind of [0, 1, 9, 15, 16, 17]) {
     const opened = store.run({ type: 'openSession' });
@@ -393,7 +393,7 @@ test('a session whose sequences end at the largest number can be closed', () => 
   }
 });
 
-test('calls that wait for revisions far away are bounded', async () => {
+test('limits calls that wait for a far-future revision', async () => {
   const conditions = new Waiters();
   const late = () => new KvError('TIMEOUT', 'late');
   const wait = () =>
@@ -405,7 +405,7 @@ test('calls that wait for revisions far away are bounded', async () => {
   await conditions.until(() => true, 0, late);
 });
 
-test('a record that cannot be written ends its stream, and the connection goes on', async () => {
+test('ends a stream but keeps the connection when a record cannot be encoded', async () => {
   await withListener(async (_door, service, dialed) => {
     const client = dialed();
     await client.hello();
@@ -448,7 +448,7 @@ test('a record that cannot be written ends its stream, and the connection goes o
   });
 });
 
-test('a put with a lease above 2^63, which is a negative one, can be read, scanned and watched', async () => {
+test('reads, scans and watches a key whose lease ID is above 2^63 (negative as int64)', async () => {
   await withRealNode(async (door, lab) => {
     const client = new RawClient(door.address);
     await client.hello();

@@ -156,7 +156,7 @@ async function openMutated(
   return said;
 }
 
-test('spoilt segments give a prefix of what was appended, or CORRUPT with the place', async () => {
+test('a corrupted log segment yields a prefix of its entries, or CORRUPT with the location', async () => {
   await fc.assert(
     fc.asyncProperty(damage, async (how) => {
       const now = mutateFiles(how, false);
@@ -173,7 +173,7 @@ test('spoilt segments give a prefix of what was appended, or CORRUPT with the pl
   );
 });
 
-test('spoilt segments whose checksums are right are read without harm', async () => {
+test('safely reads corrupted log segments that have valid checksums', async () => {
   await fc.assert(
     fc.asyncProperty(damage, async (how) => {
       await openMutated('sealed log', mutateFiles(how, true));
@@ -182,7 +182,7 @@ test('spoilt segments whose checksums are right are read without harm', async ()
   );
 });
 
-test('checksums of ranges are those of their bytes', async () => {
+test('the checksum of a byte range equals the checksum computed directly from its bytes', async () => {
   const bytes = new Uint8Array(3 * 4096 * 3).map((_, i) => (i * 2_654_435_761) >>> 13);
   for (const size of [0, 1, 4095, 4096, 4097, 8192, bytes.length]) {
     const disk = await diskOf([{ name: 'x', bytes: bytes.subarray(0, size) }]);
@@ -217,7 +217,7 @@ function segmentWithFakeHeaders(name: string, valueBytes: number, length: number
   return resealSegment(bytes, name);
 }
 
-test('a torn record full of what looks like headers does not hold up the start', async () => {
+test('a torn log record full of fake headers does not slow down startup', async () => {
   const name = `${'1'.padStart(16, '0')}-0000abcd.log`;
   const whole = segmentWithFakeHeaders(name, 4 * MIB, 2 * MIB);
   const sound = await openLog(await diskOf([{ name, bytes: whole }]), OPTIONS);
@@ -232,7 +232,7 @@ test('a torn record full of what looks like headers does not hold up the start',
   await log.close();
 });
 
-test('a long record behind damage still proves that acknowledged data is gone', async () => {
+test('detects lost acknowledged data when a long log record follows the corruption', async () => {
   const name = `${'1'.padStart(16, '0')}-0000abcd.log`;
   const seed = parseSegmentName(name)!.seed;
   const head = segmentWithFakeHeaders(name, 4096, 100_000);
@@ -253,7 +253,7 @@ test('a long record behind damage still proves that acknowledged data is gone', 
   assert.is(refusal.details['offset'], HEADER_BYTES);
 });
 
-test('noise under the names of segments', async () => {
+test('safely handles log segment files that contain random bytes', async () => {
   await fc.assert(
     fc.asyncProperty(noise, fc.nat(files.length - 1), async (bytes, at) => {
       const now = files.map((file, i) => (i === at ? { name: file.name, bytes } : file));

@@ -92,7 +92,7 @@ function hasValidHello(bytes: Uint8Array): boolean {
   }
 }
 
-test('strangers with spoilt streams lose their connection, and nobody else does', async () => {
+test('closes only the offending connection when the peer port receives a corrupted stream', async () => {
   const lab = new Lab();
   try {
     const node = await lab.node(1, { maxFrameBytes: 500, handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS });
@@ -132,7 +132,7 @@ test('strangers with spoilt streams lose their connection, and nobody else does'
   }
 });
 
-test('nodes that are answered with nonsense try again, and reach others', async () => {
+test('a node retries after a garbage response from a peer, and still reaches other peers', async () => {
   const lab = new Lab();
   try {
     const node = await lab.node(1, { handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS });
@@ -235,7 +235,7 @@ async function clearAlarmsAndPut(service: Service, put: () => Promise<unknown>):
   }
 }
 
-test('spoilt frames of every kind to a real node', async () => {
+test('a real node survives corrupted peer frames of every type', async () => {
   const lab = await ClusterLab.start(1);
   const transport = lab.network.transport(2);
   let heard = 0;
@@ -286,7 +286,7 @@ test('spoilt frames of every kind to a real node', async () => {
   }
 });
 
-test('a status of another node that no client could be told is left out', async () => {
+test("omits a peer's status when it cannot be encoded for clients", async () => {
   const lab = await ClusterLab.start(1);
   const transport = lab.network.transport(2);
   const { node } = await lab.leader();

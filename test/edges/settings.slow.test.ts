@@ -144,7 +144,7 @@ const oddConfig = fc.oneof(
     .map(withOwnProperties),
 );
 
-test('any settings: taken whole and frozen, or CONFIG_INVALID with the place', () => {
+test('accepts and freezes arbitrary settings, or throws CONFIG_INVALID with the path', () => {
   fc.assert(
     fc.property(oddConfig, (input) => {
       const config = tryParse(
@@ -168,7 +168,7 @@ test('any settings: taken whole and frozen, or CONFIG_INVALID with the place', (
   );
 });
 
-test('one wrong setting of each section is named', () => {
+test('names an invalid setting in each config section', () => {
   fc.assert(
     fc.property(fc.constantFrom(...sections), anyName, oddValue, (section, name, value) => {
       const input = withOwnProperties([[section, withOwnProperties([[name, value]])]]);
@@ -185,7 +185,7 @@ test('one wrong setting of each section is named', () => {
   );
 });
 
-test('a setting called __proto__ is refused like any other that nobody knows', () => {
+test('rejects a setting named __proto__ like any other unknown setting', () => {
   for (const text of ['{"__proto__": {"limits": 1}}', '{"limits": {"__proto__": {"maxKeyBytes": 5}}}']) {
     const input: unknown = JSON.parse(text);
     assert.throws(
@@ -197,7 +197,7 @@ test('a setting called __proto__ is refused like any other that nobody knows', (
   }
 });
 
-test('a wrong setting that JSON cannot show is refused like any other', () => {
+test('rejects an invalid setting even when its value cannot be serialized as JSON', () => {
   const circle: Record<string, unknown> = {};
   circle['self'] = circle;
   for (const value of [10n, circle, nested(100_000, true), nested(100_000, false), 'x'.repeat(1 << 20)]) {
@@ -217,7 +217,7 @@ test('a wrong setting that JSON cannot show is refused like any other', () => {
   }
 });
 
-test('kvorum serve refuses hostile files of settings in one line', () => {
+test('kvorum serve rejects malicious config files with a one-line error', () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-edges-'));
   try {
     const main = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
@@ -284,7 +284,7 @@ const oddText = fc.oneof(
   ),
 );
 
-test('the words of the command line: understood, or INVALID_ARGUMENT', () => {
+test('parses arbitrary command-line arguments or throws INVALID_ARGUMENT', () => {
   const codes = ['INVALID_ARGUMENT'] as const;
   fc.assert(
     fc.property(oddText, (text) => {
@@ -342,7 +342,7 @@ async function readBack(name: string, bytes: Uint8Array): Promise<unknown> {
   return undefined;
 }
 
-test('node.json, spoilt: what was written, or CORRUPT', async () => {
+test('a corrupted node.json yields the original content or CORRUPT', async () => {
   const bytes = await identityBytes();
   const written = await readBack('node.json', bytes);
   assert.ok(written !== undefined);
@@ -356,7 +356,7 @@ test('node.json, spoilt: what was written, or CORRUPT', async () => {
   );
 });
 
-test('node.json with a right checksum and any fields: taken or CORRUPT', async () => {
+test('accepts node.json with arbitrary fields and a valid checksum, or throws CORRUPT', async () => {
   const document = JSON.parse(Buffer.from(await identityBytes()).toString()) as Record<string, unknown>;
   delete document['checksum'];
   const paths = ['formatVersion', 'clusterId', 'nodeId', 'tree', 'configuration', 'promote', ...NAMES];

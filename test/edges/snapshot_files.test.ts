@@ -92,11 +92,11 @@ async function readAndVerify(name: string, bytes: Uint8Array): Promise<StoredRec
   return undefined;
 }
 
-test('the specimen is what the reader takes', async () => {
+test('the snapshot reader accepts the uncorrupted fuzzing sample', async () => {
   assert.equal(formatRecords((await readAndVerify('whole', one.bytes)) ?? []), formatRecords(one.records));
 });
 
-test('a spoilt snapshot is refused, or holds what was written', async () => {
+test('rejects a corrupted snapshot or returns the original data', async () => {
   await fc.assert(
     fc.asyncProperty(steps, async (how) => {
       const bytes = mutate(one.bytes, other.bytes, how);
@@ -108,7 +108,7 @@ test('a spoilt snapshot is refused, or holds what was written', async () => {
   );
 });
 
-test('a spoilt snapshot whose checksums are right is refused or read without harm', async () => {
+test('rejects or safely reads a corrupted snapshot that has valid checksums', async () => {
   await fc.assert(
     fc.asyncProperty(steps, async (how) => {
       const bytes = resealSnapshot(new Uint8Array(mutate(one.bytes, other.bytes, how)));
@@ -131,7 +131,7 @@ test('a spoilt snapshot whose checksums are right is refused or read without har
   );
 });
 
-test('noise and every cut', async () => {
+test('the snapshot reader handles random bytes and every truncation', async () => {
   await fc.assert(
     fc.asyncProperty(noise, async (bytes) => {
       assert.is(await readAndVerify('snapshot of noise', bytes), undefined);
@@ -144,7 +144,7 @@ test('noise and every cut', async () => {
     assert.is(await readAndVerify('cut snapshot', one.bytes.slice(0, size)), undefined);
 });
 
-test('a packed number of endless zero groups is refused', () => {
+test('rejects a snapshot varint padded with endless zero groups', () => {
   const record = plainRecord('key', 5, Buffer.from('value'));
   const packed = new Uint8Array(recordSizeBound(record));
   const length = encodeRecord(packed, 0, record);

@@ -180,7 +180,7 @@ function resolveFileChoice(
 }
 
 for (const suffix of ['.kvt', 'MANIFEST']) {
-  test(`spoilt ${suffix}: what is read was written`, async () => {
+  test(`never returns wrong data from a corrupted ${suffix} file`, async () => {
     await fc.assert(
       fc.asyncProperty(fileChoice, steps, async (at, how) => {
         const { bytes, other, ...rest } = resolveFileChoice(at, suffix);
@@ -191,7 +191,7 @@ for (const suffix of ['.kvt', 'MANIFEST']) {
   });
 }
 
-test('a spoilt table whose checksums are right is opened, read, merged and checked without harm', async () => {
+test('safely opens, reads, merges and checks a corrupted SSTable that has valid checksums', async () => {
   await fc.assert(
     fc.asyncProperty(fileChoice, steps, async (at, how) => {
       const { bytes, other, ...rest } = resolveFileChoice(at, '.kvt');
@@ -205,7 +205,7 @@ test('a spoilt table whose checksums are right is opened, read, merged and check
   );
 });
 
-test('a spoilt manifest whose checksum is right is read without harm', async () => {
+test('safely reads a corrupted manifest that has a valid checksum', async () => {
   await fc.assert(
     fc.asyncProperty(fileChoice, steps, async (at, how) => {
       const { bytes, other, ...rest } = resolveFileChoice(at, 'MANIFEST');
@@ -216,7 +216,7 @@ test('a spoilt manifest whose checksum is right is read without harm', async () 
   );
 });
 
-test('the manifest alone: spoilt, sealed and not, cut at every length', () => {
+test('the manifest decoder handles corruption, with or without a valid checksum, and truncation', () => {
   const manifests = specimens.map((specimen) => specimen.files.get(MANIFEST)!);
   const decode = (bytes: Uint8Array) => {
     const outcome = guarded('manifest', bytes, CODES, () => decodeManifest(bytes, MANIFEST));
@@ -234,7 +234,7 @@ test('the manifest alone: spoilt, sealed and not, cut at every length', () => {
     for (let size = 0; size < bytes.length; size++) decode(resealManifest(bytes.slice(0, size)));
 });
 
-test('a table cut at any length is told by the checker', async () => {
+test('the integrity check detects an SSTable truncated at any length', async () => {
   const { specimen, file, bytes } = resolveFileChoice({ which: 0, file: 0, other: 0, eager: false }, '.kvt');
   for (let size = 0; size < bytes.length; size += 1 + Math.floor(bytes.length / (RUNS * 4))) {
     const cut = { specimen, file, eager: false, bytes: bytes.slice(0, size) };

@@ -42,7 +42,7 @@ async function allContents(): Promise<string[][]> {
   return Promise.all(cluster.endpoints.map((endpoint) => contents(endpoint)));
 }
 
-test('no acknowledged write is lost when the leader is killed three times, and the writer pauses for less than 1.5 s', async () => {
+test('loses no acknowledged write and pauses under 1.5 s when the leader is killed three times', async () => {
   cluster = await startLocal(3, data, basePort);
   const writer = await RecordedWriter.start(cluster.endpoints);
   const pausesMs: number[] = [];
@@ -90,20 +90,20 @@ async function waitForLeader(): Promise<NodeStatus[]> {
   });
 }
 
-test('a cluster that was stopped comes back with the same data at the same revision', async () => {
+test('a stopped cluster restarts with the same data and revision', async () => {
   const [{ revision }] = (await waitForConvergence()) as [NodeStatus];
   const before = await allContents();
   const pids = (await statusOf(cluster.endpoints)).map(({ pid }) => pid);
   const ended = await cluster.command.stop('SIGTERM');
   assert.is(ended.status, 0, ended.stderr);
-  assert.not.match(ended.stderr, /does not stop/);
+  assert.not.match(ended.stderr, /did not stop/);
   for (const pid of pids) assert.not.ok(alive(pid), 'the nodes end before kvorum local does');
   cluster = await startLocal(3, data, basePort);
   assert.is((await waitForConvergence())[0]!.revision, revision);
   assert.equal(await allContents(), before);
 });
 
-test('a cluster that was killed whole, under load, comes back with every acknowledged write', async () => {
+test('keeps every acknowledged write when all nodes are killed under load', async () => {
   const writer = await RecordedWriter.start(cluster.endpoints, { prefix: 'k/' });
   await eventually('writes', () => (writer.acknowledged > 1_000 ? true : undefined));
   const pids = (await statusOf(cluster.endpoints)).map(({ pid }) => pid);

@@ -39,7 +39,7 @@ const LAUNCH_CASES: readonly LaunchCase[] = [
 ];
 
 for (const { what, flags = [], nodeOptions } of LAUNCH_CASES) {
-  test(`a program that runs ${what}, and changes its directory`, () => {
+  test(`an embedded store works in a program that runs ${what} and changes its directory`, () => {
     const cwd = temporaryDirectory();
     mkdirSync(join(cwd, 'elsewhere'));
     const env = { ...process.env, ...(nodeOptions === undefined ? {} : { NODE_OPTIONS: nodeOptions }) };
@@ -54,7 +54,7 @@ for (const { what, flags = [], nodeOptions } of LAUNCH_CASES) {
   });
 }
 
-test('a module that the program preloads by a relative path is not looked for by the thread that writes tables', () => {
+test('the SSTable writer thread ignores a module that the program preloads by relative path', () => {
   const cwd = temporaryDirectory();
   mkdirSync(join(cwd, 'elsewhere'));
   writeFileSync(join(cwd, 'preloaded.cjs'), '');

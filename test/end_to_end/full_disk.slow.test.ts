@@ -30,7 +30,7 @@ function smallDisk(): string | undefined {
   return directory;
 }
 
-test('writes become NO_SPACE on a full disk while reads go on, and room heals it', async () => {
+test('fails writes with NO_SPACE but serves reads on a full disk, and recovers when space is freed', async () => {
   const disk = smallDisk();
   if (disk === undefined) {
     skip('needs a small tmpfs: run it as root on Linux');
@@ -79,7 +79,7 @@ test('writes become NO_SPACE on a full disk while reads go on, and room heals it
     const put = await kvorum(['put', key, '-', ...flags], { input: Buffer.alloc(2 * MIB, 'x') });
     if (put.status === 0) return undefined;
     assert.is(put.status, 1);
-    assert.match(put.stderr, /NO_SPACE[\s\S]*Make room on the disk/);
+    assert.match(put.stderr, /NO_SPACE[\s\S]*Free disk space/);
     const [full] = await statusOf([node.endpoint]);
     return full!.health === 'NO_SPACE' ? true : undefined;
   });
@@ -110,7 +110,7 @@ test('writes become NO_SPACE on a full disk while reads go on, and room heals it
   await again.command.stop();
 });
 
-test('a node whose disk was filled while it was down starts, gives what it holds, and takes writes once there is room', async () => {
+test('a node starts on a full disk, serves reads, and accepts writes once space is freed', async () => {
   for (const ending of ['SIGKILL', 'SIGTERM'] as const) {
     const disk = smallDisk();
     if (disk === undefined) {

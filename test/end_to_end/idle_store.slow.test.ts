@@ -28,13 +28,13 @@ async function run(program: string, path: string): Promise<string> {
   return output;
 }
 
-test('a program that only opened a store ends', async () => {
+test('an idle open store does not keep the process alive', async () => {
   const path = `${temporaryDirectory()}/store`;
   assert.is(await run(`await open({ path }); console.log('opened');`, path), 'opened\n');
   assert.is(await run(`await open({ memory: true, readers: 1 }); console.log('opened');`, path), 'opened\n');
 });
 
-test('a program ends without a warning when it never iterates its watches', async () => {
+test('a process exits without a warning when it never iterates its watches', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const program = `
@@ -51,7 +51,7 @@ test('a program ends without a warning when it never iterates its watches', asyn
   await node.command.stop();
 });
 
-test('it ends with work in the background, and nothing acknowledged is lost', async () => {
+test('a process exits during background storage work without losing acknowledged writes', async () => {
   const path = `${temporaryDirectory()}/store`;
   const program = `
     const config = { storage: { durability: 'relaxed', memtableSizeBytes: 1024 * 1024 } };
@@ -66,7 +66,7 @@ test('it ends with work in the background, and nothing acknowledged is lost', as
   await store.close();
 });
 
-test('it goes on for whoever waits: for a lock, for events, for a reader', async () => {
+test('keeps the process alive while it waits for a lock, watch events or a reader', async () => {
   const path = `${temporaryDirectory()}/store`;
   const lock = `
     const store = await open({ path });
@@ -85,7 +85,7 @@ test('it goes on for whoever waits: for a lock, for events, for a reader', async
   assert.is(await run(watch, path), 'put\nTIMEOUT\n');
 });
 
-test('the client of a cluster does not keep its program alive, a pending call or watch does', async () => {
+test('an idle client does not keep the process alive, but a pending call or watch does', async () => {
   const [clientPort, peerPort] = await freePorts(2);
   const data = `${temporaryDirectory()}/node`;
   const node = await serve({ data, clientPort: clientPort!, peerPort: peerPort! });

@@ -99,7 +99,7 @@ function fail(directory: string, what: string): never {
 }
 
 for (const durability of ['os', 'fsync']) {
-  test(`nothing acknowledged is lost, nothing deleted comes back, when the process is killed (${durability})`, async () => {
+  test(`loses no acknowledged write or delete when the process is killed (${durability})`, async () => {
     const directory = temporaryDirectory();
     const path = join(directory, 'data');
     const copy = join(directory, 'before');

@@ -23,7 +23,7 @@ function start(id: number, args = ['--id', String(id), '--cluster', list]): Prom
   return serve({ data: `${data}/${id}`, clientPort, peerPort, args });
 }
 
-test('a founder with an empty disk ends, every time, and joins as a new member', async () => {
+test('an initial member with a wiped disk refuses to start, and can rejoin as a new member', async () => {
   const [first, second, third] = await Promise.all(ids.map((id) => start(id)));
   const store = await connect({ endpoints: ids.map(endpointOf), timeoutMs: 20_000 });
   await store.put('before', '1');

@@ -13,7 +13,7 @@ import { killAll, kvorum, type ServedNode, serve, statusOf, temporaryDirectory }
 
 const directory = temporaryDirectory();
 
-test('a killed member is replaced by the spare, and is told so when it comes back', async () => {
+test('replaces a killed member with the spare node, and tells it so when it restarts', async () => {
   const ports = await freePorts(10);
   const placeOf = (at: number) => ({ clientPort: ports[2 * at]!, peerPort: ports[2 * at + 1]! });
   const founders = [0, 1, 2].map((at) => {

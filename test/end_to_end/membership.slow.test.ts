@@ -88,7 +88,7 @@ async function assertSameContents(endpoints: string[]): Promise<void> {
   });
 }
 
-test('one node becomes three and one again under load, and no acknowledged write is lost', async () => {
+test('scales from one node to three and back under load without losing acknowledged writes', async () => {
   const first = await start(0);
   const writer = await RecordedWriter.start([endpointOf(0)], { valueBytes: 1_000 });
   const goesOn = (): Promise<unknown> => {
@@ -138,7 +138,7 @@ test('one node becomes three and one again under load, and no acknowledged write
   await first.command.stop();
 });
 
-test('a node whose place in the log is gone, and a new one, catch up by snapshot', async () => {
+test('a new node and a node behind the compacted log both catch up by snapshot', async () => {
   const first = await start(0);
   const second = await start(1, ['--join', endpointOf(0)], 'node-2-new');
   await waitForNode(endpointOf(0), second.id, isVoter);

@@ -58,7 +58,7 @@ async function assertSecondNodeJoins(one: ServedNode & { peers: string }, direct
   await Promise.all([one.command.stop(), two.command.stop()]);
 }
 
-test('a node that was alone elsewhere takes others in at its new address', async () => {
+test('a single node moved to a new address accepts joining members there', async () => {
   const directory = temporaryDirectory();
   const first = await start(`${directory}/first`);
   await kvorum(['put', 'before', 'there', '--endpoints', first.endpoint]);
@@ -67,7 +67,7 @@ test('a node that was alone elsewhere takes others in at its new address', async
   await assertSecondNodeJoins(await start(`${directory}/moved`), directory);
 });
 
-test('a store that was embedded in a program becomes a server, and then a cluster', async () => {
+test('converts an embedded store into a server, and then into a cluster', async () => {
   const directory = temporaryDirectory();
   const store = await open({ path: `${directory}/embedded` });
   await store.put('before', 'there');
@@ -75,7 +75,7 @@ test('a store that was embedded in a program becomes a server, and then a cluste
   await assertSecondNodeJoins(await start(`${directory}/embedded`), directory);
 });
 
-test('a whole cluster moves: its nodes find each other by the list of founders that they are started with', async () => {
+test('nodes find each other through the initial member list when the whole cluster moves', async () => {
   const data = temporaryDirectory();
   const before = await startLocal(3, data, await localBasePort(3));
   const written = await kvorum(['put', 'before', 'there', '--endpoints', before.endpoints.join()]);
@@ -87,7 +87,7 @@ test('a whole cluster moves: its nodes find each other by the list of founders t
   await after.command.stop();
 });
 
-test('a node does not join a cluster whose leader it cannot reach, and says where it has tried', async () => {
+test('a node does not join when it cannot reach the leader, and lists the addresses it tried', async () => {
   const directory = temporaryDirectory();
   const [nowhere, ...own] = (await freePorts(3)) as [number, number, number];
   // The listener at the advertised address is not a Kvorum node.

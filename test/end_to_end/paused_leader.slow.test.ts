@@ -21,7 +21,7 @@ import { contents, RecordedWriter } from './recorded_writer.ts';
 
 const PAUSE_MS = 5_000;
 
-test('a leader that slept 5 s gives no stale linearizable read and no acknowledged write is lost', async () => {
+test('a leader paused for 5 s serves no stale linearizable read and loses no acknowledged write', async () => {
   const cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
   const leader = (await statusOf(cluster.endpoints)).find(({ role }) => role === 'leader')!;
   killOnExit(leader.pid);

@@ -36,7 +36,7 @@ function assertReportsCause(error: KvError | undefined, path: string): void {
 }
 
 for (const what of ['removed', 'renamed']) {
-  test(`a store whose directory is ${what} says so in the call that fails first, and in all others`, async () => {
+  test(`reports the cause in every failing call when the data directory is ${what}`, async () => {
     const path = join(temporaryDirectory(), 'data');
     const told: string[] = [];
     const nothing = (): void => undefined;
@@ -53,7 +53,7 @@ for (const what of ['removed', 'renamed']) {
     assertReportsCause(await failureIfAny(store.put('later', '1')), path);
     assertReportsCause(await failureIfAny(store.get('k0')), path);
     assertReportsCause(await failureIfAny(store.scan()[Symbol.asyncIterator]().next()), path);
-    assert.equal(told, ['the node has failed and takes no more calls']);
+    assert.equal(told, ['the node has failed and rejects all further requests']);
     await store.close();
   });
 }
@@ -73,7 +73,7 @@ await store.close();
 console.log('all written');
 `;
 
-test('a process without file descriptors for a while keeps its store', () => {
+test('a store survives when the process temporarily runs out of file descriptors', () => {
   if (process.platform === 'win32') return skip('needs ulimit, which Windows lacks');
   const words = ['-c', 'ulimit -n 400 && exec "$@"', 'sh', process.execPath, '--input-type=module', '-'];
   const { stdout, stderr } = spawnSync('sh', words, {
@@ -82,7 +82,7 @@ test('a process without file descriptors for a while keeps its store', () => {
     encoding: 'utf8',
   });
   assert.is(stdout, 'EMFILE\nall written\n', stderr);
-  assert.match(stderr, 'short of file descriptors');
+  assert.match(stderr, 'out of file descriptors');
 });
 
 test.after(killAll);

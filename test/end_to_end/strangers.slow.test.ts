@@ -64,7 +64,7 @@ function noise(seed: number, sizeBytes: number): Buffer {
   return bytes;
 }
 
-test('strangers on the client and the peer port are closed, and clients are served all the while', async () => {
+test('closes wrong-protocol connections on the client and peer ports while serving clients', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const writer = await RecordedWriter.start([node.endpoint], { lanes: 2 });
@@ -98,7 +98,7 @@ test('strangers on the client and the peer port are closed, and clients are serv
   assert.is(ended.status, 0, ended.stderr);
 });
 
-test('bad frames after a good greeting end that connection alone', async () => {
+test('closes only the offending connection on bad frames after a valid handshake', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort, peerPort });
   const bystander = await connect({ endpoints: [node.endpoint] });

@@ -139,7 +139,7 @@ async function enableUsers(root: Etcdctl): Promise<void> {
   await root.lines(['auth', 'enable']);
 }
 
-test('all clients at once keep what they hold while the leader dies and a member is cut off', async () => {
+test('third-party etcd clients keep their state through a leader failure and a partition', async () => {
   const programs = requireBinaries([
     'etcdctl',
     'patroni',

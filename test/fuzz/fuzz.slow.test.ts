@@ -15,7 +15,7 @@ import { errorsAsJson, PROTOCOLS } from './protocols.ts';
 const binaries = requireBinaries(['nats-server']);
 const REQUESTS = scaledBudget(2_400);
 
-test('sees an internal error in its own frame, and not in stored data', () => {
+test('the fuzzer detects an INTERNAL error response, and ignores the same text in stored data', () => {
   const error = frame(OPCODE.ERROR, 2, (out) => encodeError(out, new KvError('INTERNAL', 'broken')));
   const data = frame(OPCODE.RESULT, 3, (out) => void out.raw(error));
   const received = Buffer.concat([data, frame(OPCODE.STREAM_END, 3, () => {}), error, error.slice(0, 12)]);
@@ -24,7 +24,7 @@ test('sees an internal error in its own frame, and not in stored data', () => {
 
 if (binaries !== undefined) {
   test.after(killAll);
-  test('lives, answers its probe and releases everything when every protocol gets fuzzed requests', async () => {
+  test('stays responsive and leaks no resources when every protocol receives fuzzed requests', async () => {
     const goesOn = (number: number): boolean => number < REQUESTS;
     // With one connection, the probe waits for one request at a time, however busy the machine is.
     const report = await fuzz({

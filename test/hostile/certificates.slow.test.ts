@@ -125,7 +125,7 @@ test.before(async () => {
   target = await Target.start({ env, tls: tlsOptionsFor(client) });
 });
 
-test('clients', () =>
+test('accepts only TLS clients with a valid, trusted certificate', () =>
   checkRows(CLIENTS, (tls) =>
     sendHttp(target.clients, '/v1/kv/a', { tls }).then(
       ({ status }) => String(status),
@@ -134,10 +134,10 @@ test('clients', () =>
     ),
   ));
 
-test('connections that do not speak TLS, or not rightly', () =>
+test('rejects plaintext and malformed TLS connections on a TLS port', () =>
   checkRows(MALFORMED_TLS, (bytes) => sendRawHttp(target.clients, bytes)));
 
-test('TLS on a port that does not speak it', () =>
+test('rejects a TLS connection on a plaintext peer port', () =>
   checkRows([['for other nodes', tlsOptionsFor(client), REFUSED]], (tls) =>
     sendHttp(target.peers, '/', { tls }).then(
       () => 'served',
@@ -145,7 +145,7 @@ test('TLS on a port that does not speak it', () =>
     ),
   ));
 
-test('files of a node', () =>
+test('rejects invalid TLS files without leaking the private key in the error', () =>
   checkRows(FILES, async (files) => {
     try {
       readTlsFiles(files());
@@ -157,7 +157,7 @@ test('files of a node', () =>
     }
   }));
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after invalid TLS connections', () => target.checkUnharmed());
 
 test.after(async () => {
   trustedCerts.remove();

@@ -370,9 +370,10 @@ test.before(async () => {
   target = await Target.start();
 });
 
-test('greetings', () => checkRows(HANDSHAKES, (bytes, expected) => sendBytes(bytes, false, expected)));
+test('rejects invalid handshakes on the client port', () =>
+  checkRows(HANDSHAKES, (bytes, expected) => sendBytes(bytes, false, expected)));
 
-test('streams that end within a frame', () =>
+test('closes a client connection that ends in the middle of a frame', () =>
   checkRows(FRAMING_ERRORS, async (bytes) => {
     const client = new RawClient(target.clients);
     client.socket.end(bytes);
@@ -381,9 +382,10 @@ test('streams that end within a frame', () =>
   }));
 
 for (const [name, rows] of Object.entries({ FRAMES, READS, WRITES, MANAGEMENT }))
-  test(name.toLowerCase(), () => checkRows(rows, (bytes, expected) => sendBytes(bytes, true, expected)));
+  test(`returns the expected response to malformed TCP requests (${name.toLowerCase()})`, () =>
+    checkRows(rows, (bytes, expected) => sendBytes(bytes, true, expected)));
 
-test('a crowd that announces 19 MiB each takes no memory for it', async () => {
+test('allocates no memory up front when 200 clients each announce a 19 MiB frame', async () => {
   const part = Buffer.concat([
     hello(),
     lengthPrefixed(19 << 20, OPCODE.WRITE, 1, 0, 0, 0),
@@ -395,7 +397,7 @@ test('a crowd that announces 19 MiB each takes no memory for it', async () => {
   for (const client of crowd) client.socket.destroy();
 });
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after malformed client frames', () => target.checkUnharmed());
 
 test.after(killAll);
 test.run();

@@ -192,15 +192,17 @@ test.before(async () => {
   await auth.deleteUser('deleted');
 });
 
-test('passwords', () => checkRows(PASSWORDS, (authorization) => sendRequest('GET /v1/kv/a', authorization)));
-test('tokens', () => checkRows(TOKENS, (token) => sendRequest('GET /v1/kv/a', `Bearer ${token(tokens)}`)));
-test('what a user with few rights tries', () =>
+test('rejects wrong or malformed password credentials', () =>
+  checkRows(PASSWORDS, (authorization) => sendRequest('GET /v1/kv/a', authorization)));
+test('rejects forged or malformed bearer tokens', () =>
+  checkRows(TOKENS, (token) => sendRequest('GET /v1/kv/a', `Bearer ${token(tokens)}`)));
+test("denies a restricted user's attempts to exceed their permissions", () =>
   checkRows(PERMISSION_CASES, ([head, body, field]) => {
     const authorization = head.includes('/v3/') ? tokens.ann : `Bearer ${tokens.ann}`;
     return sendRequest(head, authorization, body, field?.replace('SESSION', session));
   }));
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after invalid credentials', () => target.checkUnharmed());
 
 test.after(killAll);
 test.run();

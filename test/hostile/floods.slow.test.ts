@@ -146,7 +146,7 @@ if (binaries !== undefined) {
     const [code, text] = asRoot
       ? ['TOO_MANY_OPERATIONS', 'etcdserver: too many operations in txn request']
       : ['USER_EMPTY', 'etcdserver: user name is empty'];
-    test(`answers ${code} on every protocol to millions of empty operations`, async () => {
+    test(`returns ${code} on every protocol for a request with millions of empty operations`, async () => {
       assert.is(await post('/v1/txn', emptyOperations('then', 3 * MIB), asRoot), code);
       assert.is(await post('/v1/batch', emptyOperations('operations', 200_000), asRoot), code);
       assert.is(await post('/v3/kv/txn', emptyOperations('success', 24 * MIB), asRoot), text);
@@ -159,7 +159,7 @@ if (binaries !== undefined) {
     });
   }
 
-  test('records the refusal of a large request on every protocol', async () => {
+  test('audits the rejection of a large request on every protocol', async () => {
     await eventually('the records', () => {
       const lines = readFileSync(join(audit, 'audit-001.jsonl'), 'utf8').split('\n');
       const doors = lines
@@ -170,20 +170,20 @@ if (binaries !== undefined) {
     });
   });
 
-  test('tells a caller without a login nothing but that, however wrong its write is', async () => {
+  test('returns only an authentication error to an anonymous caller, even for an invalid write', async () => {
     assert.is(await post('/v1/txn', '{"then": 1', false), 'USER_EMPTY');
     assert.is(await overNats('put', '{"kee": "a"}', false), 'USER_EMPTY');
     assert.is(await overNats('put', '{"kee": "a"}', true), 'INVALID_ARGUMENT');
   });
 
-  test('refuses an upload without a login before it has ended, and keeps none of it', async () => {
+  test('rejects an unauthenticated upload before it ends, and buffers none of it', async () => {
     const upload = begin(putHead(''), Buffer.alloc(MIB));
     await until(() => upload.answer.startsWith('HTTP/1.1 401'), 'the refusal');
     assert.is(await heldBytes(), 0);
     upload.socket.destroy();
   });
 
-  test('answers an upload without a login over HTTP/2 after its end, and keeps none of it', async () => {
+  test('rejects an unauthenticated HTTP/2 upload after it ends, and buffers none of it', async () => {
     const session = connectHttp2(`http://${target.clients}`);
     const stream = session.request({ ':method': 'PUT', ':path': '/v1/kv/big' });
     let status: number | undefined;
@@ -198,7 +198,7 @@ if (binaries !== undefined) {
     assert.is(status, 401);
   });
 
-  test('bounds unfinished uploads over all doors, and serves small requests meanwhile', async () => {
+  test('limits unfinished uploads across all APIs, and still serves small requests', async () => {
     const head = putHead(`authorization: Bearer ${token}\r\n`);
     // The budget is 56 MiB.
     const uploads = [begin(head, Buffer.alloc(27 * MIB)), begin(head, Buffer.alloc(27 * MIB))];
@@ -218,12 +218,12 @@ if (binaries !== undefined) {
     await store.close();
   });
 
-  test('refuses megabytes of line breaks as base64', async () => {
+  test('rejects a base64 field that consists of megabytes of line breaks', async () => {
     const body = JSON.stringify({ key: `${'\n'.repeat(4 * MIB)}!` });
-    assert.is(await post('/v3/kv/range', body, true), 'etcdserver: key: not base64');
+    assert.is(await post('/v3/kv/range', body, true), 'etcdserver: key: invalid base64');
   });
 
-  test('refuses a watch of history whose bound is longer than a key', async () => {
+  test('rejects a watch from a past revision when its range bound exceeds the key size limit', async () => {
     const client = new RawClient(target.clients);
     await client.hello();
     client.send(OPCODE.AUTHENTICATE, 1, (out) => writeCredentials(out.varint(0), { token }));
@@ -252,7 +252,7 @@ if (binaries !== undefined) {
     await eventually('the watches to end', async () => ((await watches()) === '0' ? true : undefined));
   });
 
-  test('answers a thousand pipelined requests in their order', async () => {
+  test('answers 1,000 pipelined requests in order', async () => {
     const numbers = Array.from({ length: 1_000 }, (_, at) => `n${at}`);
     const requests = numbers.map((id) => `GET /livez HTTP/1.1\r\nhost: a\r\nx-request-id: ${id}\r\n\r\n`);
     const client = begin(requests.join(''), Buffer.alloc(0));
@@ -282,7 +282,8 @@ if (binaries !== undefined) {
     await Promise.all([root.close(), other.close()]);
   });
 
-  test('is unharmed afterwards', () => target.checkUnharmed({ maxGrowthBytes: 512 * MIB }));
+  test('keeps its data and serves other clients after request floods', () =>
+    target.checkUnharmed({ maxGrowthBytes: 512 * MIB }));
 }
 
 test.run();

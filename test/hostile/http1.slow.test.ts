@@ -98,13 +98,13 @@ test.before(async () => {
 });
 
 for (const [name, rows] of Object.entries({ REQUEST_LINES, HEADERS, BODIES }))
-  test(name.toLowerCase().replace('_', ' '), () =>
-    checkRows(rows, (bytes) => sendRawHttp(target.clients, bytes)),
-  );
-test('requests that are cut off', () =>
+  test(`returns the expected status for malformed HTTP/1.1 ${name.toLowerCase().replace('_', ' ')}`, () =>
+    checkRows(rows, (bytes) => sendRawHttp(target.clients, bytes)));
+test('handles truncated HTTP/1.1 requests without hanging', () =>
   checkRows(TRUNCATED_REQUESTS, (bytes) => sendRawHttp(target.clients, bytes, true)));
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after malformed HTTP/1.1 requests', () =>
+  target.checkUnharmed());
 
 test.after(killAll);
 test.run();

@@ -218,9 +218,10 @@ test.before(async () => {
   target = await Target.start();
 });
 
-test('header blocks and requests', () => checkRows(BLOCKS, (frame) => sendFrames(frame)));
+test('rejects malformed HTTP/2 header blocks and requests', () =>
+  checkRows(BLOCKS, (frame) => sendFrames(frame)));
 
-test('messages of gRPC', () =>
+test('rejects malformed gRPC messages', () =>
   checkRows(MESSAGES, ({ path = PUT, fields = [], body }) => {
     const head: Fields = [
       ...withoutHeader(':path'),
@@ -232,7 +233,7 @@ test('messages of gRPC', () =>
     return sendFrames(rawFrame(HEADERS, END_HEADERS, 1, literalBlock(head)), ...dataFrames(body));
   }));
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after malformed HTTP/2 requests', () => target.checkUnharmed());
 
 test.after(killAll);
 test.run();

@@ -114,13 +114,13 @@ test.before(async () => {
   await store.auth.addUser('ann', undefined);
 });
 
-test('tokens', () =>
+test('rejects forged or malformed JWTs', () =>
   checkRows(TOKENS, async (make) => {
     const fields = [`Authorization: Bearer ${await make()}`];
     return sendRawHttp(target.clients, buildRequest(target.clients, 'GET /v1/kv/a', { fields }));
   }));
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after invalid JWTs', () => target.checkUnharmed());
 
 test.after(killAll);
 test.run();

@@ -137,15 +137,15 @@ if (binaries !== undefined) {
     );
   });
 
-  test('calls', () => checkRows(CALLS, ask));
-  test('packets of byte streams', () => checkRows(PACKETS, ask));
+  test('rejects malformed calls over NATS', () => checkRows(CALLS, ask));
+  test('handles malformed byte-stream packets over NATS', () => checkRows(PACKETS, ask));
 
-  test('a thousand packets that are none leave a few lines in the log', async () => {
+  test('logs only a few lines for 1,000 invalid NATS packets', async () => {
     for (let i = 0; i < 1_000; i++) client.publish(SUBJECTS.call('stream'), `${i}`, { reply: createInbox() });
     await client.flush();
   });
 
-  test('nobody else is harmed', () => target.checkUnharmed());
+  test('keeps its data and serves other clients after malformed NATS messages', () => target.checkUnharmed());
 
   test.after(async () => {
     await client?.close();

@@ -54,7 +54,7 @@ test.before(async () => {
   target = await Target.start({ env });
 });
 
-test('certificates', async () => {
+test('accepts only valid node certificates on the peer port', async () => {
   const [host = '', port] = target.peers.split(':');
   await checkRows(CERTIFICATES, (shown) => {
     const own = shown && { cert: shown.certificatePem, key: shown.keyPem };
@@ -63,7 +63,7 @@ test('certificates', async () => {
   });
 });
 
-test('the certificate of a user, for a node that is to join', async () => {
+test('rejects a joining node that presents a user certificate', async () => {
   const [host = '', port] = target.peers.split(':');
   const greeting = hello(target.cluster, { from: FIRST_PROBE_ID + 7 });
   const own = { cert: client.certificatePem, key: client.keyPem };
@@ -72,7 +72,7 @@ test('the certificate of a user, for a node that is to join', async () => {
   );
 });
 
-test('without TLS', async () => {
+test('rejects plaintext connections on a TLS peer port', async () => {
   const [host, port] = target.peers.split(':');
   await checkRows([['a greeting', hello(target.cluster), REFUSED]], (bytes) =>
     exchangeBytes(connectPlain(Number(port), host), bytes),
@@ -82,7 +82,7 @@ test('without TLS', async () => {
   );
 });
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves clients after invalid peer certificates', () => target.checkUnharmed());
 
 test.after(async () => {
   trustedCerts.remove();

@@ -96,14 +96,15 @@ test.before(async () => {
   target = await Target.start();
 });
 
-test('handshakes', () => checkRows(HANDSHAKES, (bytes) => sendBytes(bytes())));
+test('rejects invalid handshakes on the peer port', () =>
+  checkRows(HANDSHAKES, (bytes) => sendBytes(bytes())));
 
 // Rows run sequentially, because a new connection from a peer closes its previous one.
-test('frames', async () => {
+test('ignores a malformed peer frame after the handshake, or closes that connection', async () => {
   for (const row of FRAMES) await checkRows([row], (bytes) => sendBytes(Buffer.concat([hello(), bytes])));
 });
 
-test('a thousand strangers leave a few lines in the log', async () => {
+test('logs only a few lines for 1,000 invalid connections to the peer port', async () => {
   const rows = Array.from(
     { length: 1_000 },
     (_, i): Row<() => Buffer> => [
@@ -115,7 +116,7 @@ test('a thousand strangers leave a few lines in the log', async () => {
   await checkRows(rows, (bytes) => sendBytes(bytes()));
 });
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves clients after malformed peer frames', () => target.checkUnharmed());
 
 test.after(killAll);
 test.run();

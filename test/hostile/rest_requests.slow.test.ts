@@ -208,16 +208,20 @@ test.before(async () => {
   target = await Target.start();
 });
 
-test('paths', () => checkRows(PATHS, (head) => sendRequest(head)));
-test('queries', () => checkRows(QUERIES, (head) => sendRequest(head)));
-test('conditions and write keys', () =>
+test('returns the expected status for malformed REST paths', () =>
+  checkRows(PATHS, (head) => sendRequest(head)));
+test('returns the expected status for malformed REST query strings', () =>
+  checkRows(QUERIES, (head) => sendRequest(head)));
+test('returns the expected status for malformed conditional and Idempotency-Key headers', () =>
   checkRows(CONDITIONS, (fields) => sendRequest('PUT /v1/kv/a', { fields, body: 'x' })));
-test('JSON of the REST routes', () => checkRows(BODIES, ([head, body]) => sendRequest(head, { body })));
-test('JSON for clients of etcd', () => checkRows(GATEWAY, ([head, body]) => sendRequest(head, { body })));
-test('web pages', () =>
+test('returns the expected status for malformed REST JSON bodies', () =>
+  checkRows(BODIES, ([head, body]) => sendRequest(head, { body })));
+test('returns the expected status for malformed requests to the etcd JSON gateway', () =>
+  checkRows(GATEWAY, ([head, body]) => sendRequest(head, { body })));
+test('rejects cross-site requests from browsers', () =>
   checkRows(BROWSER_REQUESTS, ([head, ...fields]) => sendRequest(head, { fields, body: '{}' })));
 
-test('nobody else is harmed', () => target.checkUnharmed());
+test('keeps its data and serves other clients after malformed REST requests', () => target.checkUnharmed());
 
 test.after(killAll);
 test.run();

@@ -128,18 +128,18 @@ const SNAPSHOTS: readonly Row<Uint8Array | undefined>[] = [
 
 const loadSettings = (path: string): unknown => effectiveSettings([readConfigFile(path)]);
 
-test('settings in JSON', () =>
+test('rejects malformed JSON config files', () =>
   checkRows(JSON_SETTINGS, (content) =>
     describeRejection(() => loadSettings(writeTempFile(content, '.json'))),
   ));
-test('settings in YAML', () =>
+test('rejects malformed YAML config files', () =>
   checkRows(YAML_SETTINGS, (content) =>
     describeRejection(() => loadSettings(writeTempFile(content, '.yaml'))),
   ));
-test('settings in variables', () =>
+test('rejects malformed settings in environment variables', () =>
   checkRows(VARIABLES, (given) => describeRejection(() => effectiveSettings([environmentSettings(given)]))));
 
-test('snapshots to restore from', () =>
+test('refuses to restore from a missing or malformed snapshot file', () =>
   checkRows(SNAPSHOTS, async (content) => {
     const file = content === undefined ? join(folder, 'nothing') : writeTempFile(content, '.db');
     const path = `${file}.restored`;

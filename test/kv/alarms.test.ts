@@ -52,7 +52,7 @@ const COMMANDS: readonly (readonly [string, Command, string, string])[] = [
 ];
 
 for (const [what, command, whenFull, whenCorrupt] of COMMANDS) {
-  test(`${what}: under NOSPACE ${whenFull}, under CORRUPT ${whenCorrupt}`, () => {
+  test(`answers "${what}" with ${whenFull} under a NOSPACE alarm and ${whenCorrupt} under CORRUPT`, () => {
     for (const [alarms, expected] of [
       [[NO_SPACE_ALARM], whenFull],
       [[CORRUPT], whenCorrupt],
@@ -75,7 +75,7 @@ for (const [what, command, whenFull, whenCorrupt] of COMMANDS) {
   });
 }
 
-test('raised twice it is there once; cleared twice the second time finds nothing', () => {
+test('stores an alarm once when raised twice, and finds nothing when it is cleared twice', () => {
   const { run, machine } = bound(new Store());
   assert.equal(affectedAlarms(run(raise(NO_SPACE_ALARM))), [NO_SPACE_ALARM]);
   assert.equal(affectedAlarms(run(raise(NO_SPACE_ALARM))), [NO_SPACE_ALARM]);
@@ -87,7 +87,7 @@ test('raised twice it is there once; cleared twice the second time finds nothing
   assert.equal(affectedAlarms(run(clear(NO_SPACE_ALARM))), []);
 });
 
-test('a node takes back what it has raised itself, and nothing else', () => {
+test('lets a node clear only the alarms that it raised itself', () => {
   const { run, machine } = bound(new Store());
   const own = { ...NO_SPACE_ALARM, byNode: true };
   run(raise(own));
@@ -105,7 +105,7 @@ test('a node takes back what it has raised itself, and nothing else', () => {
   assert.is(outcome(run(write(put('a', '')))), 'put');
 });
 
-test('a retry of a write that was applied before the alarm gets its result, one that was refused stays refused', () => {
+test('returns the original result when a write is retried after an alarm is raised or cleared', () => {
   const store = new Store();
   store.run({ type: 'openSession' });
   const first = write(put('a', '1'), { session: 1, sequence: 1, acknowledgedBelow: 1 });
@@ -119,7 +119,7 @@ test('a retry of a write that was applied before the alarm gets its result, one 
   assert.equal(store.get('a'), ['a', '1', 2, 2, 1]);
 });
 
-test('alarms are part of the state', () => {
+test('includes alarms in the saved state of the state machine', () => {
   const store = new Store();
   for (const alarm of [CORRUPT, NO_SPACE_ALARM, { ...NO_SPACE_ALARM, member: 1, byNode: true }])
     store.run(raise(alarm));
@@ -131,7 +131,7 @@ test('alarms are part of the state', () => {
   assert.is(outcome(other.run(write(put('a', '1')))), 'put');
 });
 
-test('there is room for so many', () => {
+test('rejects a new alarm with OVERLOADED when the alarm limit is reached', () => {
   const store = new Store();
   for (let member = 1; member <= MAX_ALARMS; member++) store.run(raise({ ...NO_SPACE_ALARM, member }));
   assert.is(outcome(store.run(raise(CORRUPT))), 'OVERLOADED');

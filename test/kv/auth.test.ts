@@ -62,7 +62,7 @@ class AuthStore extends Store {
   }
 }
 
-test('users and roles: each change, and each reason to refuse it', () => {
+test('applies each valid change to users and roles and rejects each invalid one', () => {
   const store = new AuthStore();
   const add = (user: string): AuthChange => ({ type: 'userAdd', user, passwordHash: HASH });
   assert.equal(store.change({ type: 'enable', secret: SECRET }, add('root')), [
@@ -134,7 +134,7 @@ test('users and roles: each change, and each reason to refuse it', () => {
   assert.equal(store.change({ type: 'disable' }, { type: 'userDelete', user: 'root' }), ['done', 'done']);
 });
 
-test('a change raises the revision of users and rights, what changes nothing does not', () => {
+test('raises the auth revision only when users or permissions actually change', () => {
   const store = AuthStore.enabled();
   const { auth } = store.machine;
   const before = auth.revision;
@@ -156,7 +156,7 @@ test('a change raises the revision of users and rights, what changes nothing doe
   assert.is(store.machine.revision, 1, 'the revision of keys is another one');
 });
 
-test('a user deleted and added again is somebody else', () => {
+test('treats a deleted and re-added user as a different user', () => {
   const store = AuthStore.enabled(grant('readwrite', 'a'));
   const { auth } = store.machine;
   const generation = auth.user('ann')?.generation;
@@ -169,7 +169,7 @@ test('a user deleted and added again is somebody else', () => {
   assert.is(codeOf(store.as('ann', write(put('a', '1'), id))), 'SESSION_EXPIRED');
 });
 
-test('a role that is deleted is nobody any more', () => {
+test('removes a role from all users when it is deleted', () => {
   const store = AuthStore.enabled(grant('write', 'a'));
   assert.is(codeOf(store.as('ann', write(put('a', '1')))), 'done');
   store.change({ type: 'roleDelete', role: 'app' });
@@ -181,7 +181,7 @@ test('a role that is deleted is nobody any more', () => {
   assert.is(codeOf(store.as('ann', write(put('a', '1')))), 'PERMISSION_DENIED', 'the user has it no more');
 });
 
-test('a command is carried out only by the rights that its user has when it is applied', () => {
+test('checks a command against the permissions that its user has at apply time', () => {
   const store = AuthStore.enabled(grant('write', 'a', 'c'));
   assert.is(codeOf(store.as('ann', write(put('b', '1')))), 'done');
   assert.is(codeOf(store.as('ann', write(put('c', '1')))), 'PERMISSION_DENIED');
@@ -214,7 +214,7 @@ test('a command is carried out only by the rights that its user has when it is a
   assert.is(codeOf(store.run(early)), 'done', 'nothing is enforced');
 });
 
-test('every part of a transaction is looked at, in the branch that is not taken too', () => {
+test('checks permissions for every operation of a transaction, even in the untaken branch', () => {
   const store = AuthStore.enabled(grant('write', 'w'), grant('read', 'r'), grant('readwrite', 'b'));
   store.as('root', write(put('r', 'there')));
   const cases: [Command, 'done' | 'PERMISSION_DENIED'][] = [
@@ -236,7 +236,7 @@ test('every part of a transaction is looked at, in the branch that is not taken 
   for (const [command, expected] of cases) assert.is(codeOf(store.as('ann', command)), expected);
 });
 
-test('a session is used by who opened it alone', () => {
+test('lets only the user who opened a client session use it', () => {
   const store = new AuthStore();
   const before = store.run({ type: 'openSession' });
   const early = before.type === 'session' ? before.session : 0;
@@ -272,7 +272,7 @@ test('a session is used by who opened it alone', () => {
   assert.is(codeOf(store.as('root', write(put('a', ''), { ...id, session: early }))), 'SESSION_EXPIRED');
 });
 
-test('counts and bytes are bounded', () => {
+test('limits the number and size of users, roles and permissions', () => {
   const store = new AuthStore({ maxAuthBytes: 500 });
   for (let i = 0; i < 8; i++) assert.equal(store.change({ type: 'roleAdd', role: `r${i}` }), ['done']);
   assert.equal(store.change({ type: 'roleAdd', role: 'r8' }), ['REQUEST_TOO_LARGE']);
@@ -303,7 +303,7 @@ test('counts and bytes are bounded', () => {
   assert.is(wide.machine.auth.role('r')?.grants.length, 8);
 });
 
-test('what is captured comes back whole, and is told of', () => {
+test('restores users and roles from saved state and notifies the auth listener', () => {
   const store = AuthStore.enabled(grant('read', 'a', 'b'), grant('write', 'c'));
   store.as('ann', { type: 'openSession' });
   const captured = encodeState(store.machine.captureState());
@@ -321,7 +321,7 @@ test('what is captured comes back whole, and is told of', () => {
   assert.not.ok(other.machine.auth.enabled, 'a state without users has none');
 });
 
-test('what is kept of a change is no view of its bytes', () => {
+test('copies the bytes of an auth change instead of keeping a view of them', () => {
   const store = new AuthStore();
   const hash = bytes('hash');
   const from = key('a');

@@ -43,7 +43,7 @@ function isCovered(
   return within.length > 0 && within.every((place) => grants.some((one) => containsKey(one, place)));
 }
 
-test('a request is covered exactly when every place of it lies in some grant', () => {
+test("permits a key range exactly when the user's grants cover all of it", () => {
   let ranges = 0;
   fc.assert(
     fc.property(fc.array(grant, { maxLength: 8 }), request, (grants, one) => {
@@ -129,7 +129,7 @@ function accessedRanges(one: PlainCommand | TxnOp, leased: readonly Uint8Array[]
   return { reads, writes };
 }
 
-test('a transaction is allowed exactly when each key that it could read or write is', () => {
+test('permits a transaction exactly when every key it could read or write is permitted', () => {
   let allowed = 0;
   fc.assert(
     fc.property(
@@ -175,7 +175,7 @@ test('a transaction is allowed exactly when each key that it could read or write
   assert.ok(allowed > 20, `${allowed} were allowed`);
 });
 
-test('a put that appends its revision needs the right to every key that it could get', () => {
+test('requires permission on every possible final key for a put with a revision suffix', () => {
   const stored = (name: string) => Uint8Array.of(1, ...bytes(name));
   const refusalWith = (key: string, end?: string) => {
     const auth = new AuthTable(() => false);

@@ -27,7 +27,7 @@ function target(rules: { revisions?: number; hours?: number }, shortOfSpace = fa
   );
 }
 
-test('by revisions, when a tenth of what is kept can go', () => {
+test('auto-compacts by revision count once a tenth of the retained history can be dropped', () => {
   assert.is(target({}), 0, 'no rule keeps all');
   assert.is(target({}, true), 0, 'also when room is short');
   assert.is(target({ revisions: 5_000 }), 5_000);
@@ -36,7 +36,7 @@ test('by revisions, when a tenth of what is kept can go', () => {
   assert.is(target({ revisions: 20_000 }), 0);
 });
 
-test('by hours alone where they are set', () => {
+test('auto-compacts by age and ignores the revision count when a retention time is set', () => {
   assert.is(target({ hours: 1 }), 6_400);
   assert.is(target({ hours: 1, revisions: 9_000 }), 6_400);
   assert.is(target({ hours: 2 }), 2_800);
@@ -46,7 +46,7 @@ test('by hours alone where they are set', () => {
   );
 });
 
-test('what somebody reads stays, and all that nobody reads may go when room is short', () => {
+test('keeps revisions that are being read, and compacts all others when disk space is low', () => {
   assert.is(target({ revisions: 5_000 }, false, 3_000), 3_000);
   assert.is(target({ revisions: 5_000 }, false, 1_500), 0);
   assert.is(target({ revisions: 5_000 }, true), 10_000);

@@ -7,7 +7,7 @@ import { code, increment, key, put, Store, txn, write } from './commands.ts';
 
 const sumOf = (result: CommandResult) => (result.type === 'increment' ? result.value : code(result));
 
-test('a counter is decimal text with an optional sign and white space around it', () => {
+test('parses a counter as decimal text with an optional sign and surrounding white space', () => {
   const sums = (values: string[]) =>
     values.map((value) => {
       const store = new Store();
@@ -28,14 +28,14 @@ test('a counter is decimal text with an optional sign and white space around it'
   assert.equal(new Set(sums(others)), new Set(['INVALID_ARGUMENT']));
 });
 
-test('a transaction with a refused increment writes nothing', () => {
+test('writes nothing when an increment in a transaction is rejected', () => {
   const store = new Store();
   store.run(write(put('name', 'Ada')));
   assert.is(code(store.run(txn([increment('n', 1), increment('name', 1)]))), 'INVALID_ARGUMENT');
   assert.equal([store.get('n'), store.machine.revision], [undefined, 2]);
 });
 
-test('a retry gets the first sum and adds nothing, also after a restore', () => {
+test('returns the first result and adds nothing when an increment is retried, also after a restore', () => {
   const store = new Store();
   const opened = store.run({ type: 'openSession' });
   if (opened.type !== 'session') throw new Error(opened.type);
@@ -50,7 +50,7 @@ test('a retry gets the first sum and adds nothing, also after a restore', () => 
   assert.is(sumOf(store.run(write(increment('n', 0)))), 7);
 });
 
-test('a quota counts the digits of a counter', () => {
+test('charges the digits of a counter value to the quota', () => {
   const store = new Store();
   const prefix = key('');
   store.run({ type: 'quota', prefix, limits: { maxBytes: 2, maxKeys: 0, maxRequestsPerSecond: 0 } });

@@ -41,7 +41,7 @@ const step = fc.oneof(
   fc.record({ type: fc.constant('restore' as const) }),
 );
 
-test('the captured rows are those of the leases, in the order of granting, through any changes', () => {
+test('saves all leases in grant order after any sequence of changes', () => {
   fc.assert(
     fc.property(fc.array(step, { minLength: 1, maxLength: 20 }), (steps) => {
       let table = new LeaseTable();
@@ -74,7 +74,7 @@ test('the captured rows are those of the leases, in the order of granting, throu
   );
 });
 
-test('what is gone leaves no row behind for long: the rows stay within about twice what there is', () => {
+test('keeps the lease table within about twice the number of live leases', () => {
   const table = new LeaseTable();
   let oldest = 0;
   const ids: bigint[] = [];

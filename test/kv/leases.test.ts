@@ -22,7 +22,7 @@ function attachedKeys(store: Store, lease: bigint): string[] {
   return rows.map((row) => keyName(keyOfLeaseRow(row.key)!));
 }
 
-test('a lease is granted with the id asked for, or with one of the store, and a time to live within the bounds', () => {
+test('grants a lease with the requested or a generated id and a TTL within the limits', () => {
   const store = new Store();
   assert.equal(grant(store, 5n, 1_000), { type: 'lease', revision: 1, lease: 5n, ttlMs: 1_000 });
   assert.is(code(grant(store, 5n, 1_000)), 'LEASE_EXISTS');
@@ -37,7 +37,7 @@ test('a lease is granted with the id asked for, or with one of the store, and a 
   assert.is(store.machine.revision, 1, 'no revision is used up');
 });
 
-test('an id that was given is not given again after its lease has ended', () => {
+test('never reuses a generated lease id after its lease has ended', () => {
   const store = new Store();
   const first = grant(store, 0n, 1_000);
   assert.ok(first.type === 'lease');
@@ -50,7 +50,7 @@ test('an id that was given is not given again after its lease has ended', () => 
   assert.equal(grant(restored, 0n, 1_000), second);
 });
 
-test('a put moves its key to the lease that it names, or to none; a key that is touched stays', () => {
+test('attaches a key to the lease that a put names, or detaches it, but a touch keeps its lease', () => {
   const store = new Store();
   grant(store, 1n, 1_000);
   grant(store, 2n, 1_000);
@@ -69,7 +69,7 @@ test('a put moves its key to the lease that it names, or to none; a key that is 
   assert.is(store.machine.leases.get(2n)!.keys, 0);
 });
 
-test('a put with a lease that is not there is refused, alone and in the branch that is taken', () => {
+test('rejects a put with an unknown lease, alone or in the taken branch of a transaction', () => {
   const store = new Store();
   assert.is(code(store.run(write(put('a', 'x', { lease: 9n })))), 'LEASE_NOT_FOUND');
   assert.is(code(store.run(txn([put('b', 'x'), put('a', 'x', { lease: 9n })]))), 'LEASE_NOT_FOUND');
@@ -77,7 +77,7 @@ test('a put with a lease that is not there is refused, alone and in the branch t
   assert.is(code(store.run(txn([put('b', 'x')], [], [put('a', 'x', { lease: 9n })]))), 'fine');
 });
 
-test('a lease has at most so many keys; a key that it has already counts once', () => {
+test('limits the keys per lease and counts an already attached key once', () => {
   const store = new Store();
   grant(store, 1n, 1_000);
   for (const name of ['a', 'b', 'c', 'd']) store.run(write(put(name, 'x', { lease: 1n })));
@@ -87,7 +87,7 @@ test('a lease has at most so many keys; a key that it has already counts once', 
   assert.is(code(store.run(write(put('e', 'y', { lease: 1n })))), 'fine');
 });
 
-test('revoking removes all keys of a lease at one revision, and watchers see what was there', () => {
+test('deletes all keys of a revoked lease at one revision and gives watchers the previous values', () => {
   const store = new Store();
   const seen: [number, KvEvent[]][] = [];
   grant(store, 1n, 1_000);
@@ -118,7 +118,7 @@ test('revoking removes all keys of a lease at one revision, and watchers see wha
   assert.equal(revoke(store, 2n), { type: 'done', revision: before + 1 }, 'nothing to remove: no revision');
 });
 
-test('a lease ends by the time of the entry, not before, and not when it was renewed', () => {
+test("expires a lease by the log entry's timestamp, never early and not after a renewal", () => {
   const store = new Store();
   grant(store, 1n, 1_000);
   grant(store, 2n, 1_000);
@@ -140,7 +140,7 @@ test('a lease ends by the time of the entry, not before, and not when it was ren
   assert.is(store.machine.leases.get(2n)!.expiresAtMs, store.timeMs + 998 + 1);
 });
 
-test('what a lease is given counts in a session once', () => {
+test('grants only one lease when the grant is retried in a client session', () => {
   const store = new Store();
   store.run({ type: 'openSession' });
   const id = { session: 1, sequence: 1, acknowledgedBelow: 1 };
@@ -149,7 +149,7 @@ test('what a lease is given counts in a session once', () => {
   assert.is(store.machine.leases.size, 1);
 });
 
-test('a record from before there were leases can be touched and removed', () => {
+test('touches and deletes a record written in the format that predates leases', () => {
   const store = new Store();
   store.machine.writer.revision++;
   store.engine.put(key('old'), key('v'), store.machine.revision, 2, 1, 0, 0, 44n, 0);
@@ -158,7 +158,7 @@ test('a record from before there were leases can be touched and removed', () => 
   assert.equal(attachedKeys(store, 44n), []);
 });
 
-test('rows of a lease lie together, apart from those of every other', () => {
+test('stores the index rows of each lease contiguously, apart from those of other leases', () => {
   const ids = [1n, 2n, 255n, 256n, 2n ** 63n - 1n, -(2n ** 63n), -1n];
   for (const id of ids) {
     const { start, end } = leaseRows(id);
@@ -174,7 +174,7 @@ test('rows of a lease lie together, apart from those of every other', () => {
   assert.is(keyOfLeaseRow(key('k')), undefined);
 });
 
-test('what is due comes soonest first however often leases were renewed, and places of leases that are gone do not pile up', () => {
+test('orders leases by expiry after any renewals and drops the queue slots of ended leases', () => {
   const table = new LeaseTable();
   for (let i = 1; i <= 3_000; i++) table.grant(BigInt(i), 1_000 + ((i * 7_919) % 3_000), 0);
   for (let i = 1; i <= 3_000; i += 2) table.renew(BigInt(i), 500);

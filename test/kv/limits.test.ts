@@ -19,7 +19,7 @@ import { test } from '../suite.ts';
 import { code, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
 import { PlainEngine } from './plain_engine.ts';
 
-test('no setting allows more than apply carries out', () => {
+test('allows no configured limit above what the state machine can apply', () => {
   const bounds = {
     maxKeyBytes: MAX_KEY_BYTES,
     maxValueBytes: MAX_VALUE_BYTES,
@@ -43,7 +43,7 @@ function replay(settings: StateMachineLimits, commands: readonly Command[]): Com
 const { limits: defaults } = parseConfig({});
 const grant = (lease: bigint): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 5_000 });
 
-test('in entries that name no limits, sessions, leases and users stay, though less is set now, with all that rests on them', () => {
+test('keeps sessions, leases and users when replaying old entries under lower limits', () => {
   const sessions = Array.from({ length: 20 }, (_, i) => i + 1);
   const users = sessions.map((n) => `user ${n}`);
   const commands = [
@@ -60,7 +60,7 @@ test('in entries that name no limits, sessions, leases and users stay, though le
   assert.equal(replay({ ...LIMITS, minLeaseTtlMs: defaults.minLeaseTtlMs }, commands), expected);
 });
 
-test('in entries that name no limits, transactions are refused again what the settings refused them', () => {
+test('applies the configured transaction limits when replaying entries that record no limits', () => {
   const leased = Array.from({ length: 6 }, (_, i) => put(`k${i}`, '', { lease: 1n }));
   const puts = Array.from({ length: 17 }, (_, i) => put(`k${i}`, ''));
   const commands = [grant(1n), txn(leased), txn(puts), write(remove('k', 'l'))];

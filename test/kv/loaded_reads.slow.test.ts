@@ -30,7 +30,7 @@ const entry = fc.record({
   flush: fc.constantFrom(false, false, true),
 });
 
-test('results and state are the same, whatever the memory holds and whatever the tree can do', async () => {
+test('produces the same results and state whatever is cached and however the LSM tree answers', async () => {
   let refused = 0;
   const propertyOf = (roomy: boolean) =>
     fc.asyncProperty(fc.array(entry, { minLength: 12, maxLength: 30 }), async (entries) => {
@@ -75,7 +75,7 @@ test('results and state are the same, whatever the memory holds and whatever the
   assert.ok(refused > 10, `${refused} commands were refused for their size`);
 });
 
-test('what the commands of an entry may write beyond what they carry is bounded, the same for all that come in it', () => {
+test('bounds the total bytes that the commands of one log entry write beyond their payload', () => {
   const machine = new StateMachine({ engine: new PlainEngine(), limits: HIGH_LIMITS });
   const at = (index: number, command: Command): CommandResult =>
     machine.apply({ index, term: 1, timeMs: 1_000, limits: HIGH_LIMITS }, command);
@@ -94,7 +94,7 @@ test('what the commands of an entry may write beyond what they carry is bounded,
   assert.equal(machine.reads(write(touch('a', 0))).keys, [key('a')]);
 });
 
-test('the keys of a lease go in one entry, if need be in a later one than asked for', () => {
+test('deletes all keys of a lease in one log entry, a later one when the current entry is full', () => {
   const limits = { ...HIGH_LIMITS, maxLeaseKeys: 2_500, maxCommandBytes: 64 * MIB };
   const machine = new StateMachine({ engine: new PlainEngine(), limits });
   const at = (index: number, command: Command, timeMs = 1_000): CommandResult =>

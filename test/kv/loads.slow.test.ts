@@ -61,7 +61,7 @@ function peakMemoryBytes(tree: ColdTree, work: () => void): number {
   return most;
 }
 
-test('what is held for an entry is bounded, though its ranges name the whole store many times over', async () => {
+test('bounds the memory for a log entry whose ranges cover the whole store many times', async () => {
   const { replica, tree } = await largeStore();
   const { machine } = replica;
   const engine = replica.engine as StorageEngine;
@@ -105,7 +105,7 @@ test('what is held for an entry is bounded, though its ranges name the whole sto
   await replica.close();
 });
 
-test('a result that would be too large is refused without being gathered', async () => {
+test('rejects an oversized result without loading it into memory', async () => {
   const { replica, tree } = await largeStore();
   const { machine } = replica;
   const context = { index: 1_000, term: 1, timeMs: 2_000, limits: HIGH_LIMITS };

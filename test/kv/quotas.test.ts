@@ -54,7 +54,7 @@ function storeWithQuota(prefix: string, maxBytes: number, maxKeys: number): Stor
   return store;
 }
 
-test('what would take a prefix past its bytes or keys is refused whole; what shrinks it, and deletes, pass', () => {
+test('rejects a whole write that exceeds a prefix quota, and allows deletes and shrinking writes', () => {
   const store = storeWithQuota('a/', 20, 3);
   assert.is(code(store.run(write(put('a/1', '1234567')))), 'fine');
   assert.is(code(store.run(write(put('a/2', '1234567')))), 'fine');
@@ -78,7 +78,7 @@ test('what would take a prefix past its bytes or keys is refused whole; what shr
   assert.equal(usage(store, 'a/'), [5, 1]);
 });
 
-test('the refusal says what is allowed and what there is; a retry of it gets the same answer', () => {
+test('reports the limit and the usage in a quota error, and repeats the error on a retry', () => {
   const store = storeWithQuota('a/"\u00e9', 0, 1);
   store.run(write(put('a/"\u00e91', '')));
   store.run({ type: 'openSession' });
@@ -88,14 +88,14 @@ test('the refusal says what is allowed and what there is; a retry of it gets the
     type: 'failed',
     revision: 2,
     code: 'QUOTA_EXCEEDED',
-    message: 'the quota of "a/\\x22\\xc3\\xa9" allows 1 keys: there are 1, 1 would be added',
+    message: 'the quota of "a/\\x22\\xc3\\xa9" allows 1 keys: 1 exist, 1 would be added',
   });
   store.run(write(remove('a/"\u00e91')));
   assert.equal(store.run(write(put('a/"\u00e92', ''), id)), refused);
   assert.is(formatPrefix(key('x'.repeat(70))), `"${'x'.repeat(64)}"...`);
 });
 
-test('keys that expire, and those of a lease that ends, make room', () => {
+test('frees quota when keys expire or their lease ends', () => {
   const store = storeWithQuota('', 0, 2);
   store.run({ type: 'leaseGrant', id: NO_ID, lease: 1n, ttlMs: 500 });
   store.run(write(put('a', 'x', { lease: 1n })));
@@ -109,7 +109,7 @@ test('keys that expire, and those of a lease that ends, make room', () => {
   assert.is(code(store.run(write(put('e', 'x')))), 'QUOTA_EXCEEDED');
 });
 
-test('a quota is enforced from the moment at which all that lay under it before is counted', () => {
+test('enforces a new quota once all existing keys under its prefix are counted', () => {
   const store = new Store();
   for (const name of ['a1', 'a2', 'b1']) store.run(write(put(name, '12')));
   store.run(quota('a', 0, 2));
@@ -128,7 +128,7 @@ test('a quota is enforced from the moment at which all that lay under it before 
   assert.is(code(store.run(write(put('a4', '')))), 'QUOTA_EXCEEDED');
 });
 
-test('a compaction past the revision that is to be counted begins the count anew', () => {
+test('restarts the usage count of a quota when its revision is compacted', () => {
   const store = new Store();
   store.run(write(put('a1', '12')));
   store.run(quota('a', 0, 2));
@@ -143,7 +143,7 @@ test('a compaction past the revision that is to be counted begins the count anew
   assert.equal(store.machine.quotas.capture()[0]!.bytes, 3);
 });
 
-test('quotas are bounded in number; one that is not there cannot be removed', () => {
+test('limits the number of quotas and rejects the removal of an unknown one', () => {
   const store = new Store();
   for (let i = 0; i < MAX_QUOTAS; i++) assert.is(code(store.run(quota(`q${i}`, 1, 1))), 'fine');
   assert.is(code(store.run(quota('one more', 1, 1))), 'OVERLOADED');
@@ -153,7 +153,7 @@ test('quotas are bounded in number; one that is not there cannot be removed', ()
   assert.is(code(store.run(quota('one more', 1, 1))), 'fine');
 });
 
-test('with rights enforced, only root sets quotas, and what a leader counts needs no name', () => {
+test("lets only root set quotas when auth is enabled, while the leader's count needs no user", () => {
   const store = storeWithQuota('a', 0, 1);
   const command = quota('a', 0, 2);
   if (command.type !== 'quota') throw new Error('unreachable');
@@ -285,7 +285,7 @@ function checkUsage(store: Store): void {
   }
 }
 
-test('random histories: the numbers are those of the store, and refused is exactly what would grow past a quota', () => {
+test('tracks quota usage exactly and rejects only excess writes in random histories', () => {
   const tally = new Map<string, number>();
   fc.assert(
     fc.property(steps, (history) => {
@@ -323,7 +323,7 @@ test('random histories: the numbers are those of the store, and refused is exact
   );
 });
 
-test('the quotas of a key are those whose prefix it begins with, however prefixes lie in each other', () => {
+test('applies every quota whose prefix matches a key, including nested prefixes', () => {
   const binary = fc
     .array(fc.constantFrom(1, 2, 255), { maxLength: 5 })
     .map((rest) => Uint8Array.from([1, ...rest]));
@@ -344,7 +344,7 @@ test('the quotas of a key are those whose prefix it begins with, however prefixe
   );
 });
 
-test('bytes that no state can hold are refused', () => {
+test('rejects an invalid encoding of the quota state', () => {
   const store = storeWithQuota('a', 5, 5);
   const state = store.machine.captureState();
   const spoiled = [

@@ -36,7 +36,7 @@ function code(result: CommandResult): string {
   return result.type === 'failed' ? result.code : `not failed: ${result.type}`;
 }
 
-test('a repeated write gets the first result and is not applied again', () => {
+test('returns the first result and does not apply a write again when it is retried', () => {
   const store = new Store();
   const session = open(store);
   const commands = [
@@ -65,7 +65,7 @@ test('a repeated write gets the first result and is not applied again', () => {
   assert.is(code(first[5]!), 'DUPLICATE_KEY');
 });
 
-test('several outstanding writes may arrive in any order', () => {
+test('accepts the outstanding writes of a client session in any order', () => {
   const store = new Store();
   const session = open(store);
   assert.is(store.run(write(put('a', '3'), id(session, 3))).revision, 2);
@@ -74,7 +74,7 @@ test('several outstanding writes may arrive in any order', () => {
   assert.is(store.run(write(put('a', '2'), id(session, 2))).revision, 4);
 });
 
-test('what was acknowledged is forgotten, and refused rather than applied again', () => {
+test('forgets the result of an acknowledged write and rejects a retry of it', () => {
   const store = new Store();
   const session = open(store);
   for (let sequence = 1; sequence <= 5; sequence++) store.run(write(put('a', ''), id(session, sequence)));
@@ -84,7 +84,7 @@ test('what was acknowledged is forgotten, and refused rather than applied again'
   assert.is(store.machine.revision, 7);
 });
 
-test('unknown and closed sessions are refused; session 0 asks for no protection', () => {
+test('rejects writes in unknown or closed sessions, and does not deduplicate in session 0', () => {
   const store = new Store();
   assert.is(code(store.run(write(put('a', ''), id(99, 1)))), 'SESSION_EXPIRED');
   const session = open(store);
@@ -97,7 +97,7 @@ test('unknown and closed sessions are refused; session 0 asks for no protection'
   assert.is(store.machine.revision, 4);
 });
 
-test('a window of unacknowledged writes that is too wide is refused for now', () => {
+test('rejects a write temporarily when its session has too many unacknowledged writes', () => {
   const store = new Store();
   const session = open(store);
   const last = MAX_SESSION_RESULTS;
@@ -107,7 +107,7 @@ test('a window of unacknowledged writes that is too wide is refused for now', ()
   assert.is(store.run(write(put('a', ''), id(session, last, 2))).revision, 2);
 });
 
-test('ids of sessions are never given twice, even several in one entry', () => {
+test('never reuses a session id, even when one log entry opens several sessions', () => {
   const store = new Store();
   const context = { index: 5, term: 1, timeMs: 1 };
   const ids = [1, 2, 3].map(() => store.machine.apply(context, { type: 'openSession' }));
@@ -119,7 +119,7 @@ test('ids of sessions are never given twice, even several in one entry', () => {
   assert.equal(later, { type: 'session', revision: 1, session: 8 });
 });
 
-test('the number of sessions is bounded; idle ones give way, by the time of the store', () => {
+test('limits the number of client sessions and evicts idle ones by the cluster clock', () => {
   const store = new Store();
   const sessions = [1, 2, 3, 4].map(() => open(store));
   assert.is(code(store.run({ type: 'openSession' })), 'OVERLOADED');
@@ -132,7 +132,7 @@ test('the number of sessions is bounded; idle ones give way, by the time of the 
   assert.is(store.run(write(put('a', ''), id(sessions[1]!, 1))).revision, 2);
 });
 
-test('a result too large to keep is not kept, and its repetition is refused instead of applied', () => {
+test('rejects a retry instead of applying it when the first result was too large to keep', () => {
   const size = MAX_CACHED_RESULT_BYTES + 1;
   const store = new Store({ maxCommandBytes: 4 * size });
   const session = open(store);
@@ -143,7 +143,7 @@ test('a result too large to keep is not kept, and its repetition is refused inst
   assert.is(store.machine.revision, 3);
 });
 
-test('the result of the largest transaction is kept, packed', () => {
+test('keeps the result of the largest transaction for retries in packed form', () => {
   const store = new Store();
   const session = open(store);
   const batch = txn(
@@ -157,7 +157,7 @@ test('the result of the largest transaction is kept, packed', () => {
   assert.is(store.machine.revision, 2);
 });
 
-test('property: a client that retries at random, over restores from bytes, sees each write happen once', () => {
+test('applies each write once under random client retries and state restores', () => {
   const step = fc.record({
     retryBack: fc.nat(35),
     acknowledge: fc.constantFrom(0, 0, 0, 1, 40),

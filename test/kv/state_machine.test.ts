@@ -29,7 +29,7 @@ function expiredKeys(store: Store, nowMs: number): string[] {
   return rows.map((row) => keyName(parseExpiryRow(row.key)!.key));
 }
 
-test('an empty store is at revision 1; a put makes revision 2', () => {
+test('starts an empty store at revision 1 and gives the first put revision 2', () => {
   const store = new Store();
   assert.is(store.machine.revision, 1);
   const result = store.run(write(put('a', 'x')));
@@ -37,7 +37,7 @@ test('an empty store is at revision 1; a put makes revision 2', () => {
   assert.equal(store.get('a'), ['a', 'x', 2, 2, 1]);
 });
 
-test('an overwrite keeps createRevision and counts the version; a delete starts both anew', () => {
+test('keeps createRevision and raises the version on overwrite, and resets both after a delete', () => {
   const store = new Store();
   store.run(write(put('a', '1')));
   store.run(write(put('a', '2')));
@@ -48,7 +48,7 @@ test('an overwrite keeps createRevision and counts the version; a delete starts 
   assert.equal(store.get('a'), ['a', '3', 5, 5, 1]);
 });
 
-test('a command that meets a block which cannot be read leaves the revision and tells nobody of anything', () => {
+test('keeps the revision and emits no event when a command hits an unreadable block', () => {
   const store = new Store();
   store.run(write(put('a', '1')));
   const told: number[] = [];
@@ -68,7 +68,7 @@ test('a command that meets a block which cannot be read leaves the revision and 
   assert.equal(told, [3]);
 });
 
-test('a delete, a touch or a transaction that changes nothing leaves the revision alone', () => {
+test('keeps the revision when a delete, a touch or a transaction changes nothing', () => {
   const store = new Store();
   store.run(write(put('a', '1')));
   assert.equal(store.run(write(remove('b'))), { type: 'delete', revision: 2, deleted: 0, previous: [] });
@@ -80,7 +80,7 @@ test('a delete, a touch or a transaction that changes nothing leaves the revisio
   assert.is(store.machine.revision, 2);
 });
 
-test('prevKv gives a copy of what was replaced or removed', () => {
+test('returns a copy of the replaced or deleted value when prevKv is set', () => {
   const store = new Store();
   assert.is((store.run(write(put('a', '1', { prevKv: true }))) as { previous: unknown }).previous, undefined);
   const replaced = store.run(write(put('a', '2', { prevKv: true })));
@@ -97,7 +97,7 @@ test('prevKv gives a copy of what was replaced or removed', () => {
   ]);
 });
 
-test('the writes of a transaction share a revision and are numbered within it', () => {
+test('gives all writes of a transaction one revision and consecutive sub-revisions', () => {
   const store = new Store();
   store.run(write(put('b', '0')));
   const result = asTxn(store.run(txn([put('a', '1'), remove('b'), put('c', '2')])));
@@ -117,7 +117,7 @@ test('the writes of a transaction share a revision and are numbered within it', 
   );
 });
 
-test('compares on a missing key: value is false for every relation, the others compare with 0', () => {
+test('fails every value compare on a missing key and compares its other fields as 0', () => {
   const store = new Store();
   for (const relation of ['=', '!=', '<', '>'] as const) {
     assert.is(asTxn(store.run(txn([], [compare('value', relation, 'no', '')]))).succeeded, false);
@@ -131,7 +131,7 @@ test('compares on a missing key: value is false for every relation, the others c
   }
 });
 
-test('compares on a key: values as bytes, a prefix being smaller; all of them must hold', () => {
+test('compares values bytewise and succeeds only when all compares of a transaction hold', () => {
   const store = new Store();
   store.run({ type: 'leaseGrant', id: NO_ID, lease: 7n, ttlMs: 60_000 });
   store.run(write(put('a', 'mm', { lease: 7n })));
@@ -156,7 +156,7 @@ test('compares on a key: values as bytes, a prefix being smaller; all of them mu
   assert.not(holds(compare('value', '!=', 'a', 'mm')));
 });
 
-test('the branch is chosen by the compares; only that branch takes effect', () => {
+test('applies only the transaction branch that the compares select', () => {
   const store = new Store();
   const once = () => txn([put('a', 'first')], [compare('version', '=', 'a', 0)], [range('a')]);
   assert.is(asTxn(store.run(once())).succeeded, true);
@@ -168,7 +168,7 @@ test('the branch is chosen by the compares; only that branch takes effect', () =
   if (read.type === 'range') assert.equal(read.records.map(summarizeRecord), [['a', 'first', 2, 2, 1]]);
 });
 
-test('a range in a transaction sees the earlier writes of the same transaction, unless it names a revision', () => {
+test("shows a transaction's earlier writes to its ranges unless they name a revision", () => {
   const store = new Store();
   store.run(write(put('a', 'old')));
   const ops = [
@@ -186,7 +186,7 @@ test('a range in a transaction sees the earlier writes of the same transaction, 
   assert.equal(seen, [['a'], ['b'], [], ['a']]);
 });
 
-test('a range in a transaction: limit, order, keysOnly, more, a single key in the past', () => {
+test('supports limit, order, keysOnly, more and past revisions in a range inside a transaction', () => {
   const store = new Store();
   for (const name of ['a', 'b', 'c', 'd']) store.run(write(put(name, name)));
   store.run(write(put('a', 'later')));
@@ -205,7 +205,7 @@ test('a range in a transaction: limit, order, keysOnly, more, a single key in th
   assert.equal(past.records.map(summarizeRecord), [['a', 'a', 2, 2, 1]]);
 });
 
-test('a range with a limit is cut off where the result would grow past the size of a command, one without is refused', () => {
+test('truncates an oversized range in a transaction when it has a limit, and rejects it otherwise', () => {
   const store = new Store({ maxCommandBytes: 2_000 });
   for (const name of ['a', 'b', 'c', 'd']) store.run(write(put(name, 'v'.repeat(800))));
   const read = asTxn(store.run(txn([range('a', 'z', { limit: 3 })]))).results[0];
@@ -213,7 +213,7 @@ test('a range with a limit is cut off where the result would grow past the size 
   assert.is(code(store.run(txn([range('a', 'z')]))), 'REQUEST_TOO_LARGE');
 });
 
-test('a transaction that reads a compacted or a future revision fails whole', () => {
+test('fails the whole transaction when it reads a compacted or a future revision', () => {
   const store = new Store();
   for (let i = 0; i < 5; i++) store.run(write(put('a', `${i}`)));
   assert.is(store.run({ type: 'compact', revision: 4 }).type, 'done');
@@ -226,7 +226,7 @@ test('a transaction that reads a compacted or a future revision fails whole', ()
   assert.ok(kept?.type === 'range' && text(kept.records[0]!.value) === '2');
 });
 
-test('compaction moves forward only, and not past the present', () => {
+test('moves the compaction revision only forward and never past the current revision', () => {
   const store = new Store();
   for (let i = 0; i < 5; i++) store.run(write(put('a', `${i}`)));
   assert.is(store.run({ type: 'compact', revision: 0 }).type, 'done', 'as in etcd');
@@ -240,7 +240,7 @@ test('compaction moves forward only, and not past the present', () => {
   assert.equal(store.get('a'), ['a', '4', 2, 6, 5]);
 });
 
-test('a key written twice in one transaction is refused whatever the branch, and nothing is applied', () => {
+test('rejects a transaction that writes a key twice in either branch, and applies nothing', () => {
   const bad = [
     [put('a', '1'), put('a', '2')],
     [put('a', '1'), remove('a')],
@@ -263,14 +263,14 @@ test('a key written twice in one transaction is refused whatever the branch, and
   );
 });
 
-test('many keys in one transaction: duplicates are found in any order', () => {
+test('detects duplicate keys in any order in a large transaction', () => {
   const names = Array.from({ length: 20 }, (_, i) => `k${(i * 7) % 20}`);
   assert.is(findWriteConflict(names.map((name) => put(name, ''))), 'disjoint');
   assert.is(findWriteConflict([...names].sort().map((name) => put(name, ''))), 'disjoint');
   assert.is(findWriteConflict([...names, 'k3'].map((name) => put(name, ''))), 'writes');
 });
 
-test('limits are checked before anything is written', () => {
+test('checks the limits of a command before writing anything', () => {
   const store = new Store();
   const long = 'k'.repeat(MAX_KEY_BYTES + 1);
   const large = 'v'.repeat(MAX_VALUE_BYTES + 1);
@@ -297,7 +297,7 @@ test('limits are checked before anything is written', () => {
   assert.is(whole.run(write(remove('a', 'z'))).type, 'delete');
 });
 
-test('a key with a time to live is due after it, and expire removes only what is due', () => {
+test('expires a key only after its TTL has passed', () => {
   const store = new Store();
   store.run(write(put('a', '1', { ttlMs: 100 })));
   store.run(write(put('b', '1', { ttlMs: 200 })));
@@ -314,7 +314,7 @@ test('a key with a time to live is due after it, and expire removes only what is
   assert.is(store.run(all).revision, 5);
 });
 
-test('overwriting, touching and deleting move the row of the expiry', () => {
+test('updates the expiry index when a key is overwritten, touched or deleted', () => {
   const store = new Store();
   store.run(write(put('a', '1', { ttlMs: 100 })));
   store.run(write(put('a', '2', { ttlMs: 300 })));
@@ -333,7 +333,7 @@ test('overwriting, touching and deleting move the row of the expiry', () => {
   assert.is(store.engine.latest(key('a'))!.expiresAtMs, Number.MAX_SAFE_INTEGER);
 });
 
-test('the store never lets its time go back', () => {
+test('never moves the time of the state machine backwards', () => {
   const store = new Store();
   store.run(write(put('a', '1')));
   store.timeMs = 10;
@@ -342,14 +342,14 @@ test('the store never lets its time go back', () => {
   assert.is(store.engine.latest(key('b'))!.expiresAtMs, 1_005);
 });
 
-test('an expiry row names its key and time; other keys are no such rows', () => {
+test('decodes the key and time from an expiry index row and ignores other keys', () => {
   const time = 2 ** 45 + 12_345;
   assert.equal(parseExpiryRow(expiryRowKey(time, key('abc'))), { expiresAtMs: time, key: key('abc') });
   assert.is(parseExpiryRow(key('abcdefghijkl')), undefined);
   assert.is(parseExpiryRow(expiryRowKey(time, new Uint8Array(0))), undefined);
 });
 
-test('events: user keys only, in order, with previous versions where they are asked for', () => {
+test('emits ordered events for user keys only, with previous values on request', () => {
   const store = new Store();
   store.run(write(put('silent', '1')));
   const heard: [number, unknown[]][] = [];
@@ -383,7 +383,7 @@ test('events: user keys only, in order, with previous versions where they are as
   ]);
 });
 
-test('results and events are copies: they outlive changes to the bytes of the command', () => {
+test("keeps results and events intact when the command's buffer changes later", () => {
   const store = new Store();
   const operation = put('a', 'value', { prevKv: true });
   let event: KvEvent | undefined;
@@ -396,7 +396,7 @@ test('results and events are copies: they outlive changes to the bytes of the co
   assert.equal(summarizeRecord(event?.record), ['a', 'value', 2, 2, 1]);
 });
 
-test('reads names every key and range that a command looks at', () => {
+test('lists every key and range that a command will read', () => {
   const { machine } = new Store();
   assert.equal(machine.reads(write(put('a', '1'))), { keys: [key('a')], ranges: [] });
   const both = machine.reads(

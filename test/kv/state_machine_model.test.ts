@@ -356,7 +356,7 @@ const HIGH_LIMITS = {
   maxCommandBytes: 1e6,
 };
 
-test('random histories agree with the model, in answers, content and index of expiries', () => {
+test('matches a model in results, data and expiry index under random command histories', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const store = withLeases();
@@ -389,7 +389,7 @@ test('random histories agree with the model, in answers, content and index of ex
   );
 });
 
-test('replicas agree: commands through their byte form, a restore on the way, listeners on one of them', () => {
+test('keeps replicas identical across command encoding, a state restore and listeners', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.nat(40), (steps, restoreAt) => {
       const one = withLeases();

@@ -14,7 +14,7 @@ const step = fc.record({
   what: fc.constantFrom('write', 'write', 'write', 'nothing', 'compact', 'capture'),
 });
 
-test('what it gives is never newer than the time asked for, older by less than a second, and exact where nothing was written for a second', () => {
+test('maps a time to a revision that is never newer and less than a second older', () => {
   fc.assert(
     fc.property(
       fc.array(step, { maxLength: 80 }),
@@ -52,7 +52,7 @@ test('what it gives is never newer than the time asked for, older by less than a
   );
 });
 
-test('it is bounded: what lies far back is known in proportion to its age', () => {
+test('bounds the time-to-revision index by lowering its precision with age', () => {
   const index = new TimeIndex();
   const newest = 8 * MAX_TIME_ROWS;
   for (let revision = 2; revision <= newest; revision++) index.record(revision * 1_000, revision);
@@ -65,7 +65,7 @@ test('it is bounded: what lies far back is known in proportion to its age', () =
   }
 });
 
-test('a thousand years take no more room', () => {
+test('keeps the time-to-revision index within its size limit over a thousand years', () => {
   const index = new TimeIndex();
   let ms = 0;
   for (let revision = 2; revision < 4 * MAX_TIME_ROWS; revision++) {
@@ -75,7 +75,7 @@ test('a thousand years take no more room', () => {
   assert.ok(index.capture()!.ms.length <= MAX_TIME_ROWS);
 });
 
-test('a state from before there were times tells where it was at its end', () => {
+test('maps only the last time to a revision when restoring state that has no time index', () => {
   const index = new TimeIndex();
   index.restore(undefined, 7_000, 12);
   assert.is(index.at(6_999), undefined);

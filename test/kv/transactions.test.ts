@@ -43,7 +43,7 @@ function storeWithKeys(...names: string[]): Store {
   return store;
 }
 
-test('nested transactions choose their branch by the store before the whole, at one revision, in the order of the operations', () => {
+test('evaluates nested compares on the state before the transaction and writes at one revision', () => {
   const store = storeWithKeys('a');
   const absent = compare('version', '=', 'b', 0);
   const result = store.run(
@@ -63,7 +63,7 @@ test('nested transactions choose their branch by the store before the whole, at 
   );
 });
 
-test('comparisons of a branch that is not taken do not count, nor do its operations', () => {
+test('ignores the compares and operations of a transaction branch that is not taken', () => {
   const store = storeWithKeys('a');
   const no = compare('version', '>', 'none', 0);
   const inner = nested([put('x', '')], [], [put('y', '')]);
@@ -72,7 +72,7 @@ test('comparisons of a branch that is not taken do not count, nor do its operati
   assert.is(store.machine.revision, 2);
 });
 
-test('results carry the revision at which their turn was over, as in etcd', () => {
+test("gives each operation's result the revision reached after it, as etcd does", () => {
   const store = storeWithKeys('a');
   const operations = [
     range('a'),
@@ -91,7 +91,7 @@ test('results carry the revision at which their turn was over, as in etcd', () =
   assert.equal([result.revision, result.results[0]!.revision, result.results[1]!.revision], [3, 3, 3]);
 });
 
-test('writes that may run together must not share a key, unless all of them are deletes', () => {
+test('rejects a transaction whose writes overlap on a key, unless all of them are deletes', () => {
   const cases: readonly (readonly [WriteConflict, readonly Operation[]])[] = [
     ['deletes', [remove('a'), remove('a')]],
     ['deletes', [remove('a', 'c'), remove('b')]],
@@ -126,7 +126,7 @@ test('writes that may run together must not share a key, unless all of them are 
   }
 });
 
-test('where deletes meet, the later one finds less', () => {
+test('counts each key once when the deletes of a transaction overlap', () => {
   const store = storeWithKeys('a', 'b', 'c', 'd');
   const result = store.run(
     txn([remove('b'), nested([remove('a', 'd', true)]), remove('a', 'z'), remove('b')]),
@@ -146,7 +146,7 @@ test('where deletes meet, the later one finds less', () => {
   );
 });
 
-test('a comparison over a range holds for each key; one that holds no key is compared as a missing key', () => {
+test('requires a range compare to hold for every key, and treats an empty range as a missing key', () => {
   const store = storeWithKeys('a', 'b', 'c');
   const holds = (...compares: ReturnType<typeof compare>[]) => asTxn(store.run(txn([], compares))).succeeded;
   assert.ok(holds(compare('version', '=', 'a', 1, 'd')));
@@ -164,7 +164,7 @@ test('a comparison over a range holds for each key; one that holds no key is com
   assert.not(asTxn(many.run(txn([], [compare('value', '=', 'k', 'even', 'l')]))).succeeded);
 });
 
-test('leases are compared as the signed numbers that etcd keeps', () => {
+test('compares lease ids as signed integers, as etcd does', () => {
   const store = storeWithKeys('a');
   store.run({ type: 'leaseGrant', id: NO_ID, lease: 2n ** 62n, ttlMs: 1e6 });
   store.run(write(put('b', '', { lease: 2n ** 62n })));
@@ -174,7 +174,7 @@ test('leases are compared as the signed numbers that etcd keeps', () => {
   assert.ok(holds(compare('lease', '>', 'a', 2n ** 64n - 1n)), '-1');
 });
 
-test('a put may leave value or lease as they are; a missing key refuses the whole', () => {
+test('lets a put keep the current value or lease, and fails the transaction if the key is missing', () => {
   const store = new Store();
   for (const lease of [5n, 6n]) store.run({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e6 });
   store.run(write(put('a', 'kept', { lease: 5n, ttlMs: 100 })));
@@ -204,7 +204,7 @@ test('a put may leave value or lease as they are; a missing key refuses the whol
   assert.is(store.machine.revision, 6);
 });
 
-test('nesting and the sum of all operations are bounded, by constants', () => {
+test('limits the nesting depth and the total number of operations of a transaction', () => {
   const store = new Store();
   let deep: Operation = put('a', '1');
   for (let level = 0; level < 3; level++) deep = nested([deep]);
@@ -221,7 +221,7 @@ test('nesting and the sum of all operations are bounded, by constants', () => {
   );
 });
 
-test('what comparisons and ranges look at and what deletes remove is bounded over the whole transaction', () => {
+test('limits the keys that compares, ranges and deletes touch across a whole transaction', () => {
   const store = new Store({ maxDeleteRangeKeys: 4 });
   for (const name of ['a', 'b', 'c']) store.run(write(put(name, name)));
   const all = range('a', 'z', { countOnly: true });
@@ -236,7 +236,7 @@ test('what comparisons and ranges look at and what deletes remove is bounded ove
   assert.is(formatResult(store.run(txn([remove('a', 'z'), remove('a')]))), '(then 3 deleted@5 0 deleted@5)');
 });
 
-test('what is put in a transaction counts against the result of the ranges that follow', () => {
+test("counts a transaction's own puts toward the result size limit of its later ranges", () => {
   const big = 'v'.repeat(700);
   const store = new Store({ maxCommandBytes: 2_000 });
   const puts = [put('a', big), put('b', big)];
@@ -260,7 +260,7 @@ test('what is put in a transaction counts against the result of the ranges that 
   assert.ok(result.results[3]?.type === 'range' && result.results[3].more);
 });
 
-test('a count looks past limit and filters; more does not', () => {
+test('ignores limit and filters in the count of a range, but respects them in its more flag', () => {
   const store = storeWithKeys('a', 'b', 'c', 'd');
   const one = (more: Parameters<typeof range>[2]) => {
     const result = asTxn(store.run(txn([range('a', 'z', more)]))).results[0];

@@ -20,7 +20,7 @@ function cached(cache: VersionCache, name: string): [number, number] | undefined
   return cache.find(bytes(name)) ? [cache.createRevision, cache.version] : undefined;
 }
 
-test('an overwrite admits a key; an insert only updates one that is there', () => {
+test('adds a key to the version cache on overwrite, while an insert only updates a cached one', () => {
   const cache = new VersionCache(MIB);
   store(cache, 'a', 5, 1);
   assert.is(cache.sizeBytes, 0);
@@ -32,7 +32,7 @@ test('an overwrite admits a key; an insert only updates one that is there', () =
   assert.equal(cached(cache, 'a'), [9, 1]);
 });
 
-test('keys of up to 255 bytes are cached, and a longer one disturbs no other', () => {
+test('caches the versions of keys up to 255 bytes and ignores longer keys', () => {
   const cache = new VersionCache(MIB);
   store(cache, 'k'.repeat(255), 1, 2);
   store(cache, 'k'.repeat(256), 3, 4);
@@ -40,7 +40,7 @@ test('keys of up to 255 bytes are cached, and a longer one disturbs no other', (
   assert.is(cached(cache, 'k'.repeat(256)), undefined);
 });
 
-test('a cache that is disabled or suspended holds nothing', () => {
+test('holds nothing in the version cache when it is disabled or suspended', () => {
   const disabled = new VersionCache(0);
   store(disabled, 'a', 1, 2);
   assert.is(disabled.sizeBytes, 0);
@@ -54,7 +54,7 @@ test('a cache that is disabled or suspended holds nothing', () => {
   assert.equal(cached(cache, 'b'), [1, 3]);
 });
 
-test('it holds all keys that fit; past its limit it forgets, and never answers wrongly', () => {
+test('evicts from the version cache only past its limit and never returns a wrong version', () => {
   const count = 20_000;
   const nameOf = (n: number) => `${n}`.padEnd(n % 50 === 0 ? 250 : 12, '.');
   for (const limitBytes of [41_000, 300_000, 4 * MIB]) {
@@ -72,7 +72,7 @@ test('it holds all keys that fit; past its limit it forgets, and never answers w
   }
 });
 
-test('keys with the same hash are told apart', () => {
+test('distinguishes keys with the same hash in the version cache', () => {
   const [first, second] = ['costarring', 'liquid'];
   const [third, fourth] = ['declinate', 'macallums'];
   assert.is(hashOf(bytes(first)), hashOf(bytes(second)));
@@ -85,7 +85,7 @@ test('keys with the same hash are told apart', () => {
   assert.equal(cached(cache, fourth), [7, 8]);
 });
 
-test('keys that crowd one slot are turned away', () => {
+test('declines to cache a key when too many keys collide on its hash slot', () => {
   const crowd: string[] = [];
   // The top bits select the shard, and the low bits the slot.
   for (let n = 0; crowd.length < 40; n++) if ((hashOf(bytes(`${n}`)) & 0xfc00007f) === 0) crowd.push(`${n}`);
@@ -94,7 +94,7 @@ test('keys that crowd one slot are turned away', () => {
   for (const [n, name] of crowd.entries()) assert.equal(cached(cache, name), n < 32 ? [n, 2] : undefined);
 });
 
-test('a repeated overwrite reads nothing, unless it needs the previous record', () => {
+test('reads nothing from storage for a repeated overwrite unless it needs the previous record', () => {
   const engine = new PlainEngine();
   const machine = new StateMachine({ engine, limits: LIMITS, versionCacheBytes: MIB });
   const latest = engine.latest.bind(engine);
@@ -124,7 +124,7 @@ test('a repeated overwrite reads nothing, unless it needs the previous record', 
   assert.ok(isRead(plain));
 });
 
-test('random commands give the same results and records with and without the cache', async () => {
+test('gives the same results for random commands with and without the version cache', async () => {
   const leases = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 }));
   const property = fc.asyncProperty(fc.array(anyCommand, { minLength: 60 }), async (commands) => {
     const engines = [new PlainEngine(), new PlainEngine()] as const;

@@ -91,7 +91,7 @@ class Fixture {
   }
 }
 
-test('keys and ranges get their own events, in whole revisions', () => {
+test('delivers to each watcher only the events of its key or range, in whole revisions', () => {
   const bench = new Fixture();
   const one = bench.watch('b', undefined);
   const some = bench.watch('b', 'd');
@@ -104,7 +104,7 @@ test('keys and ranges get their own events, in whole revisions', () => {
   assert.equal(successor.sink.got, ['12:c@12', '13:c@13']);
 });
 
-test('previous versions are given only to those who asked', () => {
+test('sends previous values only to watchers that set prevKv', () => {
   const bench = new Fixture();
   const plain = bench.watch('a', undefined);
   const curious = bench.watch('a', undefined, { prevKv: true });
@@ -114,7 +114,7 @@ test('previous versions are given only to those who asked', () => {
   assert.equal(curious.sink.got, ['11:a@11+']);
 });
 
-test('interest is told when it changes, and only then', () => {
+test('notifies the store only when the need for watch events or previous values changes', () => {
   const bench = new Fixture();
   const first = bench.watch('a', 'b');
   const second = bench.watch('a', undefined, { prevKv: true });
@@ -127,7 +127,7 @@ test('interest is told when it changes, and only then', () => {
   assert.is(bench.hub.size, 0);
 });
 
-test('a slow sink: events wait within the bound, then come at once when it has room', () => {
+test('queues events for a slow watcher within a limit and delivers them when it is ready', () => {
   const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z');
   sink.full = true;
@@ -145,7 +145,7 @@ test('a slow sink: events wait within the bound, then come at once when it has r
   bench.hub.resume(id);
 });
 
-test('past its bound a slow watcher lags, keeps what was queued, and catches up from history', () => {
+test('catches up a slow watcher from history when its queue overflows, keeping queued events', () => {
   const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { maxQueueBytes: 100 });
   sink.full = true;
@@ -173,7 +173,7 @@ test('past its bound a slow watcher lags, keeps what was queued, and catches up 
   assert.equal(sink.got, ['11:a@11', '12:b@12', '13:c@13', '15:d@14,e@15', '16:f@16']);
 });
 
-test('the bound over all watchers makes them lag as well', () => {
+test('makes watchers catch up from history when the total queue limit is exceeded', () => {
   const bench = new Fixture();
   const watchers = Array.from({ length: 200 }, () => bench.watch('a', 'z', { maxQueueBytes: 1e9 }));
   for (const { sink } of watchers) sink.full = true;
@@ -181,7 +181,7 @@ test('the bound over all watchers makes them lag as well', () => {
   assert.ok(bench.hub.totalQueuedBytes <= 10_000 && bench.hub.totalQueuedBytes > 9_000);
 });
 
-test('a sink may be full while it catches up', () => {
+test("pauses a watcher's catch-up from history while its consumer is full", () => {
   const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { fromRevision: 5 });
   sink.full = true;
@@ -201,7 +201,7 @@ test('a sink may be full while it catches up', () => {
   assert.is(bench.hub.catchUp(99, 10, []), 'ended');
 });
 
-test('a watch from a future revision shows nothing earlier', () => {
+test('delivers no earlier event when a watch starts at a future revision', () => {
   const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { fromRevision: 13 });
   assert.equal(bench.hub.lagging(), []);
@@ -212,7 +212,7 @@ test('a watch from a future revision shows nothing earlier', () => {
   assert.is(bench.hub.nextRevision(id), 15);
 });
 
-test('a watch of compacted revisions is refused, or ended with COMPACTED', () => {
+test('rejects a watch, or ends it with COMPACTED, when its revisions are compacted', () => {
   const bench = new Fixture();
   const early = bench.watch('a', 'z', { fromRevision: 4 });
   const synced = bench.watch('a', 'z');
@@ -232,7 +232,7 @@ test('a watch of compacted revisions is refused, or ended with COMPACTED', () =>
   }
 });
 
-test('history that was read before a compaction is not trusted after it', () => {
+test('discards history read for a watcher when a compaction has since overtaken it', () => {
   const bench = new Fixture();
   const { id, sink } = bench.watch('a', 'z', { fromRevision: 4 });
   assert.is(bench.hub.lagging().length, 1);
@@ -242,7 +242,7 @@ test('history that was read before a compaction is not trusted after it', () => 
   assert.is(sink.ended?.code, 'COMPACTED');
 });
 
-test('progress is told to synced, idle watchers only, and never before the events it covers', () => {
+test('sends progress notifications only to synced, idle watchers and never ahead of events', () => {
   const bench = new Fixture();
   const { id, sink } = bench.watch('b', 'c');
   assert.ok(bench.hub.progress(id));
@@ -278,7 +278,7 @@ function range(start: string, end: string): { start: Uint8Array; end: Uint8Array
   return { start: key(start), end: key(end) };
 }
 
-test('a sink may cancel others or itself while it is delivered to', () => {
+test('lets a watcher cancel itself or other watchers during event delivery', () => {
   const bench = new Fixture();
   const other = bench.watch('b', 'c');
   const killer: WatcherSink = {
@@ -296,7 +296,7 @@ test('a sink may cancel others or itself while it is delivered to', () => {
   assert.is(bench.hub.size, 0);
 });
 
-test('before the store is replaced by a later state everybody is made to read history', () => {
+test('makes all watchers catch up from history when a snapshot replaces the store', () => {
   const bench = new Fixture();
   const idle = bench.watch('a', 'z');
   const future = bench.watch('a', 'z', { fromRevision: 20 });
@@ -322,7 +322,7 @@ test('before the store is replaced by a later state everybody is made to read hi
   assert.equal(idle.sink.got, ['11:a@11', '50:b@30', '51:c@51']);
 });
 
-test('a watcher keeps its own copy of its range, whatever kind of array it came in', () => {
+test('copies the key range of a watch from any kind of byte array', () => {
   const bench = new Fixture();
   const sink = new Sink();
   const start = Buffer.from(key('b'));
@@ -334,7 +334,7 @@ test('a watcher keeps its own copy of its range, whatever kind of array it came 
   assert.equal(sink.got, ['11:c@11']);
 });
 
-test('an empty range is refused', () => {
+test('rejects a watch on an empty range', () => {
   const bench = new Fixture();
   try {
     bench.watch('b', 'a');
@@ -344,7 +344,7 @@ test('an empty range is refused', () => {
   }
 });
 
-test('the index finds exactly the watchers of a key, with many coming and going', () => {
+test('finds exactly the watchers of a key while many watchers are added and removed', () => {
   const index = new WatcherIndex<WatchedRange>();
   const present = new Map<number, WatchedRange>();
   let seed = 7;
@@ -384,7 +384,7 @@ test('the index finds exactly the watchers of a key, with many coming and going'
   assert.is(index.size, 0);
 });
 
-test('with 10,000 watchers of other keys a put costs about what it costs with none', () => {
+test('does not slow a put down when 10,000 watchers watch other keys', () => {
   const index = new WatcherIndex<WatchedRange>();
   let compared = 0;
   // Count accesses to start keys instead of measuring time.

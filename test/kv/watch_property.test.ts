@@ -217,7 +217,7 @@ const action = fc.oneof(
   { weight: 1, arbitrary: fc.record({ do: fc.constant('cancel' as const), which: fc.nat(9) }) },
 );
 
-test('every watcher sees exactly what happened in its range, or ends with COMPACTED', () => {
+test('delivers exactly the events of its range to every watcher, or ends it with COMPACTED', () => {
   let endings = 0;
   let caughtUp = 0;
   fc.assert(
@@ -259,7 +259,7 @@ test('every watcher sees exactly what happened in its range, or ends with COMPAC
   assert.ok(endings > 0 && caughtUp > 0, 'the interesting cases came up');
 });
 
-test('history: whole revisions, the smallest first, within the budget; at least one', () => {
+test('reads watch history in whole revisions, oldest first, within the budget but at least one', () => {
   const { engine, run, machine } = (() => {
     const store = new Store();
     return { engine: store.engine, run: store.run.bind(store), machine: store.machine };
@@ -292,7 +292,7 @@ test('history: whole revisions, the smallest first, within the budget; at least 
   assert.equal(collect(1e9, 2).completeUpTo, machine.revision);
 });
 
-test('history: a revision far beyond the budget is given whole', () => {
+test('returns a whole revision of watch history even when it far exceeds the byte budget', () => {
   const store = new Store();
   store.run(txn(Array.from({ length: 30 }, (_, i) => put(`k${i}`, 'v'.repeat(100)))));
   store.run(txn(Array.from({ length: 30 }, (_, i) => put(`k${i}`, 'w'))));

@@ -175,7 +175,7 @@ function seriesOf(job: string, { on, values }: Omit<AlertCase, 'alert'>): object
 
 const binaries = requireBinaries(['promtool']);
 if (binaries !== undefined) {
-  test('each trouble fires the alert that is about it; nothing else does', () => {
+  test('each failure scenario fires its own Prometheus alert and no other', () => {
     const clusters: readonly (Omit<AlertCase, 'alert'> & { readonly alert?: string })[] = [
       ...NO_ALERT_CASES,
       ...ALERT_CASES,
@@ -190,7 +190,7 @@ if (binaries !== undefined) {
     );
   });
 
-  test('ends the alerts for damage and gaps after a while, also when the archiver moves', () => {
+  test('resolves the corruption and backup gap alerts after a while, even when the archiver moves', () => {
     const series = (name: string, instance: string, values: string) => ({
       series: `kvorum_backup_${name}{job="kvorum-backup", instance="${instance}"}`,
       values,

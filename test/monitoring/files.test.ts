@@ -59,14 +59,14 @@ const { groups } = parse(readFileSync(join(PROMETHEUS_FOLDER, 'rules.yaml'), 'ut
 const rules = groups.flatMap((group) => group.rules);
 const alerts = rules.filter(({ alert }) => alert !== undefined);
 
-test('the files are what the generator makes: `npm run dashboards` after a change', () => {
+test('the monitoring files match the output of `npm run dashboards`', () => {
   const present = readdirSync(GRAFANA_FOLDER).filter((name) => name.endsWith('.json'));
   assert.equal(present.sort(), [...files.keys()].sort());
   for (const [name, text] of files)
     assert.ok(readFileSync(join(GRAFANA_FOLDER, name), 'utf8') === text, `${name} is outdated`);
 });
 
-test('a dashboard can be imported into any Grafana: data source, cluster and nodes are variables', () => {
+test('Grafana dashboards use variables for the data source, cluster and nodes', () => {
   for (const { name, file } of dashboards) {
     assert.is(file.id, null, name);
     const sources = [...files.get(name)!.matchAll(/"uid": "([^"]*)"/g)].map((match) => match[1]);
@@ -79,7 +79,7 @@ test('a dashboard can be imported into any Grafana: data source, cluster and nod
   }
 });
 
-test('panels have their own ids, explain themselves, and lie beside each other', () => {
+test('Grafana panels have unique IDs and descriptions, and do not overlap', () => {
   for (const { name, file } of dashboards) {
     const taken = new Set<string>();
     assert.is(new Set(file.panels.map(({ id }) => id)).size, file.panels.length, name);
@@ -96,7 +96,7 @@ test('panels have their own ids, explain themselves, and lie beside each other',
   }
 });
 
-test('dashboards and rules ask for metrics that docs/reference/metrics.md lists', () => {
+test('dashboards and alert rules use only documented metrics', () => {
   const known = new Set(
     [...textOf('docs/reference/metrics.md').matchAll(/^\| `(\w+)`/gm)].map((match) => match[1]!),
   );
@@ -112,7 +112,7 @@ test('dashboards and rules ask for metrics that docs/reference/metrics.md lists'
   assert.equal(unknown, []);
 });
 
-test('each alert tells what is wrong, and has a section that says what to do', () => {
+test('every alert has a description and a runbook section', () => {
   const sections = [
     ...textOf('docs/operations/alerts.md').matchAll(/^### (\w+)\n\n(\*\*Critical\.\*\*\n)?/gm),
   ].map(([, name, critical]) => `${name} ${critical === undefined ? 'warning' : 'critical'}`);

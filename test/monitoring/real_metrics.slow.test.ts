@@ -90,7 +90,7 @@ if (binaries !== undefined) {
     await killAll();
   });
 
-  test('every query of every panel gives data', async () => {
+  test('every Grafana panel query returns data from a real cluster', async () => {
     const queries = DASHBOARDS.flatMap(({ rows }) => rows.flatMap(({ panels }) => panels)).flatMap((panel) =>
       panel.queries.map(({ expr }) => substituteVariables(expr)),
     );
@@ -101,24 +101,24 @@ if (binaries !== undefined) {
     await Promise.all(queries.filter(mayBeEmpty).map((query) => prometheus.query(query)));
   });
 
-  test('what dashboards for etcd ask for is there, and open watches are counted', async () => {
+  test('etcd dashboard queries return data, including the count of open watches', async () => {
     await waitForData(ETCD_QUERIES);
     const [open] = await prometheus.query(ETCD_OPEN_WATCHES);
     assert.is(open?.value, 1);
   });
 
-  test('no alert is raised while all is well', async () => {
+  test('fires no alert on a healthy cluster', async () => {
     await waitForAlerts([]);
   });
 
-  test('a dead node raises what is said about dead nodes, and nothing else', async () => {
+  test('fires only the node-down alerts when a node dies', async () => {
     await cluster.stopLoad();
     const [follower] = await prometheus.query('kvorum_is_leader == 0');
     await cluster.kill(follower!.labels['instance']!);
     await waitForAlerts(['EtcdMemberUnreachable', 'EtcdMembersDown', 'KvorumNodeDown']);
   });
 
-  test('without a majority there is no leader', async () => {
+  test('fires the no-leader and majority-down alerts when quorum is lost', async () => {
     const [other] = await prometheus.query('kvorum_is_leader');
     await cluster.kill(other!.labels['instance']!);
     await waitForAlerts([

@@ -9,13 +9,13 @@ import { PLANTED_BUGS } from './planted.ts';
 
 const build = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
 
-test('there are at least 24 bugs, each with a name of its own and a reason', () => {
+test('mutation testing defines at least 24 bugs, each with a unique name and a reason', () => {
   assert.ok(PLANTED_BUGS.length >= 24);
   assert.is(new Set(PLANTED_BUGS.map(({ name }) => name)).size, PLANTED_BUGS.length);
   for (const { what, by } of PLANTED_BUGS) assert.ok(what.length > 40 && by.length > 0);
 });
 
-test('a copy has the bug and all that imports it, and shares the rest with the build', async () => {
+test('a mutant build copies only the mutated file and its importers, and shares the rest', async () => {
   const bug = PLANTED_BUGS.find(({ name }) => name === 'retry-applied-twice')!;
   const copy = await (await ModuleGraph.read(build)).plant({ ...bug, name: 'a-test-of-the-table' });
   try {

@@ -55,17 +55,20 @@ const scenario = (name: string, body: (ends: StreamPair) => Promise<void>): void
 
 const TEXT = 'a line of the text\n'.repeat(40);
 
-scenario('a side that ends closes the stream of both', async ({ lab, near, got, told, held }) => {
-  near.write(Buffer.from(TEXT));
-  near.end();
-  await lab.sleep(5);
-  assert.is(got(), TEXT);
-  assert.equal(told, { near: ['end', 'close'], far: ['end', 'close'] });
-  assert.is(held(), 0);
-});
+scenario(
+  'closes both ends of a NATS byte stream when one side ends it',
+  async ({ lab, near, got, told, held }) => {
+    near.write(Buffer.from(TEXT));
+    near.end();
+    await lab.sleep(5);
+    assert.is(got(), TEXT);
+    assert.equal(told, { near: ['end', 'close'], far: ['end', 'close'] });
+    assert.is(held(), 0);
+  },
+);
 
 scenario(
-  'who reads late gets all that was sent before the end',
+  'delivers all data sent before a NATS byte stream ended to a late reader',
   async ({ lab, near, far, got, told, held }) => {
     far.pause();
     near.write(Buffer.from(TEXT));

@@ -40,7 +40,7 @@ async function countOf(monitor: string, name: 'connections' | 'routes'): Promise
 if (binaries !== undefined) {
   const binary = binaries['nats-server'];
 
-  test('a node and a client move to a discovered server while requests and a watch continue', async () => {
+  test('requests and a watch continue when a NATS server in lame duck mode hands over to another', async () => {
     const { configs, monitor } = await clusterConfigs();
     const [lame, other] = [
       await NatsServer.start(binary, configs[0]),
@@ -77,7 +77,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('accepts the name of the seed in the certificate of a server that is discovered by address', async () => {
+  test("verifies a discovered NATS server's certificate against the seed server's host name", async () => {
     const { ca, issue, remove } = testCertificates();
     const { certificate, key }: CertificateFiles = issue('named', { usage: 'server', hosts: ['localhost'] });
     const { configs, monitor } = await clusterConfigs(
@@ -100,7 +100,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('stays on the only server until it closes, then reconnects with one subscription', async () => {
+  test('stays on the only NATS server until it closes, then reconnects with one subscription', async () => {
     const server = await NatsServer.start(binary, GRACE);
     const bus = new NatsBus({ servers: [server.address], name: 'test', ports: realPorts() });
     const received: string[] = [];

@@ -19,7 +19,7 @@ import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 
 if (requireBinaries(['nats-server']) !== undefined) {
-  test('three nodes over a NATS server of their own: writes go on after its death, and it ends with them', async () => {
+  test('a local three-node cluster survives a crash of its NATS server, and stops it on exit', async () => {
     const data = temporaryDirectory();
     const { command, endpoints } = await startLocal(3, data, await localBasePort(3), ['--transport', 'nats']);
     const line = await command.line(/over the NATS server at/);
@@ -41,7 +41,7 @@ if (requireBinaries(['nats-server']) !== undefined) {
 
     signal(Number(pid), 'SIGKILL');
     await eventually('its death to be told', () =>
-      /the NATS server .* has ended/.test(command.stderr) ? true : undefined,
+      /the NATS server .* exited/.test(command.stderr) ? true : undefined,
     );
     await eventually('writes to go on', () => byPort.put('a', '2', { timeoutMs: 2_000 }));
     await eventually('clients over NATS to be back', async () => {

@@ -15,7 +15,7 @@ import { NatsServer } from './nats_server.ts';
 const binaries = requireBinaries(['nats-server']);
 
 if (binaries !== undefined) {
-  test('a subscription that the server refuses is tried again, reported once, and harms no other', async () => {
+  test('retries a NATS subscription that is denied, reports it once, and keeps the others', async () => {
     const rights = 'permissions { publish: ">", subscribe: "allowed" }';
     const server = await NatsServer.start(
       binaries['nats-server'],
@@ -55,7 +55,7 @@ if (binaries !== undefined) {
     await server.stop();
   });
 
-  test('a password comes from the address of the server or from a file, and no report repeats it', async () => {
+  test('reads the NATS password from the URL or a file, and never includes it in errors', async () => {
     const server = await NatsServer.start(
       binaries['nats-server'],
       'authorization { user: "a", password: "p@1:2" }',
@@ -77,7 +77,7 @@ if (binaries !== undefined) {
     await server.stop();
   });
 
-  test('a subscription that is drained while the bus is cut off does not come back', async () => {
+  test('does not restore a NATS subscription that was drained while disconnected', async () => {
     const server = await NatsServer.start(binaries['nats-server']);
     const bus = new NatsBus({ servers: [server.address], name: 'test', ports: realPorts() });
     const received: string[] = [];

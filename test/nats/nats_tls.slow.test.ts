@@ -42,7 +42,7 @@ async function outcomeWithDefaultCa(server: string, caFile: string): Promise<str
 }
 
 if (binaries !== undefined) {
-  test('rejects a server without TLS when any address begins with tls://', async () => {
+  test('rejects a NATS server without TLS when any address begins with tls://', async () => {
     const broker = await NatsServer.start(binaries['nats-server']);
     const { address } = broker;
     try {
@@ -56,7 +56,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('checks the certificate against the address or the name that was dialed', async () => {
+  test('verifies the NATS server certificate against the dialed IP address or host name', async () => {
     const { ca, issue, remove } = testCertificates();
     const hosts = ['127.0.0.1', 'localhost'];
     try {
@@ -80,7 +80,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('a replaced certificate is shown from the next connection on', async () => {
+  test('presents a rotated client certificate on the next NATS connection', async () => {
     const certificates = testCertificates();
     const { ca, server, directory, issue } = certificates;
     const tls = `tls { cert_file: "${server.certificate}", key_file: "${server.key}", ca_file: "${ca.certificate}", verify_and_map: true }`;

@@ -64,7 +64,7 @@ async function startNodes(natsOf: (id: number) => ConfigInput['nats']): Promise<
 if (binaries !== undefined) {
   const binary = binaries['nats-server'];
 
-  test('with the example configuration a cluster and its clients work', async () => {
+  test('a cluster and its clients work with the example NATS permissions', async () => {
     const nats = await NatsServer.start(binary, exampleConfig());
     const servers = nats.address;
     const nodes = await startNodes((id) => ({
@@ -87,7 +87,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('a node that says it is another is not heard', async () => {
+  test('ignores a node that impersonates another node over NATS', async () => {
     const nats = await NatsServer.start(binary, exampleConfig());
     const servers = nats.address;
     const userOf = (id: number) => ({ user: `node-${id}`, password: `NODE_${id}_PASSWORD` });
@@ -120,7 +120,7 @@ if (binaries !== undefined) {
       }
       await until(() => {
         const all = failures.join('\n');
-        return /node-1: .*no handshake/.test(all) && /nats:\/\/node-3 is node 3, not 1/.test(all);
+        return /node-1: .*no handshake/.test(all) && /nats:\/\/node-3 belongs to node 3, not 1/.test(all);
       }, 'both are turned away');
       assert.equal(heard, []);
     } finally {
@@ -131,7 +131,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('wrong credentials are named; the cluster forms once they are right, and when the server comes late', async () => {
+  test('reports wrong NATS credentials, and forms the cluster once they work and the server is up', async () => {
     const nats = await NatsServer.start(binary, 'authorization { user: "a", password: "right" }');
     const nodes = await startNodes(() => ({ servers: nats.address, user: 'a', password: 'changed' }));
     try {

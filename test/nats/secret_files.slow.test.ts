@@ -50,7 +50,7 @@ const SECRETS: Readonly<Record<string, (word: string) => readonly [string, strin
 
 if (binaries !== undefined)
   for (const [option, secretOf] of Object.entries(SECRETS))
-    test(`reads ${option} again when it reconnects, also after the file was missing`, async () => {
+    test(`rereads ${option} when reconnecting to NATS, even after the file was missing`, async () => {
       const [first, config] = secretOf('first');
       const server = await NatsServer.start(binaries['nats-server'], config);
       const file = join(server.folder, 'secret');

@@ -41,7 +41,7 @@ async function recordedAddresses(lab: ClusterLab, id: number): Promise<[string, 
   return [peerAddress, clientAddress];
 }
 
-test('a node that is alone puts its new addresses on record before it is reached by anybody', () =>
+test("updates a single node's member addresses at startup, before any client connects", () =>
   withLab(1, async (lab) => {
     const logger = await start(lab.node(1), { peerAddress: 'new:1', clientAddress: '0.0.0.0:2' });
     assert.equal(await recordedAddresses(lab, 1), ['new:1', '0.0.0.0:2']);
@@ -55,7 +55,7 @@ test('a node that is alone puts its new addresses on record before it is reached
     );
   }));
 
-test('a node with a vote beside learners decides alone, too, and keeps its host where it listens on a wildcard', () =>
+test('a sole voter with learners updates its address and keeps its host when bound to a wildcard', () =>
   withLab(1, async (lab) => {
     await lab.join(lab.node(1));
     await start(lab.node(1), { peerAddress: '0.0.0.0:5', clientAddress: 'client:7' });
@@ -65,7 +65,7 @@ test('a node with a vote beside learners decides alone, too, and keeps its host 
     );
   }));
 
-test('a member of several logs one warning, with both addresses and the command, and changes nothing', () =>
+test('only warns, with the command to run, when a cluster member starts on a new address', () =>
   withLab(2, async (lab) => {
     const logger = await start(lab.node(2), { peerAddress: 'memory:22', clientAddress: '10.0.0.3:2' });
     await until(() => logger.messagesAt('warn').length > 0, 'the warning');
@@ -80,7 +80,7 @@ test('a member of several logs one warning, with both addresses and the command,
     assert.equal(await recordedAddresses(lab, 2), ['memory:2', 'client:2']);
   }));
 
-test('names, spellings and wildcards that lead to the place on record are no difference', () =>
+test('treats host names, spellings and wildcards of the registered address as unchanged', () =>
   withLab(2, async (lab) => {
     const nothingNew: MemberAddRequest[] = [
       { peerAddress: 'MEMORY.:2', clientAddress: 'client:2' },
@@ -90,13 +90,13 @@ test('names, spellings and wildcards that lead to the place on record are no dif
     const quiet = await Promise.all(nothingNew.map((addresses) => start(lab.node(2), addresses)));
     for (const logger of quiet) await until(() => logger.lines.length > 0, 'the comparison');
     for (const logger of quiet)
-      assert.match(logger.messagesAt('debug')[0]!, /where the cluster has it on record/);
+      assert.match(logger.messagesAt('debug')[0]!, /addresses match the member list/);
     const last = await start(lab.node(2), { peerAddress: '0.0.0.0:3', clientAddress: '0.0.0.0:2' });
     await until(() => last.messagesAt('warn').length > 0, 'the warning about the port');
     assert.match(last.messagesAt('warn')[0]!, /--peer-advertise memory:3 --advertise client:2/);
   }));
 
-test('a node that no leader reaches says where the others look for it', () =>
+test('logs the registered peer address when no leader can reach the node', () =>
   withLab(2, async (lab) => {
     const other = await lab.leader();
     const { id } = lab.follower(other);
@@ -114,15 +114,15 @@ test('a node that no leader reaches says where the others look for it', () =>
     );
     assert.match(
       same.messagesAt('warn')[0]!,
-      new RegExp(`no leader has reached this node .* at memory:${id}`),
+      new RegExp(`no leader has contacted this node .* at memory:${id}`),
     );
     assert.match(
       moved.messagesAt('warn')[0]!,
-      /member update . --peer-advertise moved:1 .*old address again/,
+      /member update . --peer-advertise moved:1 .*restart it at the old address/,
     );
   }));
 
-test('a second member is told a host in place of the wildcard of the first, or is refused with the flags to use', () =>
+test("gives a joining member a real host for the first one's wildcard, or names the flags to set", () =>
   withLab(1, async (lab) => {
     const { service } = lab.node(1).node;
     await start(lab.node(1), { peerAddress: '0.0.0.0:1', clientAddress: '[::]:2' });
@@ -138,7 +138,7 @@ test('a second member is told a host in place of the wildcard of the first, or i
     assert.is(await codeOf(service.memberUpdate(2, '0.0.0.0:1')), 'INVALID_ARGUMENT');
   }));
 
-test('both addresses of a member change at once, and a stand-in for the one of clients follows the other', () =>
+test("updates both member addresses at once, and moves a defaulted client address with the peer's", () =>
   withLab(1, async (lab) => {
     const service: Service = lab.node(1).node.service;
     // Add the member as an etcd client would, with only one address.
@@ -153,7 +153,7 @@ test('both addresses of a member change at once, and a stand-in for the one of c
     assert.is(await codeOf(service.memberUpdate(id, { clientAddress: 'nowhere' })), 'INVALID_ARGUMENT');
   }));
 
-test('a node that does not lead passes on new addresses, one or both', () =>
+test('forwards an update of one or both member addresses from a follower to the leader', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const asked = lab.follower(leader);

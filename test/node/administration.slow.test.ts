@@ -78,7 +78,7 @@ const sendCommand = async (service: Service, command: Command, options: CallOpti
   if (result.type === 'failed') throw new KvError(result.code, result.message);
 };
 
-test('each action allows its calls on every node, and no other', async () => {
+test('allows only the calls that a granted admin permission covers, on every node', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();
@@ -112,7 +112,7 @@ test('each action allows its calls on every node, and no other', async () => {
   }
 });
 
-test('an action holds from its grant to its end, on every node; who manages users gets no further', async () => {
+test('enforces an admin permission on every node from grant to revocation, without escalation', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const serviceOf = (id: number): Service => lab.node(id).node.service;

@@ -17,7 +17,7 @@ import { key, LIMITS } from '../kv/commands.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-test('every call of the service says what it needs', () => {
+test('declares the required permission for every call of the service', () => {
   const service = withMiddleware(
     new FakeService(new FakeStore(), 1),
     { monotonicMs: () => 0, wallMs: () => 0 },
@@ -32,7 +32,7 @@ test('every call of the service says what it needs', () => {
   for (const action of ACTIONS) assert.ok(needed.has(action), `no call needs ${action}`);
 });
 
-test('grants of the store’s own space: an action, as it is written, and nothing else', async () => {
+test('accepts only exact admin permissions as grants on the reserved key space', async () => {
   const granted = (grant: Grant) =>
     codeOf(() => checkAuthChange({ type: 'roleGrant', role: 'r', grant }, { maxKeyBytes: 64 }));
   const members = actionKey('members');
@@ -58,7 +58,7 @@ test('grants of the store’s own space: an action, as it is written, and nothin
   );
 });
 
-test('an unknown action is refused with those that there are', () => {
+test('rejects an unknown admin permission and lists the valid ones', () => {
   for (const [given, hint] of [
     ['member', 'did you mean members?'],
     ['Backup', 'did you mean backup?'],
@@ -109,7 +109,7 @@ const changePassword = (user: string): AuthChange => ({
 const grantRole = (user: string, role: string): AuthChange => ({ type: 'userGrantRole', user, role });
 const revokeRole = (user: string, role: string): AuthChange => ({ type: 'userRevokeRole', user, role });
 
-test('who manages users changes users, roles and rights to keys', () => {
+test('lets a user administrator change users, roles and key permissions', () => {
   const auth = createAuthTable();
   const allowed: AuthChange[] = [
     { type: 'userAdd', user: 'new', passwordHash: undefined },
@@ -130,7 +130,7 @@ test('who manages users changes users, roles and rights to keys', () => {
     assert.is(refuseEscalation(auth, 'eve', change), undefined, JSON.stringify(change));
 });
 
-test('who manages users reaches neither root nor an action that they lack', () => {
+test('stops a user administrator from gaining root or an admin permission they lack', () => {
   const auth = createAuthTable();
   const refused: AuthChange[] = [
     { type: 'enable', secret: new Uint8Array(32) },
@@ -154,7 +154,7 @@ test('who manages users reaches neither root nor an action that they lack', () =
   }
 });
 
-test('a right to all keys covers no action', () => {
+test('grants no admin permission through a permission on all keys', () => {
   const { write, read } = createAuthTable().permissionsOf('ann');
   assert.ok(write.coversRange(Uint8Array.of(1), Uint8Array.of(2)));
   for (const action of ACTIONS) {

@@ -23,7 +23,7 @@ async function setUp(disk = new MemoryDisk()) {
   return { disk, hold, state, round };
 }
 
-test('entries are kept for the slowest backup, until it was silent for long', async () => {
+test('retains log entries for the slowest backup until it has been silent for too long', async () => {
   const { hold, state, round } = await setUp();
   assert.is(await round(), 0, 'before the disk was looked at');
   assert.is(await round(), undefined);
@@ -39,18 +39,20 @@ test('entries are kept for the slowest backup, until it was silent for long', as
   assert.is(await round(), undefined);
 });
 
-test('a log that has grown too long is cut all the same, and that is said once', async () => {
+test('truncates the log and warns once when a backup has let it grow too long', async () => {
   const { hold, state, round } = await setUp();
   hold.recordProgress('a', 7);
   await round();
   state.logBytes = 101;
   assert.equal([await round(), await round()], [undefined, undefined]);
-  assert.equal(state.warnings, ['the log is cut before it is archived: the backup will have a gap']);
+  assert.equal(state.warnings, [
+    'truncating log entries that are not archived yet: the continuous backup will have a gap',
+  ]);
   state.logBytes = 100;
   assert.is(await round(), 7);
 });
 
-test('releases the hold when the log exceeds the spare disk space', async () => {
+test('stops retaining the log for a backup when it exceeds the spare disk space', async () => {
   const { hold, state, round } = await setUp();
   hold.recordProgress('a', 7);
   await round();
@@ -61,7 +63,7 @@ test('releases the hold when the log exceeds the spare disk space', async () => 
   assert.is(state.warnings.length, 1);
 });
 
-test('after a restart the log is kept until the backup has found the node again', async () => {
+test('retains the log after a restart until the backup has reconnected', async () => {
   const { disk, hold, round } = await setUp();
   await round();
   hold.recordProgress('a', 7);

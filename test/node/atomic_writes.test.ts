@@ -25,7 +25,7 @@ async function upgraded(lab: ClusterLab): Promise<LabNode> {
   return lab.leader();
 }
 
-test('increments of one counter at three nodes take one command each', () =>
+test('uses one Raft command per increment when three nodes increment the same counter', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     await leader.store.increment('first use');
@@ -40,7 +40,7 @@ test('increments of one counter at three nodes take one command each', () =>
     assert.is(proposals.committed - before, 60);
   }));
 
-test('keys that end in their revision sort in the order of the writes, from any node', () =>
+test('sorts keys with a revision suffix in write order, whichever node wrote them', () =>
   withLab(3, async (lab) => {
     await lab.leader();
     const stores = [...lab.nodes.values()].map(({ store }) => store.withTextKeys());
@@ -54,7 +54,7 @@ test('keys that end in their revision sort in the order of the writes, from any 
     );
   }));
 
-test('a put that appends its revision is refused if the final key is too long, or is written twice', () =>
+test('rejects a put with a revision suffix when the final key is too long or written twice', () =>
   withLab(1, async (lab) => {
     const { store } = await lab.leader();
     const put = { type: 'put', key: 'log/', value: '', appendRevision: true } as const;
@@ -73,7 +73,7 @@ test('a put that appends its revision is refused if the final key is too long, o
     assert.is(await store.count(), 1);
   }));
 
-test('a fixed window ends with its first TTL, and the next one begins at 1', () =>
+test('expires a fixed-window counter at its first TTL and restarts it at 1', () =>
   withLab(1, async (lab) => {
     const { store } = await lab.leader();
     const hit = () => store.increment('window', { ttlMs: 1_000, keepTtl: true });
@@ -90,7 +90,7 @@ test('a fixed window ends with its first TTL, and the next one begins at 1', () 
   }));
 
 for (const nodes of [1, 3])
-  test(`writes keep their order and their bytes while the first use raises the level of ${nodes} nodes`, () =>
+  test(`keeps writes ordered and intact while a new feature raises the feature level of ${nodes} nodes`, () =>
     withLab(nodes, async (lab) => {
       const { store } = await lab.leader();
       const value = Buffer.from('5');
@@ -100,12 +100,12 @@ for (const nodes of [1, 3])
       assert.is(text(await store.get('n')), 'last');
     }));
 
-test('an upgraded cluster counts by compare-and-set, and refuses the rest until its upgrade is finished', () =>
+test('increments by compare-and-set and rejects other new calls until an upgrade is finished', () =>
   withLab(3, async (lab) => {
     const leader = await upgraded(lab);
     const { store } = lab.follower(leader);
     assert.equal(await Promise.all([store.increment('n'), store.increment('n', { ttlMs: 60_000 })]), [1, 2]);
-    assert.match((await failureOf(store.increment('n'))).message, 'the key expires');
+    assert.match((await failureOf(store.increment('n'))).message, 'cannot keep the key');
     const newCalls = [
       () => store.increment('n', { ttlMs: 5, keepTtl: true }),
       () => store.put('n', '1', { keepTtl: true }),
@@ -121,7 +121,7 @@ test('an upgraded cluster counts by compare-and-set, and refuses the rest until 
     for (const call of newCalls) assert.is(await codeOf(call), 'fine');
   }));
 
-test('an upgraded single node keeps its way back through increments, and gives it up for a new call', () =>
+test('keeps a single node downgradable after increments, but not after a call that needs the upgrade', () =>
   withLab(1, async (lab) => {
     const node = await upgraded(lab);
     assert.is(await node.store.increment('n'), 1);

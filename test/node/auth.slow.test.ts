@@ -46,7 +46,7 @@ const USERS: AuthRequest[] = [
 ];
 const ENABLE_AUTH_REQUESTS: AuthRequest[] = [...USERS, { type: 'enable' }];
 
-test('on every node: nobody without a name, each within their rights, root everything', async () => {
+test('rejects anonymous calls, limits users to their permissions and allows root, on every node', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();
@@ -103,7 +103,7 @@ test('on every node: nobody without a name, each within their rights, root every
   }
 });
 
-test('users and roles are shown to root, and to the users themselves', async () => {
+test('shows a user and its roles only to root and to that user', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { service } = lab.node(1).node;
@@ -148,7 +148,7 @@ test('users and roles are shown to root, and to the users themselves', async () 
   }
 });
 
-test('a watch outlives its token, whoever else gets other rights meanwhile', async () => {
+test("keeps a watch running when its token expires or other users' permissions change", async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { node, ports } = lab.node(1);
@@ -176,7 +176,7 @@ test('a watch outlives its token, whoever else gets other rights meanwhile', asy
   }
 });
 
-test('another password, another user of the name, or a token too old: authenticate again', async () => {
+test('requires a new login when the password changed, the user was recreated or the token expired', async () => {
   const lab = await ClusterLab.start(1, { node: { tokenTtlMs: 60_000 } });
   try {
     const { node, ports } = lab.node(1);
@@ -213,7 +213,7 @@ test('another password, another user of the name, or a token too old: authentica
   }
 });
 
-test('writes go on while rights that do not concern them change', async () => {
+test('accepts writes while unrelated permissions change', async () => {
   const lab = await ClusterLab.start(3);
   try {
     await applyAuthChanges(lab.node(1).node.service, ...ENABLE_AUTH_REQUESTS);
@@ -241,7 +241,7 @@ test('writes go on while rights that do not concern them change', async () => {
   }
 });
 
-test('a watch ends when its right ends, before anything that comes after is delivered', async () => {
+test('cancels a watch before any later event when its permission is revoked', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { service } = lab.node(1).node;
@@ -287,7 +287,7 @@ test('a watch ends when its right ends, before anything that comes after is deli
   }
 });
 
-test('passwords are neither in the log nor in what is captured', async () => {
+test('keeps plain passwords out of the Raft log and the state snapshot', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { service } = lab.node(1).node;

@@ -42,11 +42,11 @@ async function revokeDuringWatch(backWhenFresh: boolean): Promise<{ code: string
   return { code, cancelled };
 }
 
-test('a watch whose right is gone is refused', async () => {
+test('fails a watch when its permission was revoked', async () => {
   assert.is((await revokeDuringWatch(false)).code, 'PERMISSION_DENIED');
 });
 
-test('a watch at a node that is behind, and whose right is there again, is sent elsewhere', async () => {
+test('ends a watch with UNAVAILABLE when a lagging node has not seen its permission restored', async () => {
   assert.is((await revokeDuringWatch(true)).code, 'UNAVAILABLE');
 });
 

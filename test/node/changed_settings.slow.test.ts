@@ -161,7 +161,7 @@ async function assertMatches(store: Store, model: ReadonlyMap<string, string>, w
   assert.is(count, model.size, where);
 }
 
-test('has two values for every setting, or a reason why it stays', () => {
+test('the settings test has two values for every setting, or a reason to skip it', () => {
   const unchanged = CHANGING.filter((setting) => valuesOf(setting)[0] === valuesOf(setting).at(-1));
   assert.equal(unchanged.map(fullName), []);
   const names = knownSettings().flatMap((setting) => [setting.section, fullName(setting)]);
@@ -171,7 +171,7 @@ test('has two values for every setting, or a reason why it stays', () => {
   );
 });
 
-test('keeps its data and takes writes when every setting changes between starts', async () => {
+test('keeps the data and accepts writes when every setting changes between restarts', async () => {
   const random = seeded(firstSeed());
   const model = new Map<string, string>();
   for (let start = 0; start < scaledBudget(24); start++) {

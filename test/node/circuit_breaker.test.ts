@@ -9,7 +9,7 @@ import type { Transport } from '../../transports/transport.ts';
 import { test } from '../suite.ts';
 import { turns } from '../waiting.ts';
 
-test('five time-outs in a row open it for a second; then one call at a time finds out', () => {
+test('opens the circuit breaker for a second after five timeouts, then allows one probe at a time', () => {
   let nowMs = 0;
   const breaker = new CircuitBreaker(() => nowMs);
   for (let i = 0; i < 5; i++) {
@@ -40,7 +40,7 @@ test('five time-outs in a row open it for a second; then one call at a time find
   assert.ok(breaker.allowsCall(2), 'in a row');
 });
 
-test('a peer that does not answer is spared further calls until it answers, or its connection is lost', async () => {
+test('stops calling an unresponsive peer until it answers or its connection is lost', async () => {
   let nowMs = 0;
   const sent: Uint8Array[] = [];
   const transport: Pick<Transport, 'send'> = {
@@ -87,7 +87,7 @@ test('a peer that does not answer is spared further calls until it answers, or i
   assert.is(await after, 'UNAVAILABLE true');
 });
 
-test('treats a peer as not tracing when its status is not JSON', async () => {
+test('treats a peer as having tracing off when its status response is not JSON', async () => {
   let request: Uint8Array = new Uint8Array(0);
   const transport: Pick<Transport, 'send'> = {
     send: (_peer, parts) => {

@@ -27,7 +27,7 @@ function limitFreeSpace(disk: MemoryDisk, leftBytes: number): void {
   disk.capacityBytes = disk.usedBytes() + leftBytes;
 }
 
-test('a leader whose disk is full hands over to a node that has room, and catches up when it has some', async () => {
+test("transfers leadership when the leader's disk is full, and catches up once space is free", async () => {
   const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
   try {
     const full = await lab.leader();
@@ -55,7 +55,7 @@ test('a leader whose disk is full hands over to a node that has room, and catche
   }
 });
 
-test('where most disks are full only deletes are taken, also by a leader that has room, until there is room again', async () => {
+test('accepts only deletes while a majority of disks is full, even when the leader has space', async () => {
   const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
   try {
     const leader = await lab.leader();

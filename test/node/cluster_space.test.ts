@@ -35,7 +35,7 @@ async function setUpLeader(voters: number, isFull: boolean, health: Record<numbe
   return { room, transfers, pass: (ms: number) => (nowMs += ms) };
 }
 
-test('writes are held back only where most voters are known to be full', async () => {
+test('blocks writes only when a majority of voters is known to be out of disk space', async () => {
   for (const [isFull, health, isShort] of [
     [false, {}, false],
     [false, { 2: 'NO_SPACE' }, false],
@@ -53,12 +53,12 @@ test('writes are held back only where most voters are known to be full', async (
     );
 });
 
-test('a full leader hands over to the node with room that has most of the log', async () => {
+test('transfers leadership from a full disk to the most up-to-date node with free space', async () => {
   assert.equal((await setUpLeader(5, true, { 2: 'ok', 3: 'ok', 4: 'NO_SPACE' })).transfers, [3]);
   assert.equal((await setUpLeader(5, false, { 2: 'ok', 3: 'ok' })).transfers, []);
 });
 
-test('what a node found while it led before says nothing', async () => {
+test("discards the peers' disk space reports from an earlier term of leadership", async () => {
   const { room, pass } = await setUpLeader(3, false, { 2: 'NO_SPACE', 3: 'NO_SPACE' });
   assert.ok(room.quorumLacksSpace);
   pass(5_000);

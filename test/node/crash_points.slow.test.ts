@@ -205,7 +205,7 @@ async function runPowerCut(
 const abbreviateEntry = ([key, value]: [string, string]): string =>
   `${key}=${value.slice(0, 8)}#${value.length}`;
 
-test('a power cut at any operation of the disk loses nothing that was acknowledged', async () => {
+test('loses no acknowledged write when the power fails at any disk operation', async () => {
   const total = await cutPowerAt(Number.MAX_SAFE_INTEGER, 0, 'none', 1);
   assert.ok(total > 150, `${total} operations: too few to show anything`);
   const tryStart = performance.now();
@@ -231,7 +231,7 @@ test('a power cut at any operation of the disk loses nothing that was acknowledg
   if (process.env['KVORUM_VERBOSE'] !== undefined) console.log(`${runs} power cuts over ${total} operations`);
 });
 
-test('the work that is cut short covers flushes to the tree, log cuts and compaction', async () => {
+test('the power cut workload covers flushes, log truncation and compaction', async () => {
   const disk = new MemoryDisk();
   const lab = ClusterLab.create(1, CONFIG, SPEEDUP);
   lab.disks.set(1, disk);

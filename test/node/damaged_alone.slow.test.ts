@@ -14,7 +14,7 @@ const MIB = 1024 * 1024;
 const textOf = (i: number): string => `<value ${i}>`.padEnd(2_000, '.');
 
 for (const durability of ['os', 'fsync'] as const) {
-  test(`a write that meets damage is refused, and the store goes on, also after it was opened again (${durability})`, async () => {
+  test(`rejects a write that hits corruption and keeps running, also after a reopen (${durability})`, async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-alone-'));
     const config = { storage: { durability, memtableSizeBytes: MIB, blockCacheBytes: 0 } } as const;
     try {

@@ -108,7 +108,7 @@ async function filesBelow(disk: MemoryDisk, path: string): Promise<string[]> {
 }
 
 for (const [what, harm] of Object.entries(CORRUPTIONS)) {
-  test(`a member with ${what} damaged starts, takes part, and is filled from another node`, async () => {
+  test(`restores a member from a peer when it starts with corrupt data (${what})`, async () => {
     const lab = await startWithData(3);
     try {
       const node = lab.follower(await lab.leader());
@@ -145,7 +145,7 @@ for (const [what, harm] of Object.entries(CORRUPTIONS)) {
     }
   });
 
-  test(`a node alone with ${what} damaged refuses to start, says where, and touches nothing`, async () => {
+  test(`refuses to start a corrupt single node, names the file and changes nothing (${what})`, async () => {
     const lab = await startWithData(1);
     try {
       const disk = lab.disks.get(1)!;
@@ -168,7 +168,7 @@ for (const [what, harm] of Object.entries(CORRUPTIONS)) {
   });
 }
 
-test('a node that loses its power while its tree is being filled goes on with that after the next start', async () => {
+test('resumes restoring corrupt data from a peer after a power loss', async () => {
   const lab = await startWithData(3);
   try {
     const node = lab.follower(await lab.leader());
@@ -198,7 +198,7 @@ test('a node that loses its power while its tree is being filled goes on with th
   }
 });
 
-test('a member whose log was never cut applies it anew when its manifest is damaged', async () => {
+test('replays the whole Raft log when the manifest is corrupt and the log was never truncated', async () => {
   const lab = await ClusterLab.start(3, {
     ...CONFIG,
     storage: { ...CONFIG.storage, logRetainBytes: 64 * 1024 * KIB },

@@ -15,7 +15,7 @@ useVirtualTime();
 
 const MIB = 1024 * 1024;
 
-test('a key with a time to live goes after its time, one that was touched or written anew stays', async () => {
+test('expires a key after its TTL unless it was touched or rewritten', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const { store } = await lab.leader();
@@ -40,7 +40,7 @@ test('a key with a time to live goes after its time, one that was touched or wri
   }
 });
 
-test('expiry goes on under the next leader', async () => {
+test('continues to expire keys after a leader change', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const { id, store } = await lab.leader();
@@ -56,7 +56,7 @@ test('expiry goes on under the next leader', async () => {
   }
 });
 
-test('a watch on a follower sees every change once, in order, also from the past', async () => {
+test('delivers past and new events once and in order to a watch on a follower', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();
@@ -89,7 +89,7 @@ test('a watch on a follower sees every change once, in order, also from the past
   }
 });
 
-test('a watcher that reads slowly loses nothing and keeps memory bounded', async () => {
+test('loses no event and bounds memory when a watcher reads slowly', async () => {
   const lab = await ClusterLab.start(1, { node: { maxWatchQueueBytes: 64 * 1024 } });
   try {
     const { store } = await lab.leader();
@@ -116,7 +116,7 @@ test('a watcher that reads slowly loses nothing and keeps memory bounded', async
   }
 });
 
-test('a watch from a compacted revision ends with COMPACTED', async () => {
+test('ends a watch with COMPACTED when it starts at a compacted revision', async () => {
   const lab = await ClusterLab.start(1, { node: { historyRevisions: 20 } });
   try {
     const { store, node } = await lab.leader();
@@ -132,7 +132,7 @@ test('a watch from a compacted revision ends with COMPACTED', async () => {
   }
 });
 
-test('a scan that has come whole holds no history back, one that has pages to come does', async () => {
+test('holds back compaction for a scan only while it has pages left to fetch', async () => {
   const lab = await ClusterLab.start(1, { node: { historyRevisions: 20 } });
   try {
     const { store, node } = await lab.leader();
@@ -157,7 +157,7 @@ test('a scan that has come whole holds no history back, one that has pages to co
   }
 });
 
-test('a watch goes on without a gap on a node that was brought forward by a snapshot', async () => {
+test('continues a watch without a gap when its node installs a snapshot', async () => {
   const lab = await ClusterLab.start(3, {
     storage: {
       memtableSizeBytes: MIB,
@@ -199,7 +199,7 @@ test('a watch goes on without a gap on a node that was brought forward by a snap
   }
 });
 
-test('a repeated write of a session is applied once, through whichever node it comes, also after a crash of the leader', async () => {
+test('applies a retried write once, through any node and after a leader crash', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();

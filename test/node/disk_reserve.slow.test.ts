@@ -55,7 +55,7 @@ async function reserveFileBytes(lab: ClusterLab): Promise<number> {
 }
 
 for (const restarted of [false, true]) {
-  test(`deletes heal a full disk${restarted ? ', also after a restart' : ''}`, async () => {
+  test(`recovers from a full disk when keys are deleted${restarted ? ', also after a restart' : ''}`, async () => {
     const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
     try {
       const count = await fill(lab);
@@ -96,7 +96,7 @@ for (const restarted of [false, true]) {
   });
 }
 
-test('a node starts on a full disk with the help of its reserve', async () => {
+test('starts a node on a full disk by releasing its reserved disk space', async () => {
   const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
   try {
     for (let i = 0; i < 300; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));
@@ -114,7 +114,7 @@ test('a node starts on a full disk with the help of its reserve', async () => {
   }
 });
 
-test('a store that is small keeps no reserve', async () => {
+test('reserves no disk space when the store is small', async () => {
   const lab = await ClusterLab.start(1, CONFIG, new Map(), SPEEDUP);
   try {
     for (let i = 0; i < 20; i++) await lab.node(1).store.put(keyOf(i), 'x'.repeat(40 * KIB));

@@ -68,7 +68,7 @@ async function names(disk: MemoryDisk): Promise<string[]> {
 }
 
 for (const rule of ['killed', ...LOSS_RULES] as const) {
-  test(`a process that ended while the reserve was made, at any point, leaves a store that takes writes (${rule})`, async () => {
+  test(`accepts writes after a crash at any point of creating the disk reserve file (${rule})`, async () => {
     let ended = 0;
     for (let at = 1; ; at++) {
       const disk = await newDisk();
@@ -89,7 +89,7 @@ for (const rule of ['killed', ...LOSS_RULES] as const) {
   });
 }
 
-test('an empty reserve refuses writes only while there is no room for another', async () => {
+test('rejects writes after the disk reserve is spent only until there is space to refill it', async () => {
   const disk = await newDisk();
   const full = { is: false };
   const first = createReserve(disk, full);
@@ -109,7 +109,7 @@ test('an empty reserve refuses writes only while there is no room for another', 
   assert.is((await disk.readFile(RESERVE)).length, 6 * MIB);
 });
 
-test('the reserve shrinks with the store', async () => {
+test('shrinks the reserved disk space when the store shrinks', async () => {
   const disk = await newDisk();
   const data = { bytes: 64 * MIB };
   const life = createReserve(disk, { is: false }, 0, { dataBytes: () => data.bytes });
@@ -124,7 +124,7 @@ test('the reserve shrinks with the store', async () => {
   assert.equal(life.changes, []);
 });
 
-test('a reserve that could not be written leaves no part of it', async () => {
+test('leaves no partial disk reserve file when writing it fails', async () => {
   const disk = await newDisk();
   const life = createReserve(disk);
   disk.failSync(1);
@@ -136,7 +136,7 @@ test('a reserve that could not be written leaves no part of it', async () => {
   assert.equal(life.changes, []);
 });
 
-test('writes that could make the store larger end while there is room to work free, and go on when there is more', async () => {
+test('rejects growing writes while space remains for compaction, and resumes when more is free', async () => {
   const disk = await newDisk();
   const life = createReserve(disk, { is: false }, 0);
   disk.capacityBytes = 5.5 * MIB;
@@ -157,7 +157,7 @@ test('writes that could make the store larger end while there is room to work fr
   assert.equal(await names(disk), []);
 });
 
-test('keeps reclaiming while the store is busy, until ten seconds bring no space', async () => {
+test('keeps reclaiming disk space in a busy store until ten seconds free nothing', async () => {
   const disk = await newDisk();
   const life = createReserve(disk, { is: false }, 0, { isBusy: () => true });
   disk.capacityBytes = 2 * MIB;
@@ -169,7 +169,7 @@ test('keeps reclaiming while the store is busy, until ten seconds bring no space
   assert.equal([life.diskReserve.isReclaiming, life.changes], [false, [true]]);
 });
 
-test('the room is measured by what is written, and writes wait for a measure that is late', async () => {
+test('rechecks free disk space by the bytes written, and holds writes when the check is late', async () => {
   const disk = await newDisk();
   const written = { appliedBytes: 0 };
   const gate = new SpaceGate();
@@ -192,7 +192,7 @@ test('the room is measured by what is written, and writes wait for a measure tha
   assert.is(diskReserve.released, true);
 });
 
-test('writes wait for a measure where more was written than the last one allows', async () => {
+test('holds writes for a new disk space check when they exceed the last measured space', async () => {
   const written = { appliedBytes: 0 };
   const gate = new SpaceGate();
   const { diskReserve } = createReserve(await newDisk(), { is: false }, 0, {

@@ -33,7 +33,7 @@ async function newDisk(): Promise<MemoryDisk> {
 
 const open = (disk: MemoryDisk): Promise<EpochRecord> => EpochRecord.open(disk, 'node', IDENTITY);
 
-test('an epoch goes on until it is confirmed, over any number of starts', async () => {
+test("reuses a node's startup epoch across restarts until it is confirmed", async () => {
   const disk = await newDisk();
   let record = await open(disk);
   assert.ok(record.founding);
@@ -55,7 +55,7 @@ test('an epoch goes on until it is confirmed, over any number of starts', async 
   assert.is.not(record.own.mark, first.mark);
 });
 
-test('a peer is accepted with a later epoch or with the one that is known, and with no other, after a crash too', async () => {
+test('accepts a peer only with its known startup epoch or a later one, also after a crash', async () => {
   const disk = await newDisk();
   let record = await open(disk);
   assert.ok(await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration));
@@ -69,7 +69,7 @@ test('a peer is accepted with a later epoch or with the one that is known, and w
   assert.ok(await record.acceptPeerEpoch(2, { number: 9, mark: 'cc' }, configuration));
 });
 
-test('peers that were removed are forgotten', async () => {
+test('forgets the startup epochs of removed peers', async () => {
   const disk = await newDisk();
   const record = await open(disk);
   await record.acceptPeerEpoch(2, { number: 5, mark: 'aa' }, configuration);
@@ -82,7 +82,7 @@ test('peers that were removed are forgotten', async () => {
   );
 });
 
-test('on a full disk a member goes on under its last epoch, and a cluster is not founded', async () => {
+test("keeps a member's last startup epoch and refuses to bootstrap when the disk is full", async () => {
   const disk = await newDisk();
   disk.capacityBytes = disk.usedBytes();
   const founder = await open(disk);
@@ -105,7 +105,7 @@ test('on a full disk a member goes on under its last epoch, and a cluster is not
   );
 });
 
-test('a flipped bit anywhere in epochs.json is found, or changes nothing', async () => {
+test('detects any flipped bit in epochs.json that changes its content', async () => {
   const disk = await newDisk();
   const record = await open(disk);
   await record.begin(random);
@@ -120,7 +120,7 @@ test('a flipped bit anywhere in epochs.json is found, or changes nothing', async
   }
 });
 
-test('`kvorum check` finds a damaged record, and says that a directory must not be used any more', async () => {
+test('`kvorum check` reports a corrupt epochs.json and a data directory marked unusable', async () => {
   const disk = new MemoryDisk();
   const config = parseConfig({});
   const ports = realPorts();

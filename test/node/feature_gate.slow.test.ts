@@ -45,7 +45,7 @@ function answerAsRelease010({ node }: LabNode): () => void {
   };
 }
 
-test('a new cluster uses what is new at once, and writes nothing before', () =>
+test('enables new features in a new cluster on first use and writes nothing earlier', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const { node } = lab.follower(leader);
@@ -66,7 +66,7 @@ test('a new cluster uses what is new at once, and writes nothing before', () =>
     assert.equal(keys, ['a'], 'nobody sees the level');
   }));
 
-test('an upgraded cluster waits for its finish, and a member of an earlier release is named', () =>
+test('keeps new features off until an upgrade is finished, and names members on an old release', () =>
   withLab(3, async (lab) => {
     for (const id of [1, 2, 3]) await restartWithoutReleaseFile(lab, id);
     const leader = await lab.leader();
@@ -94,7 +94,7 @@ test('an upgraded cluster waits for its finish, and a member of an earlier relea
     );
   }));
 
-test('after the finish a member of an earlier release is kept out until it is upgraded', async () => {
+test('rejects a member on an old release after the cluster upgrade is finished', async () => {
   const lab = await ClusterLab.start(3, {}, new Map(), SPEEDUP);
   try {
     const leader = await lab.leader();

@@ -9,7 +9,7 @@ import { test } from '../suite.ts';
 
 const PROGRAM = fileURLToPath(new URL('./files_of_a_put.js', import.meta.url));
 
-test('runs code in fewer than 60 files when an embedded store takes a put with fsync', () => {
+test('executes fewer than 60 source files when an embedded store handles a put with fsync', () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-put-'));
   try {
     const env = { ...process.env, NODE_V8_COVERAGE: '' };

@@ -8,12 +8,12 @@ import { test } from '../suite.ts';
 const MIB = 1024 * 1024;
 const config = parseConfig({});
 
-test('on a disk with room for many pieces the settings hold', async () => {
+test('keeps the configured storage sizes when the disk is large', async () => {
   assert.is(await fitToDisk(new MemoryDisk(), 'data', config), config);
   assert.is(await fitToDisk(new MemoryDisk({ capacityBytes: 2048 * MIB }), 'data', config), config);
 });
 
-test('on a small disk pieces are small, whatever of it the store has filled already', async () => {
+test('shrinks the storage file sizes on a small disk, regardless of how full the store is', async () => {
   const disk = new MemoryDisk({ capacityBytes: 320 * MIB });
   const empty = await fitToDisk(disk, 'data/store', config);
   assert.is(largestUnitBytes(empty.storage), 10 * MIB);
@@ -23,7 +23,7 @@ test('on a small disk pieces are small, whatever of it the store has filled alre
   assert.equal(await fitToDisk(disk, 'data/store', config), empty);
 });
 
-test('pieces become neither larger than they were set, nor smaller than is useful', () => {
+test('keeps disk-adjusted storage sizes between a useful minimum and the configured value', () => {
   const small = {
     ...config.storage,
     memtableSizeBytes: 2 * MIB,

@@ -63,7 +63,7 @@ function withFiles(path: string, files: readonly string[]): string {
 
 const newFolder = (): string => mkdtempSync(join(root, 'case-'));
 
-test('names the other database and writes nothing', async () => {
+test('refuses a directory that holds another database, names it and writes nothing', async () => {
   for (const [what, files, folder = ''] of FOREIGN) {
     const path = withFiles(newFolder(), files);
     const before = readdirSync(path, { recursive: true });
@@ -73,7 +73,7 @@ test('names the other database and writes nothing', async () => {
   }
 });
 
-test('creates a store beside harmless files, and in a new folder of any directory', async () => {
+test('creates a store next to harmless files, or in a new subdirectory of any directory', async () => {
   const harmless = ['lost+found/', '.DS_Store', 'notes.db=text', 'member/list.csv', 'CURRENT', 'raft/'];
   const path = withFiles(newFolder(), harmless);
   if (process.platform !== 'win32') execFileSync('mkfifo', [join(path, 'pipe')]);

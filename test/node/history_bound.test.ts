@@ -53,7 +53,7 @@ function emptiedEngine(): Engine {
   return engineOf(history, 4_000 * MIB);
 }
 
-test('history takes as much as the live data, at least 128 MiB, or what was set', () => {
+test('limits history to the size of the live data, at least 128 MiB, unless a size is set', () => {
   const small = engineWith(1_001 * MIB);
   assert.is(oldestOfOld(small, RULES, UNLIMITED_SPACE), 872);
   assert.is(oldestOfOld(engineWith(1_500 * MIB), RULES, UNLIMITED_SPACE), 500);
@@ -62,14 +62,14 @@ test('history takes as much as the live data, at least 128 MiB, or what was set'
   assert.is(oldestOfOld(small, { ...RULES, historyBytes: 2_000 * MIB }, UNLIMITED_SPACE), 0);
 });
 
-test('history takes a third of the room that is left at most', () => {
+test('limits history to a third of the free disk space', () => {
   const engine = engineWith(3_000 * MIB);
   assert.is(oldestOfOld(engine, RULES, 1_500 * MIB), 500);
   assert.is(oldestOfOld(engine, { ...RULES, historyBytes: 2_000 * MIB }, 300 * MIB), 900);
   assert.is(oldestOfOld(engine, RULES, 0), 1_000);
 });
 
-test('the bound holds beside the other rules; without any rule all stays', () => {
+test('combines the history size limit with other retention rules, and keeps all without any', () => {
   const store = { revision: 1_000, compactRevision: 0, revisionAt: () => undefined };
   const target = (rules: typeof RULES & { historyBytes?: number }): number =>
     compactTarget(store, rules, 0, false, Number.POSITIVE_INFINITY, 600);
@@ -80,7 +80,7 @@ test('the bound holds beside the other rules; without any rule all stays', () =>
   assert.is(target({ historyRevisions: 0, historyHours: 0 }), 0);
 });
 
-test('keeps the last five minutes up to 1 GiB when no size is set', () => {
+test('keeps the last five minutes of history, up to 1 GiB, when no size is set', () => {
   assert.is(oldestAfter(0, engineWith(1_001 * MIB), RULES, UNLIMITED_SPACE), 700);
   assert.is(oldestAfter(4 * MINUTE_MS, engineWith(1_001 * MIB), RULES, UNLIMITED_SPACE), 872);
   assert.is(oldestAfter(0, engineWith(8_001 * MIB, 8 * MIB), RULES, UNLIMITED_SPACE), 872);
@@ -89,14 +89,14 @@ test('keeps the last five minutes up to 1 GiB when no size is set', () => {
   assert.is(oldestAfter(0, engineWith(1_001 * MIB), limited, UNLIMITED_SPACE), 990);
 });
 
-test('keeps five minutes of revisions unless the count is set below its default', () => {
+test('keeps five minutes of revisions unless the retained count is set below its default', () => {
   const store = { revision: 900_000, compactRevision: 0, revisionAt: (ms: number) => ms };
   const target = (historyRevisions: number): number =>
     compactTarget(store, { historyRevisions, historyHours: 0 }, 900_000, false, Number.POSITIVE_INFINITY);
   assert.equal([1_000, 100_000, 500_000].map(target), [899_000, 600_000, 400_000]);
 });
 
-test('keeps deleted data for an hour while the disk has ample space', () => {
+test('keeps deleted data in the history for an hour while the disk has ample space', () => {
   const engine = emptiedEngine();
   assert.is(oldestAfter(59 * MINUTE_MS, engine, RULES, 1_000 * MIB), 0);
   assert.is(oldestAfter(60 * MINUTE_MS, engine, RULES, UNLIMITED_SPACE), 1_000);
@@ -115,7 +115,7 @@ test('bounds the history of a queue that deletes as much as it inserts', () => {
   assert.is(oldestAfter(10 * MINUTE_MS, engineOf(history, 1_000 * MIB), RULES, UNLIMITED_SPACE), 871);
 });
 
-test('keeps the last hour of the history that a restart finds', () => {
+test('keeps the last hour of existing history after a restart', () => {
   const history = new HistorySizeEstimator();
   history.begin(0, 1_000, 8_000 * MIB, MIB);
   const engine = engineOf(history, 8_000 * MIB);

@@ -32,7 +32,7 @@ async function logBytes(lab: ClusterLab): Promise<number> {
   return bytes;
 }
 
-test('a store that only grows is flushed again and again: its log stays short', async () => {
+test('keeps the Raft log short by flushing regularly when the store only grows', async () => {
   const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
   try {
     const { store } = await lab.leader();
@@ -51,7 +51,7 @@ test('a store that only grows is flushed again and again: its log stays short', 
   }
 });
 
-test('a flush that found no room is made when there is some, without any write: else the log could never be cut', async () => {
+test('retries a flush when disk space becomes free, even without new writes', async () => {
   const lab = await ClusterLab.start(1, { storage: STORAGE }, new Map(), SPEEDUP);
   try {
     const { store } = await lab.leader();
@@ -82,7 +82,7 @@ test('a flush that found no room is made when there is some, without any write: 
   }
 });
 
-test('a follower that was quiet for a moment keeps its place in the log; one that is silent for long does not', () => {
+test('retains log entries for a briefly silent follower, but not for a long-silent one', () => {
   const peers = [
     { id: 2, match: 40, next: 41, state: 'replicate', recentlyActive: true },
     { id: 3, match: 70, next: 71, state: 'replicate', recentlyActive: true },

@@ -37,7 +37,7 @@ async function readOrCorrupt(disk: MemoryDisk): Promise<'same' | 'corrupt'> {
   }
 }
 
-test('a flipped bit anywhere in node.json is found, or changes nothing', async () => {
+test('detects any flipped bit in node.json that changes its content', async () => {
   const disk = await diskWithIdentity();
   const { length } = await disk.readFile(FILE);
   let found = 0;
@@ -52,7 +52,7 @@ test('a flipped bit anywhere in node.json is found, or changes nothing', async (
   assert.is(await readOrCorrupt(disk), 'same');
 });
 
-test('a node.json that was cut off or overwritten is found', async () => {
+test('detects a truncated or overwritten node.json', async () => {
   const whole = await diskWithIdentity();
   const { length } = await whole.readFile(FILE);
   for (let sizeBytes = 0; sizeBytes < length - 1; sizeBytes++) {
@@ -67,7 +67,7 @@ test('a node.json that was cut off or overwritten is found', async () => {
   }
 });
 
-test('one that was written without a checksum is read', async () => {
+test('reads a node.json that was written without a checksum', async () => {
   const disk = await diskWithIdentity();
   const text = new TextDecoder().decode(await disk.readFile(FILE));
   const { checksum, ...rest } = JSON.parse(text);
@@ -78,7 +78,7 @@ test('one that was written without a checksum is read', async () => {
   assert.is(await readOrCorrupt(disk), 'same');
 });
 
-test('a directory made with the tree in memory is refused, with what to do about it', async () => {
+test('rejects a data directory created with the in-memory engine and suggests a remedy', async () => {
   const disk = await diskWithIdentity();
   const text = new TextDecoder().decode(await disk.readFile(FILE));
   await disk.remove(FILE);
@@ -90,7 +90,10 @@ test('a directory made with the tree in memory is refused, with what to do about
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
     assert.is(error.code, 'TREE_UNAVAILABLE');
-    assert.match(error.message, /^node was made with the tree "memory".*join again with an empty directory/);
+    assert.match(
+      error.message,
+      /^node was created with the storage backend "memory".*join again with an empty directory/,
+    );
     assert.is(error.details['tree'], 'memory');
   }
 });

@@ -54,7 +54,7 @@ async function writeUntilTruncated(lab: ClusterLab, leader: LabNode, round: numb
   );
 }
 
-test('a power cut at any operation of an installation leaves a follower that catches up to the same state', async () => {
+test('a follower catches up after a power cut at any step of a snapshot installation', async () => {
   const lab = await ClusterLab.start(3, CONFIG, new Map(), 20);
   try {
     const leader = await lab.leader();

@@ -10,7 +10,7 @@ import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
-test('a node that catches up slowly reports itself as a learner, and is promoted in the end', async () => {
+test('reports a slowly joining node as a learner and promotes it once it has caught up', async () => {
   const lab = await ClusterLab.start(1, { raft: { maxAppendBytes: 65_536, maxInflightBytes: 65_536 } });
   try {
     const leader = await lab.leader();
@@ -37,7 +37,7 @@ test('a node that catches up slowly reports itself as a learner, and is promoted
   }
 });
 
-test('a node that catches up slowly keeps a leader that its configuration does not list yet', async () => {
+test('a slowly joining node follows a leader that its configuration does not list yet', async () => {
   const lab = await ClusterLab.start(1, { raft: { maxAppendBytes: 65_536, maxInflightBytes: 65_536 } });
   try {
     const founder = await lab.leader();

@@ -8,7 +8,7 @@ import { KeyExpiry, type KeyExpiryOptions } from '../../src/node/background/expi
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { test } from '../suite.ts';
 
-test('a key that an alarm has kept is deleted once the alarm is cleared', async () => {
+test('deletes an expired key once the alarm that blocked its deletion is cleared', async () => {
   const key = Uint8Array.of(1, 97);
   let row: Uint8Array | undefined = expiryRowKey(1_000, key);
   let nowMs = 2_000;

@@ -15,7 +15,7 @@ useVirtualTime();
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-test('a command of the maximum size is replicated, survives a crash, and the largest values go through a snapshot', async () => {
+test('replicates a maximum-size command, keeps it in a crash and snapshots the largest values', async () => {
   const lab = await ClusterLab.start(
     3,
     { storage: { checkpointLogBytes: 8 * MIB, logRetainBytes: 0 } },
@@ -52,7 +52,7 @@ test('a command of the maximum size is replicated, survives a crash, and the lar
   }
 });
 
-test('one delete of as many keys as are allowed is applied everywhere, through a memtable that is smaller', async () => {
+test('applies a maximum-size range delete on every node when it exceeds the memtable size', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();

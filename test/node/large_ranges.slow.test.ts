@@ -48,7 +48,7 @@ async function collectRejections({ store }: LabNode): Promise<string[]> {
   return words;
 }
 
-test('what is too much is refused in the same words by every node, before and after starts with nothing in memory', async () => {
+test('rejects an oversized range request with the same error on every node, also after restarts', async () => {
   const lab = await ClusterLab.start(3, {
     limits: { maxDeleteRangeKeys: 200, maxCommandBytes: 64 * KIB, maxValueBytes: 16 * KIB, maxKeyBytes: KIB },
     storage: { memtableSizeBytes: 1024 * KIB },

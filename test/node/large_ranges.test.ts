@@ -17,7 +17,7 @@ async function fill(store: Store, from: number, to: number): Promise<void> {
   }
 }
 
-test('counts and list pages equal a scan of their revision while keys come and go', async () => {
+test('returns counts and list pages that match a scan of their revision during writes', async () => {
   await using store = await open({ memory: true });
   await fill(store, 0, 9_000);
   const random = seeded(1);
@@ -57,7 +57,7 @@ test('counts and list pages equal a scan of their revision while keys come and g
   }
 });
 
-test('a second count, and the next page of a list, read only their own records', () =>
+test('does not rescan the range for a repeated count or the next page of a list', () =>
   withLab(1, async (lab) => {
     const { store, node } = await lab.leader();
     await fill(store, 0, 9_000);
@@ -78,7 +78,7 @@ test('a second count, and the next page of a list, read only their own records',
     assert.is(asked, 12);
   }));
 
-test('the least recently used count is forgotten, and so is one whose counting failed', () => {
+test('evicts a cached range count when it is least recently used or its counting failed', () => {
   const counts = new RangeCounts();
   const bounds = (n: number) => ({ start: Uint8Array.of(n), end: Uint8Array.of(200) });
   counts.follow(bounds(100), 1)(undefined);
@@ -96,7 +96,7 @@ test('the least recently used count is forgotten, and so is one whose counting f
 });
 
 for (const durability of ['os', 'fsync'] as const)
-  test(`a delete of too many keys is refused in the order of the calls, with durability ${durability}`, async () => {
+  test(`rejects a delete of too many keys in call order with durability ${durability}`, async () => {
     const config = { storage: { durability }, limits: { maxDeleteRangeKeys: 3_000 } };
     await using store = await open({ memory: true, config });
     await fill(store, 0, 3_000);
@@ -110,7 +110,7 @@ for (const durability of ['os', 'fsync'] as const)
     assert.equal([refused, deleted.deleted], ['REQUEST_TOO_LARGE', 3_000]);
   });
 
-test('a single node refuses a delete of too many keys without logging it', () =>
+test('rejects a delete of too many keys on a single node without appending it to the log', () =>
   withLab(1, async (lab) => {
     const { store, node } = await lab.leader();
     const { proposals, config } = node.parts.replication;

@@ -11,7 +11,7 @@ import { test } from '../suite.ts';
 const SECOND = 1_000;
 const LIMITS = { maxEvents: 20_000_000, deadlineMs: 1_000 * SECOND };
 
-test('the node of the highest priority leads whenever it can, and no write fails for it', async () => {
+test('moves leadership to the available node with the highest priority without failing a write', async () => {
   const world = new World({ seed: 3, nodes: 3, config: { raft: { tickMs: 50 } } });
   try {
     for (const [id, priority] of [
@@ -98,7 +98,7 @@ function runPlacement(others: readonly Peer[], ledMs = 40 * SECOND, lookMs = 40 
   return { transfers, ranks: others.map(({ id }) => placement.rank(id)) };
 }
 
-test('only a voter that could lead without anybody noticing is handed leadership', () => {
+test('transfers leadership by priority only to a healthy, up-to-date voter', () => {
   const sound = { id: 3, priority: 2 };
   assert.equal(runPlacement([{ id: 2, priority: 5 }, sound]).transfers, [[30, 2]]);
   for (const unsound of [
@@ -123,7 +123,7 @@ test('only a voter that could lead without anybody noticing is handed leadership
   assert.equal(runPlacement([{ id: 2, health: 'CORRUPT' }, sound, { id: 4, priority: 0 }]).ranks, [0, 3, 1]);
 });
 
-test('a hand-over that fails is tried ever more rarely', () => {
+test('backs off when a leadership transfer keeps failing', () => {
   const { transfers } = runPlacement([{ id: 2, priority: 2 }], 40 * SECOND, 2_000 * SECOND);
   assert.equal(
     transfers.map(([at]) => at),

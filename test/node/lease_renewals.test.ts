@@ -38,7 +38,7 @@ class Fixture {
   }
 }
 
-test('the first goes at once, those that follow together; each gets its own answer', async () => {
+test('sends the first lease renewal at once, batches the next ones and answers each separately', async () => {
   const bench = new Fixture();
   const first = bench.renewals.renew(1n, 5_000);
   bench.pass(0);
@@ -58,7 +58,7 @@ test('the first goes at once, those that follow together; each gets its own answ
   assert.equal(await bench.renewals.renewAll([], 1), []);
 });
 
-test('a batch that is full goes before its time, and only once', async () => {
+test('sends a batch of lease renewals early, and only once, when it is full', async () => {
   const bench = new Fixture();
   const all = (count: number): bigint[] => Array.from({ length: count }, (_, i) => BigInt(i + 1));
   const answers = [bench.renewals.renewAll(all(9_999), 1), bench.renewals.renewAll(all(5), 1)];
@@ -79,7 +79,7 @@ test('a batch that is full goes before its time, and only once', async () => {
   assert.is(await codeOf(bench.renewals.renewAll(all(10_001), 1)), 'REQUEST_TOO_LARGE');
 });
 
-test('a failure reaches all of a batch, and gives their places free; too many are refused', async () => {
+test('fails all lease renewals of a failed batch, and rejects renewals beyond the limit', async () => {
   const bench = new Fixture();
   const waiting: Promise<unknown>[] = [];
   const many = Array.from({ length: 10_000 }, () => 1n);

@@ -37,7 +37,7 @@ async function attach({ node }: LabNode, name: string, lease: bigint): Promise<v
   assert.is(result.type, 'put');
 }
 
-test('a lease ends after its time with its keys; one that is kept alive through a follower stays', async () => {
+test('expires a lease with its keys unless it is kept alive, also through a follower', async () => {
   const lab = await ClusterLab.start(3, LEASES_CONFIG);
   try {
     const leader = await lab.leader();
@@ -86,7 +86,7 @@ test('a lease ends after its time with its keys; one that is kept alive through 
   }
 });
 
-test('renewals survive the death of a leader, and what is due under the next one ends', async () => {
+test('keeps lease renewals and still expires leases when the leader dies', async () => {
   const lab = await ClusterLab.start(3, LEASES_CONFIG);
   try {
     const first = await lab.leader();
@@ -106,7 +106,7 @@ test('renewals survive the death of a leader, and what is due under the next one
   }
 });
 
-test('a lease and its keys are there after a restart, from the tree and the log', async () => {
+test('restores a lease and its keys from the tables and the log after a restart', async () => {
   const lab = await ClusterLab.start(1, LEASES_CONFIG);
   try {
     const node = await lab.leader();
@@ -135,7 +135,7 @@ test('a lease and its keys are there after a restart, from the tree and the log'
   }
 });
 
-test('leases that are not there, and ids that are none, are told', async () => {
+test('reports an unknown lease and rejects an invalid lease id', async () => {
   const lab = await ClusterLab.start(1, LEASES_CONFIG);
   try {
     const { node } = await lab.leader();

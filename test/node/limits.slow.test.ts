@@ -13,7 +13,7 @@ useVirtualTime();
 
 const MIB = 1024 * 1024;
 
-test('a full disk turns writes into NO_SPACE while reads go on, and heals when there is room', async () => {
+test('rejects writes with NO_SPACE and serves reads while the disk is full, then recovers', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { store, node } = await lab.leader();
@@ -45,7 +45,7 @@ test('a full disk turns writes into NO_SPACE while reads go on, and heals when t
   }
 });
 
-test('a follower with a full disk takes in no entries, the others go on, and it catches up when there is room', async () => {
+test('commits without a follower whose disk is full, and catches it up when space is free', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();
@@ -64,7 +64,7 @@ test('a follower with a full disk takes in no entries, the others go on, and it 
   }
 });
 
-test('more bytes than may wait are refused with OVERLOADED, and what was taken is written', async () => {
+test('rejects writes with OVERLOADED past the pending byte limit and applies the accepted ones', async () => {
   const lab = await ClusterLab.start(1, { node: { maxPendingBytes: MIB } });
   try {
     const { store } = await lab.leader();
@@ -87,7 +87,7 @@ test('more bytes than may wait are refused with OVERLOADED, and what was taken i
   }
 });
 
-test('a directory that is open is refused, and free again after the node has stopped', async () => {
+test('refuses to open a data directory in use until its node has stopped', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { store } = await lab.leader();
@@ -104,7 +104,7 @@ test('a directory that is open is refused, and free again after the node has sto
   }
 });
 
-test('a damaged log is refused with file and offset', async () => {
+test('refuses to start and names the file and offset when the log is corrupt', async () => {
   const lab = await ClusterLab.start(1);
   const { store } = await lab.leader();
   for (let i = 0; i < 20; i++) await store.put(`k${i}`, 'v'.repeat(100));
@@ -122,7 +122,7 @@ test('a damaged log is refused with file and offset', async () => {
   );
 });
 
-test('a directory whose identity is missing or belongs to another tree is refused', async () => {
+test('rejects a data directory whose node identity is missing or does not match its data', async () => {
   const lab = await ClusterLab.start(1);
   await (await lab.leader()).store.put('x', '1');
   await lab.stopNode(1);
@@ -139,7 +139,7 @@ test('a directory whose identity is missing or belongs to another tree is refuse
   assert.is(await codeOf(), 'CORRUPT');
 });
 
-test('keys and values beyond the limits are refused on every way in', async () => {
+test('rejects oversized keys and values on every write path', async () => {
   const lab = await ClusterLab.start(1, { limits: { maxKeyBytes: 10, maxValueBytes: 100 } });
   try {
     const { store } = await lab.leader();
@@ -157,7 +157,7 @@ test('keys and values beyond the limits are refused on every way in', async () =
   }
 });
 
-test('the disk in memory says how much is used', async () => {
+test('reports the used bytes of the in-memory disk', async () => {
   const disk = new MemoryDisk();
   const file = await disk.open('f', 'create');
   await file.write([new Uint8Array(1_000)], 0);

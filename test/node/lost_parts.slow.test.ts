@@ -25,7 +25,7 @@ async function createStoppedNode(): Promise<ClusterLab> {
 }
 
 for (const how of ['the directory', 'the files'] as const) {
-  test(`a log of which ${how} went is not begun anew beside the tree`, async () => {
+  test(`refuses to start from the tables alone when the log has lost ${how}`, async () => {
     const lab = await createStoppedNode();
     const disk = lab.disks.get(1)!;
     const log = 'node-1/log';
@@ -52,7 +52,7 @@ async function newestSegment(disk: MemoryDisk, path: string): Promise<string> {
 }
 
 for (const how of ['gone', 'cut to its header', 'cut to nothing'] as const) {
-  test(`a store whose newest log file is ${how} after an orderly stop does not open with older data`, async () => {
+  test(`refuses to open with stale data when the newest log file is ${how} after a clean stop`, async () => {
     const lab = await createStoppedNode();
     const disk = lab.disks.get(1)!;
     const file = await newestSegment(disk, 'node-1');
@@ -69,7 +69,7 @@ for (const how of ['gone', 'cut to its header', 'cut to nothing'] as const) {
   });
 }
 
-test('a member that has lost the end of its log says how it gets back into its cluster', async () => {
+test('explains how to rejoin the cluster when a member has lost the end of its log', async () => {
   const lab = await ClusterLab.start(3);
   const { store } = await lab.leader();
   for (let i = 0; i < 10; i++) await store.put(`k${i}`, 'v');
@@ -85,7 +85,7 @@ test('a member that has lost the end of its log says how it gets back into its c
 });
 
 for (const how of ['the directory', 'the files'] as const) {
-  test(`a tree of which ${how} went is damage where the log has been cut, to the check and to the start`, async () => {
+  test(`reports corruption when the LSM tree has lost ${how} and the log was truncated`, async () => {
     const config = { storage: { logRetainBytes: 0, segmentSizeBytes: 256 * 1024 } };
     const lab = await ClusterLab.start(1, config, new Map(), 50);
     const { store } = lab.node(1);
@@ -112,7 +112,7 @@ for (const how of ['the directory', 'the files'] as const) {
   });
 }
 
-test('a node that died before its log was begun starts', async () => {
+test('starts a node that crashed before its log was created', async () => {
   const lab = ClusterLab.create(1, {}, 1);
   const first = await lab.startNode(1);
   await lab.leader();

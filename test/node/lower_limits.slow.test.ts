@@ -99,7 +99,7 @@ async function assertLimitsEnforced(store: Store): Promise<void> {
   assert.is(await codeOf(store.auth.addRole('dan')), 'REQUEST_TOO_LARGE');
 }
 
-test('a start with lower limits takes nothing back, and refuses what goes beyond them', async () => {
+test('keeps existing data and rejects new excess when restarted with lower limits', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const before = await lab.leader();
@@ -125,7 +125,7 @@ test('a start with lower limits takes nothing back, and refuses what goes beyond
   }
 });
 
-test('nodes with different limits hold the same: those of the leader decide', async () => {
+test("applies the leader's limits on every node when the nodes have different limits", async () => {
   const lab = ClusterLab.create(3, {}, 1);
   try {
     const settings = [

@@ -19,7 +19,7 @@ function servicesOf(lab: ClusterLab): KvService[] {
   return [...lab.nodes.values()].map(({ node }) => node.service);
 }
 
-test('compaction by hand: answers as etcd gives them, from any node, and in the past nothing can be read', () =>
+test('compacts on request through any node, answers as etcd does and rejects older reads', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const { store, node } = lab.follower(leader);
@@ -40,7 +40,7 @@ test('compaction by hand: answers as etcd gives them, from any node, and in the 
     assert.is(await codeOf(watch(6)), 'fine', 'what happened at the compacted revision itself is kept');
   }));
 
-test('hashes are equal on nodes whose trees have dropped more or less, and change with what is stored', () =>
+test('computes equal KV hashes on nodes with different LSM layouts, and new ones after writes', () =>
   withLab(3, async (lab) => {
     const { store, node } = await lab.leader();
     for (let i = 0; i < 300; i++)
@@ -73,7 +73,7 @@ test('hashes are equal on nodes whose trees have dropped more or less, and chang
     assert.ok(hashes.has(then.hash), 'at a revision in the past it is what it was');
   }));
 
-test('a node whose data differ is found out, and nothing is written until somebody has looked', () =>
+test('raises a CORRUPT alarm for a diverged node and rejects writes until it is cleared', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const strange = lab.follower(leader);
@@ -90,7 +90,7 @@ test('a node whose data differ is found out, and nothing is written until somebo
     assert.is(await codeOf(leader.store.put('a', '2')), 'fine');
   }));
 
-test('an alarm raised by hand is seen on every node, and stays until it is cleared', () =>
+test('shows a manually raised alarm on every node until it is cleared', () =>
   withLab(3, async (lab) => {
     const alarm: Alarm = { type: 'nospace', member: 7, byNode: false };
     const leader = await lab.leader();
@@ -107,7 +107,7 @@ test('an alarm raised by hand is seen on every node, and stays until it is clear
     assert.is(await codeOf(next.store.put('a', '1')), 'fine');
   }));
 
-test('the leader takes back an alarm that another node raised for want of room, when it has room itself', () =>
+test('a leader with free disk space clears a NOSPACE alarm raised by another node', () =>
   withLab(3, async (lab) => {
     const { node, store } = await lab.leader();
     await node.service.changeAlarm('raise', { type: 'nospace', member: 9, byNode: true });
@@ -115,7 +115,7 @@ test('the leader takes back an alarm that another node raised for want of room, 
     assert.is(await codeOf(store.put('a', '1')), 'fine');
   }));
 
-test('reads at a time show what was there then', () =>
+test('returns the data as of a given time when a read names a timestamp', () =>
   withLab(1, async (lab) => {
     const { node, store, ports } = await lab.leader();
     const key = storedKey(bytes('a'));
@@ -140,7 +140,7 @@ test('reads at a time show what was there then', () =>
     assert.is(await codeOf((async () => node.service.get(both))()), 'INVALID_ARGUMENT');
   }));
 
-test('who differs: those that do not hold what most hold', () => {
+test('identifies the members whose KV hash differs from that of the majority', () => {
   const member = (id: number, hash: string | undefined): MemberHash => ({
     id,
     hash: hash === undefined ? undefined : { revision: 1, compactRevision: 1, hash, versions: 1 },

@@ -57,7 +57,7 @@ function plantKey({ node }: LabNode, key: string): void {
 }
 
 for (const accident of ['emptied', 'rolled back to before the cluster grew']) {
-  test(`stops a sole founder whose directory was ${accident}, and keeps its write out`, async () => {
+  test(`stops the bootstrap node and rejects its write when its directory was ${accident}`, async () => {
     const lab = await startLab(1);
     await putWithRetry(lab, 'early', '1');
     const copy = accident === 'emptied' ? new MemoryDisk() : lab.disks.get(1)!.fork();
@@ -70,7 +70,7 @@ for (const accident of ['emptied', 'rolled back to before the cluster grew']) {
     await lab.startNode(1);
     await putWithRetry(lab, 'owner', 'impostor');
     await Promise.all([lab.startNode(2), lab.startNode(3)]);
-    await assertStops(lab, 1, /knows no other voter, but node \d is a voter/);
+    await assertStops(lab, 1, /only voter in its configuration, but node \d is a voter/);
     await putWithRetry(lab, 'later', '2');
     for (const id of [2, 3]) assert.is(text(await lab.node(id).store.get('owner')), 'cluster');
   });
@@ -88,12 +88,12 @@ test('stops a learner whose sole voter was rolled back, and does not mix their l
   await lab.startNode(1);
   await putWithRetry(lab, 'owner', 'rolled back');
   const learner = await lab.startNode(2);
-  await assertStops(lab, 2, /a majority of the voters \(1\) has another history/);
+  await assertStops(lab, 2, /diverged from a majority of the voters \(1\)/);
   assert.is(status(learner).term, 1);
   assert.not(lab.node(1).ended.is);
 });
 
-test('keeps a member when a node of another history has used its id', async () => {
+test('keeps a member running when a node with an unrelated history has used its id', async () => {
   const lab = await startLab(1);
   await putWithRetry(lab, 'early', '1');
   const copy = lab.disks.get(1)!.fork();
@@ -119,7 +119,7 @@ test('keeps a member when a node of another history has used its id', async () =
   assert.not(ended.is);
 });
 
-test('names the setting while founders wait, and bootstraps with two of three when it is set', async () => {
+test('bootstraps with two of three nodes only when configured to, and names that setting', async () => {
   const waiting = ClusterLab.create(3, {}, 1);
   const eager = ClusterLab.create(3, { membership: { bootstrapWithMajority: true } }, 1);
   labs.push(waiting, eager);
@@ -131,7 +131,7 @@ test('names the setting while founders wait, and bootstraps with two of three wh
   assert.is(text(await eventually('a read', () => late.store.get('k'))), 'v');
 });
 
-test('never mixes the old founder with two that bootstrapped again by that setting', async () => {
+test('never mixes an original member with two that bootstrapped the cluster again', async () => {
   const lab = await startLab(3, { membership: { bootstrapWithMajority: true } });
   await putWithRetry(lab, 'owner', 'first');
   await untilApplied(lab);
@@ -145,7 +145,7 @@ test('never mixes the old founder with two that bootstrapped again by that setti
   assert.ok(status(old).appliedIndex <= appliedIndex);
 });
 
-test('learns the marks from the leader after losing its lineage file', async () => {
+test("relearns the cluster's history markers from the leader when its lineage file is lost", async () => {
   const lab = await startLab(3);
   await putWithRetry(lab, 'k', 'v');
   const leader = await lab.leader();
@@ -181,7 +181,7 @@ for (const role of ['follower', 'leader']) {
   });
 }
 
-test('raises the CORRUPT alarm and stops nobody when two voters differ', async () => {
+test('raises the CORRUPT alarm and stops no node when the data of two voters differs', async () => {
   const lab = await startLab(2, QUICK_HASHES);
   await putWithRetry(lab, 'k', 'v');
   await untilApplied(lab);
@@ -191,7 +191,7 @@ test('raises the CORRUPT alarm and stops nobody when two voters differ', async (
   assert.ok([...lab.nodes.values()].every(({ ended }) => !ended.is));
 });
 
-test('confirms ranges and stops nobody under writes, compactions, pauses and restarts', async () => {
+test('the consistency check stops no healthy node under writes, compactions, pauses and restarts', async () => {
   const lab = await startLab(3, { node: { ...QUICK_HASHES.node, historyRevisions: 20 } });
   const started = [...lab.nodes.values()];
   for (let i = 0; i < 300; i++) {

@@ -47,7 +47,7 @@ async function withWorld(
 const followerOf = (world: World): number =>
   world.running().find(({ id }) => id !== world.leader()!.id && world.isFounder(id))!.id;
 
-test('a member that stays away is replaced by the spare, is told so when it comes back, and can be a spare itself', async () => {
+test('replaces an absent member with a spare, and lets it return as a spare', async () => {
   await withWorld(3, async (world) => {
     const { store } = world.client('client');
     await store.put('before', '1');
@@ -86,7 +86,7 @@ test('a member that stays away is replaced by the spare, is told so when it come
   });
 });
 
-test('without a spare nobody is removed; one that comes later takes the place', async () => {
+test('keeps an absent member until a spare node is available to replace it', async () => {
   await withWorld(3, async (world) => {
     const dead = followerOf(world);
     world.crash(dead);
@@ -98,7 +98,7 @@ test('without a spare nobody is removed; one that comes later takes the place', 
   });
 });
 
-test('more than a minority that is silent is a partition: nobody is replaced', async () => {
+test('replaces no member when more than a minority is unreachable', async () => {
   await withWorld(5, async (world) => {
     const spares = [await world.addMember('spare'), await world.addMember('spare')];
     const { id } = world.leader()!;
@@ -109,7 +109,7 @@ test('more than a minority that is silent is a partition: nobody is replaced', a
   });
 });
 
-test('two of five are replaced one after the other, with five voters at any time', async () => {
+test('replaces two of five members one at a time and always keeps five voters', async () => {
   await withWorld(5, async (world) => {
     const spares = [await world.addMember('spare'), await world.addMember('spare')];
     const dead = [followerOf(world)];
@@ -131,7 +131,7 @@ test('two of five are replaced one after the other, with five voters at any time
   });
 });
 
-test('a new leader counts anew, so that a change of leaders never replaces anybody early', async () => {
+test('restarts the member replacement timeout when the leader changes', async () => {
   await withWorld(3, async (world) => {
     await world.addMember('spare');
     const dead = followerOf(world);
@@ -145,7 +145,7 @@ test('a new leader counts anew, so that a change of leaders never replaces anybo
   });
 });
 
-test('time in which the leader was stopped is nobody else’s silence', async () => {
+test("does not count the time that the leader was paused as a member's absence", async () => {
   await withWorld(3, async (world) => {
     await world.addMember('spare');
     // Pause all nodes, as if their host were suspended.
@@ -161,7 +161,7 @@ test('time in which the leader was stopped is nobody else’s silence', async ()
   });
 });
 
-test('nobody is replaced where nobody asked for it', async () => {
+test('replaces no member when automatic replacement is off', async () => {
   await withWorld(
     3,
     async (world) => {

@@ -41,7 +41,7 @@ async function localRows({ store }: LabNode, revision?: number): Promise<string[
   return rows;
 }
 
-test('a cluster grows from one to three and shrinks back to one under load; nothing acknowledged is lost', async () => {
+test('loses no acknowledged write when a cluster grows to three nodes and shrinks to one', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const acknowledged = new Map<string, string>();
@@ -119,7 +119,7 @@ async function removeMember(lab: ClusterLab, id: number): Promise<void> {
   }, `node ${id} to be removed`);
 }
 
-test('a node with an empty disk catches up by snapshot when the log no longer has the beginning', async () => {
+test('catches up an empty node by snapshot when the start of the log was truncated', async () => {
   const lab = await ClusterLab.start(1, {
     storage: {
       memtableSizeBytes: MIB,
@@ -158,7 +158,7 @@ test('a node with an empty disk catches up by snapshot when the log no longer ha
   }
 });
 
-test('what can not be done to a membership is refused with its code', async () => {
+test('rejects each invalid membership change with its error code', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { service } = (await lab.leader()).node;

@@ -42,7 +42,7 @@ async function valueIn(disk: MemoryDisk): Promise<string | undefined> {
   }
 }
 
-test('fills the directory and keeps lost+found', async () => {
+test('creates a store in a directory that holds only lost+found, and keeps that folder', async () => {
   const disk = (await prepared).fork();
   await restore(disk);
   assert.ok(await disk.exists('node/lost+found'));
@@ -50,14 +50,14 @@ test('fills the directory and keeps lost+found', async () => {
   assert.is(await valueIn(disk), 'value');
 });
 
-test('names the file when the directory is not empty', async () => {
+test('refuses to create a store in a non-empty directory and names the file in it', async () => {
   const disk = (await prepared).fork();
   await (await disk.open('node/notes.txt', 'create')).close();
   assert.match((await rejects(restore(disk), 'INVALID_ARGUMENT')).message, 'notes.txt');
   assert.equal(await disk.list('node'), ['lost+found', 'notes.txt']);
 });
 
-test('never leaves a partial or an empty store when the power fails, and can be repeated', async () => {
+test('leaves no partial store and allows a retry when the power fails while creating one', async () => {
   const outcomes = new Set<string>();
   for (let operation = 1; !outcomes.has('done'); operation++) {
     for (const rule of [operation % 2 === 0 ? 'all' : 'none', 'random'] as const) {
@@ -84,7 +84,7 @@ test('never leaves a partial or an empty store when the power fails, and can be 
   assert.equal([...outcomes].sort(), ['done', 'refused', 'whole']);
 });
 
-test('leaves the directory empty when any disk operation fails', async () => {
+test('leaves the directory empty when any disk operation fails while creating a store', async () => {
   let failures = 0;
   for (let operation = 1, isDone = false; !isDone; operation++) {
     const disk = (await prepared).fork();

@@ -9,7 +9,7 @@ import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
-test('whoever writes through a follower sees the write in its next read there, however weak', async () => {
+test('reads its own write on a follower at every consistency level', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();

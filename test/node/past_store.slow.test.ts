@@ -106,7 +106,7 @@ async function contentAt(moment: ReplayTarget): Promise<{ content: Content; revi
   return { content, revision: past.revision };
 }
 
-test('every revision is what readers saw then, also one in the middle of a log entry', async () => {
+test('rebuilds the store at every past revision, even one in the middle of a log entry', async () => {
   const { contents, entries, snapshotRevision, lastRevision } = await history;
   assert.ok(entries.length < lastRevision - snapshotRevision, 'some entries have several revisions');
   for (const [revision, content] of contents)
@@ -114,7 +114,7 @@ test('every revision is what readers saw then, also one in the middle of a log e
   assert.equal(await contentAt({}), { content: contents.get(lastRevision), revision: lastRevision });
 });
 
-test('a time takes everything written up to then, and nothing after it', async () => {
+test('rebuilds the store at a point in time with all earlier writes and no later one', async () => {
   const { entries, contents, snapshotRevision } = await history;
   const times = entries.filter(({ kind }) => kind === 0).map(({ data }) => new EntryReader(data).timeMs);
   const last = times.at(-1)!;
@@ -123,7 +123,7 @@ test('a time takes everything written up to then, and nothing after it', async (
   assert.equal((await contentAt({ timeMs: last })).content, [...contents.values()].at(-1));
 });
 
-test('a log much larger than the memory for it is replayed whole', async () => {
+test('replays the whole log in a restore when it is much larger than the memory budget', async () => {
   const { snapshot, entries } = await history;
   const { index: last, term } = entries.at(-1)!;
   const value = 'x'.repeat(LARGE_BYTES);
@@ -143,7 +143,7 @@ test('a log much larger than the memory for it is replayed whole', async () => {
   await past.close();
 });
 
-test('moments that are not there are refused, as are missing entries', async () => {
+test('rejects a point-in-time restore when the target or some log entries are missing', async () => {
   const { entries, snapshot, snapshotRevision, lastRevision } = await history;
   const future = await failureOf(contentAt({ revision: lastRevision + 1 }));
   assert.is(future.code, 'FUTURE_REVISION');
@@ -155,7 +155,7 @@ test('moments that are not there are refused, as are missing entries', async () 
   assert.is(await codeOf(openAtPointInTime(place, replayInput({ snapshot, entries: holed }, {}))), 'CORRUPT');
 });
 
-test('founders restored at one moment begin as one cluster', async () => {
+test('forms one cluster from members restored to the same point in time', async () => {
   const { contents } = await history;
   const revision = [...contents.keys()].at(-9)!;
   const members = [1, 2].map((id) => ({ id, peerAddress: `memory:${id}`, clientAddress: `client:${id}` }));
@@ -184,7 +184,7 @@ test('founders restored at one moment begin as one cluster', async () => {
   }
 });
 
-test('a full disk ends the work wherever it is, and leaves nothing behind', async () => {
+test('aborts a point-in-time restore and leaves no file when the disk fills at any step', async () => {
   const members = [{ id: 1, peerAddress: 'memory:1', clientAddress: 'client:1' }];
   const outcomes: string[] = [];
   for (let capacityBytes = 4_000; outcomes.at(-1) !== 'fine'; capacityBytes += 4_000) {

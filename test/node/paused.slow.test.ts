@@ -27,7 +27,7 @@ async function read(
 
 for (const who of ['leader', 'follower'] as const) {
   for (const first of ['timers', 'frames'] as const) {
-    test(`a ${who} that slept for longer than an election answers no stale read, with its ${first} first`, async () => {
+    test(`serves no stale read from a ${who} paused past an election, when its ${first} run first`, async () => {
       const lab = await ClusterLab.start(3);
       try {
         const leader = await lab.leader();
@@ -70,7 +70,7 @@ for (const who of ['leader', 'follower'] as const) {
   }
 }
 
-test('a node that slept and finds itself cut off answers neither', async () => {
+test('serves no stale sequential read when a paused follower resumes in a partition', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();

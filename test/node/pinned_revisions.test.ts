@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { PinnedRevisions } from '../../src/node/replication/pinned_revisions.ts';
 import { test } from '../suite.ts';
 
-test('a revision stays pinned for 30 to 31 seconds after its last use, however many others are used', () => {
+test('pins a revision for 30 to 31 seconds after its last use, however many others are used', () => {
   let nowMs = 0;
   const pins = new PinnedRevisions(() => nowMs);
   assert.is(pins.lowest(), Number.POSITIVE_INFINITY);

@@ -12,7 +12,7 @@ const counts = ({ pendingCount, committed, failed }: Proposals): number[] => [
   failed,
 ];
 
-test('proposals are pending until they are committed, refused or late', async () => {
+test('counts proposals as pending until they are committed, rejected or timed out', async () => {
   let index = 1;
   const writes = new Proposals({
     maxEntryBytes: 1_000,

@@ -31,7 +31,7 @@ async function waitForUsage(service: KvService): Promise<readonly QuotaUsage[]> 
 }
 const usage = ({ bytes, keys }: QuotaUsage): number[] => [bytes, keys];
 
-test('what was there is counted while writes go on; then every node refuses what is too much, and shows the same', () =>
+test('counts existing keys for a new quota during writes, then enforces it on every node', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const follower = lab.follower(leader);
@@ -64,7 +64,7 @@ test('what was there is counted while writes go on; then every node refuses what
     assert.is(await codeOf(store.put('a/zz', '')), 'fine');
   }));
 
-test('quotas outlive leaders, crashes and flushes', () =>
+test('keeps quotas across leader changes, crashes and flushes', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     await leader.store.put('a/1', 'four');
@@ -85,7 +85,7 @@ test('quotas outlive leaders, crashes and flushes', () =>
     assert.is(await codeOf(back.store.put('a/1', 'fourth')), 'QUOTA_EXCEEDED');
   }));
 
-test('keys and leases that end by themselves make room', () =>
+test('frees quota when keys and leases expire', () =>
   withLab(1, async (lab) => {
     const { store, node } = await lab.leader();
     await setQuota(node.service, '', 0, 1);
@@ -96,7 +96,7 @@ test('keys and leases that end by themselves make room', () =>
     assert.equal(usage((await node.service.quotas.list()).quotas[0]!), [2, 1]);
   }));
 
-test('a count that compaction overtakes, or that nobody waits for any more, is given up and begun anew', () =>
+test('restarts the usage count of a quota when it is abandoned or overtaken by compaction', () =>
   withLab(1, async (lab) => {
     const { store, node } = await lab.leader();
     for (let i = 0; i < 3_000; i++) await store.put(`a/${i}`, 'v');

@@ -33,7 +33,7 @@ function setUp() {
   return { time, sent, outbox, commit };
 }
 
-test('a small commit is announced at once, a large one within 5 ms of the first', async () => {
+test('notifies followers of a small commit at once and of a large one within 5 ms', async () => {
   const { time, sent, commit } = setUp();
   commit(1_000, append(2, 1));
   commit(100_000, append(2, 2));
@@ -44,7 +44,7 @@ test('a small commit is announced at once, a large one within 5 ms of the first'
   assert.equal(sent, [append(2, 1), append(2, 3)]);
 });
 
-test('the next append replaces a notice, and any other message follows it', () => {
+test('replaces a pending commit notice with the next append, and sends it before other messages', () => {
   const { time, sent, outbox, commit } = setUp();
   commit(100_000, append(2, 1), append(3, 1));
   const next = append(2, 1, [entry(1)]);
@@ -55,7 +55,7 @@ test('the next append replaces a notice, and any other message follows it', () =
   assert.is(time.timers, 0);
 });
 
-test('a peer that forwards calls does not wait, and a closed outbox sends nothing', async () => {
+test('sends commit notices at once to a peer that forwards calls, and none after close', async () => {
   const { time, sent, outbox, commit } = setUp();
   outbox.noteRequest(2);
   commit(100_000, append(2, 1), append(3, 1));

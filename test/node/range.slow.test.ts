@@ -29,7 +29,7 @@ const request = (more: Partial<RangeRequest> = {}): RangeRequest => ({
 const names = ({ records }: RangeResponse): string[] =>
   records.map((record) => Buffer.from(record.key.subarray(1)).toString());
 
-test('a range answers as filtering, sorting and cutting all keys of its revision would', async () => {
+test('filters, sorts and limits a range like a reference model of its revision', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { node, store } = await lab.leader();
@@ -98,7 +98,7 @@ test('a range answers as filtering, sorting and cutting all keys of its revision
   }
 });
 
-test('a range over many pages shows one revision, whatever is written meanwhile, and its revision is where a watch goes on', async () => {
+test('reads a multi-page range at one revision during writes, from which a watch can resume', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();
@@ -142,7 +142,7 @@ test('a range over many pages shows one revision, whatever is written meanwhile,
   }
 });
 
-test('what is too much for one answer is refused without a limit, and cut off with one', async () => {
+test('rejects an oversized range response without a limit, and truncates it with one', async () => {
   const lab = await ClusterLab.start(1, { node: { maxRangeBytes: 64 * 1024 } });
   try {
     const { node, store } = await lab.leader();

@@ -29,7 +29,7 @@ test('a linearizable read through any node sees every write that was acknowledge
   }
 });
 
-test('a node that is cut off refuses linearizable and sequential reads and still gives eventual ones', async () => {
+test('serves only eventual reads, not linearizable or sequential ones, on a partitioned node', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const cut = lab.follower(await lab.leader());
@@ -53,7 +53,7 @@ test('a node that is cut off refuses linearizable and sequential reads and still
   }
 });
 
-test('a linearizable read on a node that stays cut off ends with NO_LEADER at its deadline', async () => {
+test('fails a linearizable read with NO_LEADER at its deadline on a partitioned node', async () => {
   const lab = await ClusterLab.start(3, { node: { requestTimeoutMs: 500 } });
   try {
     const cut = lab.follower(await lab.leader());
@@ -69,7 +69,7 @@ test('a linearizable read on a node that stays cut off ends with NO_LEADER at it
   }
 });
 
-test('a leader that is cut off and does not know yet serves no linearizable read', async () => {
+test('serves no linearizable read on a leader that has not yet noticed its partition', async () => {
   const lab = await ClusterLab.start(3, { node: { requestTimeoutMs: 400 } });
   try {
     const old = await lab.leader();
@@ -108,7 +108,7 @@ test('a sequential read waits until the node has reached the revision that the r
   }
 });
 
-test('reads of past revisions: kept ones are served, compacted and future ones are refused', async () => {
+test('serves reads at retained revisions and rejects compacted and future ones', async () => {
   const lab = await ClusterLab.start(1, { node: { historyRevisions: 50 } });
   try {
     const { store, node } = await lab.leader();
@@ -126,7 +126,7 @@ test('reads of past revisions: kept ones are served, compacted and future ones a
   }
 });
 
-test('a scan shows one revision although keys change between its pages, and compaction waits for it', async () => {
+test('scans at one revision while keys change between pages, and holds back compaction', async () => {
   const lab = await ClusterLab.start(3, { node: { historyRevisions: 100 } });
   try {
     const { store } = await lab.leader();

@@ -92,14 +92,14 @@ async function assertRecovered(disk: MemoryDisk, { revision, clusterId }: Surviv
   });
 }
 
-test('the survivor has everything, leads alone under a new id, and empty nodes join it', async () => {
+test('recovers a surviving node as a new one-node cluster with all data, which others can join', async () => {
   const whole = await sharedSurvivor;
   const disk = whole.disk.fork();
   const result = await recover(disk);
   assert.is(result?.nodeId, 2);
   assert.ok(await disk.exists(`${PATH}/tree${result?.setAside}`));
   assert.equal((await checkDirectory(disk, PATH, () => undefined)).damages, []);
-  assert.match((await failureOf(recover(disk))).message, 'cluster of one');
+  assert.match((await failureOf(recover(disk))).message, 'single-node cluster');
   await assertRecovered(disk.fork(), whole);
   await withNodeOn(disk, async (lab) => {
     lab.disks.set(3, new MemoryDisk());
@@ -112,7 +112,7 @@ test('the survivor has everything, leads alone under a new id, and empty nodes j
   });
 });
 
-test('a crash at any operation loses nothing: the directory is the old one, or asking again ends the recovery', async () => {
+test('loses no data and allows a retry when disaster recovery crashes at any disk operation', async () => {
   const whole = await sharedSurvivor;
   const probe = whole.disk.fork();
   const before = probe.operations;
@@ -127,13 +127,13 @@ test('a crash at any operation loses nothing: the directory is the old one, or a
     disk.crash(LOSS_RULES[at % LOSS_RULES.length]!, seeded(at));
     const where = `operation ${at} of ${total}`;
     const again = await recover(disk).catch((error: Error) => error);
-    if (again instanceof Error) assert.match(again.message, 'cluster of one', where);
+    if (again instanceof Error) assert.match(again.message, 'single-node cluster', where);
     assert.equal((await checkDirectory(disk, PATH, () => undefined)).damages, [], where);
     if (at % 6 === 0) await assertRecovered(disk, whole);
   }
 });
 
-test('a node does not start from a directory whose recovery was cut off', async () => {
+test('refuses to start a node when its disaster recovery was interrupted', async () => {
   const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   await disk.makeDirectory(`${PATH}/recovery`);
@@ -143,7 +143,7 @@ test('a node does not start from a directory whose recovery was cut off', async 
   assert.match(refused.message, `kvorum recover ${PATH}`);
 });
 
-test('nothing changes unless it is confirmed, and the one who confirms is told what is left', async () => {
+test('shows what will remain and changes nothing until disaster recovery is confirmed', async () => {
   const { disk, clusterId } = await sharedSurvivor;
   const copy = disk.fork();
   const operations = copy.operations;
@@ -157,7 +157,7 @@ test('nothing changes unless it is confirmed, and the one who confirms is told w
   assert.ok(testPorts.clock.wallMs() - survey.timeMs < 600_000);
 });
 
-test('of a damaged log the part before the damage is kept, and the damage is told', async () => {
+test('keeps the log up to the corruption and reports it during disaster recovery', async () => {
   const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`)).at(-1)}`;
@@ -175,7 +175,7 @@ test('of a damaged log the part before the damage is kept, and the damage is tol
   });
 });
 
-test('keeps the whole log when the tables hold the damaged entry', async () => {
+test('keeps the whole log in disaster recovery when the corrupt entry is already flushed', async () => {
   const whole = await sharedSurvivor;
   const disk = whole.disk.fork();
   const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`))[0]}`;
@@ -186,7 +186,7 @@ test('keeps the whole log when the tables hold the damaged entry', async () => {
   await assertRecovered(disk, whole);
 });
 
-test('recovers the last member of a shrunken cluster only when it is damaged', async () => {
+test('recovers the last member of a shrunken cluster only when its data is corrupt', async () => {
   const lab = await ClusterLab.start(2);
   await putWithRetry(lab, 'kept', 'v');
   await eventually('the removal', async () => {
@@ -200,21 +200,21 @@ test('recovers the last member of a shrunken cluster only when it is damaged', a
   await lab.stopNode(2);
   const disk = lab.disks.get(2)!.fork();
   await lab.stop();
-  assert.match((await failureOf(recover(disk))).message, 'needs no other');
+  assert.match((await failureOf(recover(disk))).message, 'no quorum to recover');
   const segment = `${PATH}/log/${(await disk.list(`${PATH}/log`)).at(-1)}`;
   disk.damage(segment, Buffer.from(await disk.readFile(segment)).indexOf('damaged'), 1);
   await recover(disk);
   await withNodeOn(disk, async (after) => assert.is(text(await after.node(2).store.get('kept')), 'v'));
 });
 
-test('names a damaged table before the recovery is confirmed', async () => {
+test('names a corrupt table before disaster recovery is confirmed', async () => {
   const disk = (await sharedSurvivor).disk.fork();
   const table = `${PATH}/tree/tables/${(await disk.list(`${PATH}/tree/tables`))[0]}`;
   disk.damage(table, 20, 1);
   assert.match((await inspectSurvivor(disk, PATH)).damages.join(), table);
 });
 
-test('a file system without second names gets copies of the tables', async () => {
+test('copies the tables in disaster recovery when the file system has no hard links', async () => {
   const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   disk.link = (_from, to) => Promise.reject(new DiskError('PERMISSION', to, 'no links here'));
@@ -227,7 +227,7 @@ test('a file system without second names gets copies of the tables', async () =>
   assert.equal((await checkDirectory(disk, PATH, () => undefined)).damages, []);
 });
 
-test('refused: directories without a node, without data, of a node that runs', async () => {
+test('refuses disaster recovery when the directory has no node, has no data or is in use', async () => {
   const { disk: whole } = await sharedSurvivor;
   const disk = whole.fork();
   const lock = await disk.lock(PATH);
@@ -236,12 +236,12 @@ test('refused: directories without a node, without data, of a node that runs', a
   await disk.removeTree(`${PATH}/tree`);
   await createLogAt({ disk, path: `${PATH}/log`, ports: testPorts, config: config.storage }, 1_000, 9);
   const waiting = await failureOf(recover(disk));
-  assert.match(waiting.message, 'Take another survivor');
+  assert.match(waiting.message, 'Recover from another member');
   await disk.remove(`${PATH}/node.json`);
   assert.is((await failureOf(recover(disk))).code, 'NOT_FOUND');
 });
 
-test('the later term counts before the longer log', () => {
+test('ranks surviving nodes by last term first, then by log length', () => {
   const at = (lastTerm: number, lastIndex: number): Survivor => ({ lastTerm, lastIndex }) as Survivor;
   const sorted = [at(2, 900), at(3, 10), at(3, 11)].sort((a, b) => compareSurvivors(b, a));
   assert.equal(

@@ -50,7 +50,7 @@ function startNode(id: number, disk: MemoryDisk, members: readonly Member[]): Pr
   });
 }
 
-test('a removed node whose connection is older than the removal is told all the same', async () => {
+test('notifies a removed node even when its connection predates the removal', async () => {
   const ports = await freePorts(3);
   const members = ports.map((port, i) => ({
     id: i + 1,

@@ -90,7 +90,7 @@ async function assertDiskIntact(lab: ClusterLab, id: number): Promise<void> {
   assert.equal(report.damages, []);
 }
 
-test('a follower with a damaged table fails reads of it alone, and mends itself', async () => {
+test('fails only the reads of a corrupt table on a follower, and repairs it from a peer', async () => {
   const lab = await startWithData(3);
   const leader = await lab.leader();
   const node = lab.follower(leader);
@@ -104,7 +104,7 @@ test('a follower with a damaged table fails reads of it alone, and mends itself'
   await assertDiskIntact(lab, node.id);
 });
 
-test('a leader with a damaged table hands over and mends itself', async () => {
+test('transfers leadership and repairs itself when the leader has a corrupt table', async () => {
   const lab = await startWithData(3);
   const leader = await lab.leader();
   await corruptValue(lab, leader.id, 7);
@@ -116,7 +116,7 @@ test('a leader with a damaged table hands over and mends itself', async () => {
 });
 
 for (const role of ['leader', 'follower'] as const) {
-  test(`writes that go on without a pause do not keep a ${role} from mending itself`, async () => {
+  test(`repairs a corrupt ${role} under continuous writes`, async () => {
     const lab = await startWithData(3);
     const leader = await lab.leader();
     const node = role === 'leader' ? leader : lab.follower(leader);
@@ -144,7 +144,7 @@ for (const role of ['leader', 'follower'] as const) {
     assert.is(count, written);
   });
 
-  test(`a ${role} whose entry meets the damage goes on with it after the repair`, async () => {
+  test(`resumes applying an entry after the repair when a ${role} hits corruption in it`, async () => {
     const lab = await startWithData(3);
     const leader = await lab.leader();
     const node = role === 'leader' ? leader : lab.follower(leader);
@@ -168,7 +168,7 @@ for (const role of ['leader', 'follower'] as const) {
   });
 }
 
-test('damage that apply meets right after the install starts another repair', async () => {
+test('starts another repair when an entry hits corruption right after a snapshot installation', async () => {
   const lab = await startWithData(3);
   const node = lab.follower(await lab.leader());
   const machine = node.node.parts.storage.stateMachine;
@@ -196,7 +196,7 @@ test('damage that apply meets right after the install starts another repair', as
   await assertAllKeys(node);
 });
 
-test('a repair outlives the crash of the node that it is made from, and a restart in the middle', async () => {
+test('completes a repair when its source node crashes or the repaired node restarts', async () => {
   const lab = await startWithData(3);
   const leader = await lab.leader();
   const node = lab.follower(leader);
@@ -226,7 +226,7 @@ test('a repair outlives the crash of the node that it is made from, and a restar
   await assertAllKeys(again, new Map([[keyOf(9), 'nine']]));
 });
 
-test('three nodes that are damaged at different places give no wrong data and stay up', async () => {
+test('stays up and returns no wrong data when three nodes are corrupt in different places', async () => {
   const lab = await startWithData(3);
   for (const id of [1, 2, 3]) {
     await corruptValue(lab, id, id * 100);
@@ -242,7 +242,7 @@ test('three nodes that are damaged at different places give no wrong data and st
   for (const { ended } of lab.nodes.values()) assert.is(ended.is, false);
 });
 
-test('a node that is alone serves what is whole and refuses writes that need what is not', async () => {
+test('serves intact data and rejects writes that need corrupt data on a single node', async () => {
   const lab = await startWithData(1);
   const node = lab.node(1);
   await corruptValue(lab, 1, 7);
@@ -257,7 +257,7 @@ test('a node that is alone serves what is whole and refuses writes that need wha
   assert.is(node.ended.is, false);
 });
 
-test('a repair for which there is no room waits for it and does not end the node', async () => {
+test('waits for disk space instead of stopping the node when a repair does not fit', async () => {
   const lab = await startWithData(3);
   const node = lab.follower(await lab.leader());
   await corruptValue(lab, node.id, 7);
@@ -288,7 +288,7 @@ test('a repair for which there is no room waits for it and does not end the node
   await assertDiskIntact(lab, node.id);
 });
 
-test('the only voter mends itself from a learner', async () => {
+test('repairs the only voter from a learner when its data is corrupt', async () => {
   const lab = await startWithData(1);
   const voter = lab.node(1);
   const learner = await lab.join(voter);

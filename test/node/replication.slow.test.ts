@@ -10,7 +10,7 @@ import { ClusterLab, putWithRetry } from './cluster_lab.ts';
 
 useVirtualTime();
 
-test('a write through a follower is read through every node', async () => {
+test('makes a write through a follower readable on every node', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const follower = lab.follower(await lab.leader());
@@ -25,7 +25,7 @@ test('a write through a follower is read through every node', async () => {
   }
 });
 
-test('the leader loses power in the middle of writing: no acknowledged write is lost, and writing goes on', async () => {
+test('keeps acknowledged writes and accepts new ones when the leader loses power mid-write', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const acknowledged = new Map<string, string>();
@@ -54,7 +54,7 @@ test('the leader loses power in the middle of writing: no acknowledged write is 
   }
 });
 
-test('all nodes lose power at once and start again: the same data at the same revision', async () => {
+test('restores the same data and revision when all nodes lose power at once', async () => {
   const lab = await ClusterLab.start(3);
   try {
     for (let i = 0; i < 50; i++) await putWithRetry(lab, `k${i}`, `v${i}`);
@@ -69,7 +69,7 @@ test('all nodes lose power at once and start again: the same data at the same re
   }
 });
 
-test('a leader that is cut off acknowledges nothing, and its writes are not there when it comes back', async () => {
+test('acknowledges no write on a partitioned leader and discards its writes when it rejoins', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const old = await lab.leader();
@@ -98,7 +98,7 @@ test('a leader that is cut off acknowledges nothing, and its writes are not ther
   }
 });
 
-test('leadership is handed over without losing a write', async () => {
+test('transfers leadership without losing a write', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const first = await lab.leader();
@@ -134,7 +134,7 @@ test('leadership is handed over without losing a write', async () => {
   }
 });
 
-test('a node whose disk fails to sync ends itself, and the others go on', async () => {
+test('stops a node when its fsync fails, while the other nodes continue', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();

@@ -48,7 +48,7 @@ class Lab {
   }
 }
 
-test('a second allows so many, at once or spread; time gives them back', () => {
+test('allows the configured requests per second, in a burst or spread out, and refills over time', () => {
   const lab = new Lab(quota('a/', 10));
   assert.is(lab.get('a/1'), 10);
   lab.nowMs += 250;
@@ -60,7 +60,7 @@ test('a second allows so many, at once or spread; time gives them back', () => {
   assert.is(lab.get('b'), 100);
 });
 
-test('a request counts once for each quota that it falls under; one that is refused takes from none', () => {
+test('charges a request once to each matching rate quota, and to none when it is rejected', () => {
   const lab = new Lab(quota('a/', 10), quota('a/b/', 3), quota('c', 5));
   assert.is(lab.get('a/b/1'), 3);
   assert.is(lab.get('a/1'), 7);
@@ -74,7 +74,7 @@ test('a request counts once for each quota that it falls under; one that is refu
   assert.is(lab.get('a/1'), 5);
 });
 
-test('all kinds of requests: ranges meet what lies in them, and what they lie in', () => {
+test('matches every kind of request to the rate quotas whose prefix its keys overlap', () => {
   const meets = (operation: string, request: unknown): boolean => {
     const lab = new Lab(quota('m', 1));
     lab.admittedCount(1, operation, request);
@@ -101,7 +101,7 @@ test('all kinds of requests: ranges meet what lies in them, and what they lie in
     assert.not(meets(operation, request), `${operation} ${String(request)}`);
 });
 
-test('quotas that change: others keep what they have used', () => {
+test('keeps the usage of other rate quotas when one quota changes', () => {
   const lab = new Lab(quota('a', 10), quota('b', 10));
   assert.is(lab.get('a'), 10);
   lab.quotas = [quota('a', 10), quota('b', 2), quota('c', 0)];

@@ -95,7 +95,7 @@ async function backup(): Promise<{ plain: Buffer; padded: Buffer; revision: numb
 
 const sharedBackup = backup();
 
-test('with its trailer a snapshot is what clients of etcd look for', async () => {
+test('pads a snapshot and appends the SHA-256 trailer that etcd clients expect', async () => {
   const { plain, padded } = await sharedBackup;
   assert.is(padded.length % 512, 32);
   assert.is(padded.length, sizeWithTrailer(plain.length));
@@ -106,7 +106,7 @@ test('with its trailer a snapshot is what clients of etcd look for', async () =>
   assert.is(sizeWithTrailer(513), 1_056);
 });
 
-test('a store that was restored has a new id, a higher revision, and no history that a client could take up', async () => {
+test('gives a restored store a new cluster id, a higher revision and no readable history', async () => {
   const { plain, padded, revision, clusterId } = await sharedBackup;
   for (const content of [plain, padded]) {
     const disk = await diskWith('/backup', content);
@@ -145,7 +145,7 @@ test('a store that was restored has a new id, a higher revision, and no history 
   }
 });
 
-test('three founders from one snapshot are one cluster', async () => {
+test('forms one cluster from three members restored from the same snapshot', async () => {
   const { plain } = await sharedBackup;
   const network = new MemoryNetwork({ ports });
   const nodes: KvorumNode[] = [];
@@ -169,7 +169,7 @@ test('three founders from one snapshot are one cluster', async () => {
   }
 });
 
-test('refused, with nothing left behind: damaged snapshots, directories in use, numbers that make no sense', async () => {
+test('refuses a restore cleanly for a corrupt snapshot, a used directory or invalid numbers', async () => {
   const { plain, padded, revision } = await sharedBackup;
   const attempt = async (content: Uint8Array, more: Partial<RestoreOptions> = {}): Promise<string> => {
     const disk = await diskWith('/backup', content);

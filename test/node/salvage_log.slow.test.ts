@@ -94,7 +94,7 @@ async function damageValue(disk: MemoryDisk, key: number, files?: readonly strin
 const lossesOf = async (disk: MemoryDisk): Promise<readonly string[]> =>
   (await checkDirectory(disk, 'node-1', () => undefined)).losses;
 
-test('keeps every write when the tables hold the damaged entry, and counts the loss otherwise', async () => {
+test('salvages every write when the corrupt log entry is flushed, and counts the loss otherwise', async () => {
   const whole = await stoppedStoreDisk();
   for (const key of [KEYS / 2 - 1, KEYS / 2, KEYS - 5, KEYS - 1]) {
     const disk = whole.fork();
@@ -114,14 +114,14 @@ test('keeps every write when the tables hold the damaged entry, and counts the l
   }
 });
 
-test('says that it cannot count the loss when the end of the log is gone', async () => {
+test('reports that salvage cannot count the lost writes when the end of the log is missing', async () => {
   const disk = await stoppedStoreDisk();
   for (const file of (await segmentsOf(disk)).slice(3)) await disk.remove(file);
   assert.match((await salvage(disk)).loss ?? '', 'an unknown number of writes');
   assert.ok((await countSurvivingKeys(disk)) < KEYS);
 });
 
-test('salvages the log when a table is damaged too', async () => {
+test('salvages the log when a table is corrupt too', async () => {
   const disk = await stoppedStoreDisk();
   await damageValue(disk, KEYS - 2);
   const [table] = await disk.list('node-1/tree/tables');
@@ -129,14 +129,14 @@ test('salvages the log when a table is damaged too', async () => {
   assert.match((await salvage(disk, 'damaged')).loss ?? '', /^2 entries/);
 });
 
-test('refuses when the tables are gone and the log cannot replace them', async () => {
+test('refuses to salvage when the tables are missing and the log cannot rebuild them', async () => {
   const disk = await stoppedStoreDisk();
   await disk.remove((await segmentsOf(disk))[0]!);
   await disk.removeTree('node-1/tree');
-  assert.match((await rejects(salvage(disk), 'CORRUPT')).message, /holds no data|the tree is lost/);
+  assert.match((await rejects(salvage(disk), 'CORRUPT')).message, /holds no data|the LSM tree is lost/);
 });
 
-test('refuses when only the log shows that the node has a peer', async () => {
+test('refuses to salvage a node when only its log shows that it has a peer', async () => {
   const lab = await ClusterLab.start(1, CONFIG);
   await lab.node(1).store.put('k0', 'x'.repeat(2 * KIB));
   await lab.join(lab.node(1));
@@ -146,7 +146,7 @@ test('refuses when only the log shows that the node has a peer', async () => {
   assert.match((await rejects(salvage(disk), 'INVALID_ARGUMENT')).message, 'member of a cluster');
 });
 
-test('what the tree holds and what the log has left after it is kept, wherever the damage is', async () => {
+test('salvages the flushed data and the intact log after it, wherever the log is corrupt', async () => {
   const whole = await stoppedStoreDisk();
   const segments = await segmentsOf(whole);
   assert.ok(segments.length >= 4);
@@ -174,7 +174,7 @@ for (const [what, key] of [
   ['nothing', 15],
   ['writes', 30],
 ] as const) {
-  test(`finishes after a crash and a start at any operation, when it loses ${what}`, async () => {
+  test(`completes a log salvage that loses ${what} after a crash at any disk operation`, async () => {
     const whole = await stoppedStoreDisk();
     await damageValue(whole, key);
     const expected = whole.fork();
@@ -198,7 +198,7 @@ for (const [what, key] of [
       }).catch((error: KvError) => assert.is(error.code, 'CORRUPT', where));
       await started?.close();
       const again = await salvage(disk).catch((error: Error) => error);
-      if (again instanceof Error) assert.match(again.message, 'is sound', where);
+      if (again instanceof Error) assert.match(again.message, 'is intact', where);
       else assert.equal([again.lastIndex, again.loss, started], [lastIndex, loss, undefined], where);
       const report = await checkDirectory(disk, 'node-1', () => undefined);
       assert.equal([report.damages, report.losses], [[], losses], where);
@@ -206,12 +206,12 @@ for (const [what, key] of [
   });
 }
 
-test('a sound log is left alone, and so is that of a member of a cluster', async () => {
+test('does not salvage an intact log or the log of a cluster member', async () => {
   const disk = await stoppedStoreDisk();
   const operations = disk.operations;
   const refused = await failureOf(salvage(disk));
   assert.is(refused.code, 'INVALID_ARGUMENT');
-  assert.match(refused.message, 'sound');
+  assert.match(refused.message, 'intact');
   assert.ok(disk.operations - operations <= 1);
   const lab = await ClusterLab.start(3);
   await lab.stopNode(1);

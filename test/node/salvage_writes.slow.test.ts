@@ -86,7 +86,7 @@ async function putTwice(store: Store): Promise<void> {
   });
 }
 
-test('puts over a damaged record keep their values, and the key counts versions anew', async () => {
+test('salvages puts over a corrupt record and restarts the version count of the key', async () => {
   const disk = await crashedAfter(putTwice);
   await damage(disk, 'victim');
   assert.match((await failureOf(startAndRead(disk.fork()))).message, 'damaged');
@@ -94,7 +94,7 @@ test('puts over a damaged record keep their values, and the key counts versions 
   assert.equal(await startAndRead(disk), SALVAGED);
 });
 
-test('a crash at any operation of the salvage is made good by asking again', async () => {
+test('completes a salvage on retry after a crash at any disk operation', async () => {
   const whole = await crashedAfter(putTwice);
   await damage(whole, 'victim');
   const counted = whole.fork();
@@ -112,7 +112,7 @@ test('a crash at any operation of the salvage is made good by asking again', asy
   }
 });
 
-test('it guesses nothing else: a compare, a delete, a lease or an expiry ends it', async () => {
+test('fails a salvage when a compare, delete, lease or expiry depends on a corrupt record', async () => {
   const then = [{ type: 'put', key: 'victim', value: 'new' }] as const;
   const cases: [string, (store: Store) => Promise<unknown>][] = [
     ['victim', (store) => store.txn({ compare: [{ key: 'victim', version: 2 }], then })],
@@ -131,7 +131,7 @@ test('it guesses nothing else: a compare, a delete, a lease or an expiry ends it
   }
 });
 
-test('sound tables are left alone, and damage that no write needs restarts no key', async () => {
+test('salvage leaves intact tables alone and resets no key when no write needs the corrupt data', async () => {
   const disk = await crashedAfter(putTwice);
   const files = await disk.list(TABLES);
   assert.match((await failureOf(salvage(disk))).message, 'nothing to salvage');

@@ -17,7 +17,7 @@ async function filled() {
   return store;
 }
 
-test('spreads many ranges over turns', async () => {
+test('spreads many range reads over several event loop turns', async () => {
   const store = await filled();
   const answered: number[] = [];
   const reads = Array.from({ length: READERS }, async (_, n) => {
@@ -35,14 +35,14 @@ test('spreads many ranges over turns', async () => {
   await store.close();
 });
 
-test('settles every waiting range when the store closes', async () => {
+test('settles every queued range read when the store closes', async () => {
   const store = await filled();
   const reads = Array.from({ length: READERS }, () => codeOf(store.range({ prefix: 'k', countOnly: true })));
   await store.close();
   assert.equal([...new Set(await Promise.all(reads))].sort(), ['UNAVAILABLE', 'fine']);
 });
 
-test('runs work at once until the share is used, then in later turns, in order, errors included', async () => {
+test("runs scans at once until the turn's time budget is spent, then in order in later turns", async () => {
   let nowMs = 0;
   const turns: (() => void)[] = [];
   const real = realPorts();

@@ -30,7 +30,7 @@ function writeAll(node: KvorumNode, commands: readonly Uint8Array[]) {
   );
 }
 
-test('commands share one entry, run in order, and leave their bytes to the caller', async () => {
+test('batches commands into one log entry, applies them in order and copies their bytes', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const { revision, appliedIndex } = node.service.status();
   const commands = [
@@ -60,7 +60,7 @@ test('commands share one entry, run in order, and leave their bytes to the calle
   await store.close();
 });
 
-test('a replay after a crash gives the same state, under the limits of the time of writing', async () => {
+test('replays the log to the same state after a crash, using the limits at the time of writing', async () => {
   const disk = new MemoryDisk();
   const { node } = await startSingleNode(disk, { limits: { maxDeleteRangeKeys: 2 } });
   const results = await Promise.all(
@@ -82,7 +82,7 @@ test('a replay after a crash gives the same state, under the limits of the time 
   await again.store.close();
 });
 
-test('rejects only the invalid command when it arrives among valid ones', async () => {
+test('rejects only the invalid command when it is batched with valid ones', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk(), { limits: { maxKeyBytes: 10 } });
   const { revision } = node.service.status();
   const [first, tooLong, malformed, last] = writeAll(node, [
@@ -100,7 +100,7 @@ test('rejects only the invalid command when it arrives among valid ones', async 
   await store.close();
 });
 
-test('keeps the order of the calls when an earlier write is queued', async () => {
+test('applies writes in call order on a single node when an earlier write is queued', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const { revision } = node.service.status();
   const queued = store.put('a', new Uint8Array(300 * 1024));
@@ -111,7 +111,7 @@ test('keeps the order of the calls when an earlier write is queued', async () =>
   await store.close();
 });
 
-test('after a failed log write nothing is applied, and the outcome is called unknown', async () => {
+test('applies nothing and reports an unknown outcome when the log write of a batch fails', async () => {
   const disk = new MemoryDisk();
   const { node, store } = await startSingleNode(disk);
   const { revision } = await store.put('a', '1');

@@ -27,7 +27,7 @@ import { startSingleNode } from './single_node.ts';
 
 const MIB = 1024 * 1024;
 
-test('a write is applied when the call returns, and a read of the same turn sees it', async () => {
+test('applies a single-node write before the call returns, so an immediate read sees it', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const before = node.service.status().revision;
   const puts = [
@@ -54,7 +54,7 @@ test('a write is applied when the call returns, and a read of the same turn sees
   await store.close();
 });
 
-test('revisions follow the order of the calls, whichever way each of them goes', async () => {
+test('assigns revisions in call order when writes mix the fast path and the queued path', async () => {
   const disk = new MemoryDisk();
   const { node, store } = await startSingleNode(disk);
   const large = Buffer.alloc(300 * 1024, 7);
@@ -82,7 +82,7 @@ test('revisions follow the order of the calls, whichever way each of them goes',
   await again.store.close();
 });
 
-test('what was acknowledged survives the end of the process, through flushes and segments', async () => {
+test('keeps acknowledged writes across flushes and log segments when the process dies', async () => {
   const disk = new MemoryDisk();
   const { node, store } = await startSingleNode(disk);
   const value = 'x'.repeat(1000);
@@ -99,7 +99,7 @@ test('what was acknowledged survives the end of the process, through flushes and
   await again.store.close();
 });
 
-test('a caller who awaits each write, or each read, does not keep timers and I/O from running', async () => {
+test('lets timers and I/O run when a caller awaits writes or reads in a tight loop', async () => {
   const { store } = await startSingleNode(new MemoryDisk());
   for (const work of [() => store.put('k', 'v'), () => store.get('k')]) {
     let turns = 0;
@@ -116,7 +116,7 @@ test('a caller who awaits each write, or each read, does not keep timers and I/O
   await store.close();
 });
 
-test('a caller who awaits large batches lets I/O run about once a mebibyte', async () => {
+test('yields to I/O about once per MiB when a caller awaits large batches', async () => {
   const { store } = await startSingleNode(new MemoryDisk());
   let hasIoRun = true;
   let [batches, longest] = [0, 0];
@@ -132,7 +132,7 @@ test('a caller who awaits large batches lets I/O run about once a mebibyte', asy
   assert.ok(longest <= 20, `${longest} batches in a row`);
 });
 
-test('a failed write to the log ends the node: nothing is applied, and the outcome is called unknown', async () => {
+test('stops the node, applies nothing and reports an unknown outcome when a log write fails', async () => {
   const disk = new MemoryDisk();
   const { node, store, ended } = await startSingleNode(disk);
   await store.put('a', '1');
@@ -148,7 +148,7 @@ test('a failed write to the log ends the node: nothing is applied, and the outco
   await store.close();
 });
 
-test('limits and refusals are those of the ordinary way', async () => {
+test('enforces the same limits and errors on the single-node fast path as on the normal path', async () => {
   const config = { limits: { maxKeyBytes: 10, maxValueBytes: 20 } };
   for (const batching of ['turn', 'io'] as const) {
     const { store } = await startSingleNode(new MemoryDisk(), config, batching);
@@ -164,7 +164,7 @@ test('limits and refusals are those of the ordinary way', async () => {
   }
 });
 
-test('batches of any size: one revision, a key stands in them once, and their memory is the caller’s again', async () => {
+test('applies a batch of any size at one revision, rejects duplicate keys and copies its bytes', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const before = node.service.status().revision;
   const value = Buffer.alloc(3000);
@@ -194,7 +194,7 @@ test('batches of any size: one revision, a key stands in them once, and their me
   await store.close();
 });
 
-test('values that were read are the caller’s own', async () => {
+test('returns read values as copies that the caller owns', async () => {
   const { store } = await startSingleNode(new MemoryDisk());
   for (let i = 0; i < 50; i++) await store.put(`k${i}`, Buffer.alloc(900 + i, i));
   const kept: Uint8Array[] = [];
@@ -209,7 +209,7 @@ test('values that were read are the caller’s own', async () => {
   await store.close();
 });
 
-test('reads each key once when gets must wait for the disk', async () => {
+test('reads each key from disk only once when gets must wait for the disk', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   for (const key of ['a', 'b', 'c']) await store.put(key, key.repeat(2));
   const { engine } = node.parts.storage;
@@ -227,7 +227,7 @@ test('reads each key once when gets must wait for the disk', async () => {
   await store.close();
 });
 
-test('keeps each put apart when later puts are encoded before it is logged', async () => {
+test("keeps each put's bytes intact when later puts are encoded before it is logged", async () => {
   const { store } = await startSingleNode(new MemoryDisk());
   const value = Buffer.alloc(100);
   const sizeOf = (i: number): number => 100 - (i % 3);
@@ -239,7 +239,7 @@ test('keeps each put apart when later puts are encoded before it is logged', asy
   await store.close();
 });
 
-test('keeps puts apart when they have one size but another key length or TTL', async () => {
+test('keeps puts distinct when they have the same size but another key length or TTL', async () => {
   const { store } = await startSingleNode(new MemoryDisk());
   const puts = [
     ['aa', '11', 60_000],
@@ -256,7 +256,7 @@ test('keeps puts apart when they have one size but another key length or TTL', a
   await store.close();
 });
 
-test('a watch sees what is written within calls, and a learner that joins gets it', async () => {
+test('delivers single-node fast path writes to watches and to a learner that joins later', async () => {
   const { node, store } = await startSingleNode(new MemoryDisk());
   const stop = new AbortController();
   const seen: string[] = [];
@@ -280,7 +280,7 @@ test('a watch sees what is written within calls, and a learner that joins gets i
   await store.close();
 });
 
-test('an entry whose reads must come from the disk is applied when they are there', async () => {
+test('applies a log entry once the records it needs have been read from disk', async () => {
   const ports = realPorts();
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const config = { memtableSizeBytes: MIB, maxFrozenMemtables: 2 };

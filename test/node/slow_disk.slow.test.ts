@@ -38,7 +38,7 @@ function stallableDisk(): { disk: MemoryDisk; stick(): void; release(): void } {
   };
 }
 
-test('a follower whose disk hangs holds nobody up, and catches up when it goes on', async () => {
+test('commits without a follower whose disk hangs, and catches it up afterwards', async () => {
   const sticky = stallableDisk();
   const lab = await ClusterLab.start(3, {}, new Map([[3, sticky.disk]]));
   try {
@@ -68,7 +68,7 @@ test('a follower whose disk hangs holds nobody up, and catches up when it goes o
   }
 });
 
-test('writes without end to a leader whose followers take nothing fill no memory: they are refused', async () => {
+test('rejects writes instead of buffering them without bound when all followers stall', async () => {
   const lab = await ClusterLab.start(3, {
     node: { maxPendingBytes: 4 * MIB, requestTimeoutMs: 300 },
     raft: { maxUncommittedBytes: 2 * MIB, maxInflightBytes: MIB, electionTicks: 12 },
@@ -122,7 +122,7 @@ test('writes without end to a leader whose followers take nothing fill no memory
   }
 });
 
-test('a follower that takes nothing does not make the leader grow: not by its queue, not by what is kept for it', async () => {
+test("bounds the leader's queue and retained data when a follower stalls", async () => {
   const lab = await ClusterLab.start(
     3,
     {

@@ -44,7 +44,7 @@ async function isAccepted(call: Promise<unknown>): Promise<boolean> {
   }
 }
 
-test('one key that is written again and again never fills the disk for good', async () => {
+test('never fills the disk permanently when one key is overwritten repeatedly', async () => {
   const { lab, node } = await start();
   try {
     const value = new Uint8Array(512 * KIB);
@@ -67,7 +67,7 @@ for (const [valueBytes, keepEvery] of [
   [20 * KIB, 3],
 ] as const) {
   const what = keepEvery === 0 ? 'everything' : 'two keys of three';
-  test(`a disk full of values of ${valueBytes / KIB} KiB is freed by deleting ${what}`, async () => {
+  test(`frees a disk full of ${valueBytes / KIB} KiB values by deleting ${what}`, async () => {
     const { lab, node, disk } = await start();
     const { store } = node;
     try {

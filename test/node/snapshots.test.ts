@@ -48,7 +48,7 @@ function createFixture() {
   return { ports, answers, raft, applier, snapshots, stored, endPause: (error: Error) => endPause(error) };
 }
 
-test('a chunk that comes while a repair is under way is answered later: Raft takes no other one before', async () => {
+test('defers the answer to a snapshot chunk that arrives during a repair', async () => {
   const { ports, answers, raft, applier, snapshots, stored, endPause } = createFixture();
   const file = { path: 's', index: 5, term: 1, sizeBytes: 8, state: new Uint8Array(0) };
   const repair = snapshots.repairWith(file, raft, applier, () => undefined);

@@ -52,7 +52,7 @@ async function putWithRetry(node: LabNode, key: string, value: string): Promise<
 }
 
 for (const copyOnWrite of [false, true]) {
-  test(`a node whose disk is filled at any operation goes on when there is room (copy on write: ${copyOnWrite})`, async () => {
+  test(`resumes once space is free when the disk fills at any operation (copy on write: ${copyOnWrite})`, async () => {
     const run = async (at: number): Promise<number> => {
       const disk = new MemoryDisk();
       disk.copyOnWrite = copyOnWrite;
@@ -89,7 +89,7 @@ for (const copyOnWrite of [false, true]) {
   });
 }
 
-test('a follower whose disk is filled at any operation of an installation catches up when there is room', async () => {
+test('a follower catches up when its disk is briefly full at any step of a snapshot installation', async () => {
   const lab = await ClusterLab.start(3, CONFIG, new Map(), SPEEDUP);
   try {
     const leader = await lab.leader();

@@ -53,7 +53,7 @@ function copyDisk(lab: ClusterLab, id: number): MemoryDisk {
   return lab.disks.get(id)!.fork();
 }
 
-test('a founder with an empty disk does not vote, and what was acknowledged with its old one stays', async () => {
+test('denies a vote to an initial member whose disk was wiped, and keeps acknowledged writes', async () => {
   const lab = await startCluster();
   await putWithRetry(lab, 'before', '1');
   await lab.stopNode(3);
@@ -69,7 +69,7 @@ test('a founder with an empty disk does not vote, and what was acknowledged with
   assert.is(text(await (await lab.leader()).store.get('order')), 'paid');
 });
 
-test('a refused founder gets in again as a new member', async () => {
+test('lets a rejected initial member rejoin as a new member', async () => {
   const lab = await startCluster();
   lab.crash(2);
   lab.disks.set(2, new MemoryDisk());
@@ -84,7 +84,7 @@ test('a refused founder gets in again as a new member', async () => {
   );
 });
 
-test('two founders that come back empty while the third is away do not begin the cluster anew', async () => {
+test('does not bootstrap again when two initial members return empty while the third is down', async () => {
   const lab = await startCluster();
   await putWithRetry(lab, 'order', 'paid');
   for (const id of [1, 2, 3]) lab.crash(id);
@@ -92,7 +92,7 @@ test('two founders that come back empty while the third is away do not begin the
   const [first, second] = await Promise.all([lab.startNode(1), lab.startNode(2)]);
   assert.match(
     (await failureOf(first.node.whenLed(1_500))).message,
-    /answer yet from node 3 \(memory:3\).*--join/,
+    /response yet from node 3 \(memory:3\).*--join/,
   );
   assert.is(first.node.service.status().term, 0);
   const third = await lab.startNode(3);
@@ -102,7 +102,7 @@ test('two founders that come back empty while the third is away do not begin the
   assert.ok(third.node.service.status().term > 0, 'node 3 has what it had');
 });
 
-test('a directory copied back from before the last start is refused, after a restart of all nodes, too', async () => {
+test('rejects a data directory copied before the last start, even after all nodes restart', async () => {
   const lab = await startCluster();
   await lab.stopNode(2);
   const old = copyDisk(lab, 2);
@@ -115,7 +115,7 @@ test('a directory copied back from before the last start is refused, after a res
   await assertStateLost(lab, 2);
   // The only remaining peer may not know about the node's later start, so the earlier rejection must persist.
   await lab.stopNode(3);
-  assert.match((await failureOf(lab.startNode(2))).message, /copied back from a backup/);
+  assert.match((await failureOf(lab.startNode(2))).message, /restored from a backup/);
 });
 
 /** Copies a running follower's disk, then has the follower acknowledge an entry that the copy lacks. */
@@ -131,7 +131,7 @@ async function staleFollowerDisk(lab: ClusterLab): Promise<{ id: number; old: Me
   return { id, old };
 }
 
-test('a directory copied while its node ran is refused by a leader that knows what it acknowledged', async () => {
+test('rejects a stale copy of a live data directory when the leader knows of later writes', async () => {
   const lab = await startCluster();
   const { id, old } = await staleFollowerDisk(lab);
   lab.crash(id);
@@ -139,7 +139,7 @@ test('a directory copied while its node ran is refused by a leader that knows wh
   await assertStateLost(lab, id);
 });
 
-test('a node that led before still knows what was acknowledged to it', async () => {
+test("rejects a follower's stale data directory even after a leadership transfer", async () => {
   const lab = await startCluster();
   const { id, old } = await staleFollowerDisk(lab);
   lab.crash(id);
@@ -155,7 +155,7 @@ async function epochOf(disk: MemoryDisk, id: number): Promise<number> {
   return own.number;
 }
 
-test('a directory copied while its node ran is refused after a restart of all nodes if an epoch has ended since', async () => {
+test('rejects a stale copy of a live directory after a full restart if its epoch has since ended', async () => {
   const lab = await ClusterLab.start(3, {}, new Map(), 20);
   labs.push(lab);
   await until(() => [...lab.nodes.values()].every(knowsLeader), 'everybody to follow the leader');
@@ -172,7 +172,7 @@ test('a directory copied while its node ran is refused after a restart of all no
   await assertStateLost(lab, 2);
 });
 
-test('crashes, power cuts of all nodes and a node that stays away keep nobody out', async () => {
+test('readmits every member after crashes, cluster-wide power cuts and a long absence', async () => {
   const lab = await startCluster();
   for (let round = 0; round < 5; round++) {
     await putWithRetry(lab, 'round', String(round));
@@ -187,7 +187,7 @@ test('crashes, power cuts of all nodes and a node that stays away keep nobody ou
   for (const { ended } of lab.nodes.values()) assert.is(ended.is, false, ended.reason?.message);
 });
 
-test('founders that lose their power while the cluster is founded go on with it', async () => {
+test('resumes the bootstrap when the initial members lose power during it', async () => {
   const lab = ClusterLab.create(3, {}, 1);
   labs.push(lab);
   for (let round = 0; round < 4; round++) {
@@ -201,7 +201,7 @@ test('founders that lose their power while the cluster is founded go on with it'
   await putWithRetry(lab, 'a', '1');
 });
 
-test('four of five founders begin; the fifth may come later, and none of them may come back empty', async () => {
+test('bootstraps with four of five members, admits the fifth later, and rejects it once wiped', async () => {
   const lab = ClusterLab.create(5, {}, 1);
   labs.push(lab);
   await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
@@ -219,7 +219,7 @@ test('four of five founders begin; the fifth may come later, and none of them ma
   await assertStateLost(lab, 5);
 });
 
-test('directories from before epochs were recorded are let in, and an empty one among them is not', async () => {
+test('admits data directories that predate startup epochs, but not an empty one among them', async () => {
   const lab = await startCluster();
   await putWithRetry(lab, 'order', 'paid');
   await stopAll(lab);
@@ -231,7 +231,7 @@ test('directories from before epochs were recorded are let in, and an empty one 
   assert.is(text(await (await lab.leader()).store.get('order')), 'paid');
 });
 
-test('a node that was alone and the members that joined it are let in again', async () => {
+test("readmits a grown cluster's members after restarts, but rejects a stale data directory", async () => {
   const lab = await startCluster(1);
   assert.not(await lab.disks.get(1)!.exists('node-1/epochs.json'), 'a node alone keeps no record');
   const second = await lab.join(lab.node(1));
@@ -256,7 +256,7 @@ test('a node that was alone and the members that joined it are let in again', as
   await assertStateLost(lab, 1);
 });
 
-test('with durability "os", a member that lost acknowledged entries with its power is sent them again', async () => {
+test('resends acknowledged entries that a member lost in a power cut with durability "os"', async () => {
   const lab = await ClusterLab.start(3, { storage: { durability: 'os' } });
   labs.push(lab);
   const { id, old } = await staleFollowerDisk(lab);
@@ -270,7 +270,7 @@ test('with durability "os", a member that lost acknowledged entries with its pow
   assert.is(leader.node.service.status().term, term, 'the same leader');
 });
 
-test('a start on a full disk is let in', async () => {
+test('admits a member that restarts on a full disk', async () => {
   const lab = await startCluster();
   await putWithRetry(lab, 'order', 'paid');
   await stopAll(lab);

@@ -33,7 +33,7 @@ function runAsLeader(machine: FakeHost, ms: number, tell?: (timeMs: number) => v
   }
 }
 
-test('a first leader begins with its wall clock, or with the store where that is ahead', () => {
+test("starts the cluster clock at the first leader's wall clock, or the stored time if later", () => {
   const first = new FakeHost(5);
   assert.is(first.clock.estimateMs(), 1_000_000);
   assert.not(first.clock.known, 'who only looks decides nothing');
@@ -46,7 +46,7 @@ test('a first leader begins with its wall clock, or with the store where that is
   assert.is(behind.clock.nowMs(), 3_000_010, 'time goes on from there');
 });
 
-test('a jump of the wall clock under a leader is followed at one part in a hundred', () => {
+test("slews the cluster clock by 1% when the leader's wall clock jumps", () => {
   for (const jump of [3_600_000, -3_600_000]) {
     const leader = new FakeHost(77);
     leader.clock.nowMs();
@@ -57,7 +57,7 @@ test('a jump of the wall clock under a leader is followed at one part in a hundr
   }
 });
 
-test('a small error is made up for', () => {
+test("converges the cluster clock to the leader's wall clock when the offset is small", () => {
   const leader = new FakeHost(77);
   leader.clock.nowMs();
   leader.wall += 40;
@@ -65,7 +65,7 @@ test('a small error is made up for', () => {
   assert.ok(Math.abs(leader.clock.nowMs() - leader.wall) <= 1);
 });
 
-test('the next leader is never ahead of one that leans back to its wall clock', () => {
+test("keeps a follower's clock from running ahead while the leader slews its clock back", () => {
   const leader = new FakeHost(3);
   const next = new FakeHost(9_999);
   leader.clock.nowMs();
@@ -78,7 +78,7 @@ test('the next leader is never ahead of one that leans back to its wall clock', 
   });
 });
 
-test('a leader that is behind the one before it is followed at once: it gives times to live out by its own time', () => {
+test("adopts a new leader's clock at once when it is behind that of the previous leader", () => {
   const node = new FakeHost(3);
   node.clock.onLeaderTime(500_000, 1);
   node.advance(200);
@@ -93,7 +93,7 @@ test('a leader that is behind the one before it is followed at once: it gives ti
   );
 });
 
-test('a leader that was stopped while it leant towards its wall clock is not carried past it', () => {
+test('does not overshoot the wall clock when the leader is paused while slewing its clock', () => {
   for (const error of [5, -5]) {
     const leader = new FakeHost(3);
     leader.clock.nowMs();
@@ -104,7 +104,7 @@ test('a leader that was stopped while it leant towards its wall clock is not car
   }
 });
 
-test('the next leader goes on where the last one was, although its own clock is a day ahead and messages took a while', () => {
+test('continues the cluster clock after a leader change when the new leader is a day ahead', () => {
   const leader = new FakeHost(3);
   const next = new FakeHost(9_999);
   next.wall += 86_400_000;
@@ -124,7 +124,7 @@ test('the next leader goes on where the last one was, although its own clock is 
   );
 });
 
-test('a follower whose clock runs fast does not run away from its leader', () => {
+test("keeps a follower's cluster clock near the leader's when its own clock runs fast", () => {
   const leader = new FakeHost(3);
   const fast = new FakeHost(3);
   leader.clock.nowMs();
@@ -136,7 +136,7 @@ test('a follower whose clock runs fast does not run away from its leader', () =>
   assert.ok(ahead >= 0 && ahead <= 110, `${ahead}`);
 });
 
-test('who knows nothing takes a hint, who knows does not', () => {
+test('accepts a time hint only when the node does not yet know the cluster time', () => {
   const fresh = new FakeHost(1);
   fresh.wall += 86_400_000;
   fresh.clock.hint(1_000_500);
@@ -145,7 +145,7 @@ test('who knows nothing takes a hint, who knows does not', () => {
   assert.is(fresh.clock.nowMs(), 1_000_500);
 });
 
-test('entries of a leader that was never heard count', () => {
+test('advances the cluster clock to the timestamp of an applied entry from an unseen leader', () => {
   const follower = new FakeHost(1);
   follower.clock.onLeaderTime(1_000_000, 1);
   follower.applied = 1_000_800;
@@ -154,7 +154,7 @@ test('entries of a leader that was never heard count', () => {
   assert.is(follower.clock.nowMs(), 1_000_805);
 });
 
-test('the time of a leader never goes back', () => {
+test("never moves the leader's cluster clock backwards", () => {
   const leader = new FakeHost(50);
   let before = leader.clock.nowMs();
   for (let i = 0; i < 5_000; i++) {

@@ -41,7 +41,7 @@ async function keysAfter(
   }
 }
 
-test('refuses a command whose outcome depends on limits that it was not given', async () => {
+test('refuses to replay a command when its outcome depends on limits that are unknown', async () => {
   const leased = ['a', 'b'].map((name) => write(put(name, 'x', { lease: 7n })));
   const cases = [
     [DELETE_ALL],
@@ -53,12 +53,12 @@ test('refuses a command whose outcome depends on limits that it was not given', 
     assert.match((await rejects(keysAfter(UNKNOWN, commands), 'CONFIG_INVALID')).message, '--config');
 });
 
-test('needs no settings when any limits give the same outcome, or the entry names them', async () => {
+test('replays a command without settings when limits do not matter or its entry names them', async () => {
   assert.is(await keysAfter(UNKNOWN, [write(remove('a', 'b')), txn([remove('b'), put('d', 'x')])]), 2);
   assert.is(await keysAfter(UNKNOWN, [encodeLimits(UNKNOWN.limits), DELETE_ALL]), 0);
 });
 
-test('uses the limits of a settings file or of the environment', async () => {
+test('replays commands with the limits from a settings file or the environment', async () => {
   const file = `${temporaryDirectory()}/settings.json`;
   writeFileSync(file, '{}');
   assert.is(await keysAfter(await offlineConfig({ config: file }), [DELETE_ALL]), 0);

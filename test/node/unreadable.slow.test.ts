@@ -122,7 +122,7 @@ async function scanKeys(store: LabNode['store'], reverse: boolean): Promise<stri
 for (const slow of [false, true]) {
   const how = slow ? 'cold' : 'warm';
 
-  test(`reads that the disk refuses fail with a typed error, and the node goes on (${how})`, async () => {
+  test(`fails a read with a typed error and keeps running when the disk read fails (${how} cache)`, async () => {
     const lab = await startWithData(1);
     const refusal = new ReadFaultInjector(lab.disks.get(1)!, slow);
     try {
@@ -154,7 +154,7 @@ for (const slow of [false, true]) {
     }
   });
 
-  test(`a node alone refuses writes whose reads the disk refuses, and logs nothing of them (${how})`, async () => {
+  test(`rejects a write on a single node without logging it when its disk read fails (${how} cache)`, async () => {
     const lab = await startWithData(1);
     const refusal = new ReadFaultInjector(lab.disks.get(1)!, slow);
     try {
@@ -196,7 +196,7 @@ for (const slow of [false, true]) {
     }
   });
 
-  test(`a watch from history that the disk refuses ends with a typed error, the others go on (${how})`, async () => {
+  test(`ends only the affected watch with a typed error when reading history fails (${how} cache)`, async () => {
     const lab = await startWithData(1);
     const refusal = new ReadFaultInjector(lab.disks.get(1)!, slow);
     try {
@@ -221,7 +221,7 @@ for (const slow of [false, true]) {
 }
 
 for (const met of ['a read', 'an entry that is applied', 'a watch from history'] as const) {
-  test(`a follower with a table that cannot be read is mended from the others, met by ${met}`, async () => {
+  test(`repairs a follower from its peers when ${met} hits an unreadable table`, async () => {
     const lab = await startWithData(3);
     try {
       const leader = await lab.leader();
@@ -264,7 +264,7 @@ function positions(node: LabNode['node']): { revision: number; commitIndex: numb
   return { revision, commitIndex };
 }
 
-test('writes of a lone node keep their order, though one of them waits for what it reads', async () => {
+test('keeps writes in order on a single node when one of them waits for a disk read', async () => {
   const lab = await startWithData(1, { ...CONFIG, storage: { ...CONFIG.storage, durability: 'os' } });
   try {
     const { store } = await lab.leader();
@@ -286,7 +286,7 @@ test('writes of a lone node keep their order, though one of them waits for what 
   }
 });
 
-test('a repeated overwrite reads no table, until the node knows of damage', async () => {
+test('reads no table for a repeated overwrite until the node has detected corruption', async () => {
   const lab = await startWithData(1, {
     ...CONFIG,
     storage: { ...CONFIG.storage, blockCacheBytes: 512 * KIB },

@@ -35,7 +35,7 @@ function proposals(log: { term: number; index: number }): Proposals {
   });
 }
 
-test('a write whose entry was replaced by a later one of the same node is told, and its bytes count no more', async () => {
+test('fails a pending write and frees its bytes when its own node overwrites its log entry', async () => {
   const log = { term: 1, index: 10 };
   const writes = proposals(log);
   const lost = outcome(writes.add(new Uint8Array(600), 1e9));
@@ -53,7 +53,7 @@ test('a write whose entry was replaced by a later one of the same node is told, 
   assert.is(writes.pendingBytes, 0);
 });
 
-test('a write whose entry came in by a snapshot is told, also when newer ones were proposed at lower indexes', async () => {
+test('settles a pending write when its entry arrives in a snapshot, despite newer proposals', async () => {
   const log = { term: 1, index: 20 };
   const writes = proposals(log);
   const first = outcome(writes.add(new Uint8Array(10), 1e9));
@@ -70,7 +70,7 @@ test('a write whose entry came in by a snapshot is told, also when newer ones we
   assert.is(writes.pendingBytes, 0);
 });
 
-test('a read whose rounds are lost one after the other ends at its own deadline', async () => {
+test('times out a read at its own deadline when its ReadIndex rounds keep getting lost', async () => {
   let nowMs = 0;
   const reads = new ReadBarrier({
     readIndex: () => true,
@@ -101,7 +101,7 @@ test('a read whose rounds are lost one after the other ends at its own deadline'
   reads.close();
 });
 
-test('a node whose answer to joining was lost joins when it asks again, until it has been heard of', async () => {
+test('accepts a repeated join request after a lost response, until the new node has connected', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const leader = await lab.leader();
@@ -125,7 +125,7 @@ test('a node whose answer to joining was lost joins when it asks again, until it
   }
 });
 
-test('a member that was added for another, by its address for peers alone, says where its clients are to go', async () => {
+test('registers the client address when a member added by peer address alone joins', async () => {
   const lab = await ClusterLab.start(1);
   try {
     const { service } = (await lab.leader()).node;
@@ -145,7 +145,7 @@ test('a member that was added for another, by its address for peers alone, says 
   }
 });
 
-test('a node stops in the middle of an installation without a failure, and goes on where it was', async () => {
+test('stops cleanly during a snapshot installation and resumes after a restart', async () => {
   const MIB = 1024 * 1024;
   const storage = {
     checkpointLogBytes: MIB,
@@ -183,7 +183,7 @@ test('a node stops in the middle of an installation without a failure, and goes 
   }
 });
 
-test('a node whose disk is full stops all the same, with appends that wait for room', async () => {
+test('stops a node whose disk is full while appends wait for space', async () => {
   const lab = await ClusterLab.start(3);
   try {
     const leader = await lab.leader();

@@ -7,7 +7,7 @@ import { test } from '../suite.ts';
 
 const timeoutError = (): KvError => new KvError('TIMEOUT', 'late');
 
-test('whoever begins to wait after the node has ended is told so at once, as those before are', async () => {
+test('fails both pending and new waits with UNAVAILABLE when the node has stopped', async () => {
   const waiters = new Waiters();
   const before = codeOf(waiters.until(() => false, Number.POSITIVE_INFINITY, timeoutError));
   waiters.close();

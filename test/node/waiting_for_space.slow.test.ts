@@ -39,7 +39,7 @@ async function takeSpace(lab: ClusterLab, id: number, leftBytes: number): Promis
 }
 
 for (const nodes of [1, 3])
-  test(`accepts every overwrite of one key when the writes exceed the disks of ${nodes} nodes`, () =>
+  test(`accepts every overwrite of one key when the total exceeds the disk size (${nodes} nodes)`, () =>
     withLab(new Array(nodes).fill(16), async (lab) => {
       const { store } = await lab.leader();
       for (let i = 0; i < 200; i++) await store.put('key', VALUE);
@@ -57,7 +57,7 @@ test('accepts every write and keeps recent history when a backup stalls', () =>
     }
   }));
 
-test('keeps the order of calls, and counts them as pending, when writes wait for space', () =>
+test('keeps writes in call order and counts them as pending while they wait for disk space', () =>
   withLab([32], async (lab) => {
     const { store, node } = lab.node(1);
     await store.put('key', VALUE);
@@ -70,7 +70,7 @@ test('keeps the order of calls, and counts them as pending, when writes wait for
     assert.is(await store.get('key'), undefined);
   }));
 
-test('rejects waiting writes at their deadline, past the memory limit, and when no space can be freed', () =>
+test('rejects writes waiting for disk space on timeout, memory limit, or when none can be freed', () =>
   withLab(
     [32],
     async (lab) => {
@@ -86,7 +86,7 @@ test('rejects waiting writes at their deadline, past the memory limit, and when 
     { node: { maxPendingBytes: 400 * KIB } },
   ));
 
-test('accepts every write when only the followers run low on space that they can free', () =>
+test('accepts every write when only the followers run low on reclaimable disk space', () =>
   withLab([32, 32, 32], async (lab) => {
     const leader = await lab.leader();
     const followers = [...lab.nodes.keys()].filter((id) => id !== leader.id);
@@ -99,7 +99,7 @@ test('accepts every write when only the followers run low on space that they can
     assert.ok(followers.every((id) => !lab.node(id).node.parts.diskReserve.released));
   }));
 
-test('a follower whose flush finds the disk full truncates its log, and goes on', () =>
+test("truncates a follower's log and continues when its flush finds the disk full", () =>
   withLab([64, 64, 64], async (lab) => {
     const leader = await lab.leader();
     const follower = lab.follower(leader);

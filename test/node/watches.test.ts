@@ -71,7 +71,7 @@ class Lab {
   }
 }
 
-test('history that is read while the content is replaced is read again: nothing is left out', async () => {
+test('rereads watch history and skips no event when a snapshot is installed during the read', async () => {
   const lab = new Lab();
   for (const value of ['a', 'b', 'c']) lab.store.run(write(put('k', value)));
   const { revision } = lab.store.machine;
@@ -91,7 +91,7 @@ test('history that is read while the content is replaced is read again: nothing 
   assert.equal(lab.seen, wanted);
 });
 
-test('no history is read, and none that was read is believed, while the store is not whole', async () => {
+test('neither reads nor delivers watch history while the store is incomplete', async () => {
   const lab = new Lab();
   for (const value of ['a', 'b']) lab.store.run(write(put('k', value)));
   const { revision } = lab.store.machine;
@@ -124,7 +124,7 @@ test('no history is read, and none that was read is believed, while the store is
   lab.watches.close();
 });
 
-test('ends only that watch, and applies the write, when a consumer throws', () => {
+test('ends only the affected watch, and still applies the write, when a watch consumer throws', () => {
   const lab = new Lab();
   const ends: unknown[] = [];
   const request = { start: key('k'), end: undefined, fromRevision: 0, prevKv: false, filters: undefined };

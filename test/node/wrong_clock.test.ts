@@ -44,7 +44,7 @@ async function write(store: Store, value: string): Promise<{ revision: number; a
 const read = async (store: Store, { atTimeMs }: { atTimeMs: number }): Promise<string | undefined> =>
   text(await store.get('key', { atTimeMs }));
 
-test('rejects times, shows the offset and names the revisions when one start had a fast clock', () =>
+test('rejects reads by time, and shows the offset and revisions, after a start with a fast clock', () =>
   withLab(1, async (lab) => {
     const old = await write(lab.node(1).store, 'old');
     await write(await restart(lab, 2 * HOUR_MS, 2_000), 'during');
@@ -53,14 +53,14 @@ test('rejects times, shows the offset and names the revisions when one start had
     const error = await failureOf(read(store, good));
     assert.is(error.code, 'INVALID_ARGUMENT');
     assert.match(error.message, 'the store clock is 2 h ahead');
-    assert.match(error.message, `revision ${old.revision} if the store clock was right then`);
+    assert.match(error.message, `revision ${old.revision} if the store clock was correct at that time`);
     assert.match(error.message, `revision ${good.revision} if it had the current offset`);
     assert.is(await codeOf(store.count({ atTimeMs: good.atTimeMs })), 'INVALID_ARGUMENT');
     const clock = clockStatusOf(lab.node(1).node.service.status());
     assert.ok(clock?.isOff === true && Math.abs(clock.offsetMs - 2 * HOUR_MS) < 1_000);
   }));
 
-test('rejects only the earlier times when a long stop has ended the offset', () =>
+test('rejects only reads at earlier times when a long downtime has absorbed the clock offset', () =>
   withLab(1, async (lab) => {
     await write(await restart(lab, 2 * HOUR_MS), 'during');
     const misdated = await write(await restart(lab, 0), 'misdated');
@@ -72,7 +72,7 @@ test('rejects only the earlier times when a long stop has ended the offset', () 
     assert.is(await read(store, later), 'later');
   }));
 
-test('rejects the times of a run whose slow clock was corrected, also after a restart', () =>
+test('rejects reads at times from a run with a slow clock, also after a restart', () =>
   withLab(1, async (lab) => {
     let store = await restart(lab, -2 * HOUR_MS, 3 * HOUR_MS);
     const good = await write(store, 'good');
@@ -84,7 +84,7 @@ test('rejects the times of a run whose slow clock was corrected, also after a re
     assert.is(await codeOf(read(store, good)), 'INVALID_ARGUMENT');
   }));
 
-test('rejects earlier times when the store clock has slewed to a stepped wall clock', () =>
+test('rejects reads at earlier times when the cluster clock has slewed to a stepped wall clock', () =>
   withLab(1, async (lab) => {
     const { store, ports, node } = lab.node(1);
     const before = await write(store, 'before');
@@ -97,7 +97,7 @@ test('rejects earlier times when the store clock has slewed to a stepped wall cl
     assert.is(await codeOf(read(store, before)), 'INVALID_ARGUMENT');
   }));
 
-test('rejects times only on the member with the wrong clock, and only until that jumps back', () =>
+test('rejects reads by time only on the member with a wrong clock, until it is corrected', () =>
   withLab(3, async (lab) => {
     const leader = await lab.leader();
     const follower = lab.follower(leader);
@@ -110,7 +110,7 @@ test('rejects times only on the member with the wrong clock, and only until that
     assert.is(await read(follower.store, good), 'good');
   }));
 
-test('rejects earlier times when the record of a wrong clock is damaged', () =>
+test('rejects reads at earlier times when the record of a wrong clock is corrupt', () =>
   withLab(1, async (lab) => {
     const before = await write(lab.node(1).store, 'before');
     const file = await lab.disks.get(1)!.open('node-1/clock.json', 'create');

@@ -17,7 +17,7 @@ function textOf(registry: MetricsRegistry): string {
   return prometheusText(registry.collect().filter(({ name }) => name !== own));
 }
 
-test('families are listed by name, with meaning, type and values', () => {
+test('lists metric families by name, with help text, type and values', () => {
   const registry = new MetricsRegistry();
   let writes = 1;
   registry.gauge('kvorum_free_bytes', 'Free room.', () => 2 ** 40);
@@ -53,7 +53,7 @@ kvorum_odd{at="2"} -Inf
   );
 });
 
-test('a histogram counts a value in the first bucket that it fits, and adds buckets up in its text', () => {
+test('a histogram counts a value in the first matching bucket, and exports cumulative buckets', () => {
   const registry = new MetricsRegistry();
   const seconds = new Histogram([0.5, 1, 2]);
   registry.histogram('kvorum_wait_seconds', 'Waits.', seconds);
@@ -72,13 +72,13 @@ kvorum_wait_seconds_count 5
   );
 });
 
-test('bounds have the digits that etcd prints', () => {
+test('formats histogram bucket bounds with the same digits as etcd', () => {
   assert.equal(exponentialBounds(0.0001, 2, 5), [0.0001, 0.0002, 0.0004, 0.0008, 0.0016]);
   assert.is(SYNC_BOUNDS.length, 14);
   assert.is(SYNC_BOUNDS.at(-1), 8.192);
 });
 
-test('no text can break out of a label or a meaning', () => {
+test('escapes special characters in metric labels and help text', () => {
   const registry = new MetricsRegistry();
   registry.gauge('kvorum_text', 'One\nline \\ only.', () => [
     { labels: { name: 'a"} 1\nkvorum_up 0\\' }, value: 1 },
@@ -90,7 +90,7 @@ test('no text can break out of a label or a meaning', () => {
   );
 });
 
-test('an old name shows the same values as a gauge, and says what stands for it', () => {
+test('exports a deprecated metric name as a gauge, and names its replacement', () => {
   const registry = new MetricsRegistry();
   registry.counter('kvorum_flushes_total', 'Flushes.', () => 4);
   registry.alias('kvorum_flushes', 'kvorum_flushes_total');
@@ -99,20 +99,20 @@ test('an old name shows the same values as a gauge, and says what stands for it'
       '# HELP kvorum_flushes Old name of kvorum_flushes_total.\n# TYPE kvorum_flushes gauge\nkvorum_flushes 4\n',
     ),
   );
-  assert.throws(() => registry.alias('kvorum_old', 'kvorum_unknown'), /is not there/);
+  assert.throws(() => registry.alias('kvorum_old', 'kvorum_unknown'), /unknown metric/);
 });
 
-test('names that would mislead are refused where they are added', () => {
+test('rejects misleading metric names at registration', () => {
   const registry = new MetricsRegistry();
   const add = (name: string, help = 'Something.') => registry.gauge(name, help, () => 1);
   add('kvorum_one');
-  assert.throws(() => add('kvorum_one'), /is there already/);
-  assert.throws(() => add('Kvorum-One'), /is no name/);
+  assert.throws(() => add('kvorum_one'), /is already registered/);
+  assert.throws(() => add('Kvorum-One'), /invalid metric name/);
   assert.throws(() => add('kvorum_two', ''), /no help/);
   assert.throws(() => registry.counter('kvorum_writes', 'Writes.', () => 1), /must end in _total/);
 });
 
-test('a metric that cannot be read is left out, counted and told; the others are there', () => {
+test('omits, counts and reports a metric that fails to collect, and exports the others', () => {
   const told: string[] = [];
   const registry = new MetricsRegistry((name) => told.push(name));
   registry.gauge('kvorum_broken', 'Broken.', () => {
@@ -125,7 +125,7 @@ test('a metric that cannot be read is left out, counted and told; the others are
   assert.is(unreadable?.samples[0]?.value, 2);
 });
 
-test('a family that grows without bound is cut off', () => {
+test('caps the number of series in a metric family', () => {
   const registry = new MetricsRegistry();
   registry.gauge('kvorum_many', 'Many.', function* () {
     for (let id = 0; ; id++) yield { labels: { id }, value: 1 };
@@ -133,7 +133,7 @@ test('a family that grows without bound is cut off', () => {
   assert.is(textOf(registry).match(/^kvorum_many\{/gm)?.length, 1_000);
 });
 
-test('what several metrics are read from is made once a scrape', () => {
+test('computes a source shared by several metrics once per scrape', () => {
   const registry = new MetricsRegistry();
   let made = 0;
   const stats = registry.perScrape(() => ({ made: ++made }));

@@ -18,7 +18,7 @@ function linesOf(
   return lines;
 }
 
-test('JSON unless it is asked for text, or a terminal with auto', () => {
+test('logs JSON unless the format is text, or auto on a terminal', () => {
   const log = (logger: ReturnType<typeof pinoLogger>): void => logger.info('role', { term: 3 });
   for (const options of [{}, { isTTY: true }, { format: 'auto' }, { format: 'json', isTTY: true }] as const) {
     const { time, ...line } = JSON.parse(linesOf(options, log)[0]!);
@@ -28,7 +28,7 @@ test('JSON unless it is asked for text, or a terminal with auto', () => {
   assert.match(linesOf({ format: 'text' }, log)[0]!, /^\d{4}-\S+Z INFO {2}role pid=7 term=3\n$/);
 });
 
-test('colours on terminals only, and not with NO_COLOR', () => {
+test('colors log output only on a terminal and without NO_COLOR', () => {
   const log = (logger: ReturnType<typeof pinoLogger>): void => logger.warn('careful');
   const before = { ...process.env };
   delete process.env['NO_COLOR'];
@@ -43,7 +43,7 @@ test('colours on terminals only, and not with NO_COLOR', () => {
   }
 });
 
-test("users' text cannot drive a terminal or look like a line of its own", () => {
+test('escapes user input in logs so it cannot control a terminal or forge a line', () => {
   const evil = 'a\u001b[2J\r\nERROR all is lost\u202e\u009b1m "quoted" \\';
   const [line = '', ...more] = linesOf({ format: 'text', isTTY: true }, (logger) =>
     logger.error(evil, { key: evil, plain: 'word', empty: '', list: [evil] }),
@@ -61,7 +61,7 @@ test("users' text cannot drive a terminal or look like a line of its own", () =>
   assert.ok(text.includes('\\"quoted\\"'), text);
 });
 
-test('errors say their code; stacks stand below, without secrets', () => {
+test('logs an error with its code, followed by its stack trace with secrets redacted', () => {
   const [refused = ''] = linesOf({ format: 'text' }, (logger) =>
     logger.warn('no', { error: new KvError('NO_SPACE', 'full', { details: { token: 'abc' } }) }),
   );
@@ -78,14 +78,14 @@ test('errors say their code; stacks stand below, without secrets', () => {
   assert.not(json.includes('hunter2'));
 });
 
-test('lines below the level are not made', () => {
+test('skips log lines below the configured level', () => {
   assert.equal(
     linesOf({}, (logger) => logger.debug('x')),
     [],
   );
 });
 
-test('no line is lost when the process ends at once, nor one that is written while it ends', () => {
+test('loses no log line when the process exits abruptly or logs during exit', () => {
   const module = new URL('../../src/foundation/observability/pino_logger.js', import.meta.url).href;
   for (const format of ['json', 'text']) {
     const program = `
@@ -102,7 +102,7 @@ test('no line is lost when the process ends at once, nor one that is written whi
   }
 });
 
-test('drops lines beyond its queue, and counts them in the next line, when the reader is slow', () => {
+test('drops log lines when the output is too slow, and reports their count in the next line', () => {
   const module = new URL('../../src/foundation/observability/pino_logger.js', import.meta.url).href;
   const program = `
     const { pinoLogger } = await import(${JSON.stringify(module)});

@@ -5,7 +5,7 @@ import { test } from '../suite.ts';
 
 const SECRET = 'Tr0ub4dor-and-3';
 
-test('hides secrets wherever a text holds them', () => {
+test('redacts secrets anywhere in a string', () => {
   for (const text of [
     `connect to nats://ann:${SECRET}@host:4222 failed`,
     `https://ann:${SECRET}@a,https://b`,
@@ -27,10 +27,10 @@ test('hides secrets wherever a text holds them', () => {
   }
 });
 
-test('leaves everything else as it is', () => {
+test('redaction leaves text without secrets unchanged', () => {
   for (const text of [
     'the token has expired',
-    'Basic authentication takes NAME:PASSWORD, in base64',
+    'malformed Basic credentials: expected NAME:PASSWORD in base64',
     'at file:///srv/node_modules/@nats-io/transport-node/lib/a.js:1:2\n    at x (/srv/@a/b.js:1)',
     'ann@example.com wrote',
     'http://host:7400/v1/kv/a',
@@ -38,7 +38,7 @@ test('leaves everything else as it is', () => {
     assert.is(redactText(text), text);
 });
 
-test('hides fields by their names, at any depth, and bounds what it copies', () => {
+test('redacts secret fields by name at any depth, and limits the size of the copy', () => {
   const facts = {
     error: { message: 'x', details: { password: SECRET, nkeySecret: SECRET, count: 3 } },
     headers: [{ authorization: SECRET }],
@@ -62,7 +62,7 @@ test('hides fields by their names, at any depth, and bounds what it copies', () 
   assert.ok(JSON.stringify(redactValue(circle)).length < 200);
 });
 
-test('takes little time for long texts', () => {
+test('redacts long strings quickly', () => {
   const startedMs = performance.now();
   for (const text of [
     'a@'.repeat(500_000),

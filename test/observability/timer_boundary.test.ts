@@ -40,7 +40,7 @@ test('logs the error when the callback of any kind of timer throws or rejects', 
   assert.equal(logger.lines, Array(8).fill({ level: 'error', message: FAILED, facts: { error } }));
 });
 
-test('keeps a periodic timer running, and bounds its log lines, when it always throws', async () => {
+test('keeps a periodic timer running, and limits its log lines, when it always throws', async () => {
   const time = new TestTime();
   const logger = new RecordedLogger();
   let runs = 0;
@@ -54,7 +54,7 @@ test('keeps a periodic timer running, and bounds its log lines, when it always t
   assert.is(logger.lines.length, 20);
 });
 
-test('a server keeps serving when its certificate folder is unreadable, and when a reload throws', async () => {
+test('keeps serving when the certificate directory is unreadable or a reload throws', async () => {
   const certificates = testCertificates();
   const { directory, server: own } = certificates;
   const logger = new RecordedLogger();
@@ -81,7 +81,7 @@ test('a server keeps serving when its certificate folder is unreadable, and when
   }
 });
 
-test('a server starts when no logger is given, and names the option when no path is given', async () => {
+test('a server starts without a logger, and names the option when the data path is missing', async () => {
   const server = await serve({});
   assert.is(server.service.status().role, 'leader');
   await server.stop();

@@ -7,7 +7,7 @@ const TRACE = '4bf92f3577b34da6a3ce929d0e0e4736';
 const SPAN = '00f067aa0ba902b7';
 const SAMPLED = `00-${TRACE}-${SPAN}-01`;
 
-test('takes a sampled context, and the state beside it', () => {
+test('parses a sampled traceparent header and its tracestate', () => {
   assert.equal(sampledContext(SAMPLED, 'vendor=a:b, other=1'), {
     traceparent: SAMPLED,
     tracestate: 'vendor=a:b, other=1',
@@ -15,11 +15,11 @@ test('takes a sampled context, and the state beside it', () => {
   assert.equal(sampledContext(` ${SAMPLED}\t`)?.traceparent, SAMPLED);
 });
 
-test('takes what a later version puts first, and leaves out what it adds', () => {
+test('parses the known fields of a future traceparent version, and ignores the rest', () => {
   assert.is(sampledContext(`01-${TRACE}-${SPAN}-03-more`)?.traceparent, `00-${TRACE}-${SPAN}-03`);
 });
 
-test('takes no context that is not sampled, malformed or empty', () => {
+test('ignores a traceparent that is unsampled, malformed or empty', () => {
   for (const text of [
     undefined,
     '',
@@ -35,7 +35,7 @@ test('takes no context that is not sampled, malformed or empty', () => {
     assert.is(sampledContext(text), undefined, String(text));
 });
 
-test('leaves out a state that is too long or holds control characters', () => {
+test('drops a tracestate that is too long or contains control characters', () => {
   assert.is(sampledContext(SAMPLED, `a=${'b'.repeat(600)}`)?.tracestate, undefined);
   assert.is(sampledContext(SAMPLED, 'a=\u0007')?.tracestate, undefined);
 });

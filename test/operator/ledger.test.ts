@@ -21,32 +21,32 @@ function forked() {
 
 const afterTwo = [entry('w/1', 1, 2), entry('w/2', 2, 3), entry('head', 2, 3)];
 
-test('recognises a store when its writes lead to it', () => {
+test('the restore checker accepts a store whose state follows from the recorded writes', () => {
   const { ledger, second } = forked();
   assert.is(ledger.stateOf([...afterTwo, entry('k', 2, 3)], 'a store'), second);
 });
 
-test('rejects a store when a key is stale or missing', () => {
+test('the restore checker rejects a store with a stale or missing key', () => {
   const { ledger } = forked();
   assert.throws(() => ledger.stateOf([...afterTwo, entry('k', 1, 2)], 'a store'), /has 2 <w1> in k/);
   assert.throws(() => ledger.stateOf(afterTwo, 'a store'), /has nothing in k/);
 });
 
-test('rejects a store when it joins two histories or holds a refused write', () => {
+test('the restore checker rejects a store that mixes two histories or holds a rejected write', () => {
   const { ledger } = forked();
   assert.throws(() => ledger.stateOf([...afterTwo, entry('w/3', 3, 4)], 'a store'), /holds w3 at revision 4/);
   ledger.write(2).outcome = 'refused';
   assert.throws(() => ledger.stateOf(afterTwo, 'a store'), /the refused w2/);
 });
 
-test('rejects an answer when it lacks a write that its history had', () => {
+test('the restore checker rejects a response that lacks a write from its history', () => {
   const { ledger, first, second, fork } = forked();
   const history = ledger.begin('a', 0, [ledger.empty]);
   history.answered(second, 210, 'a1');
   for (const state of [first, fork]) assert.throws(() => history.answered(state, 400, 'a2'), /had w2/);
 });
 
-test('dates a state from the call of its write to the answer to the next one', () => {
+test('the restore checker dates a state from the start of its write to the end of the next', () => {
   const { ledger, first, second, fork } = forked();
   const history = ledger.begin('a', 50, [ledger.empty]);
   history.answered(first, 110, 'a1');

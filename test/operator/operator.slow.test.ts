@@ -10,7 +10,7 @@ const MAX_SEEDS = 100;
 /** These steps have the most variants. */
 const FAVOURITES = [undefined, 'wipe', 'rollBack'];
 
-test('restores are true and members agree when an operator makes every mistake', async () => {
+test('restores are correct and members agree despite simulated operator mistakes', async () => {
   const tally = new Tally();
   for (let seed = firstSeed(); tally.missing.length > 0 && seed < firstSeed() + MAX_SEEDS; seed++) {
     const options = { favourite: FAVOURITES[seed % FAVOURITES.length] };
@@ -21,7 +21,7 @@ test('restores are true and members agree when an operator makes every mistake',
   assert.equal(tally.missing, []);
 });
 
-test('repeats a run exactly when the seed is the same', async () => {
+test('the operator simulation repeats exactly when the seed is the same', async () => {
   const [once, again] = [await runOperator(firstSeed()), await runOperator(firstSeed())];
   assert.equal(again.steps, once.steps);
   assert.is(again.hash, once.hash);

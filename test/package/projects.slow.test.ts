@@ -69,7 +69,7 @@ test.before(async () => {
   await run('npm', ['install', ...flags, join(directory, packed!), ...packages]);
 });
 
-test('what is packed holds no build for tests, and no map, as the sources are not there', async () => {
+test('the npm package contains no test build and no source maps', async () => {
   const files = readdirSync(join(project, 'node_modules', 'kvorum'), { recursive: true }).map(String);
   assert.ok(files.includes('build/esm/index.js'));
   assert.equal(
@@ -78,14 +78,14 @@ test('what is packed holds no build for tests, and no map, as the sources are no
   );
 });
 
-test('an ES module, and one that was required', async () => {
+test('the installed package works with both import and require', async () => {
   file('module.mjs', `${IMPORTS}${WORKLOAD_JS}\n${PRINT_RESULT}`);
   file('script.cjs', `${REQUIRES}\n(async () => {${WORKLOAD_JS}\n${PRINT_RESULT} })();`);
   assert.is(await run(process.execPath, ['module.mjs']), EXPECTED_OUTPUT);
   assert.is(await run(process.execPath, ['script.cjs']), EXPECTED_OUTPUT);
 });
 
-test('TypeScript with each way to resolve modules', async () => {
+test('the installed package type-checks with every TypeScript module resolution mode', async () => {
   const kinds = [
     ['node10', 'commonjs'],
     ['node16', 'node16'],
@@ -115,7 +115,7 @@ test('TypeScript with each way to resolve modules', async () => {
     assert.is(await run(process.execPath, [`out/${module}/typed.js`, 'run']), EXPECTED_OUTPUT, module);
 });
 
-test('bundled by esbuild and by webpack, far from node_modules', async () => {
+test('the package runs without node_modules when bundled by esbuild or webpack', async () => {
   const getMany = `const many = await again.getMany(Array.from({ length: 500 }, (_, i) => 'key/' + i));
   if (many.includes(undefined)) throw new Error('not all of them');`;
   const withReaders = WORKLOAD_JS.replace(
@@ -149,7 +149,7 @@ test('bundled by esbuild and by webpack, far from node_modules', async () => {
   }
 });
 
-test('pino is loaded when a logger is made, and bundlers find it', async () => {
+test('loads pino only when a logger is created, and bundlers still resolve it', async () => {
   const isLoaded = `Object.keys(require.cache).some((path) => path.includes('/pino/'))`;
   const log = `pinoLogger('info', {}, { output: { write: (line) => console.log(JSON.parse(line).msg) } }).info('hi');`;
   const probe = `console.log(${isLoaded});\n${log}\nconsole.log(${isLoaded});`;
@@ -169,7 +169,7 @@ test('pino is loaded when a logger is made, and bundlers find it', async () => {
     assert.is(await run(process.execPath, [name]), 'hi\n', name);
 });
 
-test("the bundles hold none of zod's translations, which `import { z }` would bring", () => {
+test("bundles contain none of zod's locale files", () => {
   const build = join(project, 'node_modules', 'kvorum', 'build');
   const bundles = readdirSync(build, { recursive: true })
     .map(String)
@@ -180,12 +180,12 @@ test("the bundles hold none of zod's translations, which `import { z }` would br
   assert.equal(holding('Ongeldige invoer'), []);
 });
 
-test('the installed command runs both of its programs', async () => {
+test('the installed kvorum command prints help for both client and server commands', async () => {
   assert.match(await tool('kvorum', 'get', '--help'), 'Usage: kvorum get');
   assert.match(await tool('kvorum', '--help'), 'serve');
 });
 
-test('under Jest as it comes', async () => {
+test('the installed package works under Jest with the default configuration', async () => {
   file(
     'store.test.js',
     `${REQUIRES}\ntest('it keeps what it is given', async () => {${WORKLOAD_JS}
@@ -194,7 +194,7 @@ test('under Jest as it comes', async () => {
   await tool('jest', '--testPathIgnorePatterns', 'out', '--', 'store.test.js');
 });
 
-test('the client alone is small and has no engine', async () => {
+test('a client-only bundle is small and contains no storage engine', async () => {
   file('client.mjs', `import { connect } from 'kvorum/client';\nconsole.log(typeof connect);`);
   const flags = ['--bundle', '--platform=node', '--format=esm', '--minify', '--outfile=small/client.mjs'];
   await tool('esbuild', 'client.mjs', ...flags, '--metafile=small/meta.json');

@@ -73,7 +73,7 @@ function outputOf(program: string, runtime: string, ...flags: string[]): string 
   return stdout;
 }
 
-test('opens, writes, scans and closes when the timers are fake', () => {
+test('a store opens, writes, scans and closes under fake timers', () => {
   assert.is(outputOf(`${FAKE_TIMERS}${EMBEDDED}${IN_MEMORY} runner.unref();`, process.execPath), '7\n5000\n');
 });
 
@@ -83,7 +83,7 @@ for (const [name, readByThread, ...flags] of [
 ] as const) {
   const found = requireBinaries([name]);
   if (found !== undefined)
-    test(`closes after a flush, and serves a client, under ${name}`, () => {
+    test(`a store closes after a flush, and serves a client, when run under ${name}`, () => {
       assert.is(
         outputOf(EMBEDDED + CLIENT_AND_SERVER + READERS, found[name], ...flags),
         `7\n8\n${readByThread}\n`,

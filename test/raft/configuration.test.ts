@@ -38,7 +38,7 @@ const configurations: fc.Arbitrary<Configuration> = fc
     };
   });
 
-test('bytes and back', () => {
+test('round-trips a Raft membership configuration through its encoding', () => {
   fc.assert(
     fc.property(configurations, (configuration) => {
       assert.equal(decodeConfiguration(encodeConfiguration(configuration)), configuration);
@@ -47,7 +47,7 @@ test('bytes and back', () => {
   assert.equal(decodeConfiguration(encodeConfiguration(EMPTY_CONFIGURATION)), { ...EMPTY_CONFIGURATION });
 });
 
-test('the canonical form', () => {
+test('encodes a Raft membership configuration as canonical JSON', () => {
   assert.is(
     new TextDecoder().decode(encodeConfiguration(configurationOf([1], [2]))),
     '{"voters":[1],"votersOutgoing":[],"learners":[2],"members":[' +
@@ -56,7 +56,7 @@ test('the canonical form', () => {
   );
 });
 
-test('a majority is what more than half have reached; of a joint configuration both halves', () => {
+test('computes the index reached by a majority, and by both majorities in joint consensus', () => {
   const naive = (list: readonly number[], value: Map<number, number>): number => {
     let best = 0;
     for (const candidate of value.values()) {
@@ -79,7 +79,7 @@ test('a majority is what more than half have reached; of a joint configuration b
   );
 });
 
-test('an election is won by a majority of each list, and lost when one list can give none', () => {
+test('wins an election with a majority of each voter set, and loses when one set cannot give it', () => {
   const joint = { ...configurationOf([1, 2, 3]), votersOutgoing: [3, 4, 5] };
   const result = (granted: number[], refused: number[], configuration: Configuration = joint): string =>
     electionResult(
@@ -94,7 +94,7 @@ test('an election is won by a majority of each list, and lost when one list can 
   assert.is(result([], [], EMPTY_CONFIGURATION), 'lost');
 });
 
-test('who is who', () => {
+test('identifies voters, members and a sole voter in a Raft configuration', () => {
   const joint = { ...configurationOf([1], [3]), votersOutgoing: [2] };
   assert.equal(
     [1, 2, 3, 4].map((id) => [isVoter(joint, id), isMember(joint, id), isSoleVoter(joint, id)]),
@@ -142,7 +142,7 @@ for (const [what, text] of [
   ['a byte order mark', `\ufeff${good}`],
   ['more after the end', `${good} `],
 ] as const) {
-  test(`bytes with ${what} are refused as corrupt`, () => {
+  test(`rejects an encoded Raft configuration as corrupt (${what})`, () => {
     assert.not(text === good, 'the case must differ from the good one');
     assert.is(
       codeOfSync(() => decodeConfiguration(new TextEncoder().encode(text))),
@@ -151,7 +151,7 @@ for (const [what, text] of [
   });
 }
 
-test('the good one is good; bytes that are not UTF-8, or far too many, are not', () => {
+test('decodes a valid Raft configuration and rejects invalid UTF-8 or oversized input', () => {
   assert.equal(decodeConfiguration(new TextEncoder().encode(good)).voters, [1]);
   assert.is(
     codeOfSync(() => decodeConfiguration(new Uint8Array([0xff, 0xfe]))),
@@ -163,7 +163,7 @@ test('the good one is good; bytes that are not UTF-8, or far too many, are not',
   );
 });
 
-test('random damage never gets through as another configuration without notice', () => {
+test('never silently decodes a randomly corrupted Raft configuration as a different one', () => {
   const bytes = encodeConfiguration(configurationOf([1, 2, 3], [4]));
   fc.assert(
     fc.property(fc.nat(bytes.length - 1), fc.integer({ min: 1, max: 255 }), (at, change) => {
@@ -181,7 +181,7 @@ test('random damage never gets through as another configuration without notice',
   );
 });
 
-test('an invalid configuration is not encoded; two members cannot share an address', () => {
+test('refuses to encode an invalid Raft configuration, such as one with a duplicate address', () => {
   const twice = configurationOf([1, 2]);
   const members = [memberOf(1), { ...memberOf(1), id: 2 }];
   assert.is(
@@ -190,7 +190,7 @@ test('an invalid configuration is not encoded; two members cannot share an addre
   );
 });
 
-test('the history keeps what may still be rolled back, and no more', () => {
+test('keeps only the past Raft configurations that a log truncation could still restore', () => {
   const [a, b, c] = [configurationOf([1]), configurationOf([1, 2]), configurationOf([1, 2, 3])];
   const history = new ConfigurationHistory(0, a);
   assert.is(history.previous(), undefined);

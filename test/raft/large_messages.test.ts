@@ -13,7 +13,7 @@ import { ofType, SingleCore } from './single_core.ts';
  */
 const isNotFromLeader = ({ from }: Message): boolean => from !== 1;
 
-test('a leader stays while parts of its large message arrive, and nobody campaigns', () => {
+test('starts no election while a large message from the leader is still arriving', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -33,7 +33,7 @@ test('a leader stays while parts of its large message arrive, and nobody campaig
   cluster.runUntil(() => cluster.leader() !== undefined, 'another leader', 40);
 });
 
-test('a leader counts followers whose large messages it is receiving', () => {
+test('counts a follower as active while its large message is still arriving', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -44,7 +44,7 @@ test('a leader counts followers whose large messages it is receiving', () => {
   assert.is(leader.raft.role, 'leader');
 });
 
-test('parts of a message say nothing about who leads', () => {
+test('neither learns the leader nor confirms a read from a partly received message', () => {
   const node = new SingleCore({ term: 3 });
   node.raft.receivingFrom(2);
   assert.is(node.raft.leader, 0);
@@ -56,7 +56,7 @@ test('parts of a message say nothing about who leads', () => {
   assert.is(ofType(node.drain().messages, 'heartbeatResponse')[0]?.readRound, 0);
 });
 
-test('a chunk of a snapshot that is long on its way is repeated less and less often', () => {
+test('backs off resending a snapshot chunk when it is slow to arrive', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.node(3).crash();

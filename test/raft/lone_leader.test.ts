@@ -17,7 +17,7 @@ function singleNodeLeader(): SingleCore {
   return node;
 }
 
-test('an entry goes by the core and is then what the log ends with, decided and delivered', () => {
+test('appends, commits and delivers an entry in one step on the single-node fast path', () => {
   const node = singleNodeLeader();
   const { raft } = node;
   for (let i = 2; i < 10; i++) {
@@ -43,7 +43,7 @@ test('an entry goes by the core and is then what the log ends with, decided and 
   assert.is(raft.appendSingleNode(data)?.index, 11);
 });
 
-test('it is closed before an entry of the own term is committed, and while anything is under way', () => {
+test("disables the single-node fast path before the term's first commit and while work is pending", () => {
   const fresh = new SingleCore({ configuration: configurationOf([1]) });
   assert.is(fresh.raft.appendSingleNode(data), undefined, 'a follower');
   const node = new SingleCore({ configuration: configurationOf([1]), terms: [1, 1], term: 1 }).lead([]);
@@ -68,7 +68,7 @@ test('it is closed before an entry of the own term is committed, and while anyth
   assert.is(young.raft.appendSingleNode(data), undefined, 'the first entry of the term is not committed');
 });
 
-test('it is closed beside any other member, and what was not asked for is refused', () => {
+test('disables the single-node fast path with other members, and rejects unexpected commits', () => {
   const three = new SingleCore().lead();
   three.drain();
   three.acknowledge(2, 1);
@@ -85,7 +85,7 @@ test('it is closed beside any other member, and what was not asked for is refuse
   assert.throws(() => other.raft.commitSingleNode({ ...entry, index: entry.index + 1 }));
   assert.throws(() => other.raft.commitSingleNode({ ...entry, term: entry.term + 1 }));
   other.raft.propose([data]);
-  assert.throws(() => other.raft.commitSingleNode(entry), /not decided alone/);
+  assert.throws(() => other.raft.commitSingleNode(entry), /single-node commit of entry/);
 });
 
 test.run();

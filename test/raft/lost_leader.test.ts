@@ -19,7 +19,7 @@ function startCluster(
   return { cluster, leader, others: cluster.all.filter((node) => node !== leader) };
 }
 
-test('followers that can no longer connect to the leader elect another within the election timeout', () => {
+test('elects a new leader within the election timeout when connections to the leader fail', () => {
   for (const size of [3, 5]) {
     for (let seed = 1; seed <= 100; seed++) {
       const { cluster, leader, others } = startCluster(size, seed);
@@ -34,7 +34,7 @@ test('followers that can no longer connect to the leader elect another within th
   }
 });
 
-test('followers that notice one after another, with different logs, need no election timeout either', () => {
+test('elects a leader early when followers with different logs lose the old one at different times', () => {
   for (let seed = 1; seed <= 200; seed++) {
     const { cluster, leader, others } = startCluster(3, seed);
     const ahead = 2 + (seed % 2);
@@ -50,7 +50,7 @@ test('followers that notice one after another, with different logs, need no elec
   }
 });
 
-test('one follower that lost the leader does not depose it', () => {
+test('keeps the leader when only one follower loses its connection to it', () => {
   const { cluster, leader } = startCluster(3);
   // Node 3 still reaches the other follower, which still receives the leader's heartbeats.
   cluster.cut.add('1>3').add('3>1');
@@ -62,7 +62,7 @@ test('one follower that lost the leader does not depose it', () => {
   assert.is(leader.raft.term, 1);
 });
 
-test('a leader that is heard of is followed, although connections to it are refused', () => {
+test('follows a leader whose messages arrive even when connections to it are refused', () => {
   const { cluster, leader, others } = startCluster(3);
   const asked: string[] = [];
   cluster.onSend = ({ type }) => asked.push(type);
@@ -75,7 +75,7 @@ test('a leader that is heard of is followed, although connections to it are refu
   assert.not(asked.includes('preVoteRequest'));
 });
 
-test('a leader that is silent and still connected has its whole election timeout', () => {
+test('waits the full election timeout when the leader is silent but still connected', () => {
   const { cluster, leader } = startCluster(3);
   leader.up = false;
   cluster.run(9);
@@ -86,7 +86,7 @@ test('a leader that is silent and still connected has its whole election timeout
   assert.is(leader.raft.term, 1);
 });
 
-test('of two followers that campaign in the same moment one wins, and at once', () => {
+test('elects one leader at once when two followers campaign at the same moment', () => {
   const { cluster, leader, others } = startCluster(3);
   leader.crash();
   for (const { raft } of others) raft.reconnectFailed(1);
@@ -101,7 +101,7 @@ test('of two followers that campaign in the same moment one wins, and at once', 
   assert.is(cluster.leader()?.raft.term, 2);
 });
 
-test('of two pre-candidates the one with the newer log goes on', () => {
+test('lets the pre-candidate with the newer log proceed when two campaign at once', () => {
   const { cluster, leader, others } = startCluster(3);
   leader.propose('only 3 has it');
   cluster.deliver((message) => message.to === 3);

@@ -25,7 +25,7 @@ test('acknowledges and appends nothing when the leader contradicts a committed e
   );
 });
 
-test('serves no read when the leader committed its own term at an index that holds an earlier one', () => {
+test("serves no read when the leader's commit index points to a local entry of an older term", () => {
   const node = intactFollower();
   const readAt = (index: number): number[] => {
     node.raft.readIndex(index);

@@ -11,12 +11,12 @@ import { runScenario } from './scenario.ts';
 const folder = join(process.cwd(), 'test', 'raft', 'scenarios');
 const files = readdirSync(folder).filter((name) => name.endsWith('.txt'));
 
-test('there are scenarios', () => {
+test('finds at least eight Raft scenario scripts', () => {
   assert.ok(files.length >= 8);
 });
 
 for (const name of files) {
-  test(`scenario ${name}`, () => {
+  test(`produces the expected Raft behavior for the scenario script ${name}`, () => {
     const file = join(folder, name);
     const golden = readFileSync(file, 'utf8');
     const now = runScenario(golden);
@@ -25,7 +25,7 @@ for (const name of files) {
   });
 }
 
-test('a script with an unknown command fails', () => {
+test('fails a Raft scenario script that has an unknown command', () => {
   assert.throws(() => runScenario('start 1\nfly 1'), /unknown command fly/);
 });
 

@@ -15,7 +15,7 @@ function envNumber(name: string, otherwise: number): number {
   return value === undefined ? otherwise : Number(value);
 }
 
-test('every schedule keeps the invariants and finishes when the faults are over', () => {
+test('keeps the Raft invariants under random faults and makes progress once they end', () => {
   const only = envNumber('RAFT_SEED', 0);
   const from = only > 0 ? only : envNumber('RAFT_FROM', 1);
   const count = only > 0 ? 1 : envNumber('RAFT_SEEDS', 300);
@@ -27,7 +27,7 @@ test('every schedule keeps the invariants and finishes when the faults are over'
     assert.ok(sum >= count / 4, `${what}: ${sum} in ${count} runs`);
 });
 
-test('a seed decides everything: the same one gives the same run', () => {
+test('reproduces the same Raft simulation run from the same seed', () => {
   assert.equal(runSchedules(7, 3, 300), runSchedules(7, 3, 300));
 });
 

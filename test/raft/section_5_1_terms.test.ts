@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
-test('a leader that hears of a newer term from a member becomes a follower of that term', () => {
+test('steps down when the leader sees a newer term from a member', () => {
   const node = new SingleCore({ term: 1 }).lead();
   node.drain();
   node.step({ ...node.appendResponse(2, 0), term: 5, rejected: true });
@@ -16,7 +16,7 @@ test('a leader that hears of a newer term from a member becomes a follower of th
   assert.is(node.raft.leader, 0);
 });
 
-test('a leader does not listen to answers of strangers, whatever their term', () => {
+test('stays leader when a non-member responds with a newer term', () => {
   const node = new SingleCore({ term: 1 }).lead();
   node.drain();
   node.step({ ...node.appendResponse(9, 0), term: 50, rejected: true });
@@ -24,7 +24,7 @@ test('a leader does not listen to answers of strangers, whatever their term', ()
   assert.is(node.raft.term, 2);
 });
 
-test('the new term is durable before it is spoken of', () => {
+test('persists a new term before sending any message with it', () => {
   const node = new SingleCore({ term: 1 });
   node.raft.step({ type: 'heartbeatRequest', from: 2, to: 1, term: 3, commit: 0, readRound: 0 });
   const ready = node.raft.ready();
@@ -32,7 +32,7 @@ test('the new term is durable before it is spoken of', () => {
   assert.ok(ready.mustSync);
 });
 
-test('requests of an older term are refused with the newer one, and change nothing', () => {
+test('rejects a request from an older term with the current term and changes no state', () => {
   const node = new SingleCore({ term: 7, terms: [1, 7] });
   const appended = node.step(node.append(2, 6, 0, 0, []));
   assert.equal(
@@ -59,7 +59,7 @@ test('requests of an older term are refused with the newer one, and change nothi
   assert.is(node.raft.term, 7);
 });
 
-test('messages for somebody else, or from itself, are ignored', () => {
+test('ignores Raft messages addressed to another node or sent by itself', () => {
   const node = new SingleCore({ term: 1 });
   node.step({ ...node.append(2, 4, 0, 0, []), to: 3 });
   node.step({ ...node.append(2, 4, 0, 0, []), from: 1 });

@@ -9,7 +9,7 @@ import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
-test('the timeout is drawn from [electionTicks, 2 * electionTicks)', () => {
+test('draws the election timeout from [electionTicks, 2 * electionTicks)', () => {
   for (const [drawn, ticks] of [
     [0, 10],
     [0.5, 15],
@@ -23,7 +23,7 @@ test('the timeout is drawn from [electionTicks, 2 * electionTicks)', () => {
   }
 });
 
-test('a sole voter elects itself at once, by campaign or by timeout', () => {
+test('elects a sole voter at once when it campaigns or times out', () => {
   const asked = new SingleCore({ configuration: configurationOf([1]) });
   asked.raft.campaign();
   assert.is(asked.raft.role, 'leader');
@@ -35,7 +35,7 @@ test('a sole voter elects itself at once, by campaign or by timeout', () => {
   assert.is(waited.raft.role, 'leader');
 });
 
-test('a sole voter speaks as leader only after its term is on its disk', () => {
+test('lets a sole voter act as leader only after its term is persisted', () => {
   // A sole voter needs no other vote. After a crash it could otherwise lead the same term again with a
   // different log.
   const node = new SingleCore({ configuration: configurationOf([1], [2]) });
@@ -48,7 +48,7 @@ test('a sole voter speaks as leader only after its term is on its disk', () => {
   assert.ok(node.raft.ready().messages.length > 0, 'from then on messages are sent at once');
 });
 
-test('learners, strangers and nodes without a configuration never campaign', () => {
+test('never campaigns as a learner, a non-member or a node without a configuration', () => {
   for (const configuration of [configurationOf([2, 3], [1]), configurationOf([2, 3]), EMPTY_CONFIGURATION]) {
     const node = new SingleCore({ configuration });
     node.raft.step({ type: 'heartbeatRequest', from: 2, to: 1, term: 1, commit: 0, readRound: 0 });
@@ -61,7 +61,7 @@ test('learners, strangers and nodes without a configuration never campaign', () 
   }
 });
 
-test('vote requests wait for term and vote to be durable', () => {
+test('sends vote requests only after the term and the vote are persisted', () => {
   const node = new SingleCore();
   node.raft.campaign();
   node.drain();
@@ -78,7 +78,7 @@ test('vote requests wait for term and vote to be durable', () => {
   );
 });
 
-test('one vote a term: the same candidate may ask again, another is refused, also after a restart', () => {
+test('grants its vote to only one candidate per term, also after a restart', () => {
   const node = new SingleCore({ term: 1 });
   const ask = { type: 'voteRequest', to: 1, term: 2, lastIndex: 0, lastTerm: 0, transfer: false } as const;
   node.raft.step({ ...ask, from: 2 });
@@ -92,7 +92,7 @@ test('one vote a term: the same candidate may ask again, another is refused, als
   assert.not(ofType(restarted.step({ ...ask, from: 3 }).messages, 'voteResponse')[0]?.granted);
 });
 
-test('a candidate that a majority refuses goes back to following; one that hears of the term’s leader follows it', () => {
+test('reverts a candidate to follower when a majority rejects it or a leader appears', () => {
   const node = new SingleCore();
   node.raft.campaign();
   node.drain();
@@ -114,7 +114,7 @@ test('a candidate that a majority refuses goes back to following; one that hears
   assert.is(other.raft.leader, 2);
 });
 
-test('a split vote is resolved by the next timeouts', () => {
+test('resolves a split vote at the next election timeouts', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3, 4]), { seed: 5 });
   for (const node of cluster.all) node.raft.campaign();
   cluster.runUntil(() => cluster.leader() !== undefined, 'a leader');

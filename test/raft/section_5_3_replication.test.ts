@@ -32,7 +32,7 @@ const FIGURE_7: Record<string, number[]> = {
 };
 
 for (const [name, terms] of Object.entries(FIGURE_7)) {
-  test(`figure 7 (${name}): the follower's log becomes the leader's, in few round trips`, () => {
+  test(`repairs a diverged follower log in few round trips (Raft paper, figure 7, case ${name})`, () => {
     const leader = new SingleCore({ terms: [1, 1, 1, 4, 4, 5, 5, 6, 6, 6], term: 7 }).lead();
     const follower = new SingleCore({ id: 2, terms, term: 7 });
     let messages = leader.drain().messages.filter((message) => message.to === 2);
@@ -51,7 +51,7 @@ for (const [name, terms] of Object.entries(FIGURE_7)) {
   });
 }
 
-test('proposals before a Ready share one message to each follower, sent beside the leader’s own write', () => {
+test("batches proposals into one message per follower, sent in parallel with the leader's write", () => {
   const node = leaderWithSyncedFollower();
   for (let i = 0; i < 5; i++) assert.ok(node.raft.propose([bytes(10)]).ok);
   const ready = node.raft.ready();
@@ -63,14 +63,14 @@ test('proposals before a Ready share one message to each follower, sent beside t
   assert.not(node.raft.hasReady());
 });
 
-test('a proposal says where it will stand, one entry per element', () => {
+test('appends one log entry per proposed command and returns the position', () => {
   const node = leaderWithSyncedFollower();
   assert.equal(node.raft.propose([bytes(1), bytes(2)]), { ok: true, term: 1, index: 2 });
   assert.equal(node.raft.propose([bytes(1)]), { ok: true, term: 1, index: 4 });
   assert.equal(new SingleCore().raft.propose([bytes(1)]), { ok: false, reason: 'notLeader' });
 });
 
-test('in flight is bounded by bytes, and what is acknowledged makes room', () => {
+test('limits in-flight appends by bytes and sends more when they are acknowledged', () => {
   const node = leaderWithSyncedFollower();
   node.drain();
   for (let i = 0; i < 9; i++) node.raft.propose([bytes(900)]);
@@ -84,7 +84,7 @@ test('in flight is bounded by bytes, and what is acknowledged makes room', () =>
   );
 });
 
-test('what is in flight is accounted for exactly, however long the queue gets', () => {
+test('counts in-flight appends exactly, however long the queue grows', () => {
   const inflight = new Inflight();
   for (let i = 1; i <= 1000; i++) inflight.add(i, i);
   inflight.freeTo(600);
@@ -96,7 +96,7 @@ test('what is in flight is accounted for exactly, however long the queue gets', 
   assert.is(inflight.sizeBytes, 0);
 });
 
-test('an entry larger than every bound is sent alone', () => {
+test('sends an entry in its own message when it exceeds every size limit', () => {
   const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(9000)]);
   const sent = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 2);
@@ -106,7 +106,7 @@ test('an entry larger than every bound is sent alone', () => {
   );
 });
 
-test('a message carries at most maxAppendBytes', () => {
+test('limits an append message to maxAppendBytes', () => {
   const node = leaderWithSyncedFollower();
   for (let i = 0; i < 6; i++) node.raft.propose([bytes(400)]);
   const sent = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 2);
@@ -116,14 +116,14 @@ test('a message carries at most maxAppendBytes', () => {
   );
 });
 
-test('a follower that was never heard of gets one probe, not a stream', () => {
+test('sends a single probe instead of streaming to a follower that has never responded', () => {
   const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(10)]);
   const toSilent = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 3);
   assert.equal(toSilent, []);
 });
 
-test('a refusal puts a follower in step back to probing; late refusals change nothing', () => {
+test('returns to probing when a follower rejects an append, and ignores stale rejections', () => {
   const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(10), bytes(10), bytes(10)]);
   node.drain();
@@ -141,7 +141,7 @@ test('a refusal puts a follower in step back to probing; late refusals change no
   assert.equal(node.acknowledge(2, 99).messages, [], 'an acknowledgement of what does not exist');
 });
 
-test('a follower that lost what it had acknowledged is asked once a heartbeat interval, until it has it again', () => {
+test('probes once per heartbeat interval when a follower has lost acknowledged entries', () => {
   const node = leaderWithSyncedFollower();
   node.raft.propose([bytes(10), bytes(10), bytes(10)]);
   node.drain();
@@ -182,7 +182,7 @@ test('a follower that lost what it had acknowledged is asked once a heartbeat in
   );
 });
 
-test('a lost connection means probing; the next answer means streaming again', () => {
+test('probes a follower after a lost connection and resumes streaming when it responds', () => {
   const node = leaderWithSyncedFollower();
   node.raft.peerUnreachable(2);
   node.raft.peerUnreachable(2);
@@ -194,7 +194,7 @@ test('a lost connection means probing; the next answer means streaming again', (
   assert.is(node.raft.status().progress[0]?.state, 'replicate');
 });
 
-test('when the last message was lost, heartbeats bring it out', () => {
+test('resends the last append after heartbeats reveal that it was lost', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -205,7 +205,7 @@ test('when the last message was lost, heartbeats bring it out', () => {
   assert.is(cluster.node(2).machine.index, 2);
 });
 
-test('a follower that is slow to store its first append is asked at heartbeats, and not sent it all again', () => {
+test('does not resend all entries when a follower is slow to persist its first append', () => {
   const node = new SingleCore().lead();
   node.raft.propose([bytes(900)]);
   const first = ofType(node.drain().messages, 'appendRequest').filter(({ to }) => to === 2);
@@ -226,7 +226,7 @@ test('a follower that is slow to store its first append is asked at heartbeats, 
   );
 });
 
-test('the commit index reaches followers without a new proposal, and never past what they agree on', () => {
+test('sends the commit index to followers without a new proposal, capped at their match index', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   leader.propose('x');
@@ -241,7 +241,7 @@ test('the commit index reaches followers without a new proposal, and never past 
   assert.is(other.raft.commitIndex, 1, 'entries 2 and 3 may not be the leader’s');
 });
 
-test('a follower whose answer comes after the commit is told of it without waiting for a heartbeat', () => {
+test('sends the commit index at once to a follower that acknowledges after the commit', () => {
   const node = leaderWithSyncedFollower();
   const told = ofType(node.acknowledge(3, 1).messages, 'appendRequest');
   assert.equal(
@@ -250,7 +250,7 @@ test('a follower whose answer comes after the commit is told of it without waiti
   );
 });
 
-test('what a follower has committed is acknowledged again, never compared or replaced', () => {
+test('acknowledges an append of committed entries without comparing or replacing them', () => {
   const node = new SingleCore({ terms: [1, 1, 1], commit: 3 });
   const again = ofType(node.step(node.append(2, 2, 1, 1, [command(2, 1)])).messages, 'appendResponse');
   assert.equal(
@@ -262,14 +262,14 @@ test('what a follower has committed is acknowledged again, never compared or rep
   assert.is(node.log.lastIndex(), 4);
 });
 
-test('an old, short append does not cut off what came after it', () => {
+test('keeps later log entries when a stale, shorter append arrives', () => {
   const node = new SingleCore({ terms: [1] });
   node.step(node.append(2, 1, 1, 1, [command(2, 1), command(3, 1)]));
   node.step(node.append(2, 1, 1, 1, [command(2, 1)]));
   assert.is(node.log.lastIndex(), 3);
 });
 
-test('entries out of order or of the future are a protocol error and leave the log alone', () => {
+test('rejects an append with unordered or future entries and leaves the log unchanged', () => {
   const node = new SingleCore({ terms: [1] });
   for (const entry of [command(3, 1), command(2, 9)]) {
     let code = '';
@@ -283,14 +283,14 @@ test('entries out of order or of the future are a protocol error and leave the l
   }
 });
 
-test('two leaders in one term cannot be: the second is not listened to', () => {
+test('ignores a second leader in the same term', () => {
   const node = new SingleCore({ terms: [1] });
   node.step(node.append(2, 1, 1, 1, []));
   assert.equal(node.step(node.append(3, 1, 1, 1, [command(2, 1)])).messages, []);
   assert.is(node.raft.leader, 2);
 });
 
-test('the uncommitted log is bounded over all terms, and one batch is always let in', () => {
+test('bounds the uncommitted log across terms but always admits one batch', () => {
   // A per-term limit lets the log grow without bound if successive leaders fail to commit. This has happened
   // in other systems.
   const node = new SingleCore({ terms: [1, 1], raft: { maxUncommittedBytes: 1000 } }).lead();
@@ -309,7 +309,7 @@ test('the uncommitted log is bounded over all terms, and one batch is always let
   assert.equal(node.raft.propose([bytes(1)]), { ok: false, reason: 'overloaded' });
 });
 
-test('decided entries pause while too much of them waits to be applied', () => {
+test('pauses the delivery of committed entries while too many wait to be applied', () => {
   const node = new SingleCore({
     terms: [1, 1, 1],
     term: 1,

@@ -6,11 +6,11 @@ import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
 for (const [name, lastIndex, lastTerm, granted] of [
-  ['a newer last term wins over a longer log', 1, 3, true],
-  ['an older last term loses with a longer log', 9, 1, false],
-  ['of the same last term, the same length suffices', 2, 2, true],
-  ['of the same last term, a longer log suffices', 3, 2, true],
-  ['of the same last term, a shorter log loses', 1, 2, false],
+  ['grants a vote to a candidate with a newer last term and a shorter log', 1, 3, true],
+  ['denies a vote to a candidate with an older last term and a longer log', 9, 1, false],
+  ['grants a vote to a candidate with the same last term and log length', 2, 2, true],
+  ['grants a vote to a candidate with the same last term and a longer log', 3, 2, true],
+  ['denies a vote to a candidate with the same last term and a shorter log', 1, 2, false],
 ] as const) {
   test(name, () => {
     const node = new SingleCore({ terms: [1, 2] });
@@ -22,7 +22,7 @@ for (const [name, lastIndex, lastTerm, granted] of [
   });
 }
 
-test('a node that missed a committed entry cannot be elected', () => {
+test('never elects a node that lacks a committed entry', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.partition([3]);

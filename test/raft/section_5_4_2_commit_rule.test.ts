@@ -7,7 +7,7 @@ import { test } from '../suite.ts';
 import { configurationOf } from './cluster.ts';
 import { SingleCore } from './single_core.ts';
 
-test('figure 8: an entry of an earlier term on a majority is not committed until one of the own term is', () => {
+test('commits an entry of an earlier term only with one of the current term (Raft figure 8)', () => {
   const node = new SingleCore({ configuration: configurationOf([1, 2, 3, 4, 5]), terms: [1, 2], term: 3 });
   node.lead([2, 3]);
   node.drain();
@@ -32,7 +32,7 @@ test('figure 8: an entry of an earlier term on a majority is not committed until
   );
 });
 
-test('an acknowledgement that is doubled counts once', () => {
+test('counts a duplicated append acknowledgement once', () => {
   const node = new SingleCore({ configuration: configurationOf([1, 2, 3, 4, 5]) }).lead([2, 3]);
   node.drain();
   node.acknowledge(2, 1);
@@ -42,7 +42,7 @@ test('an acknowledgement that is doubled counts once', () => {
   assert.is(node.raft.commitIndex, 1);
 });
 
-test('a new leader opens its term with an empty entry, so that what is there gets committed without a proposal', () => {
+test('commits earlier entries without a proposal by appending a no-op when elected', () => {
   const node = new SingleCore({ terms: [1, 1], term: 1 }).lead();
   const { readies } = node.drain();
   const opening = readies.flatMap((ready) => ready.entries);

@@ -25,7 +25,7 @@ function memberLists(
   return [configuration.voters, configuration.votersOutgoing, configuration.learners];
 }
 
-test('a voter is removed by way of C_old,new: majorities of both, then C_new by itself', () => {
+test('removes a voter through joint consensus and moves to the new configuration automatically', () => {
   const node = establishedLeader(configurationOf([1, 2, 3, 4]));
   assert.equal(node.raft.proposeConfiguration({ type: 'remove', id: 4 }), { ok: true, term: 1, index: 2 });
   assert.equal(
@@ -51,7 +51,7 @@ test('a voter is removed by way of C_old,new: majorities of both, then C_new by 
   assert.is(node.raft.commitIndex, 3);
 });
 
-test('a learner takes the place of a voter in one joint change', () => {
+test('swaps a learner for a voter in one joint configuration change', () => {
   const node = establishedLeader(configurationOf([1, 2, 3], [4]));
   assert.equal(node.raft.proposeConfiguration({ type: 'replace', id: 2, by: 4 }), {
     ok: true,
@@ -71,7 +71,7 @@ test('a learner takes the place of a voter in one joint change', () => {
   );
 });
 
-test('in a joint configuration an election needs both majorities', () => {
+test('requires both majorities to win an election in a joint configuration', () => {
   const log = new MemoryLog();
   const joint = { ...configurationOf([1, 2, 3]), votersOutgoing: [1, 4, 5] };
   joint.members = [1, 2, 3, 4, 5].map((id) => memberOf(id));
@@ -100,7 +100,7 @@ test('in a joint configuration an election needs both majorities', () => {
   assert.is(loser.raft.role, 'follower', 'the old list alone can refuse');
 });
 
-test('one change at a time, and none before the leader has committed in its own term', () => {
+test("allows one membership change at a time, and only after the leader's first commit", () => {
   // The single-server membership change bug (Ongaro, 2015): without a commit in the leader's own term, two
   // configurations with disjoint quorums could be active.
   const fresh = new SingleCore({ terms: [1], term: 1, commit: 1 }).lead();
@@ -125,7 +125,7 @@ function reasonOf(result: ReturnType<SingleCore['raft']['proposeConfiguration']>
   return result.ok ? 'ok' : result.reason;
 }
 
-test('changes that make no sense are refused with a reason', () => {
+test('rejects an invalid membership change with a reason', () => {
   const node = establishedLeader(configurationOf([1, 2, 3], [4]));
   const refused = (change: Parameters<SingleCore['raft']['proposeConfiguration']>[0]): string => {
     const result = node.raft.proposeConfiguration(change);
@@ -136,13 +136,13 @@ test('changes that make no sense are refused with a reason', () => {
     refused({ type: 'addLearner', member: { peerAddress: '', clientAddress: '' } }),
     /^invalidChange: an address/,
   );
-  assert.match(refused({ type: 'promote', id: 2 }), /^invalidChange: 2 is not a learner/);
-  assert.match(refused({ type: 'replace', id: 4, by: 4 }), /^invalidChange: 4 is not a voter/);
-  assert.match(refused({ type: 'replace', id: 2, by: 3 }), /^invalidChange: 3 is not a learner/);
-  assert.match(refused({ type: 'remove', id: 8 }), /^invalidChange: 8 is not a member/);
+  assert.match(refused({ type: 'promote', id: 2 }), /^invalidChange: node 2 is not a learner/);
+  assert.match(refused({ type: 'replace', id: 4, by: 4 }), /^invalidChange: node 4 is not a voter/);
+  assert.match(refused({ type: 'replace', id: 2, by: 3 }), /^invalidChange: node 3 is not a learner/);
+  assert.match(refused({ type: 'remove', id: 8 }), /^invalidChange: node 8 is not a member/);
   assert.match(
     refused({ type: 'updateAddresses', member: memberOf(8) }),
-    /^invalidChange: 8 is not a member/,
+    /^invalidChange: node 8 is not a member/,
   );
   assert.match(refused({ type: 'updateAddresses', member: { ...memberOf(3), id: 2 } }), /^addressInUse/);
   assert.match(
@@ -153,7 +153,7 @@ test('changes that make no sense are refused with a reason', () => {
   assert.is(reasonOf(follower.raft.proposeConfiguration({ type: 'remove', id: 1 })), 'notLeader');
 });
 
-test('addresses change, and learners come and go, by one entry', () => {
+test('changes an address, or adds or removes a learner, with a single log entry', () => {
   const node = establishedLeader(configurationOf([1, 2, 3]));
   const steps = [
     { type: 'addLearner', member: { peerAddress: 'new:1', clientAddress: 'new:2' } },
@@ -172,7 +172,7 @@ test('addresses change, and learners come and go, by one entry', () => {
   assert.is(configuration.lastId, 5);
 });
 
-test('a configuration that is truncated is no longer in force', () => {
+test('reverts a membership change when its log entry is truncated', () => {
   const node = new SingleCore({ configuration: configurationOf([1, 2, 3]), term: 1 });
   node.step(node.append(2, 1, 0, 0, [configurationEntry(1, 1, configurationOf([1, 2, 3, 4]))]));
   assert.equal(node.raft.status().configuration.voters, [1, 2, 3, 4]);
@@ -185,7 +185,7 @@ test('a configuration that is truncated is no longer in force', () => {
   assert.equal(node.raft.status().configuration.voters, [1, 2, 3]);
 });
 
-test('at a restart the configuration comes from the log; it is read through once', () => {
+test('restores the Raft configuration in one pass over the log on restart', () => {
   const log = new MemoryLog();
   log.append([configurationEntry(1, 1, configurationOf([1, 2, 3, 4]))]);
   const node = new SingleCore({ log, term: 1 });
@@ -195,13 +195,13 @@ test('at a restart the configuration comes from the log; it is read through once
   assert.is(log.reads, reads, 'an election does not scan the log');
 });
 
-test('a configuration that cannot be read stops the start', () => {
+test('refuses to start when a Raft configuration in the log is unreadable', () => {
   const log = new MemoryLog();
   log.append([{ index: 1, term: 1, kind: ENTRY_CONFIGURATION, data: new Uint8Array([123]) }]);
-  assert.throws(() => new SingleCore({ log, term: 1 }), /invalid configuration/);
+  assert.throws(() => new SingleCore({ log, term: 1 }), /invalid cluster configuration/);
 });
 
-test('a leader that is removed leads until C_new is committed, then hands over', () => {
+test('a removed leader leads until the new configuration commits, then transfers leadership', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -215,7 +215,7 @@ test('a leader that is removed leads until C_new is committed, then hands over',
   assert.is(leader.raft.role, 'follower', 'who is out stays out');
 });
 
-test('the last two: a leader that removes itself and crashes before anybody has C_new still ends the change', () => {
+test('completes the removal when the leader of two nodes removes itself and crashes midway', () => {
   // Only node 1 has C_new in its log, so node 2 cannot win. Node 1 must be able to lead again (thesis 4.2.2).
   const cluster = new Cluster(configurationOf([1, 2]));
   const leader = cluster.elect(1);
@@ -234,7 +234,7 @@ test('the last two: a leader that removes itself and crashes before anybody has 
   assert.is(cluster.leader()?.id, 2);
 });
 
-test('a removed node hears of its removal, and one that did not disturbs nobody', () => {
+test('notifies a removed node, and keeps one that missed its removal from disrupting the cluster', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3, 4]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -262,7 +262,7 @@ function remove(cluster: Cluster, leader: ClusterNode, id: number): void {
   cluster.run(3);
 }
 
-test('from one node to three and back to another one, without losing anything', () => {
+test('loses no entry when a cluster grows from one node to three and shrinks to another one', () => {
   const cluster = new Cluster(configurationOf([1]));
   const leader = cluster.elect(1);
   leader.propose('first');

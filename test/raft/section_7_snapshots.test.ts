@@ -55,7 +55,7 @@ function chunksAfterTicks(node: SingleCore, ticks: number): SnapshotChunkRequest
   return sent.filter((message) => message.to === 2);
 }
 
-test('a follower behind the log’s start gets chunks, one at a time, and appends again once it is installed', () => {
+test("sends a snapshot chunk by chunk to a follower behind the log's start, then resumes appends", () => {
   const node = compactedLeader(5, 5);
   assert.equal(
     rejectAppends(node).map(({ offset, data }) => [offset, [...data]]),
@@ -84,7 +84,7 @@ test('a follower behind the log’s start gets chunks, one at a time, and append
   assert.is(node.raft.status().progress[0]?.state, 'replicate');
 });
 
-test('the follower says where to go on; a chunk without an answer is sent again', () => {
+test("resumes a snapshot at the follower's offset and resends an unanswered chunk", () => {
   const node = compactedLeader(5, 5);
   rejectAppends(node);
   assert.equal(
@@ -105,7 +105,7 @@ test('the follower says where to go on; a chunk without an answer is sent again'
   assert.equal(acknowledgeChunk(node, 0, 3), [], 'an answer about another snapshot');
 });
 
-test('when the word of the installation is lost, an empty append asks for it; a refusal starts anew', () => {
+test('probes a follower when its snapshot acknowledgement is lost, and starts over on rejection', () => {
   const node = compactedLeader(5, 5);
   rejectAppends(node);
   assert.equal(acknowledgeChunk(node, 10), []);
@@ -123,7 +123,7 @@ test('when the word of the installation is lost, an empty append asks for it; a 
   );
 });
 
-test('without a usable snapshot the shell is asked for one, again and again until it is there', () => {
+test('keeps requesting a snapshot from storage until a usable one exists', () => {
   for (const tooOld of [undefined, 3]) {
     const node = compactedLeader(5, tooOld);
     const refusal = { ...node.appendResponse(2, 6), rejected: true };
@@ -139,7 +139,7 @@ test('without a usable snapshot the shell is asked for one, again and again unti
   }
 });
 
-test('a snapshot that goes away in the middle is replaced by the next one', () => {
+test('switches to the next snapshot when the current one disappears during the transfer', () => {
   const node = compactedLeader(5, 5);
   rejectAppends(node);
   node.snapshot = { meta: metaOf(6), bytes: new Uint8Array(10) };
@@ -150,7 +150,7 @@ test('a snapshot that goes away in the middle is replaced by the next one', () =
   );
 });
 
-test('a follower that turns out to have the log is not sent the rest', () => {
+test('stops sending a snapshot when the follower turns out to have the log entries', () => {
   const node = compactedLeader(5, 5);
   rejectAppends(node);
   node.acknowledge(2, 3);
@@ -168,7 +168,7 @@ function chunk(index: number, offset: number, size: number, term = 2): SnapshotC
   return { type: 'snapshotChunkRequest', from: 2, to: 1, term, snapshot: metaOf(index), offset, data };
 }
 
-test('chunks come out one at a time; each answer goes to the leader', () => {
+test('stores received snapshot chunks one at a time and acknowledges each to the leader', () => {
   const node = follower();
   const first = node.step(chunk(9, 0, 4)).readies.flatMap((ready) => ready.snapshotChunks);
   assert.equal(
@@ -181,7 +181,7 @@ test('chunks come out one at a time; each answer goes to the leader', () => {
   assert.equal(node.step(chunk(9, 8, 4)).readies, [], 'more bytes than the snapshot has');
 });
 
-test('while a snapshot is put in place nothing is appended or committed, and no election is started', () => {
+test('does not append, commit or campaign while a snapshot is being installed', () => {
   // Otherwise installing the snapshot would discard entries acknowledged in the meantime.
   const node = follower();
   node.step(chunk(9, 0, 10));
@@ -202,7 +202,7 @@ test('while a snapshot is put in place nothing is appended or committed, and no 
   assert.is(node.raft.commitIndex, 10);
 });
 
-test('a snapshot that is refused by the shell leaves the log as it was', () => {
+test('leaves the Raft log unchanged when storage rejects a snapshot', () => {
   const node = follower();
   node.step(chunk(9, 0, 10));
   node.raft.snapshotChunkStored(9, 0);
@@ -211,7 +211,7 @@ test('a snapshot that is refused by the shell leaves the log as it was', () => {
   assert.is(node.raft.status().lastIndex, 3);
 });
 
-test('two snapshots in quick succession, and a stale one, do no harm', () => {
+test('stays consistent when two snapshots arrive in quick succession or a stale one arrives', () => {
   const node = follower();
   node.step(chunk(9, 0, 10));
   assert.equal(node.step(chunk(12, 0, 10)).readies, [], 'the second waits for the first');
@@ -233,7 +233,7 @@ test('two snapshots in quick succession, and a stale one, do no harm', () => {
   );
 });
 
-test('chunks of an older term are refused; one for entries that are all there only commits them', () => {
+test('rejects snapshot chunks of an older term, and only commits when the log covers the snapshot', () => {
   const node = follower();
   assert.ok(ofType(node.step(chunk(9, 0, 10, 1)).messages, 'appendResponse')[0]?.rejected);
   const known = node.step(chunk(2, 0, 10));
@@ -241,7 +241,7 @@ test('chunks of an older term are refused; one for entries that are all there on
   assert.is(node.raft.commitIndex, 2);
 });
 
-test('a late acknowledgement of an append from before the snapshot is not taken for a newer one', () => {
+test('does not mistake a late acknowledgement from before a snapshot for a newer one', () => {
   // Both appends are issued in term 2 and end at index 5.
   const node = new SingleCore({ terms: [1, 1], term: 1 });
   node.raft.step(node.append(2, 1, 2, 1, [command(3, 1), command(4, 1), command(5, 1)]));
@@ -269,7 +269,7 @@ test('a late acknowledgement of an append from before the snapshot is not taken 
   assert.is(late.raft.ready().committed[0]?.term, 2);
 });
 
-test('a follower that was away catches up by snapshot and then by entries, through drops', () => {
+test('catches up a lagging follower by snapshot and then by entries despite dropped messages', () => {
   const cluster = new Cluster(configuration, { seed: 3 });
   const leader: ClusterNode = cluster.elect(1);
   cluster.partition([3]);

@@ -9,7 +9,7 @@ import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { command, ofType, SingleCore } from './single_core.ts';
 
-test('the leader counts itself only once its own disk has the entry', () => {
+test('counts the leader toward the quorum only once it has persisted the entry', () => {
   const node = new SingleCore().lead();
   const ready = node.raft.ready();
   node.acknowledgeOnly(2, 1);
@@ -18,7 +18,7 @@ test('the leader counts itself only once its own disk has the entry', () => {
   assert.is(node.raft.commitIndex, 1);
 });
 
-test('an entry may be committed by the others first; it is handed out when it is on this disk too', () => {
+test('delivers an entry that followers committed first only after it is persisted locally', () => {
   const node = new SingleCore().lead();
   const ready = node.raft.ready();
   node.acknowledgeOnly(2, 1);
@@ -32,7 +32,7 @@ test('an entry may be committed by the others first; it is handed out when it is
   assert.not(after.mustSync, 'the commit index alone needs no fsync');
 });
 
-test('several Readys may be under way; one acknowledgement may stand for all of them', () => {
+test('allows several pending Ready batches and accepts one acknowledgement for all of them', () => {
   const node = new SingleCore({ configuration: configurationOf([1]) }).lead([]);
   const readies: Ready[] = [];
   for (let i = 0; i < 3; i++) {
@@ -53,7 +53,7 @@ test('several Readys may be under way; one acknowledgement may stand for all of 
   assert.is(node.raft.commitIndex, 4, 'unknown acknowledgements are nothing');
 });
 
-test('a follower’s answer waits for its disk', () => {
+test('acknowledges an append only after the follower has persisted it', () => {
   const node = new SingleCore({ terms: [1] });
   node.raft.step(node.append(2, 1, 1, 1, [command(2, 1)]));
   const ready = node.raft.ready();
@@ -62,7 +62,7 @@ test('a follower’s answer waits for its disk', () => {
   assert.is(ofType(ready.messagesAfterAppend, 'appendResponse')[0]?.index, 2);
 });
 
-test('ABA: an entry that was replaced and written again is not durable by the first write’s acknowledgement', () => {
+test('does not treat a replaced and rewritten entry as durable when its first write completes', () => {
   const node = new SingleCore({ terms: [1], term: 1, commit: 1, applied: 1 });
   node.raft.step(node.append(2, 1, 1, 1, [command(2, 1), command(3, 1)]));
   const first = node.raft.ready();
@@ -81,7 +81,7 @@ test('ABA: an entry that was replaced and written again is not durable by the fi
   assert.is(node.raft.ready().committed.length, 2);
 });
 
-test('ABA within one term: entries handed out after the term began, and replaced by its leader', () => {
+test('does not treat an entry as durable when the write of the one it replaced in-term completes', () => {
   const node = new SingleCore({ terms: [1], term: 1, commit: 1, applied: 1 });
   node.raft.step(node.append(2, 1, 1, 1, [command(2, 1)]));
   node.raft.step({ type: 'voteRequest', from: 3, to: 1, term: 2, lastIndex: 9, lastTerm: 1, transfer: true });
@@ -98,7 +98,7 @@ test('ABA within one term: entries handed out after the term began, and replaced
   assert.is(node.raft.ready().committed[0]?.term, 2);
 });
 
-test('entries are replaced below what was durable, too', () => {
+test('waits for a new fsync before delivering an entry that replaced a durable one', () => {
   const node = new SingleCore({ terms: [1, 1, 1], term: 1, commit: 1, applied: 1 });
   node.raft.step(node.append(2, 2, 1, 1, [command(2, 2)], 2));
   const ready = node.raft.ready();
@@ -108,7 +108,7 @@ test('entries are replaced below what was durable, too', () => {
   assert.is(node.raft.ready().committed[0]?.term, 2);
 });
 
-test('a node that crashed before its write was synced has promised nothing', () => {
+test('has acknowledged nothing when a node crashes before its write is synced', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]), { autoSync: false });
   const leader = cluster.elect(1);
   cluster.run(5);

@@ -5,7 +5,7 @@ import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
-test('the target takes over without a timeout, and no other', () => {
+test('makes the transfer target, and no other node, leader without an election timeout', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -16,7 +16,7 @@ test('the target takes over without a timeout, and no other', () => {
   assert.is(leader.raft.leader, 3);
 });
 
-test('a target that lags is brought up first, while proposals and changes are refused', () => {
+test('catches up a lagging transfer target first and rejects proposals meanwhile', () => {
   const node = new SingleCore().lead();
   node.drain();
   node.acknowledge(2, 1);
@@ -32,7 +32,7 @@ test('a target that lags is brought up first, while proposals and changes are re
   assert.is(ofType(node.acknowledge(2, 2).messages, 'timeoutNowRequest')[0]?.to, 2);
 });
 
-test('a transfer is given up after an election timeout', () => {
+test('aborts a leadership transfer after an election timeout', () => {
   const node = new SingleCore().lead();
   node.drain();
   node.acknowledge(3, 1);
@@ -43,7 +43,7 @@ test('a transfer is given up after an election timeout', () => {
   assert.ok(node.raft.propose([new Uint8Array(1)]).ok);
 });
 
-test('only a leader hands over, and only to a voter; to itself there is nothing to do', () => {
+test('transfers leadership only from a leader to a voter, and ignores a transfer to itself', () => {
   const node = new SingleCore({ configuration: configurationOf([1, 2, 3], [4]) });
   assert.not(node.raft.transferLeadership(2));
   node.lead();
@@ -54,7 +54,7 @@ test('only a leader hands over, and only to a voter; to itself there is nothing 
   assert.ok(node.raft.propose([new Uint8Array(1)]).ok);
 });
 
-test('the word to take over is obeyed by voters only, from their leader, in their term', () => {
+test('obeys TimeoutNow only as a voter and only from the leader of the current term', () => {
   // In etcd's Raft library, a delayed transfer message once made a removed node the leader.
   const word = { type: 'timeoutNowRequest', from: 2, to: 1, term: 3 } as const;
   const follow = { type: 'heartbeatRequest', from: 2, to: 1, term: 3, commit: 0, readRound: 0 } as const;
@@ -74,7 +74,7 @@ test('the word to take over is obeyed by voters only, from their leader, in thei
   }
 });
 
-test('a vote asked for after a transfer is given although a leader is alive', () => {
+test('grants a vote for a leadership transfer even when the leader is alive', () => {
   const node = new SingleCore({ term: 3 });
   node.step({ type: 'heartbeatRequest', from: 2, to: 1, term: 3, commit: 0, readRound: 0 });
   const ask = { type: 'voteRequest', from: 3, to: 1, term: 4, lastIndex: 0, lastTerm: 0 } as const;

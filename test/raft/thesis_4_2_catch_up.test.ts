@@ -5,7 +5,7 @@ import { test } from '../suite.ts';
 import { Cluster, configurationOf, memberOf } from './cluster.ts';
 import { SingleCore } from './single_core.ts';
 
-test('a learner gets everything and counts for nothing', () => {
+test('replicates all entries to a learner without counting it toward the quorum', () => {
   const node = new SingleCore({ configuration: configurationOf([1, 2, 3], [4]) }).lead();
   node.drain();
   node.acknowledge(4, 1);
@@ -14,7 +14,7 @@ test('a learner gets everything and counts for nothing', () => {
   assert.is(node.raft.commitIndex, 1);
 });
 
-test('an empty node becomes a learner, catches up over a snapshot, and is promoted', () => {
+test('adds an empty node as a learner, catches it up by snapshot and promotes it', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   for (let i = 0; i < 40; i++) leader.propose(`v${i}`);
@@ -34,7 +34,7 @@ test('an empty node becomes a learner, catches up over a snapshot, and is promot
   assert.equal(learner.machine.configuration.learners, []);
 });
 
-test('a learner that is not heard of, or far behind, is not promoted', () => {
+test('refuses to promote a learner that is unresponsive or far behind', () => {
   const node = new SingleCore({
     configuration: configurationOf([1, 2, 3], [4]),
     raft: { maxUncommittedBytes: 1_000_000, maxInflightBytes: 2000 },
@@ -56,7 +56,7 @@ test('a learner that is not heard of, or far behind, is not promoted', () => {
   assert.ok(node.raft.proposeConfiguration({ type: 'promote', id: 4 }).ok, '1001 entries behind');
 });
 
-test('a learner that was silent since the last quorum check is not promoted', () => {
+test('refuses to promote a learner that has been silent since the last quorum check', () => {
   const node = new SingleCore({ configuration: configurationOf([1], [4]) }).lead([]);
   node.drain();
   node.acknowledge(4, 1);

@@ -20,7 +20,7 @@ function establishedLeader(): SingleCore {
   return node;
 }
 
-test('reads wait for a commit in the leader’s own term', () => {
+test('delays ReadIndex reads until the leader has committed in its own term', () => {
   const node = new SingleCore({ terms: [1], term: 1, commit: 1 }).lead();
   node.drain();
   assert.ok(node.raft.readIndex(7));
@@ -36,7 +36,7 @@ test('reads wait for a commit in the leader’s own term', () => {
   assert.equal(readStates(confirm(node, 3, 1)), [{ context: 7, index: 2 }]);
 });
 
-test('one round serves all reads that wait, at the commit index of its start', () => {
+test('serves all waiting reads with one heartbeat round, at the commit index of its start', () => {
   const node = establishedLeader();
   for (const context of [1, 2, 3]) node.raft.readIndex(context);
   assert.is(ofType(node.drain().messages, 'heartbeatRequest').length, 2);
@@ -50,7 +50,7 @@ test('one round serves all reads that wait, at the commit index of its start', (
   assert.is(node.raft.counts.readRounds, 1);
 });
 
-test('answers to rounds from before the read confirm nothing', () => {
+test('does not confirm a read with heartbeat responses from before the read', () => {
   const node = establishedLeader();
   node.raft.readIndex(1);
   node.drain();
@@ -62,7 +62,7 @@ test('answers to rounds from before the read confirm nothing', () => {
   assert.equal(readStates(confirm(node, 2, 2)), [], 'answered once');
 });
 
-test('a later answer confirms the rounds before it; a few rounds are under way at most', () => {
+test('confirms earlier ReadIndex rounds with a later response and limits the rounds in flight', () => {
   const node = establishedLeader();
   let rounds = 0;
   for (let context = 1; context <= 7; context++) {
@@ -77,7 +77,7 @@ test('a later answer confirms the rounds before it; a few rounds are under way a
   assert.is(readStates(confirm(node, 2, 5)).length, 3);
 });
 
-test('a round that was lost is carried by the next heartbeat', () => {
+test('retries a lost ReadIndex round with the next heartbeat', () => {
   const node = establishedLeader();
   node.raft.readIndex(1);
   node.drain();
@@ -88,7 +88,7 @@ test('a round that was lost is carried by the next heartbeat', () => {
   assert.is(ofType(node.drain().messages, 'heartbeatRequest')[0]?.readRound, 0, 'nobody waits any more');
 });
 
-test('a sole voter answers without a round', () => {
+test('serves a ReadIndex read without a heartbeat round on a sole voter', () => {
   const node = new SingleCore({ configuration: configurationOf([1], [2]) }).lead([]);
   node.raft.readIndex(1);
   assert.equal(readStates(node.drain()), [{ context: 1, index: 1 }], 'once its term has begun on disk');
@@ -98,7 +98,7 @@ test('a sole voter answers without a round', () => {
   assert.equal(readies[0]?.readStates, [{ context: 2, index: 1 }]);
 });
 
-test('a leader that loses leadership tells everybody to ask again', () => {
+test('fails pending reads as retryable when the leader steps down', () => {
   const node = establishedLeader();
   node.raft.readIndex(1);
   node.drain();
@@ -116,7 +116,7 @@ test('a leader that loses leadership tells everybody to ask again', () => {
   );
 });
 
-test('a follower asks its leader, and is answered once', () => {
+test("forwards a follower's ReadIndex request to the leader and answers it once", () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   assert.not(cluster.node(2).raft.readIndex(5), 'no leader is known');
   cluster.elect(1);
@@ -128,7 +128,7 @@ test('a follower asks its leader, and is answered once', () => {
   assert.is(cluster.node(2).reads.get(5), 1);
 });
 
-test('a node that does not lead says so', () => {
+test('rejects a ReadIndex request when the node is not the leader', () => {
   const node = new SingleCore({ term: 1 });
   const out = node.step({ type: 'readIndexRequest', from: 3, to: 1, term: 1, context: 42 });
   assert.equal(
@@ -137,7 +137,7 @@ test('a node that does not lead says so', () => {
   );
 });
 
-test('reads that were forwarded fail when the leader changes, or stays silent', () => {
+test('fails forwarded reads when the leader changes or does not respond', () => {
   const heartbeat = { type: 'heartbeatRequest', from: 2, to: 1, term: 1, commit: 0, readRound: 0 } as const;
   const changed = new SingleCore();
   changed.step(heartbeat);
@@ -157,7 +157,7 @@ test('reads that were forwarded fail when the leader changes, or stays silent', 
   assert.equal(states, [{ context: 1, index: 0 }], 'the leader lives, the answer was lost');
 });
 
-test('an answer from before a restart is not taken for the answer to a new read', () => {
+test('does not match a ReadIndex response from before a restart to a new read', () => {
   const heartbeat = { type: 'heartbeatRequest', from: 2, to: 1, term: 1, commit: 0, readRound: 0 } as const;
   const asked = [0.25, 0.75].map((drawn) => {
     const node = new SingleCore({ raft: { random: () => drawn } });
@@ -180,7 +180,7 @@ test('an answer from before a restart is not taken for the answer to a new read'
   ]);
 });
 
-test('the reads that wait are bounded', () => {
+test('limits the number of pending ReadIndex reads', () => {
   const reads = new LeaderReads();
   for (let i = 0; i < MAX_WAITING_READS; i++) assert.ok(reads.add(1, i));
   assert.not(reads.add(1, 0));

@@ -8,7 +8,7 @@ import { test } from '../suite.ts';
 import { Cluster, configurationOf } from './cluster.ts';
 import { ofType, SingleCore } from './single_core.ts';
 
-test('a node that comes back from a partition does not end the term', () => {
+test('keeps the current term when a node rejoins after a partition', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -22,7 +22,7 @@ test('a node that comes back from a partition does not end the term', () => {
   assert.is(cluster.node(3).raft.leader, 1);
 });
 
-test('a pre-vote changes nothing at the one who answers, and is refused while a leader is alive', () => {
+test('changes no state on a pre-vote request and rejects it while a leader is alive', () => {
   const node = new SingleCore({ term: 3 });
   const ask = { type: 'preVoteRequest', from: 3, to: 1, term: 9, lastIndex: 5, lastTerm: 3 } as const;
   const granted = ofType(node.step(ask).messages, 'preVoteResponse')[0];
@@ -37,7 +37,7 @@ test('a pre-vote changes nothing at the one who answers, and is refused while a 
   assert.not(ofType(leader.step(ask).messages, 'preVoteResponse')[0]?.granted, 'a leader is alive to itself');
 });
 
-test('a refusal with a newer term is learnt from; grants for other terms are not counted', () => {
+test('adopts the newer term of a pre-vote rejection and ignores grants for other terms', () => {
   const node = new SingleCore({ term: 3 });
   node.raft.campaign();
   node.drain();
@@ -49,7 +49,7 @@ test('a refusal with a newer term is learnt from; grants for other terms are not
   assert.is(node.raft.term, 7);
 });
 
-test('a pre-candidate votes for another in the term it is in', () => {
+test('lets a pre-candidate vote for another candidate in its current term', () => {
   const node = new SingleCore({ term: 3 });
   node.raft.campaign();
   const vote = node.step({
@@ -65,7 +65,7 @@ test('a pre-candidate votes for another in the term it is in', () => {
   assert.is(node.raft.role, 'follower');
 });
 
-test('a leader without a quorum steps down after an election timeout', () => {
+test('steps down after an election timeout when the leader has no quorum', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);
@@ -74,7 +74,7 @@ test('a leader without a quorum steps down after an election timeout', () => {
   cluster.runUntil(() => cluster.leader() !== undefined, 'the others elect one');
 });
 
-test('a leader that hears from a quorum stays, however quiet the rest', () => {
+test('stays leader while a quorum responds, even when the other nodes are silent', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.node(3).crash();
@@ -83,7 +83,7 @@ test('a leader that hears from a quorum stays, however quiet the rest', () => {
   assert.is(leader.raft.term, 1);
 });
 
-test('partial partition: with one link down there is one stable leader that can commit', () => {
+test('keeps one stable leader that can commit when a single link is down', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   cluster.elect(1);
   cluster.run(3);
@@ -98,7 +98,7 @@ test('partial partition: with one link down there is one stable leader that can 
   assert.is(leader.machine.index, leader.raft.status().lastIndex);
 });
 
-test('one-way link: a leader that can send but not hear gives way', () => {
+test('replaces a leader that can send but not receive', () => {
   const cluster = new Cluster(configurationOf([1, 2, 3]));
   const leader = cluster.elect(1);
   cluster.run(3);

@@ -45,7 +45,7 @@ function withFirstTxn(txn: (body: TxnBody) => Promise<TxnResult>): RecipeStore {
 
 const neverAborted = new AbortController().signal;
 
-test('a place whose putting had no answer is given up', async () => {
+test('removes a lock queue entry whose write timed out', async () => {
   const contention = new AcquireAttempt(queueOf(Buffer.from('unanswered')), 1n);
   const store = withFirstTxn(async (body) => {
     await realStore.txn(body);
@@ -57,7 +57,7 @@ test('a place whose putting had no answer is given up', async () => {
   assert.is(await countKeys('unanswered'), 0);
 });
 
-test('a lease that has its place keeps it when another attempt was certainly refused, or was not made', async () => {
+test("keeps a lease's lock queue entry when a second attempt is rejected or never sent", async () => {
   const line = queueOf(Buffer.from('kept'));
   const { place } = await new AcquireAttempt(line, 1n).acquire(realStore, VALUE, neverAborted);
   const refused = new AcquireAttempt(line, 1n);
@@ -72,7 +72,7 @@ test('a lease that has its place keeps it when another attempt was certainly ref
   assert.is(again.place.createRevision, place.createRevision);
 });
 
-test('who waits and gives up leaves the line, the one in front of it stays', async () => {
+test('removes a lock waiter that gives up, and keeps the one ahead of it', async () => {
   const line = queueOf(Buffer.from('waited'));
   await new AcquireAttempt(line, 1n).acquire(realStore, VALUE, neverAborted);
   const stop = new AbortController();

@@ -34,7 +34,7 @@ async function etcd(path: string, body: object): Promise<{ message?: string; kv?
   return (await (await fetch(`http://${server.etcd}/v3/${path}`, init)).json()) as object;
 }
 
-test('a lock excludes its contenders in order when pages of other keys lie among them', async () => {
+test('a lock stays exclusive and ordered when many unrelated keys share its prefix', async () => {
   await putDataBelow('many');
   const fill = (prefix: string) =>
     store.batch(Array.from({ length: 1_100 }, (_, i) => ({ type: 'put', key: prefix + i, value: '' })));
@@ -54,7 +54,7 @@ test('a lock excludes its contenders in order when pages of other keys lie among
   assert.is(await store.count({ prefix: 'many/' }), 2_204);
 });
 
-test('only candidates lead and are observed when data lies below the election', async () => {
+test('an election ignores ordinary keys under its prefix', async () => {
   await putDataBelow('office');
   const election = store.election('office');
   assert.is(await election.leader(), undefined);
@@ -69,7 +69,7 @@ test('only candidates lead and are observed when data lies below the election', 
   await leaders.return?.();
 });
 
-test('REST and the services of etcd ignore data below the name', async () => {
+test("the REST and etcd lock APIs ignore ordinary keys under the lock's prefix", async () => {
   for (const name of ['rest', 'etcd-lock', 'etcd-office']) await putDataBelow(name);
   await rest.json('elections/rest', {}, 404);
   await rest.json('locks/rest?lease=1', { method: 'DELETE' }, 404);
@@ -83,14 +83,14 @@ test('REST and the services of etcd ignore data below the name', async () => {
   assert.is((await etcd('election/leader', { name })).kv?.value, base64('ada'));
 });
 
-test('a lock names the plain key and leaves it when that has the name of its entry', async () => {
+test('a lock reports, and does not overwrite, an ordinary key that has the name of its entry', async () => {
   await store.put('order/7', 'plain');
   const lease = await store.leases.keepAlive((await store.leases.grant({ ttlMs: 60_000, id: 7n })).id);
   assert.match((await rejects(store.lock('order', { lease }), 'INVALID_ARGUMENT')).message, 'order/7');
   assert.is(await store.get('order/7'), 'plain');
 });
 
-test('a lock waits for an entry that spells its lease in decimal, unsigned or with leading zeros', async () => {
+test('a lock waits for an entry whose lease ID is decimal, unsigned or zero-padded', async () => {
   const { id: lease } = await store.leases.grant({ ttlMs: 60_000, id: -27n });
   const { id: positive } = await store.leases.grant({ ttlMs: 60_000, id: 27n });
   const spellings = { '-1b': lease, ffffffffffffffe5: lease, 27: positive, '000000000000001B': positive };
@@ -101,7 +101,7 @@ test('a lock waits for an entry that spells its lease in decimal, unsigned or wi
   }
 });
 
-test('the holder loses a lock to the next waiter when a put detaches its entry from the lease', async () => {
+test("passes a lock to the next waiter when a put detaches the holder's key from its lease", async () => {
   const first = await store.lock('detached');
   const second = store.lock('detached', SOON);
   await until(async () => (await store.count({ prefix: 'detached/' })) === 2);
@@ -110,7 +110,7 @@ test('the holder loses a lock to the next waiter when a put detaches its entry f
   await until(() => first.signal.aborted);
 });
 
-test('refuses a lock or an election whose name is far longer than a key may be', async () => {
+test('rejects a lock or election name that far exceeds the key size limit', async () => {
   const name = base64('n'.repeat(500_000));
   for (const path of ['lock/lock', 'election/leader'])
     assert.match((await etcd(path, { name })).message ?? '', /too large|bytes/, path);

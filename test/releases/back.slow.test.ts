@@ -33,7 +33,7 @@ async function storedLevel(path: string): Promise<number> {
   return level;
 }
 
-test('a store in which nothing new was used opens with each earlier release, and with this one again', async () => {
+test('a store that uses no new feature opens in each earlier release, and again in this one', async () => {
   const path = temporaryDirectory();
   let store = await open({ path });
   await fill(store);
@@ -51,7 +51,7 @@ test('a store in which nothing new was used opens with each earlier release, and
   assert.is(await storedLevel(path), 0);
 });
 
-test('0.1.0 applies, copies and restores the level in force, and shows it to nobody', async () => {
+test('release 0.1.0 applies, copies and restores the feature level record without exposing it', async () => {
   const old = unpackProgram('0.1.0');
   const oldLibrary = await importLibrary(old.index);
   const directory = temporaryDirectory();
@@ -90,7 +90,7 @@ test('0.1.0 applies, copies and restores the level in force, and shows it to nob
   assert.is(await storedLevel(restored), SUPPORTED_LEVEL);
 });
 
-test('this client counts at a node of the last release, which refuses the new operations', async () => {
+test('increment works against a node of the previous release, which rejects new operations', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
   const { main } = unpackProgram(KEPT_RELEASES.at(-1)!);
   const node = await serve({ data: join(temporaryDirectory(), 'data'), clientPort, peerPort, main });

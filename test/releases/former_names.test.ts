@@ -11,7 +11,7 @@ import { open, type StoreUpkeep } from '../../src/index.ts';
 import { simConfig } from '../../src/sim/machines/sim_config.ts';
 import { test } from '../suite.ts';
 
-test('maintenance and upkeep, withTotal and counted, op and is', async () => {
+test('accepts the old API names upkeep, counted and is for maintenance, withTotal and op', async () => {
   const store = await open({ memory: true });
   try {
     for (const key of ['a', 'a', 'b', 'c']) await store.put(key, 'x');
@@ -31,7 +31,7 @@ test('maintenance and upkeep, withTotal and counted, op and is', async () => {
   }
 });
 
-test('the section door is merged into server', () => {
+test('merges the deprecated config section "door" into "server"', () => {
   const { server } = parseConfig({
     server: { maxConnections: 5, idleTimeoutMs: 2_000 },
     door: { maxConnections: 6 },
@@ -41,7 +41,7 @@ test('the section door is merged into server', () => {
   assert.throws(() => parseConfig({ door: 'text' }), /server is/);
 });
 
-test('a later source wins in either spelling, and an error names the variable that was set', () => {
+test("a later config source wins under a setting's old or new name, and errors use the given name", () => {
   const former = environmentSettings({ KVORUM_DOOR_MAX_CONNECTIONS: '5' });
   const current = environmentSettings({ KVORUM_SERVER_MAX_CONNECTIONS: '6' });
   assert.is(effectiveSettings([former, current]).config.server.maxConnections, 6);

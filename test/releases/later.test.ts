@@ -59,7 +59,7 @@ const create = async () => {
 
 for (const [what, edit] of Object.entries(LATER_FORMAT_EDITS)) {
   for (const name of what === 'table' ? ['closed'] : ['closed', 'cluster']) {
-    test(`${what} of a later release (${name})`, async () => {
+    test(`refuses to open a store whose ${what} is from a newer release (${name})`, async () => {
       const disk = new MemoryDisk();
       const { files } = readFixture(join(FIXTURES_DIR, `${name}.json.gz`));
       await extractToDisk(
@@ -89,7 +89,7 @@ for (const [what, edit] of Object.entries(LATER_FORMAT_EDITS)) {
         assert.is((error as KvError).code, 'UNSUPPORTED_VERSION');
         return error as KvError;
       };
-      assert.match((await refused(open)).message, 'a later release wrote it');
+      assert.match((await refused(open)).message, 'a newer release wrote it');
       await refused(() => checkDirectory(disk, path, () => undefined));
       const after = await filesOfDisk(disk, path);
       // The log is opened before the tables are.
@@ -97,12 +97,12 @@ for (const [what, edit] of Object.entries(LATER_FORMAT_EDITS)) {
       const changed = Object.keys({ ...before, ...after }).filter((file) => before[file] !== after[file]);
       assert.equal(changed.filter(isKept), [], 'nothing was touched');
       await writeChecksummedJson(disk, path, 'release.json', { release: '12.3.4' });
-      assert.match((await refused(open)).message, 'Kvorum 12.3.4 opens it');
+      assert.match((await refused(open)).message, 'Open it with Kvorum 12.3.4');
     });
   }
 }
 
-test('a directory names the newest release that has opened it', async () => {
+test('records in the data directory the newest release that has opened it', async () => {
   const disk = new MemoryDisk();
   const { files } = readFixture(join(FIXTURES_DIR, 'cluster.json.gz'));
   await extractToDisk(files, disk);

@@ -24,7 +24,7 @@ for (const release of KEPT_RELEASES) {
 
   for (const name of ['closed', 'killed', 'rocksdb'] as const) {
     if (name === 'rocksdb' && rocksdb === undefined) continue;
-    test(`a store of ${release} opens whole (${name})`, async () => {
+    test(`opens a store written by release ${release} with all its data (${name})`, async () => {
       const { content, files } = keptAs(name);
       const path = temporaryDirectory();
       extractFiles(files, path);
@@ -39,7 +39,7 @@ for (const release of KEPT_RELEASES) {
     });
   }
 
-  test(`a served node of ${release} goes on, and its snapshot is restored`, async () => {
+  test(`starts a server on data from release ${release}, and restores that release's snapshot`, async () => {
     const { content, files } = keptAs('served');
     const directory = temporaryDirectory();
     extractFiles(files, join(directory, 'node'));
@@ -64,7 +64,7 @@ for (const release of KEPT_RELEASES) {
     await restored.close();
   });
 
-  test(`a cluster of ${release} goes on`, async () => {
+  test(`resumes a cluster from data written by release ${release}`, async () => {
     const { content, files } = keptAs('cluster');
     const lab = ClusterLab.create(MEMBERS.length, CLUSTER_CONFIG, 1);
     for (const id of MEMBERS) {

@@ -70,13 +70,13 @@ for (const release of readdirSync(PROGRAMS)) {
   const directory = temporaryDirectory();
   let node: ServedNode;
 
-  test(`a settings file of ${release} starts a node`, async () => {
+  test(`starts a node with a config file from release ${release}`, async () => {
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     const config = JSON.parse(readFileSync(join(PROGRAMS, release, 'config.json'), 'utf8'));
     node = await serve({ data: join(directory, 'node'), clientPort, peerPort, config });
   });
 
-  test(`a program of ${release} does what it did`, async () => {
+  test(`a program written for release ${release} behaves as before`, async () => {
     const project = join(directory, 'project');
     cpSync(join(PROGRAMS, release), project, { recursive: true });
     mkdirSync(join(project, 'node_modules'));
@@ -89,7 +89,7 @@ for (const release of readdirSync(PROGRAMS)) {
     assert.equal([stdout, stderr], ['as it was\n', '']);
   });
 
-  test(`commands of ${release} print what they printed`, async () => {
+  test(`CLI commands from release ${release} print the same output as before`, async () => {
     for (const [words, status, printed] of COMMANDS[release]!) {
       const [own, command] = words.split(' -- ') as [string, string | undefined];
       const behind = command === undefined ? [] : ['--', ...command.split(' ')];

@@ -76,10 +76,10 @@ async function upgradeFrom(release: string): Promise<void> {
     const early = await run('role', 'grant', 'keepers', '--action', 'members');
     assert.match(early.stderr, 'kvorum upgrade finish');
   }
-  assert.match((await run('upgrade', 'status')).stdout, 'level in force: 0');
+  assert.match((await run('upgrade', 'status')).stdout, 'active feature level: 0');
   const finished = await run('upgrade', 'finish');
   assert.is(finished.status, 0, finished.stderr);
-  assert.match(finished.stdout, `level in force: ${SUPPORTED_LEVEL}`);
+  assert.match(finished.stdout, `active feature level: ${SUPPORTED_LEVEL}`);
   assert.is((await run('role', 'grant', 'keepers', '--action', 'members')).status, 0);
   await progress();
 
@@ -118,7 +118,7 @@ async function upgradeFrom(release: string): Promise<void> {
   stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main });
   for (const { command } of [third!.node!, stranger.node])
     await eventually('the refusal', () =>
-      /its upgrade is finished/.test(command.stderr) ? true : undefined,
+      /does not support the cluster's feature level/.test(command.stderr) ? true : undefined,
     );
   await cluster.admin.memberRemove(stranger.node.id);
   await cluster.stop(stranger);
@@ -128,7 +128,7 @@ async function upgradeFrom(release: string): Promise<void> {
   await cluster.close();
 }
 
-test('three nodes of each earlier release are upgraded under load, one of them back and forth', async () => {
+test('upgrades three nodes from each earlier release under load, with one rollback', async () => {
   // The upgrades mostly wait, so they run side by side.
   const outcomes = await Promise.allSettled(KEPT_RELEASES.map(upgradeFrom));
   const failures = outcomes.flatMap((outcome, i) =>

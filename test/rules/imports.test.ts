@@ -35,11 +35,11 @@ const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...TOOLS, 'test/', 'bench/'];
 const sample = (files: Record<string, string>): SourceFile[] =>
   Object.entries(files).map(([path, text]) => sourceFile(path, text));
 
-test('every import is one that its layer may make', () => {
+test('every import follows the layering rules', () => {
   assert.equal(layerProblems(everything), []);
 });
 
-test('the product imports no tests and no development packages', () => {
+test('production code imports no tests and no devDependencies', () => {
   const manifest: Record<string, object> = JSON.parse(
     readFileSync(join(projectRoot, 'package.json'), 'utf8'),
   );
@@ -49,7 +49,7 @@ test('the product imports no tests and no development packages', () => {
   assert.equal(unshippedImports(product, packages), []);
 });
 
-test('finds an import that an installation lacks when the layer may import everything', () => {
+test('flags an import of an uninstalled package, even in an unrestricted layer', () => {
   const shipped = ['../../transports/tcp.ts', 'node:fs', 'zod/mini'];
   const lacking = ['../../test/x.ts', '../../bench/x.ts', 'uvu/assert', 'node:gone'];
   const text = [...lacking, ...shipped].map((specifier) => `import '${specifier}';`).join('\n');
@@ -59,16 +59,16 @@ test('finds an import that an installation lacks when the layer may import every
   );
 });
 
-test('no import cycles, type imports included', () => {
+test('the source has no import cycles, including type imports', () => {
   assert.equal(cycles(everything), []);
 });
 
-test('folders of src import their siblings one way', () => {
+test('sibling directories in src have no cyclic dependencies', () => {
   const sources = product.filter(({ path }) => path.startsWith('src/'));
   assert.equal(folderCycles(sources), []);
 });
 
-test('a cycle of folders is found', () => {
+test('the import checker detects a cycle between directories', () => {
   const files = sample({
     'src/a/x.ts': "import type { Y } from '../b/deep/y.ts';",
     'src/a/z.ts': '',
@@ -77,15 +77,15 @@ test('a cycle of folders is found', () => {
   assert.equal(folderCycles(files), ['src/a -> src/b -> src/a']);
 });
 
-test('no file that nothing imports', () => {
+test('every source file is imported somewhere', () => {
   assert.equal(orphans(everything, ENTRY_POINTS), []);
 });
 
-test('no folder that the package ships but never runs', () => {
+test('the package ships no unused directory', () => {
   assert.equal(unreachableFolders(product, ROOTS), []);
 });
 
-test('a forbidden import is found, as a type import too', () => {
+test('the import checker detects a forbidden import, including a type import', () => {
   const problems = layerProblems(
     sample({
       'src/raft/a.ts': "import type { Clock } from '../foundation/ports.ts';",
@@ -110,7 +110,7 @@ test('a forbidden import is found, as a type import too', () => {
   ]);
 });
 
-test('cycles are found, however long, and each once', () => {
+test('the import checker reports each cycle once, whatever its length', () => {
   assert.equal(
     cycles(
       sample({
@@ -124,7 +124,7 @@ test('cycles are found, however long, and each once', () => {
   );
 });
 
-test('files and folders that nobody uses are found', () => {
+test('the import checker detects unused files and directories', () => {
   const files = sample({
     'src/index.ts': "import { a } from './kv/a.ts';",
     'src/kv/a.ts': 'export const a = 1;',
@@ -136,7 +136,7 @@ test('files and folders that nobody uses are found', () => {
   assert.equal(unreachableFolders(files, ROOTS), ['src/backup']);
 });
 
-test('the most specific row of the table wins', () => {
+test('the import checker applies the most specific layering rule', () => {
   assert.is(layerOf('src/service/service.ts')?.name, 'service');
   assert.is(layerOf('src/api/tcp/listener.ts')?.name, 'api');
   assert.is(layerOf('src/nowhere.ts'), undefined);
@@ -147,7 +147,7 @@ test('the most specific row of the table wins', () => {
   assert.ok(packageProblem('src/storage/log.ts', 'lmdb'));
 });
 
-test('the table names each path once', () => {
+test('the layering rules list each path once', () => {
   const paths = LAYERS.flatMap((layer) => layer.paths);
   assert.is(new Set(paths).size, paths.length);
 });

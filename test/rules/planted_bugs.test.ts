@@ -8,13 +8,13 @@ import { test } from '../suite.ts';
 const build = fileURLToPath(new URL('../..', import.meta.url));
 
 for (const bug of PLANTED_BUGS) {
-  test(`${bug.name} finds its place`, async () => {
+  test(`the mutation ${bug.name} still applies to the source code`, async () => {
     const text = await mutatedSource(build, bug);
     for (const { replace } of bug.edits) assert.ok(text.includes(replace));
   });
 }
 
-test('rejects a bug when its source file is gone', async () => {
+test('rejects a mutation whose source file no longer exists', async () => {
   const moved = { ...PLANTED_BUGS[0]!, file: 'src/moved.js' };
   assert.match(await mutatedSource(build, moved).catch(String), 'src/moved.ts does not exist');
 });

@@ -33,21 +33,21 @@ function assertAllows(rule: Rule, path: string, samples: readonly string[]): voi
     assert.equal(rule(sourceAt(path, sample)), [], `must be silent: ${path}: ${sample}`);
 }
 
-test('TypeScript sources keep every rule', () => {
+test('the TypeScript sources pass every lint rule', () => {
   const problems = readSources(['src', 'transports', 'test', 'bench', 'deploy', 'scripts']).flatMap((file) =>
     SOURCE_RULES.flatMap((rule) => rule(file)),
   );
   assert.equal(problems, []);
 });
 
-test('AssemblyScript sources keep theirs', () => {
+test('the AssemblyScript sources pass their lint rules', () => {
   assert.equal(
     readSources(['assembly']).flatMap((file) => ASSEMBLY_RULES.flatMap((rule) => rule(file))),
     [],
   );
 });
 
-test('the scanner tells code from comments, strings, templates and regular expressions', () => {
+test('the lint scanner separates code from comments, strings, templates and regexes', () => {
   // biome-ignore-start lint/suspicious/noTemplateCurlyInString: the samples are sources
   const views = sourceAt(
     'x.ts',
@@ -63,7 +63,7 @@ test('the scanner tells code from comments, strings, templates and regular expre
   assert.equal(views.match(/await\d?/g), ['await1', 'await2', 'await3', 'await4']);
 });
 
-test('imports are found in every form, with what is left of them in JavaScript', () => {
+test('the lint scanner finds every form of import, and which ones remain at run time', () => {
   const found = sourceAt(
     'x.ts',
     [
@@ -93,7 +93,7 @@ test('imports are found in every form, with what is left of them in JavaScript',
   ]);
 });
 
-test('pure folders: clocks, chance, timers, promises and the process are found', () => {
+test('lint flags clocks, randomness, timers, promises and process in pure modules', () => {
   const bad = [
     'const now = Date.now();',
     'const x = Math.random();',
@@ -118,7 +118,7 @@ test('pure folders: clocks, chance, timers, promises and the process are found',
   ]);
 });
 
-test('the shell: time and chance that do not come through ports are found', () => {
+test('lint flags time and randomness that bypass the injected interfaces', () => {
   const bad = [
     'const now = Date.now();',
     'const now = new Date();',
@@ -138,7 +138,7 @@ test('the shell: time and chance that do not come through ports are found', () =
   assertAllows(portsOnly, 'transports/x.ts', ['socket.setTimeout(5);', 'new Date(record.expiresAtMs);']);
 });
 
-test('what would make simulated runs differ is found', () => {
+test('lint flags code that would make simulations nondeterministic', () => {
   const bad = [
     "import { setTimeout } from 'node:timers/promises';",
     "import { EventEmitter } from 'node:events';",
@@ -160,7 +160,7 @@ test('what would make simulated runs differ is found', () => {
   ]);
 });
 
-test('any and silenced compiler errors are found', () => {
+test('lint flags the any type and suppressed compiler errors', () => {
   assertFlags(noAny, 'src/x.ts', [
     'let x: any;',
     'const y = x as any;',
@@ -177,7 +177,7 @@ test('any and silenced compiler errors are found', () => {
   ]);
 });
 
-test('barrels are found', () => {
+test('lint flags barrel files', () => {
   assertFlags(noBarrel, 'src/kv/all.ts', [
     "export { a } from './a.ts';",
     "import { a } from './a.ts';\nexport { a };",
@@ -192,14 +192,14 @@ test('barrels are found', () => {
   assertAllows(noBarrel, 'src/index.ts', ["export { a } from './a.ts';"]);
 });
 
-test('long files are found', () => {
+test('lint flags files that are too long', () => {
   const long = (lines: number): string => '// line\n'.repeat(lines);
   assertFlags(lineLimit, 'src/x.ts', [long(MAX_LINES + 1)]);
   assertFlags(lineLimit, 'assembly/x.ts', [long(MAX_LINES + 1)]);
   assertAllows(lineLimit, 'src/x.ts', [long(MAX_LINES)]);
 });
 
-test('files that do not open with a comment are found', () => {
+test('lint flags files without a header comment', () => {
   assertFlags(opensWithComment, 'src/x.ts', [
     "import './a.ts'; // late",
     '',
@@ -208,7 +208,7 @@ test('files that do not open with a comment are found', () => {
   assertAllows(opensWithComment, 'src/x.ts', ['/** Why. */', '// Why.', '#!/usr/bin/env node\n/** Why. */']);
 });
 
-test('file names that name nothing are found', () => {
+test('lint flags generic file names', () => {
   for (const path of [
     'src/utils.ts',
     'src/raft/helpers.ts',
@@ -221,7 +221,7 @@ test('file names that name nothing are found', () => {
     assertAllows(fileNames, path, ['']);
 });
 
-test('errors that are swallowed are found', () => {
+test('lint flags swallowed errors', () => {
   assertFlags(noSilentCatch, 'src/x.ts', [
     'try { a(); } catch {}',
     'try { a(); } catch (error) {\n}',
@@ -237,12 +237,12 @@ test('errors that are swallowed are found', () => {
   ]);
 });
 
-test('tests that are left out are found', () => {
+test('lint flags skipped and focused tests', () => {
   assertFlags(noHiddenTests, 'test/x.test.ts', ["test.only('a', run);", "test.skip('a', run);"]);
   assertAllows(noHiddenTests, 'test/x.test.ts', ["test('only', run);"]);
 });
 
-test('a comment wider than the formatter allows is found, a long string is not', () => {
+test('lint flags a comment wider than the line limit, but not a long string', () => {
   const long = 'x'.repeat(108);
   assertFlags(commentWidth, 'src/a.ts', [`// ${long}`, `/**\n * ${long}\n */`, `a(); // ${long}`]);
   assertAllows(commentWidth, 'src/a.ts', [`// ${long.slice(1)}`, `a('// ${long}');`]);

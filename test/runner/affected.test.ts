@@ -20,18 +20,18 @@ function chosenFor(changed: string, seconds: number): string[] {
   return chooseAffected(files, distancesFrom([changed], SOURCES)).chosen.map(({ path }) => path);
 }
 
-test('chooses the tests that import, start or read a file when it changes', () => {
+test('selects the tests that import, spawn or read a changed file', () => {
   assert.equal(chosenFor('src/a.ts', 1), ['far', 'near', 'starts']);
   assert.equal(chosenFor('src/b.ts', 1), ['far', 'starts']);
   assert.equal(chosenFor('docs/a.md', 1), ['page']);
   assert.equal(chosenFor('LICENSE', 1), []);
 });
 
-test('prefers the nearest tests when not all fit the budget', () => {
+test('selects the tests closest to a change when not all fit the time budget', () => {
   assert.equal(chosenFor('src/a.ts', 25), ['far', 'near']);
 });
 
-test('runs an edited test when it exceeds the budget', () => {
+test('selects an edited test even when it exceeds the time budget', () => {
   assert.equal(chosenFor('test/far.test.ts', 500), ['far']);
 });
 

@@ -66,14 +66,14 @@ function run(files: Readonly<Record<string, string>>): { status: number | null; 
 const verdicts = (lines: readonly string[]): string[] =>
   lines.flatMap((line) => /^(ok|FAIL|skip) +(\w+)\S+\.js /.exec(line)?.slice(1).join(' ') ?? []);
 
-test('runs nothing for a wrong option or a word that selects no file, and takes the path of a source', () => {
+test('the test runner accepts a source path, and runs nothing for a bad option or filter', () => {
   const root = folderWith({ 'raft/a.test.js': testSource('false') });
   for (const args of [['raft', 'rafft'], [''], ['--quik'], ['--jobs', '0']])
     assert.equal(runIn(root, ...args), { status: 2, lines: [''] }, args.join(' '));
   assert.is(runIn(root, 'test/raft/a.test.ts').lines.at(-1), '1 passed, 0 failed');
 });
 
-test('a slow test that fails once passes by its second run, and both are shown', () => {
+test('the test runner passes a slow test that succeeds on retry, and shows both runs', () => {
   const { status, lines } = run({ 'a.test.js': 'false', 'b.slow.test.js': 'life === 1' });
   assert.is(status, 0);
   assert.equal(lines.slice(-3), ['flaky: b.slow.test.js', 'retried: 1', '2 passed, 0 failed']);
@@ -81,20 +81,20 @@ test('a slow test that fails once passes by its second run, and both are shown',
   assert.ok(lines.some((line) => line.startsWith('ok   b.slow.test.js')));
 });
 
-test('a slow test that fails twice fails', () => {
+test('the test runner fails a slow test that fails twice', () => {
   const { status, lines } = run({ 'b.slow.test.js': 'true' });
   assert.is(status, 1);
   assert.equal(lines.slice(-3), ['failed: b.slow.test.js', 'retried: 1', '0 passed, 1 failed']);
   assert.ok(lines.includes('life 1 of it') && lines.includes('life 2 of it'));
 });
 
-test('a quick test has one chance', () => {
+test('the test runner does not retry a quick test', () => {
   const { status, lines } = run({ 'a.test.js': 'life === 1' });
   assert.is(status, 1);
   assert.equal(lines.slice(-2), ['failed: a.test.js', '0 passed, 1 failed']);
 });
 
-test('shares a process, but no environment variable, when quick files pass', () => {
+test('the test runner shares a process among quick files, but resets environment variables', () => {
   const { lines } = runIn(
     folderWith({
       'a.test.js': oneTest("globalThis.first = true; process.env.LEFT = '1'"),
@@ -105,7 +105,7 @@ test('shares a process, but no environment variable, when quick files pass', () 
   assert.is(lines.at(-1), '3 passed, 0 failed');
 });
 
-test('blames the right file, and runs the rest, when one in a shared process fails', () => {
+test('the test runner reports the right file, and runs the rest, when a shared process fails', () => {
   const { status, lines } = runIn(
     folderWith({
       'a.test.js': oneTest(),
@@ -124,7 +124,7 @@ test('blames the right file, and runs the rest, when one in a shared process fai
   assert.ok(lines.includes('in one process after: a.test.js'));
 });
 
-test('kills the process, and blames the file, when it leaves a handle open', async () => {
+test('the test runner kills the process and reports the file that leaves a handle open', async () => {
   const root = folderWith({
     'a.js': oneTest(),
     'b.js': oneTest('setInterval(() => {}, 1000)'),
@@ -147,7 +147,7 @@ test('kills the process, and blames the file, when it leaves a handle open', asy
   assert.equal(left, files.slice(2));
 });
 
-test('counts and lists a skip when it is inside or outside a test, and fails on it under --no-skips', () => {
+test('the test runner counts and lists skips, and fails on them with --no-skips', () => {
   const root = folderWith({
     'a.test.js': suiteSource(
       "test('one', () => {}); test('two', () => { skip('needs x'); skip('needs y'); })",
@@ -166,7 +166,7 @@ test('counts and lists a skip when it is inside or outside a test, and fails on 
   assert.is(runIn(root, '--no-skips', 'a.test').status, 1);
 });
 
-test('runs the longest file first, and refreshes the record when asked', () => {
+test('the test runner starts the longest file first, and updates recorded durations on request', () => {
   const passing = testSource('false');
   const record = '{"a.slow.test.js": 500, "b.slow.test.js": 900, "gone.test.js": 1}';
   const root = folderWith({ 'a.slow.test.js': passing, 'b.slow.test.js': passing, 'seconds.json': record });
@@ -176,14 +176,14 @@ test('runs the longest file first, and refreshes the record when asked', () => {
   assert.is.not(seconds['b.slow.test.js'], 900);
 });
 
-test('leaves out a long file, without a skip, when --full is absent', () => {
+test('the test runner omits long-running files without --full, and reports no skip', () => {
   const root = folderWith({ 'a.test.js': testSource('false'), [LONG_FILES[0]!]: testSource('false') });
   const { lines } = runIn(root);
   assert.equal([lines[0], lines.at(-1)], ['1 files; 1 long ones run only with --full', '1 passed, 0 failed']);
   assert.is(runIn(root, '--full').lines.at(-1), '2 passed, 0 failed');
 });
 
-test('finds a test file when the list of long files names it', () => {
+test('every entry in the list of long-running tests names an existing file', () => {
   const names = findTestFiles().map(({ name }) => name);
   assert.equal(
     LONG_FILES.filter((name) => !names.includes(name)),

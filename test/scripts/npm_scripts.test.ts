@@ -15,7 +15,7 @@ const programs = Object.entries(scripts).flatMap(([name, line]) =>
   [...line.matchAll(/\bbuild\/(\S+)\.js\b/g)].map(([, path]) => ({ name, path })),
 );
 
-test('a script builds first when it runs a compiled program', () => {
+test('every npm script that runs compiled code builds first', () => {
   assert.ok(programs.some(({ name }) => name === 'test'));
   assert.equal(
     programs.filter(({ name }) => scripts[`pre${name}`] !== BUILD),
@@ -23,7 +23,7 @@ test('a script builds first when it runs a compiled program', () => {
   );
 });
 
-test('every program that a script runs has a source and is compiled', () => {
+test('every program that an npm script runs has a source file and is compiled', () => {
   const isBuilt = (path?: string): boolean =>
     [`${path}.ts`, `build/${path}.js`].every((file) => existsSync(join(projectRoot, file)));
   assert.equal(

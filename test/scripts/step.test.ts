@@ -36,14 +36,14 @@ test.after.each(() => {
   rmSync(project, { recursive: true });
 });
 
-test('skips a step when only other files or modification times have changed', async () => {
+test('skips a build step when only unrelated files or modification times have changed', async () => {
   assert.is(await runIfChanged(copy), true);
   write('other');
   utimesSync('src/a', 1, 1);
   assert.is(await runIfChanged(copy), false);
 });
 
-test('runs a step once when an input, an import or an output has changed', async () => {
+test('reruns a build step once when an input, an import or an output has changed', async () => {
   await runIfChanged(copy);
   const changes = [
     () => write('src/a', 'two'),
@@ -59,7 +59,7 @@ test('runs a step once when an input, an import or an output has changed', async
   }
 });
 
-test('runs a step again when its last run failed', async () => {
+test('reruns a build step when its last run failed', async () => {
   await runIfChanged(copy);
   write('src/a', 'two');
   const failing: Step = { ...copy, run: () => Promise.reject(new Error('broken')) };
@@ -68,12 +68,12 @@ test('runs a step again when its last run failed', async () => {
   assert.is(await runIfChanged(copy), true);
 });
 
-test('runs a step again when an input was edited during its run', async () => {
+test('reruns a build step when an input was edited during its run', async () => {
   await runIfChanged({ ...copy, run: () => copy.run().finally(() => write('src/a', 'two')) });
   assert.is(await runIfChanged(copy), true);
 });
 
-test('removes the outputs of a source when it is gone, and keeps generated modules', () => {
+test('deletes the build outputs of a removed source file, and keeps generated modules', () => {
   write('tsconfig.json', '{ "include": ["src", "test", "absent"] }');
   for (const source of ['src/kept.ts', 'src/wasm_code.d.ts']) write(source);
   const kept = ['src/kept.d.ts', 'src/kept.js', 'src/kept.js.map', 'src/wasm_code.js', 'wasm/kvorum.wasm'];

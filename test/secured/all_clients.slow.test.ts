@@ -94,7 +94,7 @@ async function waitForCertificates(what: string, expected: (one: X509Certificate
 }
 
 if (binaries !== undefined) {
-  test('etcdctl, the npm client, curl, the command line and our client are served', async () => {
+  test('a secured cluster serves etcdctl, the etcd3 npm client, curl, the CLI and the library', async () => {
     const files = trio.issueClient('app');
     const { certFile, keyFile } = files;
     const flags = ['--cacert', trio.caFile, '--cert', certFile, '--key', keyFile];
@@ -126,7 +126,7 @@ if (binaries !== undefined) {
     assert.is(stdout.trim(), 'b');
   });
 
-  test('certificates, their authority and the signing key are replaced under load', async () => {
+  test('rotates certificates, the CA and the signing key under load', async () => {
     const byPassword = await trio.connect('app', { user: 'app', password: PASSWORD });
     const byCertificate = await trio.connect('app');
     const npm = etcdClient(trio.issueClient('app'));
@@ -179,7 +179,7 @@ if (binaries !== undefined) {
     await Promise.all([byPassword.close(), byCertificate.close()]);
   });
 
-  test('the audit logs are whole, and hold no secret', async () => {
+  test('the audit logs of a secured cluster are complete and contain no secrets', async () => {
     for (const id of [1, 2, 3]) {
       const { status, stdout, stderr } = await kvorum(['audit', 'verify', trio.auditDirectory(id)]);
       assert.is(status, 0, `${stdout}${stderr}`);

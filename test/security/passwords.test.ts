@@ -8,7 +8,7 @@ import { test } from '../suite.ts';
 const salt = new Uint8Array(SALT_BYTES).fill(9);
 const cheapScrypt = new ScryptPasswords({ logN: 2 });
 
-test('a password is right when it is the one that was hashed, and the same with another program of other costs', async () => {
+test('verifies a password against its hash, even one made with other cost parameters', async () => {
   const hash = await cheapScrypt.hash('correct horse', salt);
   assert.is(hash.length, 52);
   assert.equal([...hash.subarray(0, 4)], [1, 2, 8, 1]);
@@ -22,7 +22,7 @@ test('a password is right when it is the one that was hashed, and the same with 
   assert.is.not(Buffer.from(hash).includes('correct'), true);
 });
 
-test('nobody has no password, nor has what is no hash', async () => {
+test('rejects a password when the stored hash is missing or malformed', async () => {
   const hash = await cheapScrypt.hash('p', salt);
   for (const wrong of [undefined, new Uint8Array(0), hash.subarray(1), new Uint8Array(52)])
     assert.is(await cheapScrypt.verify('p', wrong), false);
@@ -39,20 +39,20 @@ test('nobody has no password, nor has what is no hash', async () => {
   }
 });
 
-test('a password of a kilobyte and more is refused, without an answer of another kind when it is checked', async () => {
+test('refuses to hash a password above the size limit, and treats it as wrong at login', async () => {
   const most = 'ä'.repeat(MAX_PASSWORD_BYTES / 2);
   assert.is(await cheapScrypt.verify(most, await cheapScrypt.hash(most, salt)), true);
   assert.is(await codeOf(cheapScrypt.hash(`${most}x`, salt)), 'INVALID_ARGUMENT');
   assert.is(await cheapScrypt.verify(`${most}x`, await cheapScrypt.hash('', salt)), false);
 });
 
-test('a password with a zero behind it is another one', async () => {
+test('treats a password with a trailing NUL byte as a different password', async () => {
   const hash = await cheapScrypt.hash('p', salt);
   assert.is(await cheapScrypt.verify('p\0', hash), false);
   assert.is(await codeOf(cheapScrypt.hash('p\0', salt)), 'INVALID_ARGUMENT');
 });
 
-test('checking the password of nobody takes the same work as a wrong one', async () => {
+test('does the same hashing work for an unknown user as for a wrong password', async () => {
   const passwords = new ScryptPasswords({ logN: 13, onThisThread: true });
   const hash = await passwords.hash('p', salt);
   const timed = async (of: Uint8Array | undefined): Promise<number> => {
@@ -70,7 +70,7 @@ test('checking the password of nobody takes the same work as a wrong one', async
   );
 });
 
-test('a flood of passwords is refused past a bound, and the node goes on afterwards', async () => {
+test('rejects password checks above the queue limit, and recovers after the flood', async () => {
   const hash = await cheapScrypt.hash('p', salt);
   const answers = await Promise.all(Array.from({ length: 200 }, () => codeOf(cheapScrypt.verify('q', hash))));
   assert.is(answers.filter((answer) => answer === 'OVERLOADED').length, 200 - 130);

@@ -8,7 +8,7 @@ const secret = new Uint8Array(32).fill(7);
 const tokenOf = (user: string, expiresAtMs: number) =>
   signToken(secret, { user, generation: 3, expiresAtMs });
 
-test('a token that is used lives on, one that rests for its whole time does not', () => {
+test("extends a token's lifetime on use, and expires an idle token", () => {
   const tokens = new SlidingTokenCache(TTL_MS);
   const token = tokenOf('ann', TTL_MS);
   for (let nowMs = 0; nowMs < 20_000; nowMs += 900) {
@@ -25,7 +25,7 @@ test('a token that is used lives on, one that rests for its whole time does not'
   );
 });
 
-test('another secret makes all tokens void, and many of them push out those that rest', () => {
+test('invalidates cached tokens when the secret changes, and evicts idle ones when full', () => {
   const tokens = new SlidingTokenCache(TTL_MS);
   const token = tokenOf('ann', TTL_MS);
   assert.ok(tokens.identify(secret, token, 0));

@@ -13,7 +13,7 @@ const identity = fc
   })
   .map((one) => ({ ...one }));
 
-test('a token says who it was given to, until it expires, and to its own secret alone', () => {
+test('a token identifies its user until it expires, and only with the secret that signed it', () => {
   fc.assert(
     fc.property(identity, (one) => {
       const token = signToken(secret, one);
@@ -25,7 +25,7 @@ test('a token says who it was given to, until it expires, and to its own secret 
   );
 });
 
-test('a token that is changed anywhere is none', () => {
+test('rejects a token that is modified at any position', () => {
   const token = signToken(secret, { user: 'ann', generation: 7, expiresAtMs: 5_000 });
   for (let at = 0; at < token.length; at++) {
     for (const character of 'AB_') {

@@ -23,7 +23,7 @@ function recordingCache(): {
   return { checks, tokens };
 }
 
-test('one check for all who show a new token, none until it ends, and one again with other keys', async () => {
+test('verifies a token once for concurrent callers, and again after expiry or key rotation', async () => {
   const { checks, tokens } = recordingCache();
   const found = await Promise.all(Array.from({ length: 50 }, () => tokens.getOrVerify('a', 1, 0)));
   assert.is(checks.length, 1);
@@ -34,7 +34,7 @@ test('one check for all who show a new token, none until it ends, and one again 
   assert.is(checks.length, 3);
 });
 
-test('what was found with keys that were replaced meanwhile does not stay', async () => {
+test('does not cache a token verified with keys that were rotated meanwhile', async () => {
   const { checks, tokens } = recordingCache();
   const early = tokens.getOrVerify('a', 1, 0);
   await Promise.all([early, tokens.getOrVerify('a', 2, 0)]);
@@ -42,7 +42,7 @@ test('what was found with keys that were replaced meanwhile does not stay', asyn
   assert.not.instance(tokens.getOrVerify('a', 2, 0), Promise);
 });
 
-test('refusals are not kept, and everything is bounded', async () => {
+test('does not cache rejected tokens, and limits the size of the token cache', async () => {
   const { checks, tokens } = recordingCache();
   for (let i = 0; i < 2; i++)
     assert.is(await codeOf(async () => tokens.getOrVerify('x', 1, 0)), 'UNAUTHENTICATED');

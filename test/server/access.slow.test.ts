@@ -88,11 +88,11 @@ const RATE_LIMIT_ERRORS: Readonly<Record<string, RegExp>> = {
   rest: /^429 [1-5] .*"RATE_LIMITED"/,
   json: /too many requests/,
   grpc: /too many requests/,
-  kvorum: /too many logins have failed; try again in [1-5] s/,
+  kvorum: /too many failed logins; try again in [1-5] s/,
 };
 
 for (const [name, login] of Object.entries(LOGINS))
-  test(`wrong passwords are refused unchecked after some have failed: ${name}`, async () => {
+  test(`rejects logins without checking the password after repeated failures (${name})`, async () => {
     // The limit applies whether or not the user exists.
     const user = name === 'rest' ? 'ann' : `nobody-${name}`;
     for (let i = 0; i < MAX_FAILED_LOGINS; i++)
@@ -102,7 +102,7 @@ for (const [name, login] of Object.entries(LOGINS))
   });
 
 for (const [name, login] of Object.entries(LOGINS))
-  test(`judges no more than the limit when wrong passwords arrive together: ${name}`, async () => {
+  test(`checks no more passwords than the failure limit on concurrent wrong logins (${name})`, async () => {
     verdicts.length = 0;
     await Promise.all(Array.from({ length: 8 }, () => login(`crowd-${name}`, 'wrong')));
     await until(() => verdicts.length >= 8, 'the node to answer them all');
@@ -113,18 +113,18 @@ for (const [name, login] of Object.entries(LOGINS))
 const restLogins = (count: number, user: string, password: string): Promise<string>[] =>
   Array.from({ length: count }, async () => (await LOGINS['rest']!(user, password)).slice(0, 3));
 
-test('accepts more right passwords at once than the limit of failures', async () => {
+test('accepts more concurrent correct logins than the failure limit', async () => {
   assert.equal(await Promise.all(restLogins(8, 'root', 'right')), Array(8).fill('200'));
 });
 
-test('rejects the right password when it queues behind wrong ones', async () => {
+test('rejects a correct password that is queued after too many wrong ones', async () => {
   const wrong = restLogins(8, 'bob', 'wrong');
   await Promise.race(wrong);
   assert.equal(await Promise.all(restLogins(1, 'bob', 'right')), ['429']);
   await Promise.all(wrong);
 });
 
-test('judges one of several logins that arrive together after a lockout', async () => {
+test('checks only one of several concurrent logins after a lockout', async () => {
   // An earlier test has locked this name out.
   const statuses = await eventually('the lockout to end', async () => {
     const all = await Promise.all(restLogins(4, 'crowd-rest', 'wrong'));
@@ -134,7 +134,7 @@ test('judges one of several logins that arrive together after a lockout', async 
 });
 
 if (process.platform !== 'win32')
-  test('a new data directory is for its user alone; one that others can read is used, with a warning', async () => {
+  test('creates the data directory owner-only, and warns when others can read an existing one', async () => {
     assert.is(statSync(path).mode & 0o777, 0o700);
     for (const file of readdirSync(path, { recursive: true, encoding: 'utf8' }))
       assert.is(statSync(join(path, file)).mode & 0o077, 0, file);

@@ -8,7 +8,7 @@ import { freePorts } from '../free_ports.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
 
-test('a node that was founded alone stays alone with a list of two, and warns', async () => {
+test('a node bootstrapped alone warns and stays alone when restarted with two initial members', async () => {
   const [own, ownPeer, other, otherPeer] = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
   const members = [
     { id: 1, clientAddress: own!, peerAddress: ownPeer! },

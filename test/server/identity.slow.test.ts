@@ -83,7 +83,7 @@ async function growCluster(all: readonly Machine[], first: Partial<ServerOptions
 }
 
 for (const how of ['without flags', 'with a list of one']) {
-  test(`stops an emptied first node, started ${how}, when its old cluster dials it`, async () => {
+  test(`stops a wiped first node, restarted ${how}, when its old cluster connects to it`, async () => {
     const all = await machines(3);
     const first = how === 'without flags' ? {} : foundersOf(all.slice(0, 1), 1);
     await growCluster(all, first);
@@ -106,7 +106,7 @@ for (const how of ['without flags', 'with a list of one']) {
   });
 }
 
-test('stops a first node that was rolled back to its sole-voter copy after it had been replaced', async () => {
+test('stops a replaced first node that was rolled back to a copy in which it is the sole voter', async () => {
   const all = await machines(3);
   const [first, second] = all as [Machine, Machine];
   await first.start();
@@ -124,10 +124,10 @@ test('stops a first node that was rolled back to its sole-voter copy after it ha
     message = `${reason?.code} ${reason?.message}`;
   });
   await until(() => message !== '', 'the old copy to stop', 20_000);
-  assert.match(message, /^MEMBER_STATE_LOST .*expects the later member 4.*kvorum member remove 4/);
+  assert.match(message, /^MEMBER_STATE_LOST .*expects the newer member 4.*kvorum member remove 4/);
 });
 
-test('keeps a recovered node running when a lost member of its parent dials it', async () => {
+test('keeps a recovered node running when a member of its former cluster connects to it', async () => {
   const [survivor, lost] = (await machines(2)) as [Machine, Machine];
   await growCluster([survivor, lost]);
   const { clusterId, service } = survivor.server!;
@@ -147,19 +147,19 @@ test('keeps a recovered node running when a lost member of its parent dials it',
   assert.is(text(await (await connectTo([survivor])).get('owner')), 'cluster');
 });
 
-test('refuses to bootstrap a store when it is told to be a learner', async () => {
+test('refuses to bootstrap a cluster as a learner', async () => {
   const [machine] = (await machines(1)) as [Machine];
   assert.match((await rejects(machine.start({ learner: true }), 'CONFIG_INVALID')).message, '--join');
 });
 
-test('refuses to connect when two endpoints are two stores', async () => {
+test('the client refuses to connect when two endpoints belong to different clusters', async () => {
   const all = await machines(2);
   for (const machine of all) await machine.start();
   const { message } = await rejects(connectTo(all), 'CLUSTER_MISMATCH');
   for (const { server } of all) assert.match(message, `cluster ${server!.clusterId}`);
 });
 
-test('gives up the only node that responded when a majority of the endpoints turns out to differ', async () => {
+test('the client drops the first node that responded when most endpoints are another cluster', async () => {
   const [alone, ...others] = (await machines(3)) as [Machine, Machine, Machine];
   await alone.start();
   const store = await connectTo([alone, ...others]);
@@ -168,7 +168,7 @@ test('gives up the only node that responded when a majority of the endpoints tur
   await until(async () => (await codeOf(store.get('owner'))) === 'CLUSTER_MISMATCH', 'a refusal', 30_000);
 });
 
-test('fails a connected client when all founders are emptied and bootstrap again', async () => {
+test('a connected client fails when all initial members are wiped and bootstrap again', async () => {
   const all = await machines(3);
   let hasLearned = false;
   const start = (machine: Machine): Promise<Server> => {
@@ -191,7 +191,7 @@ test('fails a connected client when all founders are emptied and bootstrap again
   assert.is(await (await connectTo(all)).get('owner'), undefined);
 });
 
-test('follows a restart, but fails when the node is rolled back to a copy', async () => {
+test('the client survives a node restart, but fails when the node is rolled back to an old copy', async () => {
   const [machine] = (await machines(1)) as [Machine];
   await machine.start();
   const store = await connectTo([machine]);

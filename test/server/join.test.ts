@@ -31,7 +31,7 @@ function advertisedPair(
   return [addresses.peerAddress, addresses.clientAddress];
 }
 
-test('a wildcard becomes the host that the members see, that of other machines first', () => {
+test("replaces a joining node's wildcard host with the one members see, preferring non-loopback", () => {
   assert.equal(advertisedPair([SAME_MACHINE], '0.0.0.0:1', '[::]:2'), ['127.0.0.1:1', '127.0.0.1:2']);
   assert.equal(advertisedPair([SAME_MACHINE, OTHER_MACHINE], '0.0.0.0:1', '[::]:2'), [
     '10.0.0.2:1',
@@ -40,7 +40,7 @@ test('a wildcard becomes the host that the members see, that of other machines f
   assert.equal(advertisedPair([OTHER_MACHINE], 'node-2:1', 'node-2:2'), ['node-2:1', 'node-2:2']);
 });
 
-test('a loopback address is refused where members of other machines would have to connect to it', async () => {
+test('rejects a loopback address when members on other machines must connect to it', async () => {
   assert.equal(advertisedPair([SAME_MACHINE], '127.0.0.1:1', 'localhost:2'), ['127.0.0.1:1', 'localhost:2']);
   const refused = await failureOf(
     (async () => advertisedPair([OTHER_MACHINE], '127.0.0.1:1', '10.0.0.2:2'))(),
@@ -52,10 +52,10 @@ test('a loopback address is refused where members of other machines would have t
     '10.0.0.2:1',
     '127.0.0.1:2',
   ]);
-  assert.match(logger.messagesAt('warn').join(), /127\.0\.0\.1:2, where only those on this machine do/);
+  assert.match(logger.messagesAt('warn').join(), /127\.0\.0\.1:2 is reachable only from this machine/);
 });
 
-test('founders of a cluster name their machines; one that is alone need not', async () => {
+test('rejects wildcard hosts in the initial member list unless there is only one member', async () => {
   const member = (id: number, host: string) => ({
     id,
     peerAddress: `${host}:${id}`,
@@ -69,7 +69,7 @@ test('founders of a cluster name their machines; one that is alone need not', as
   assert.is(await codeOf(() => checkFounders([member(0, 'a')])), 'CONFIG_INVALID');
 });
 
-test('a probe tells the member that it looks for from another one, and from nobody', async () => {
+test('a peer probe distinguishes the expected member, a different member and no response', async () => {
   const ports = realPorts();
   const clusterId = '77';
   const ways = [new TcpConnector({ listen: '127.0.0.1:0' })];
@@ -97,7 +97,7 @@ test('a probe tells the member that it looks for from another one, and from nobo
   assert.ok(silent.message.includes(`127.0.0.1:${port}`), silent.message);
 });
 
-test('a peer that stays out of reach is one line in the log, with the address that is tried, and one when it is back', () => {
+test('logs an unreachable peer once with its address, and once more when it returns', () => {
   let nowMs = 0;
   const logger = new RecordedLogger();
   const reports = new PeerEventLogger(logger, { monotonicMs: () => nowMs, wallMs: () => nowMs });
@@ -106,14 +106,14 @@ test('a peer that stays out of reach is one line in the log, with the address th
     reports.onEvent({ type: 'connectFailed', peer: 2, address, error, retryMs: 1 });
   };
   for (; nowMs < 60_000; nowMs += 1_000) fail('a:1');
-  assert.equal(logger.messagesAt('warn'), ['node 2 cannot be reached at a:1; trying again']);
+  assert.equal(logger.messagesAt('warn'), ['node 2 cannot be reached at a:1; retrying']);
   // The warning delay restarts when the address changes, and after the peer has been reachable.
   fail('b:1');
   assert.is(logger.messagesAt('warn').length, 1);
   const back = (): void => reports.onEvent({ type: 'connected', peer: 2, address: 'b:1' });
   back();
   back();
-  assert.equal(logger.messagesAt('info'), ['node 2 is reached at b:1']);
+  assert.equal(logger.messagesAt('info'), ['connected to node 2 at b:1']);
   for (; nowMs < 90_000; nowMs += 1_000) fail('b:1');
   back();
   assert.is(logger.messagesAt('warn').length, 2);
@@ -132,7 +132,7 @@ test('a peer that stays out of reach is one line in the log, with the address th
   assert.is(logger.messagesAt('warn').filter((message) => message === 'incomingClosed').length, 1);
 });
 
-test('strangers who connect on and on leave a few lines a minute, and do not hide those of peers', () => {
+test('rate-limits logs about unknown connections without suppressing those about peers', () => {
   let nowMs = 0;
   const logger = new RecordedLogger();
   const reports = new PeerEventLogger(logger, { monotonicMs: () => nowMs, wallMs: () => nowMs });

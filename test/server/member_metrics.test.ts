@@ -23,7 +23,7 @@ function scrapeAs(role: 'leader' | 'follower'): Scrape {
   return new Scrape(prometheusText(registry.collect()));
 }
 
-test('only the leader tells of others, and only of those with something to tell', () => {
+test('only the leader exports per-member metrics, and only for silent or spare members', () => {
   const members = (scrape: Scrape): string[] =>
     [...scrape.values].flatMap(([name, value]) =>
       name.startsWith('kvorum_member_') ? [`${name} ${value}`] : [],

@@ -17,7 +17,7 @@ const [KEYS, BATCH, CALLERS] = [300_000, 100, 8];
 
 test.after(killAll);
 
-test('lowers the buffers that are not set when memory is small, and only then', () => {
+test('reduces default buffer sizes only when the memory limit is small', () => {
   const small = parseConfig({ door: { maxQueuedBytes: 90 * MIB } }, 512 * MIB);
   assert.is(small.storage.memtableSizeBytes, 16 * MIB);
   assert.is(small.server.maxQueuedBytes, 90 * MIB);
@@ -28,7 +28,7 @@ test('lowers the buffers that are not set when memory is small, and only then', 
     assert.throws(() => parseConfig({ storage }, LIMIT_BYTES), / is null/);
 });
 
-test('stays within 384 MiB while it takes and counts 300 MB, and serves the largest value', async () => {
+test('stays within 384 MiB while writing and counting 300 MB, and serves the largest value', async () => {
   const limit = `data:text/javascript,process.constrainedMemory=()=>${LIMIT_BYTES}`;
   const listen = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--durability', 'os'];
   // V8 chooses these sizes by itself under such a limit. Collecting coverage would take memory too.

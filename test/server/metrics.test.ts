@@ -37,7 +37,7 @@ test.after(async () => {
 
 const scrape = (): Promise<Scrape> => Scrape.of(server.clientAddress);
 
-test('writes move the log, the applied state and the counts of proposals', async () => {
+test('writes advance the log, applied index and proposal metrics', async () => {
   const before = await scrape();
   for (let i = 0; i < 10; i++) await store.put('key', 'x'.repeat(300));
   const after = await scrape();
@@ -65,7 +65,7 @@ test('writes move the log, the applied state and the counts of proposals', async
   assert.equal(logger.messagesAt('warn'), []);
 });
 
-test('what clients hold is counted while they hold it', async () => {
+test('metrics count watches, leases and connections while clients hold them', async () => {
   const before = await scrape();
   const lease = await store.leases.grant({ ttlMs: 60_000 });
   const watch = store.watch({ prefix: '' })[Symbol.asyncIterator]();
@@ -90,7 +90,7 @@ test('what clients hold is counted while they hold it', async () => {
   assert.is(after.value('kvorum_leases'), before.value('kvorum_leases'));
 });
 
-test('calls over gRPC that began less those that ended are the open streams', async () => {
+test('started minus handled gRPC calls in the metrics equals the number of open streams', async () => {
   const etcd = new Etcd3({ hosts: `http://${server.etcdAddress}` });
   const open = (one: Scrape): number =>
     one.sum('grpc_server_started_total') - one.sum('grpc_server_handled_total');
@@ -117,7 +117,7 @@ test('calls over gRPC that began less those that ended are the open streams', as
   assert.is(after.sum('grpc_server_handled_total'), during.sum('grpc_server_handled_total') + 1);
 });
 
-test('a flush moves the counters of storage, under their old names as well', async () => {
+test('a flush advances the storage metrics, including their deprecated names', async () => {
   const before = await scrape();
   // Requesting a snapshot forces a flush.
   await server.service.snapshot();
@@ -135,7 +135,7 @@ test('a flush moves the counters of storage, under their old names as well', asy
   assert.is(now.sum('kvorum_storage_level_bytes'), now.value('kvorum_storage_tree_bytes'));
 });
 
-test('the process tells of its time, memory and files', async () => {
+test('exports process metrics for CPU time, memory and file descriptors', async () => {
   const now = await eventually('garbage to be collected', async () => {
     const one = await scrape();
     return one.sum('kvorum_gc_duration_seconds_count') > 0 ? one : undefined;
@@ -149,7 +149,7 @@ test('the process tells of its time, memory and files', async () => {
   assert.ok(now.value('process_max_fds') > now.value('process_open_fds'));
 });
 
-test('both sizes of the database are alike, and a limit that does not exist is not told', async () => {
+test('exports equal total and in-use database sizes, and no backend quota when none is set', async () => {
   const now = await scrape();
   assert.ok(now.value('etcd_mvcc_db_total_size_in_bytes') > 0);
   assert.is(
@@ -159,7 +159,7 @@ test('both sizes of the database are alike, and a limit that does not exist is n
   assert.not.match(now.text, /quota_backend/);
 });
 
-test('the quota that is nearest to its limit is told, without its prefix', () => {
+test('exports the usage of the quota closest to its limit, without its key prefix', () => {
   const quota = { maxBytes: 0, maxKeys: 0, bytes: 50, keys: 9, countingFrom: 0 };
   assert.is(highestUsageRatio([]), undefined);
   assert.is(highestUsageRatio([quota, { ...quota, maxBytes: 1, countingFrom: 7 }]), undefined);
@@ -169,7 +169,7 @@ test('the quota that is nearest to its limit is told, without its prefix', () =>
   );
 });
 
-test('names of earlier releases are there, as gauges', async () => {
+test('exports the metric names of earlier releases as gauges', async () => {
   const now = await scrape();
   const families = now.families();
   for (const name of `up has_leader is_leader healthy raft_term raft_commit_index raft_applied_index revision
@@ -184,7 +184,7 @@ test('names of earlier releases are there, as gauges', async () => {
   }
 });
 
-test('docs/reference/metrics.md has a row for each family, and no other', async () => {
+test('the metrics reference lists exactly the exported metric families', async () => {
   const page = readFileSync(
     fileURLToPath(new URL('../../../docs/reference/metrics.md', import.meta.url)),
     'utf8',

@@ -26,7 +26,7 @@ test.after(async () => {
 
 const scrape = (id: number): Promise<Scrape> => Scrape.of(trio.endpoint(id));
 
-test('each node tells of the others by their ids, and the leader who lags', async () => {
+test('each node exports peer metrics by member ID, and the leader exports follower lag', async () => {
   const leader = await trio.leader();
   const store = await connect({ endpoints: trio.endpoints });
   for (let i = 0; i < 20; i++) await store.put(`key-${i}`, 'x'.repeat(1_000));
@@ -56,7 +56,7 @@ test('each node tells of the others by their ids, and the leader who lags', asyn
   await store.close();
 });
 
-test('promtool finds nothing but what etcd has the same way', async () => {
+test('promtool reports only the metric naming warnings that etcd also has', async () => {
   const found = requireBinaries(['promtool']);
   if (found === undefined) return;
   const { text } = await scrape(await trio.leader());
@@ -69,7 +69,7 @@ test('promtool finds nothing but what etcd has the same way', async () => {
   assert.is(status, 3, 'remarks, no errors');
 });
 
-test('when the leader dies the others see another one, and cannot send to the dead', async () => {
+test('metrics show a leader change and failed peer sends when the leader dies', async () => {
   const leader = await trio.leader();
   const left = [1, 2, 3].filter((id) => id !== leader);
   const before = new Map(await Promise.all(left.map(async (id) => [id, await scrape(id)] as const)));

@@ -53,7 +53,7 @@ function scrape(headers: Record<string, string> = {}): Promise<{ status: number 
   });
 }
 
-test('metrics are read over TLS without a user, and name neither users nor keys nor clients', async () => {
+test('serves metrics over TLS without login, and exposes no user, key or client names', async () => {
   const store = await connect({
     endpoints: [server.clientAddress],
     tls: { caFile: ca.certificate },
@@ -73,11 +73,11 @@ test('metrics are read over TLS without a user, and name neither users nor keys 
   await store.close();
 });
 
-test('pages of others are refused as before', async () => {
+test('rejects cross-origin requests for metrics', async () => {
   assert.is((await scrape({ origin: 'https://other.example' })).status, 403);
 });
 
-test('the time at which the certificate expires is told, and clients without TLS are counted', async () => {
+test('exports the certificate expiry time and the count of clients without TLS', async () => {
   const now = new Scrape((await scrape()).body);
   const { validTo } = new X509Certificate(own.certificatePem);
   assert.is(now.value('kvorum_certificate_expiry_time_seconds{use="clients"}'), Date.parse(validTo) / 1_000);

@@ -146,7 +146,7 @@ class RunningCluster {
   async waitForReload(rounds: number): Promise<void> {
     for (const [id, logger] of this.loggers)
       await eventually(`node ${id} has read its files`, () => {
-        const lines = logger.lines.filter(({ message }) => message === 'certificates were reread');
+        const lines = logger.lines.filter(({ message }) => message === 'reloaded TLS certificates');
         return lines.length >= rounds ? true : undefined;
       });
   }
@@ -197,7 +197,7 @@ class RecordedClient {
   }
 }
 
-test('a cluster moves to TLS, to another authority and back, and no call fails', async () => {
+test('a cluster migrates to TLS, to another CA and back without a failed call', async () => {
   const [first, second] = authorities;
   const cluster = new RunningCluster(await freePorts(6));
   cluster.issue(first);
@@ -213,7 +213,7 @@ test('a cluster moves to TLS, to another authority and back, and no call fails',
   await cluster.switchTo('both');
   assert.is(await cluster.probeWithoutTls(), 'welcome');
   await cluster.switchTo('require');
-  assert.match(await cluster.probeWithoutTls(), /a connection without TLS/);
+  assert.match(await cluster.probeWithoutTls(), /plaintext connection rejected/);
 
   await cluster.join(first);
 

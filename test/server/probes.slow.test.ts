@@ -51,7 +51,7 @@ async function withProbePort(
   }
 }
 
-test('where clients need certificates, whoever has none can still probe the node, and nothing else', async () => {
+test('allows only health probes without a client certificate when certificates are required', async () => {
   const files = testCertificates();
   const tls = {
     certFile: files.server.certificate,
@@ -75,7 +75,7 @@ test('where clients need certificates, whoever has none can still probe the node
   files.remove();
 });
 
-test('a node that is told to stop is unready first, and serves clients meanwhile', async () => {
+test('a stopping node fails readiness first, and keeps serving clients meanwhile', async () => {
   await withProbePort({ probes: { drainMs: 1_000 } }, async ({ start, ask }) => {
     const server = await start();
     await server.whenLed(10_000);
@@ -83,7 +83,7 @@ test('a node that is told to stop is unready first, and serves clients meanwhile
     const stopped = server.stop();
     const [status, body] = await ask('/readyz');
     assert.is(status, 503);
-    assert.match(body, /^\[-\]shutdown failed: the node was told to stop$/m);
+    assert.match(body, /^\[-\]shutdown failed: the node is shutting down$/m);
     assert.equal(await ask('/livez'), [200, 'ok\n']);
     await store.put('a', 'b');
     await stopped;
@@ -94,7 +94,7 @@ test('a node that is told to stop is unready first, and serves clients meanwhile
   });
 });
 
-test('a founder that waits for the others has a start under way, and no reason to be restarted', async () => {
+test('an initial member waiting for its peers reports startup in progress and passes liveness', async () => {
   const [own, other] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string];
   const members = [
     { id: 1, peerAddress: other, clientAddress: '127.0.0.1:1' },

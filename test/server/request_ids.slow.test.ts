@@ -8,7 +8,7 @@ import { startServer } from '../../src/server.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 
-test('a request has its own id or gets one, and the audit log names it', async () => {
+test('keeps or generates a request ID, and records it in the audit log', async () => {
   const path = temporaryDirectory();
   const folder = join(path, 'audit');
   const server = await startServer({

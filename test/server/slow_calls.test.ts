@@ -20,7 +20,7 @@ const SLOW_MS = 60;
 const STUCK_MS = 100;
 const stages = { queuedMs: 0, proposedMs: 1, loggedMs: 2, committedMs: 90, appliedMs: 91, index: 5 };
 
-test('a write that waited for the disk says so, once; fast ones say nothing', async () => {
+test('logs a write delayed by the disk once, and does not log fast writes', async () => {
   const { clock } = testPorts;
   let gate: Promise<void> | undefined;
   const disk = new MemoryDisk({ delay: (operation) => (operation === 'read' ? undefined : gate) });
@@ -73,7 +73,7 @@ test('a write that waited for the disk says so, once; fast ones say nothing', as
   }
 });
 
-test('a write of another node is told by the leader; one of a door is left to the door', () => {
+test('the leader logs a slow forwarded write, and leaves a slow local write to the API layer', () => {
   const logger = new RecordedLogger();
   const writes = new SlowWrites(50, new BoundedWarnings(logger, testPorts.clock));
   const shared: CallOptions = Object.freeze({ timeoutMs: 5 });
@@ -94,7 +94,7 @@ test('a write of another node is told by the leader; one of a door is left to th
   );
 });
 
-test('a follower names the leader, whose log has the stages', () => {
+test("a follower's slow-write log names the leader, which logs the timing breakdown", () => {
   const logger = new RecordedLogger();
   const warnings = new BoundedWarnings(logger, testPorts.clock);
   const calls = new SlowCalls(5, warnings, () => ({ leader: 2, nodeId: 1 }));

@@ -15,7 +15,7 @@ function createActivity() {
   return { activity, call, status, time };
 }
 
-test('calls are counted by kind, and timed when they succeed', () => {
+test('counts calls by kind and records the latency of successful ones', () => {
   const { call, status } = createActivity();
   for (let i = 0; i < 98; i++) call('get', 1);
   call('scan', 200);
@@ -33,7 +33,7 @@ test('calls are counted by kind, and timed when they succeed', () => {
   near(activityLatencyMs(status(), 'writes', 0.99), 10);
 });
 
-test('what takes no time, and what takes for ever, has its place', () => {
+test('records both zero and extremely long latencies in the histogram', () => {
   const { call, status } = createActivity();
   call('get', 0);
   assert.is(activityLatencyMs(status(), 'reads', 0.99), 0.01);
@@ -41,7 +41,7 @@ test('what takes no time, and what takes for ever, has its place', () => {
   assert.ok(activityLatencyMs(status(), 'writes', 0.5)! > 60_000);
 });
 
-test('times are those of the last seconds, counts those since the start', () => {
+test('reports latencies for the last seconds and call counts since the start', () => {
   const { call, status, time } = createActivity();
   call('get', 100);
   time.nowMs += 10_000;
@@ -54,7 +54,7 @@ test('times are those of the last seconds, counts those since the start', () => 
   assert.is(activityCount(status(), 'reads'), 2);
 });
 
-test('events of watches are counted on their way to the client', async () => {
+test('counts watch events as they are delivered to the client', async () => {
   const { activity, status } = createActivity();
   let told: WatchSink | undefined;
   const service = {

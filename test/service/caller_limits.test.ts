@@ -42,7 +42,7 @@ class Requests {
   }
 }
 
-test('requests a second are counted for each user, wherever the user is', () => {
+test('limits requests per second for each user across all client addresses', () => {
   const requests = new Requests(10, 0);
   assert.is(requests.countAdmitted('ann', '10.0.0.1'), 10);
   assert.is(requests.countAdmitted('ann', '10.0.0.2'), 0);
@@ -52,7 +52,7 @@ test('requests a second are counted for each user, wherever the user is', () => 
   assert.is(requests.countAdmitted('ann', '10.0.0.1'), 5);
 });
 
-test('requests a second are counted for each address, of IPv6 for each network; a refused one takes nothing', () => {
+test('limits requests per second per address or IPv6 network and does not charge rejected ones', () => {
   const requests = new Requests(15, 10);
   assert.is(requests.countAdmitted('ann', '10.0.0.1'), 10);
   assert.is(requests.countAdmitted('ann', '::ffff:10.0.0.1'), 0);
@@ -62,7 +62,7 @@ test('requests a second are counted for each address, of IPv6 for each network; 
   assert.is(requests.countAdmitted(undefined, undefined), 100, 'over a NATS server nobody has an address');
 });
 
-test('other nodes are not limited, nor is what keeps leases and finds nodes; without limits nobody is', () => {
+test('exempts peers, lease keep-alives and status calls from the request rate limits', () => {
   const requests = new Requests(1, 1);
   assert.is(requests.countAdmitted('', '10.0.0.1'), 100);
   for (const operation of ['leases.keepAlive', 'status'])
@@ -111,7 +111,7 @@ class Logins {
   }
 }
 
-test('after ten wrong passwords a user name waits at that address, longer each time; elsewhere it does not', () => {
+test("delays a user's logins from one address, with backoff, after ten wrong passwords", () => {
   const logins = new Logins();
   assert.is(logins.countAllowedGuesses('root', '10.0.0.1'), 10);
   assert.is(logins.attempt('root', '10.0.0.1', true), 5_000, 'the right password waits, too');
@@ -127,7 +127,7 @@ test('after ten wrong passwords a user name waits at that address, longer each t
   assert.equal(waits, [5, 10, 20, 40, 80, 160, 300, 300]);
 });
 
-test('ten failures within a few seconds are as many as ten at once', () => {
+test('delays logins after ten failures even when they are spread over a few seconds', () => {
   const logins = new Logins();
   for (let i = 0; i < 10; i++) {
     assert.is(logins.attempt('ann', 'a'), 0);
@@ -136,7 +136,7 @@ test('ten failures within a few seconds are as many as ten at once', () => {
   assert.ok(logins.attempt('ann', 'a') > 0);
 });
 
-test('a success forgets the failures of its pair; so does time', () => {
+test('forgets the failed logins of a user and address after a success or after some time', () => {
   const logins = new Logins();
   assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
   logins.nowMs += 5_000;
@@ -146,7 +146,7 @@ test('a success forgets the failures of its pair; so does time', () => {
   assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
 });
 
-test('a program that tries a wrong password now and then does not wait', () => {
+test('does not delay logins when wrong passwords are only occasional', () => {
   const logins = new Logins();
   for (let i = 0; i < 100; i++) {
     assert.is(logins.attempt('ann', 'a'), 0);
@@ -154,7 +154,7 @@ test('a program that tries a wrong password now and then does not wait', () => {
   }
 });
 
-test('does not count a login that ends without a verdict', () => {
+test('does not count a login as failed when it times out', () => {
   const logins = new Logins();
   assert.is(logins.countAllowedGuesses('ann', 'a'), 10);
   logins.nowMs += 5_000;
@@ -164,7 +164,7 @@ test('does not count a login that ends without a verdict', () => {
   assert.is(logins.countAllowedGuesses('ann', 'a'), 1);
 });
 
-test('an address that tries many names is refused, but not those who have logged in from there', () => {
+test('blocks an address that tries many user names, except for users who logged in from it', () => {
   const logins = new Logins();
   assert.is(logins.attempt('ann', 'a', true), 0);
   let tried = 0;
@@ -175,13 +175,13 @@ test('an address that tries many names is refused, but not those who have logged
   assert.is(logins.attempt('bob', 'b', true), 0);
 });
 
-test('names of any length are counted, and without an address or a limit nobody is refused', () => {
+test('counts failed logins for names of any length, and blocks none without an address or limit', () => {
   assert.is(new Logins().countAllowedGuesses('x'.repeat(1_000_000), 'a'), 10);
   assert.is(new Logins().countAllowedGuesses('root', undefined), 1_000);
   assert.is(new Logins(0, 0).countAllowedGuesses('root', 'a'), 1_000);
 });
 
-test('a streamed range counts as one request, however many pages the node reads for it', () => {
+test('counts a streamed range as one request, however many pages the node reads for it', () => {
   const requests = new Requests(10, 10);
   assert.is(requests.countAdmitted('ann', '10.0.0.1', 'rangePage'), 100);
   assert.is(requests.countAdmitted('ann', '10.0.0.1', 'range'), 10, 'pages take no token');

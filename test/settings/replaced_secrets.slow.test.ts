@@ -14,7 +14,7 @@ import { RecordedLogger } from '../recorded_logger.ts';
 import { privatePem, publicPem, writePrivateFile } from '../security/jwt/jwt_lab.ts';
 import { test } from '../suite.ts';
 
-test('a command logs in with the new content of --password-file when the password has changed', async () => {
+test('a command logs in with the new content of --password-file after a password change', async () => {
   const node = await startTestServer();
   const { auth } = node.server.service;
   const passwordFile = writePrivateFile(temporaryDirectory(), 'password', 'first\n');
@@ -39,7 +39,7 @@ test('a command logs in with the new content of --password-file when the passwor
   }
 });
 
-test('signs the audit log with a replaced key, and with the last one when the file is invalid', async () => {
+test('signs the audit log with a rotated key, and keeps the last key when the file is invalid', async () => {
   const [first, second] = [generateKeyPairSync('ed25519'), generateKeyPairSync('ed25519')];
   for (const [replacement, expected, warnings] of [
     [privatePem(second), second, 0],
@@ -58,7 +58,7 @@ test('signs the audit log with a replaced key, and with the last one when the fi
 });
 
 if (process.platform !== 'win32')
-  test('keeps a secret that came from a pipe, which can be read only once', () => {
+  test('caches a secret read from a pipe, which can be read only once', () => {
     const program = `
       const { readSecretFile } = await import('${new URL('../../src/foundation/private_file.js', import.meta.url)}');
       console.log(readSecretFile('/dev/stdin'), readSecretFile('/dev/stdin'));`;

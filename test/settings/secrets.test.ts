@@ -40,7 +40,7 @@ function configError(input: unknown): string {
   throw new Error('it was taken');
 }
 
-test('settings that are called passwords or secrets, or have a file beside them, are marked as secrets', () => {
+test('marks every password, secret or file-backed setting as secret', () => {
   const names = secretSettings.map(({ section, name }) => `${section}.${name}`);
   for (const name of ['nats.servers', 'nats.password', 'nats.token']) assert.ok(names.includes(name), name);
   const all = knownSettings().map(({ section, name }) => `${section}.${name}`);
@@ -49,7 +49,7 @@ test('settings that are called passwords or secrets, or have a file beside them,
       assert.ok(names.includes(name), name);
 });
 
-test('no secret is printed with the settings in force, wherever it was given', () => {
+test('prints no secret in the effective settings, whatever its source', () => {
   for (const { section, name, value } of secretSettings) {
     // `jwks` rejects URLs that contain a password. The next test covers that error.
     if (name === 'jwks') continue;
@@ -63,7 +63,7 @@ test('no secret is printed with the settings in force, wherever it was given', (
   }
 });
 
-test('no error repeats a secret, whatever is wrong with it', () => {
+test('never includes a secret in a config error', () => {
   for (const { section, name, value } of secretSettings)
     for (const wrong of [[value], { value }, '']) {
       // The invalid `cluster` setting forces an error even if the secret is an empty string.
@@ -82,7 +82,7 @@ test('no error repeats a secret, whatever is wrong with it', () => {
   assert.not.match(configError(advertised), SECRET);
 });
 
-test('a secret is set once: in the settings or in a file', () => {
+test('rejects a secret that is set both inline and in a file', () => {
   assert.match(
     configError({ nats: { password: SECRET, passwordFile: '/run/p' } }),
     'nats.password and nats.passwordFile are both set',
@@ -90,7 +90,7 @@ test('a secret is set once: in the settings or in a file', () => {
   assert.is(parseConfig({ nats: { tokenFile: '/run/t' } }).nats.tokenFile, '/run/t');
 });
 
-test('a file with a secret is read as editors and containers save it', async () => {
+test('reads secret files in the forms that editors and containers write', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-secret-'));
   const file = join(directory, 'password');
   const read = (content: string | Buffer): string => {
@@ -108,7 +108,7 @@ test('a file with a secret is read as editors and containers save it', async () 
   }
 });
 
-test('names and passwords in the addresses of NATS servers are taken out of them', () => {
+test('extracts user names and passwords from NATS server URLs', () => {
   assert.equal(splitServers(['h:1', 'nats://h']), { servers: ['h:1', 'nats://h'], credentials: {} });
   assert.equal(splitServers(['nats://a:p%40%3a@s@h:1', 'b:q@[::1]:2']), {
     servers: ['nats://h:1', '[::1]:2'],
@@ -120,7 +120,7 @@ test('names and passwords in the addresses of NATS servers are taken out of them
   });
 });
 
-test('passwords among the arguments of a command are hidden, and nothing else', () => {
+test('redacts only the passwords in command-line arguments', () => {
   const shown = (line: string): string => hideSecrets(line.split(' ')).join(' ');
   assert.is(shown('node main put a b --user ann:pa:ss --json'), 'node main put a b --user ann:*** --json');
   assert.is(shown('node main --user=ann:x get a'), 'node main --user=ann:*** get a');

@@ -215,7 +215,7 @@ function violations({ denied }: Observations, revisions: readonly number[]): num
   return revisions.filter((revision) => denied.some(([from, to]) => revision > from && revision < to));
 }
 
-test('nothing goes through without a right at its moment', async () => {
+test('no simulated request succeeds without a permission valid at that time', async () => {
   let refusals = 0;
   for (let seed = 1; seed <= 3; seed++) {
     const seen = await scenario(seed);
@@ -229,7 +229,7 @@ test('nothing goes through without a right at its moment', async () => {
   assert.ok(refusals > 20, `${refusals} writes were refused`);
 });
 
-test('a store that does not look at rights when it applies is found out', async () => {
+test('the simulator detects a store that skips permission checks at apply time', async () => {
   const { apply } = StateMachine.prototype;
   StateMachine.prototype.apply = function (context, command) {
     const { read, write } = this.auth.permissionsOf('');

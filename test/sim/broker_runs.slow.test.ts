@@ -12,14 +12,14 @@ for (const [seed, kinds] of [
   [2, ['brokerCut', 'brokerSlow', 'brokerReset', 'brokerRestart']],
   [3, ['brokerRestart', 'duplicate', 'drop', 'pause', 'crash']],
 ] as const) {
-  test(`seed ${seed} with ${kinds?.join(', ') ?? 'all kinds of faults'}`, async () => {
+  test(`a simulation over a message broker passes seed ${seed} with ${kinds?.join(', ') ?? 'all kinds of faults'}`, async () => {
     const { ok, failure, stats } = await runSeed({ seed, ops: 400, nodes: 3, kinds, broker: true });
     assert.ok(ok, `${failure?.invariant}: ${failure?.message}`);
     assert.ok(stats.ok > 200, `${stats.ok} of ${stats.ops} calls succeeded`);
   });
 }
 
-test('the same seed gives the same trace twice', async () => {
+test('a simulation over a message broker gives the same trace for the same seed', async () => {
   const options = { seed: 4, ops: 200, nodes: 3, broker: true };
   const first = await runSeed(options);
   const second = await runSeed({ ...options, record: true, judged: false });
@@ -27,7 +27,7 @@ test('the same seed gives the same trace twice', async () => {
   assert.is.not((await runSeed({ ...options, broker: false })).hash, first.hash);
 });
 
-test('a broker that restarts, and a leader that is cut off from it', () =>
+test('a simulated cluster survives a broker restart and a leader cut off from the broker', () =>
   scene(
     3,
     async ({ world, begin, told }) => {
@@ -46,7 +46,7 @@ test('a broker that restarts, and a leader that is cut off from it', () =>
     { maxPayloadBytes: 64 * 1024, maxPendingBytes: 1024 * 1024 },
   ));
 
-test('without a broker its faults have no effect', () =>
+test('broker faults have no effect in a simulation without a broker', () =>
   scene(1, async ({ begin, hazards, told }) => {
     await begin({ kind: 'brokerRestart', durationMs: 10 }, { kind: 'brokerCut', durationMs: 10, node: 1 });
     assert.equal(hazards.faults.counts, {});

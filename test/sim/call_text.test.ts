@@ -45,7 +45,7 @@ const record = (name: string, value: string): StoredRecord => ({
   expiresAtMs: 0,
 });
 
-test('commands', () => {
+test('formats commands as text for simulation traces', () => {
   assert.is(commandText({ type: 'write', id, operation: put('a', '1') }), 'put "a" = "1"');
   assert.is(commandText({ type: 'write', id, operation: put('a', '1', 50) }), 'put "a" = "1" for 50 ms');
   assert.is(
@@ -80,7 +80,7 @@ test('commands', () => {
   assert.is(commandText({ type: 'txn', id, compares: [], success: [], failure: [] }), 'txn: nothing');
 });
 
-test('what is long or many is cut short', () => {
+test('truncates long values and lists in simulation traces', () => {
   const long = commandText({ type: 'write', id, operation: put('a', 'x'.repeat(5_000)) });
   assert.is(long, `put "a" = "${'x'.repeat(24)}"… (5000 bytes)`);
   const puts = Array.from({ length: 20 }, (_, i) => put(`k${i}`, 'v'));
@@ -88,7 +88,7 @@ test('what is long or many is cut short', () => {
   assert.match(many, /put "k7" = "v", and 12 more$/);
 });
 
-test('reads and what they found', () => {
+test('formats reads and their results as text for simulation traces', () => {
   assert.is(
     describeGet({ key: key('a'), level: 'linearizable', revision: 0, minRevision: 0 }),
     'get "a" (linearizable)',
@@ -117,7 +117,7 @@ test('reads and what they found', () => {
   );
 });
 
-test('results of commands', () => {
+test('formats command results as text for simulation traces', () => {
   const results: readonly (readonly [CommandResult, string])[] = [
     [{ type: 'put', revision: 3, previous: undefined }, 'revision 3'],
     [{ type: 'delete', revision: 3, deleted: 2, previous: [] }, 'revision 3, deleted 2'],

@@ -40,7 +40,7 @@ function overlappingHolds(): { front: (typeof holds)[number]; behind: (typeof ho
   throw new Error('nobody waited');
 }
 
-test('a right store passes, and all of it is used', () => {
+test('a correct store passes the simulated lock and election workload, with full coverage', () => {
   assert.is(run.failure?.message, undefined);
   const { judged, violations } = checkContention(operations, watchers, history, record, true);
   assert.equal(violations, []);
@@ -55,12 +55,12 @@ test('a right store passes, and all of it is used', () => {
   );
 });
 
-test('a lock that two have, and one that is given out of line, are seen', () => {
+test('the simulator detects a lock with two holders or granted out of order', () => {
   const { front, behind } = overlappingHolds();
   const atOnce = holds.map((hold) => (hold === behind ? { ...hold, toldMs: front.toldMs + 1 } : hold));
   const found = problems({ holds: atOnce });
   assert.ok(
-    found.some((message) => message.includes('stood in front')),
+    found.some((message) => message.includes('was ahead in the queue')),
     found.join('\n'),
   );
   const untold = holds.map((hold) => (hold === front ? { ...hold, endMs: behind.toldMs + 5 } : hold));
@@ -69,7 +69,7 @@ test('a lock that two have, and one that is given out of line, are seen', () => 
   assert.ok(problems({ holds: never }).some((message) => message.includes('was not told')));
 });
 
-test('tokens that repeat or go back, and a write under a stale one, are seen', () => {
+test('the simulator detects repeated or decreasing fencing tokens, and writes with a stale one', () => {
   const { line } = holds[0]!;
   const [first, second] = holds.filter((hold) => hold.line === line).sort((a, b) => a.fence - b.fence);
   const twice = holds.map((hold) => (hold === second ? { ...hold, fence: first!.fence } : hold));
@@ -85,7 +85,7 @@ test('tokens that repeat or go back, and a write under a stale one, are seen', (
   assert.ok(problems({ fences: greatest }).some((message) => message.includes('under token')));
 });
 
-test('leaders that are shown twice, in the wrong order, after their end, or not at all, are seen', () => {
+test('the simulator detects duplicate, reordered, stale or missed election observations', () => {
   const observer = observers.find(({ leaders }) => leaders.length > 3)!;
   const { leaders } = observer;
   for (const wrong of [[...leaders].reverse(), [leaders[0]!, leaders[0]!]])
@@ -93,16 +93,16 @@ test('leaders that are shown twice, in the wrong order, after their end, or not 
   const [leader] = leaders;
   assert.ok(
     problems({ observers: [{ ...observer, leaders: [{ ...leader!, value: 'never said' }] }] }).some(
-      (message) => message.includes('had not said'),
+      (message) => message.includes('had not proclaimed'),
     ),
   );
   const { line } = observer;
   const lastMs = operations.at(-1)!.settledMs;
   const late = { line, askedMs: lastMs, toldMs: lastMs + 1, leader };
-  assert.ok(problems({ looks: [late] }).some((message) => message.includes('had gone before')));
+  assert.ok(problems({ looks: [late] }).some((message) => message.includes('was deleted before')));
   const office = holds.find((hold) => hold.line === line && hold.endMs - hold.toldMs > 20)!;
   const nobody = { line, askedMs: office.toldMs + 1, toldMs: office.toldMs + 2, leader: undefined };
-  assert.ok(problems({ looks: [nobody] }).some((message) => message.includes('nobody was said')));
+  assert.ok(problems({ looks: [nobody] }).some((message) => message.includes('reported to have no leader')));
 });
 
 test.run();

@@ -19,12 +19,12 @@ const unanswered = (calledMs: number, outcome: 'info' | 'fail'): IncrementSeen =
 });
 const messages = (...increments: IncrementSeen[]) => checkCounters(increments).map(({ message }) => message);
 
-test('concurrent increments may pass each other, and one without an answer may count late', () => {
+test('the counter checker accepts reordered concurrent increments and late unanswered ones', () => {
   assert.equal(messages(answered(0, 9, 2), answered(1, 8, 1), answered(0, 1, 1, 'b')), []);
   assert.equal(messages(unanswered(0, 'info'), answered(1, 2, 1), answered(3, 4, 3)), []);
 });
 
-test('a lost increment, one that counts twice, a refused one that counts and a step back are found', () => {
+test('the counter checker detects lost, doubled and failed-but-applied increments, and decreases', () => {
   assert.equal(messages(answered(0, 5, 1), answered(1, 6, 1)), [
     'a returned 1 after 1: an increment is lost',
   ]);

@@ -97,7 +97,7 @@ async function readAll(world: World, written: ReadonlyMap<string, string>, what:
   return unknown === 0 ? 'whole' : 'partly';
 }
 
-test('what a damaged store alone answers is what was written, or that it cannot tell', async () => {
+test('a corrupted single-node store returns the written data or an error, never wrong data', async () => {
   const outcomes = new Map<string, number>();
   for (let seed = 1; seed <= SEEDS; seed++) {
     const outcome = await outcomeOf(seed);

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { DamageBudget } from '../../src/sim/faults/damage_budget.ts';
 import { test } from '../suite.ts';
 
-test('of three voters one may be damaged, and no second one until it is whole again', () => {
+test('the simulator corrupts at most one of three voters until it has recovered', () => {
   const budget = new DamageBudget();
   const voters = [[1, 2, 3]];
   assert.is(budget.refusal(2, voters), undefined);
@@ -19,7 +19,7 @@ test('of three voters one may be damaged, and no second one until it is whole ag
   assert.is(budget.refusal(3, voters), undefined);
 });
 
-test('of five voters two may be damaged; one alone, or one of two, has no copy to spare', () => {
+test('the simulator may corrupt two of five voters, but none in a cluster of one or two', () => {
   assert.equal([1, 2, 3, 4, 5, 7].map(DamageBudget.allowance), [0, 0, 1, 1, 2, 3]);
   const budget = new DamageBudget();
   const voters = [[1, 2, 3, 4, 5]];
@@ -31,7 +31,7 @@ test('of five voters two may be damaged; one alone, or one of two, has no copy t
   assert.match(new DamageBudget().refusal(1, [[1, 2]])!, /no copy to spare/);
 });
 
-test('in the middle of a change both majorities count, and a learner never does', () => {
+test("the simulator's corruption limit respects both joint quorums and ignores learners", () => {
   const budget = new DamageBudget();
   budget.damage(4);
   assert.is(budget.refusal(1, [[1, 2, 3]]), undefined, 'node 4 is no voter');

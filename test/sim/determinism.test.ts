@@ -14,7 +14,7 @@ function hashesInChildProcess(seeds: readonly number[]): string[] {
     .split('\n');
 }
 
-test('the same seed gives the same trace in one process, whatever ran in between, and in another', async () => {
+test('a simulation gives the same trace for the same seed, within and across processes', async () => {
   const first = await scenarioHash(1);
   const other = await scenarioHash(2);
   assert.is.not(first, other, 'another seed is another run');
@@ -23,7 +23,7 @@ test('the same seed gives the same trace in one process, whatever ran in between
   assert.equal(hashesInChildProcess([2, 1]), [other, first]);
 });
 
-test('recording changes nothing', async () => {
+test('recording a trace does not change a simulation', async () => {
   assert.is(await scenarioHash(3, { record: true }), await scenarioHash(3));
 });
 

@@ -25,13 +25,13 @@ const randomPlan = (seed: number, nodes = 3, kinds?: readonly FaultKind[], broke
     ...(kinds === undefined ? {} : { kinds }),
   });
 
-test('a seed always draws the same plan, and another one another', () => {
+test('generates the same fault plan for the same seed, and a different one for another', () => {
   for (let seed = 1; seed <= 50; seed++) assert.equal(randomPlan(seed), randomPlan(seed));
   const plans = new Set(Array.from({ length: 50 }, (_, seed) => JSON.stringify(randomPlan(seed))));
   assert.ok(plans.size > 40, `${plans.size} plans of 50 seeds`);
 });
 
-test('every plan is valid, goes through its text and back, and has its steps in order', () => {
+test('generated fault plans are valid, ordered and round-trip through text', () => {
   for (let seed = 1; seed <= 300; seed++) {
     const plan = randomPlan(seed, [1, 2, 3, 5, 7][seed % 5]);
     assert.equal(parseFaultPlan(formatFaultPlan(plan)), plan);
@@ -43,7 +43,7 @@ test('every plan is valid, goes through its text and back, and has its steps in 
   }
 });
 
-test('swarm: every kind is drawn, some plans are of one kind, some of many, some of none', () => {
+test('generated fault plans cover every fault kind, with one, many or no kinds per plan', () => {
   const kinds = new Set<string>();
   const sizes = new Map<number, number>();
   for (let seed = 1; seed <= 400; seed++) {
@@ -60,28 +60,28 @@ test('swarm: every kind is drawn, some plans are of one kind, some of many, some
   );
 });
 
-test('a node alone is not told to fall out with others, and its disk is not damaged', () => {
+test('a single-node fault plan has no partitions and no disk corruption', () => {
   for (let seed = 1; seed <= 200; seed++)
     for (const { kind } of randomPlan(seed, 1).steps)
       assert.not(['partition', 'drop', 'bitRot', 'lostTree', 'removeMember'].includes(kind), kind);
 });
 
-test('a broker fails only where there is one', () => {
+test('a fault plan has broker faults only when the cluster uses a broker', () => {
   for (let seed = 1; seed <= 200; seed++)
     for (const { kind } of randomPlan(seed).steps) assert.not(BROKER_KINDS.includes(kind), kind);
 });
 
-test('a node alone has no plan of kinds that need others', () => {
+test('generates no single-node fault plan from fault kinds that need several nodes', () => {
   for (let seed = 0; seed < 20; seed++)
     assert.equal(randomPlan(seed, 1, ['partition', 'leaderChurn']).steps, []);
 });
 
-test('a plan of given kinds has no others', () => {
+test('a fault plan contains only the requested fault kinds', () => {
   const plan = randomPlan(7, 3, ['crash']);
   assert.ok(plan.steps.every(({ kind }) => kind === 'crash'));
 });
 
-test('most plans of given kinds are of all of them, some of a part', () => {
+test('most fault plans use all requested fault kinds, and some use a subset', () => {
   const sizes = [0, 0, 0, 0];
   for (let seed = 1; seed <= 200; seed++)
     sizes[new Set(randomPlan(seed, 3, ['crash', 'drop', 'stop']).steps.map(({ kind }) => kind)).size]!++;
@@ -89,7 +89,7 @@ test('most plans of given kinds are of all of them, some of a part', () => {
   assert.ok(sizes[1]! > 10, `a single one: ${sizes[1]}`);
 });
 
-test('steps can be left out one by one', () => {
+test('removes steps from a fault plan one at a time', () => {
   const plan = randomPlan(3);
   const [first, second] = plan.steps;
   const rest = withoutSteps(plan, new Set([first!.id]));
@@ -97,7 +97,7 @@ test('steps can be left out one by one', () => {
   assert.is(rest.steps[0], second);
 });
 
-test('a file that is no plan is refused with its reason', () => {
+test('rejects an invalid fault plan file with the reason', () => {
   const refused = (text: string, reason: RegExp): void => {
     try {
       parseFaultPlan(text);
@@ -108,12 +108,12 @@ test('a file that is no plan is refused with its reason', () => {
     }
     assert.unreachable(text);
   };
-  refused('{', /no JSON/);
+  refused('{', /not valid JSON/);
   refused('{"version":2,"steps":[]}', /version/);
   refused('{"version":1,"steps":[{"id":1,"atMs":1,"durationMs":1,"kind":"earthquake"}]}', /kind/);
   refused('{"version":1,"steps":[{"id":1,"atMs":-1,"durationMs":1,"kind":"addMember"}]}', /atMs/);
   const step = '{"id":1,"atMs":1,"durationMs":1,"kind":"addMember"}';
-  refused(`{"version":1,"steps":[${step},${step}]}`, /one id/);
+  refused(`{"version":1,"steps":[${step},${step}]}`, /duplicate step id/);
   refused(
     '{"version":1,"steps":[{"id":1,"atMs":1,"durationMs":1,"kind":"pause","node":1,"extra":2}]}',
     /extra/,

@@ -15,7 +15,7 @@ const blockedLinks = (world: World): string[] => {
   );
 };
 
-test('partitions: groups, one way, a bridge, a single link; each ends by itself', () =>
+test('simulates group, one-way, bridge and single-link partitions, and heals each', () =>
   scene(3, async ({ world, begin }) => {
     await begin({ kind: 'partition', durationMs: 50, minority: [1] });
     assert.equal(blockedLinks(world), ['1>2', '1>3', '2>1', '3>1']);
@@ -33,7 +33,7 @@ test('partitions: groups, one way, a bridge, a single link; each ends by itself'
     assert.equal(blockedLinks(world), []);
   }));
 
-test('one leader after the other is cut off, and all are back in the end', () =>
+test('simulates isolating successive leaders, and reconnects all of them at the end', () =>
   scene(3, async ({ world, begin, told }) => {
     const first = world.leader()!.id;
     await begin({ kind: 'leaderChurn', durationMs: 4_000, cutMs: 1_000, gapMs: 200 });
@@ -50,7 +50,7 @@ test('one leader after the other is cut off, and all are back in the end', () =>
     await world.until(() => world.leader() !== undefined, 'a leader');
   }));
 
-test('links that lose, repeat, reorder, delay and hold', () =>
+test('simulates links that drop, duplicate, reorder, delay and hold messages', () =>
   scene(3, async ({ world, begin }) => {
     const durationMs = 100;
     await begin(
@@ -76,7 +76,7 @@ test('links that lose, repeat, reorder, delay and hold', () =>
     assert.is(world.network.fault(2, 1), HEALTHY);
   }));
 
-test('clients: silence, refusal, delay and resets', () =>
+test('simulates blackholed, refused, delayed and reset client connections', () =>
   scene(1, async ({ world, begin }) => {
     const { store } = world.client('client');
     await store.put('a', '1');
@@ -99,7 +99,7 @@ test('clients: silence, refusal, delay and resets', () =>
     assert.ok(world.nowMs > 500);
   }));
 
-test('a crash, all crashes, a stop and a power cut: the node comes back by itself', () =>
+test('restarts a simulated node after a crash, cluster-wide crash, stop or power failure', () =>
   scene(3, async ({ world, begin, told }) => {
     const lives = (): number[] => [1, 2, 3].map((id) => world.node(id).lives);
     await begin({ kind: 'crash', durationMs: 100, node: 2, loss: 'random' });
@@ -122,7 +122,7 @@ test('a crash, all crashes, a stop and a power cut: the node comes back by itsel
     assert.match(told(), /power/i);
   }));
 
-test('a power cut while a node stops leaves a disk that comes back with the machine', () =>
+test('a simulated disk is usable again after a power failure during node shutdown', () =>
   scene(3, async ({ world, begin }) => {
     // Let the writes of the first term finish, so that the fault hits the stop.
     await world.sleep(100);
@@ -134,7 +134,7 @@ test('a power cut while a node stops leaves a disk that comes back with the mach
     await world.until(() => leader.isUp, 'it is back', 10_000);
   }));
 
-test('a pause, and clocks that jump and drift', () =>
+test('simulates process pauses, clock jumps and clock drift', () =>
   scene(3, async ({ world, hazards, begin }) => {
     await begin({ kind: 'pause', durationMs: 500, node: 'leader' });
     const paused = [...world.nodes.values()].find(({ isPaused }) => isPaused)!;
@@ -156,7 +156,7 @@ for (const [kind, file] of [
   ['syncError', 'the log'],
   ['syncError', 'lineage.json'],
 ] as const) {
-  test(`a disk that fails a ${kind === 'writeError' ? 'write' : 'sync'} of ${file} ends its node, which comes back`, () =>
+  test(`a simulated node stops and restarts when a ${kind === 'writeError' ? 'write' : 'sync'} of ${file} fails`, () =>
     scene(3, async ({ world, begin, told }) => {
       // Let the writes of the first term finish, so that the fault hits the log.
       if (file === 'the log') await world.sleep(100);
@@ -167,7 +167,7 @@ for (const [kind, file] of [
     }));
 }
 
-test('a full disk, short writes, a slow and a stuck disk', () =>
+test('simulates a full disk, short writes, a slow disk and a hung disk', () =>
   scene(1, async ({ world, begin }) => {
     const { store } = world.client('client');
     const { memory } = world.disk(1);
@@ -215,7 +215,7 @@ const damages: FaultSpec[] = [
 ];
 
 for (const damage of damages) {
-  test(`a disk with ${damage.kind}: its node refuses to start, and another one takes its place`, () =>
+  test(`a simulated node refuses to start and is replaced after the disk fault ${damage.kind}`, () =>
     scene(3, async ({ world, hazards, begin }) => {
       const { store } = world.client('client');
       // Fill several segments, because truncating the last one looks like a torn write.
@@ -236,7 +236,7 @@ for (const damage of damages) {
     }));
 }
 
-test('a tree that is gone is fetched from another node', () =>
+test('a simulated node fetches a lost LSM tree from another node', () =>
   scene(3, async ({ world, hazards, begin }) => {
     const { store } = world.client('client');
     for (let i = 0; i < 400; i++) await store.put(`k${i % 50}`, 'x'.repeat(2_000));
@@ -251,7 +251,7 @@ test('a tree that is gone is fetched from another node', () =>
     });
   }));
 
-test('a disk that fails a read', () =>
+test('simulates a disk read error', () =>
   scene(3, async ({ world, hazards, begin }) => {
     await begin(
       { kind: 'readError', durationMs: 100, node: 2, nth: 1, loss: 'none' },
@@ -263,7 +263,7 @@ test('a disk that fails a read', () =>
     );
   }));
 
-test('the cluster changes: a member more, a member less, another leader', () =>
+test('simulates adding a member, removing a member and transferring leadership', () =>
   scene(3, async ({ world, hazards, begin }) => {
     const voters = (): number =>
       world.leader()?.node?.parts.replication.raft.status().configuration.voters.length ?? 0;
@@ -279,7 +279,7 @@ test('the cluster changes: a member more, a member less, another leader', () =>
     await world.until(() => world.leader() !== undefined && world.leader()!.id !== before, 'another leader');
   }));
 
-test('whoever is meant is not there: nothing happens, and the timeline says so', () =>
+test('skips a simulated fault that has no valid target, and notes it in the timeline', () =>
   scene(1, async ({ begin, hazards, told }) => {
     await begin(
       { kind: 'crash', durationMs: 10, node: 9, loss: 'all' },
@@ -292,7 +292,7 @@ test('whoever is meant is not there: nothing happens, and the timeline says so',
     assert.match(told(), /no copy to spare/);
   }));
 
-test('a run with a plan is the same each time, and every invariant holds', async () => {
+test('a simulation with a fault plan is deterministic and keeps every invariant', async () => {
   for (const seed of [8, 15]) {
     const options = { seed, nodes: 3, horizonMs: 3_000 };
     const first = await runFaults(options);
@@ -309,7 +309,7 @@ for (const [which, olderMs, newerMs, remainingDelayMs] of [
   ['older', 100, 300, 30],
   ['newer', 300, 100, 20],
 ] as const) {
-  test(`a disk regains its speed after two overlapping slowdowns when the ${which} ends first`, () =>
+  test(`a simulated disk recovers from two overlapping slowdowns when the ${which} ends first`, () =>
     scene(1, async ({ world, begin }) => {
       const disk = world.disk(1);
       const healthy = disk.speed;

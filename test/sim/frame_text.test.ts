@@ -95,7 +95,7 @@ const EXPECTED_TEXTS: readonly (readonly [Message, string, string])[] = [
   [{ ...envelope, type: 'timeoutNowRequest' }, 'vote', 'elect yourself now, term 4'],
 ];
 
-test('Raft messages tell their kind, term, indexes and entries', () => {
+test('formats Raft messages in traces with their type, term, indexes and entries', () => {
   for (const [message, kind, words] of EXPECTED_TEXTS) {
     const text = describeFrame(concatBytes([RAFT_PREFIX, ...encodeMessage(message)]));
     assert.is(text, words);
@@ -103,7 +103,7 @@ test('Raft messages tell their kind, term, indexes and entries', () => {
   }
 });
 
-test('requests between nodes tell what is asked and answered', () => {
+test('formats peer requests and responses as text for simulation traces', () => {
   const request = { id: 5, operation: PEER_WRITE, timeoutMs: 10, body: data } as const;
   assert.is(describeFrame(concatBytes(encodeRequest(request))), 'rpc 5: write, 3 bytes');
   assert.is(
@@ -119,7 +119,7 @@ test('requests between nodes tell what is asked and answered', () => {
   assert.is(messageKindOf(introduced), 'rpc');
 });
 
-test('property: any bytes have some words', () => {
+test('formats arbitrary bytes as a short frame description without throwing', () => {
   const bytes = fc.uint8Array({ maxLength: 60 });
   fc.assert(
     fc.property(fc.integer({ min: 0, max: 4 }), bytes, (first, rest) => {

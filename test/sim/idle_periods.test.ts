@@ -28,7 +28,7 @@ function elapsedTime(totalMs: number, seed: number): { readonly ms: number; read
   return { ms: nowMs - 1_000, inTheMiddle };
 }
 
-test('all lulls come, whatever happens in them', () => {
+test('simulated idle periods last their full duration, even when calls interrupt them', () => {
   let inTheMiddle = 0;
   for (let seed = 1; seed <= 50; seed++) {
     const run = elapsedTime(60_000, seed);
@@ -38,11 +38,11 @@ test('all lulls come, whatever happens in them', () => {
   assert.ok(inTheMiddle > 10, 'some calls are made in the middle of a lull');
 });
 
-test('without lulls nobody is quiet', () => {
+test('a simulated client never waits when no idle time is configured', () => {
   assert.is(elapsedTime(0, 1).ms, 0);
 });
 
-test('most runs are dense, and some take minutes', () => {
+test('most simulation runs have no idle periods, and some have long ones', () => {
   const paces = Array.from({ length: 400 }, (_, seed) => drawPace(new SeededRandom(seed)));
   const long = paces.filter(({ lullMs }) => lullMs > 0).length;
   assert.ok(long > 80 && long < 160, `${long} of 400`);

@@ -37,7 +37,7 @@ function violationRecorder(): { report: Report; take(): string[] } {
   };
 }
 
-test('election safety: two leaders of one term', () => {
+test('the invariant checker detects two leaders in one term', () => {
   const { report, take } = violationRecorder();
   const elections = new Elections(report);
   elections.leads(1, 3);
@@ -49,7 +49,7 @@ test('election safety: two leaders of one term', () => {
   assert.equal(take(), ['election safety @3']);
 });
 
-test('a vote: given twice in a term, or in a term that is over', () => {
+test('the invariant checker detects two votes in a term, or a vote in a past term', () => {
   const { report, take } = violationRecorder();
   const elections = new Elections(report);
   elections.voted(1, 2, 5);
@@ -62,7 +62,7 @@ test('a vote: given twice in a term, or in a term that is over', () => {
   assert.equal(take(), ['vote @1']);
 });
 
-test('term and vote on the disk: behind what was told to others', () => {
+test('the invariant checker detects a term or vote that is lost across a restart', () => {
   const { report, take } = violationRecorder();
   const elections = new Elections(report);
   elections.voted(1, 2, 5);
@@ -96,7 +96,7 @@ function logWithThreeCommits(report: Report): CommittedLog {
   return log;
 }
 
-test('state-machine safety: another entry at an index', () => {
+test('the invariant checker detects different entries applied at the same index', () => {
   const { report, take } = violationRecorder();
   const log = logWithThreeCommits(report);
   log.decided(2, 3, 2, 0, 333, 2);
@@ -109,7 +109,7 @@ test('state-machine safety: another entry at an index', () => {
   assert.equal(take(), Array(3).fill('state-machine safety @2'));
 });
 
-test('leader completeness: a leader whose log lacks what was decided before its term', () => {
+test('the invariant checker detects a leader that lacks an entry committed in an earlier term', () => {
   const { report, take } = violationRecorder();
   const log = logWithThreeCommits(report);
   log.leaderElected(2, 3, logOf([1, 1, 2, 3]));
@@ -122,7 +122,7 @@ test('leader completeness: a leader whose log lacks what was decided before its 
   assert.equal(take(), Array(2).fill('leader completeness @2'));
 });
 
-test('commit rule: a leader counts for entries of its own term only', () => {
+test("the invariant checker detects a leader that directly commits an earlier term's entry", () => {
   const { report, take } = violationRecorder();
   checkCommit(1, 7, 3, 3, report);
   assert.equal(take(), []);
@@ -131,7 +131,7 @@ test('commit rule: a leader counts for entries of its own term only', () => {
   assert.equal(take(), ['commit rule @1', 'commit rule @2']);
 });
 
-test('acknowledged entries stay as long as the leader does', () => {
+test('the invariant checker detects acknowledged entries dropped within the same term', () => {
   const { report, take } = violationRecorder();
   const promised = { promisedIn: 0, promisedTo: 0 };
   checkAcknowledgedRetained(1, promised, 0, 2, report);
@@ -147,7 +147,7 @@ test('acknowledged entries stay as long as the leader does', () => {
   assert.equal(take(), []);
 });
 
-test('durability: a log that starts without what its node held', () => {
+test('the invariant checker detects log entries lost across a restart', () => {
   const { report, take } = violationRecorder();
   const log = logWithThreeCommits(report);
   log.opened(1, 3, 0, logOf([1, 1, 2]));
@@ -159,7 +159,7 @@ test('durability: a log that starts without what its node held', () => {
   assert.equal(take(), Array(2).fill('durability @1'));
 });
 
-test('equal state at an equal index', () => {
+test('the invariant checker detects different state at the same applied index', () => {
   const { report, take } = violationRecorder();
   const state = new AppliedState(report);
   const figures = { revision: 5, compactRevision: 1, timeMs: 100, sessions: 2 };
@@ -174,7 +174,7 @@ test('equal state at an equal index', () => {
   assert.equal(take(), Array(2).fill('equal state at an equal index @3'));
 });
 
-test('within a life nothing goes back, and nothing is applied before it is decided', () => {
+test('the invariant checker detects indexes that decrease, or an apply before the commit', () => {
   const { report, take } = violationRecorder();
   const now = { term: 2, commitIndex: 5, appliedIndex: 5, revision: 4, compactRevision: 1 };
   for (const name of ['term', 'commitIndex', 'appliedIndex', 'revision', 'compactRevision'] as const) {
@@ -189,7 +189,7 @@ test('within a life nothing goes back, and nothing is applied before it is decid
   assert.equal(take(), ['applied before it was decided @1']);
 });
 
-test('a queue beyond its bound', () => {
+test('the invariant checker detects a queue that exceeds its limit', () => {
   const { report, take } = violationRecorder();
   checkQueues(2, [{ name: 'pending writes', bytes: 10, maxBytes: 10 }], report);
   assert.equal(take(), []);
@@ -204,7 +204,7 @@ test('a queue beyond its bound', () => {
   assert.equal(take(), Array(2).fill('bounded queues @2'));
 });
 
-test('what a frame promises', () => {
+test('the invariant checker extracts votes and acknowledgements from Raft frames', () => {
   const base = { from: 2, to: 3, term: 9 };
   const promised = (message: Message) =>
     parseFrameClaim(new Uint8Array(Buffer.concat([RAFT_PREFIX, ...encodeMessage(message)])));
@@ -263,7 +263,7 @@ function engineOf(records: readonly StoredRecord[], late: boolean): Engine {
   return { scan } as unknown as Engine;
 }
 
-test('stores that differ in one record', async () => {
+test('the invariant checker detects replicas that differ in one record', async () => {
   const { report, take } = violationRecorder();
   const rows = [record('a', 1), record('b', 2), record('c', 3)];
   const first = { id: 1, engine: engineOf(rows, false) };
@@ -278,7 +278,7 @@ test('stores that differ in one record', async () => {
   );
 });
 
-test('a directory that is damaged, one that is not there, and one whose identity is gone', async () => {
+test("the simulator's disk check reports a corrupt data directory, and accepts a missing one", async () => {
   const disk = new MemoryDisk();
   assert.equal(await findDamage(disk, 'nowhere'), []);
   await disk.makeDirectory('node-1/log');

@@ -13,7 +13,7 @@ const plan: FaultPlan = {
   steps: [{ kind: 'partition', id: 1, atMs: 20, durationMs: 400, minority: ['leader'] }],
 };
 
-test('a run is shown as text and as a page, and is the same run when recorded', async () => {
+test('the simulator shows a run as text and as HTML, and recording does not change it', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'sim-show-'));
   try {
     const timeline = join(directory, 't.txt');
@@ -45,7 +45,7 @@ test('a run is shown as text and as a page, and is the same run when recorded', 
   }
 });
 
-test('only one seed can be shrunk or shown', () => {
+test('the simulator rejects shrinking or showing more than one seed', () => {
   for (const word of [['--shrink'], ['--timeline', 'x'], ['--html', 'x']]) {
     assert.throws(
       () => parseSimArgs(['--seeds', '2', ...word]),

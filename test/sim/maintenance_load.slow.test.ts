@@ -40,7 +40,7 @@ function problems(changes: readonly MaintenanceChange[], operation: OperationRec
   return checkMaintenance([operation], { changes }).map(({ message }) => message);
 }
 
-test('a right store passes, and all of it is used', () => {
+test('a correct store passes the simulated maintenance workload, with full coverage', () => {
   assert.is(run.failure?.message, undefined);
   const { changes } = upkeep!;
   for (const about of ['prefix', 'alarm'])
@@ -53,7 +53,7 @@ test('a right store passes, and all of it is used', () => {
   assert.equal(checkMaintenance(operations, upkeep!), []);
 });
 
-test('a write that an alarm should have stopped is seen', () => {
+test('the simulator detects a write that an alarm should have rejected', () => {
   const raised = [change(nospace, 'on', 10), change(nospace, 'off', 50)];
   const during = put({ invokedMs: 20, settledMs: 30 });
   assert.is(problems(raised, during).length, 1);
@@ -64,7 +64,7 @@ test('a write that an alarm should have stopped is seen', () => {
   assert.is(problems(unsure, during).length, 0, 'a clearing may still come');
 });
 
-test('refusals without a cause are seen', () => {
+test('the simulator detects writes rejected without an alarm or quota as the cause', () => {
   const refused = (errorCode: string, invokedMs: number): OperationRecord =>
     put({ outcome: 'fail', errorCode, invokedMs, settledMs: invokedMs + 5 });
   const raised = [change(nospace, 'on', 10), change(nospace, 'off', 50)];
@@ -77,7 +77,7 @@ test('refusals without a cause are seen', () => {
   assert.is(problems(limited('k/'), refused('QUOTA_EXCEEDED', 1)).length, 1, 'before it was set');
 });
 
-test('nothing is due while the alarm corrupt may be raised', () => {
+test('the simulator expects no key expiry while the CORRUPT alarm may be active', () => {
   const corrupt = { alarm: 'corrupt' } as const;
   const changes = [change(corrupt, 'on', 10), change(corrupt, 'off', 50)];
   const [time] = timesWithoutExpiry({ changes: [...changes, change(nospace, 'on', 70)] });
@@ -85,7 +85,7 @@ test('nothing is due while the alarm corrupt may be raised', () => {
   assert.ok(time!.toMs >= 55);
 });
 
-test('a limit that is passed is seen, where it was in force all the time', () => {
+test('the simulator detects an exceeded quota when the quota was set throughout', () => {
   const told: string[] = [];
   const look = (...states: Partial<QuotaState>[]): number => {
     const limits = new QuotaLimitCheck(1, (_, __, message) => void told.push(message));

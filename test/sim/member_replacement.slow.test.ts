@@ -33,14 +33,14 @@ function planOf(seed: number): FaultPlan {
   return { version: 1, steps: [...steps, ...deaths].sort((a, b) => a.atMs - b.atMs) };
 }
 
-test('dead members are replaced in the middle of other faults, and nothing is lost', async () => {
+test('replaces dead members during other simulated faults without losing data', async () => {
   for (const seed of SEEDS) {
     const { failure, trace } = await runSeed({
       ...{ seed, nodes: 3, ops: 400, record: true, parts: [], faults: planOf(seed) },
       config: { membership: { replaceAfterMs: 4_000, newLeaderWaitMs: 1_000 } },
     });
     assert.is(failure, undefined, `seed ${seed}: ${failure?.message}`);
-    const replaced = trace!.filter(({ label }) => label.includes('replacing a member'));
+    const replaced = trace!.filter(({ label }) => label.includes('replacing an unresponsive member'));
     assert.ok(replaced.length > 0, `seed ${seed} replaces nobody`);
   }
 });

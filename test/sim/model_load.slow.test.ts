@@ -42,7 +42,7 @@ function leaseProblems(record: readonly OperationRecord[], pauses: Disturbance[]
   return history.violations(true, pauses).map(({ message }) => message);
 }
 
-test('a right store passes, and all of it is used', () => {
+test('a correct store passes the simulated data model workload, with full coverage', () => {
   assert.is(run.failure?.message, undefined);
   for (const kind of ['nested', 'range', 'leaseGrant', 'leaseKeepAlive', 'leaseLook', 'compact'] as const)
     assert.ok(successfulOperations(kind).length > 0, kind);
@@ -55,7 +55,7 @@ test('a right store passes, and all of it is used', () => {
   assert.ok(operations.some(({ errorCode }) => errorCode === 'DUPLICATE_KEY'));
 });
 
-test('another branch, a wrong count and a lost write of a nested transaction are seen', () => {
+test('the simulator detects a wrong branch, wrong count or lost write in a nested transaction', () => {
   const history = historyOf(operations);
   const one = successfulOperations('nested').find(({ nested }) => nested!.answer!.results.length > 0)!;
   const answer = one.nested!.answer!;
@@ -82,7 +82,7 @@ test('another branch, a wrong count and a lost write of a nested transaction are
   assert.ok(checkNested(operations, lost).violations.length > 0);
 });
 
-test('a pause during a lease excuses as much extra time as it took, and never less time', () => {
+test('the simulator lets a pause extend a lease by its duration, but never shorten it', () => {
   const lookOf = ({ results: [result] }: OperationRecord) => (result?.type === 'look' ? result : undefined);
   const reporting = (look: OperationRecord, remainingMs: number) =>
     withChangedOperation(look, { results: [{ ...lookOf(look)!, remainingMs }] });
@@ -108,7 +108,7 @@ test('a pause during a lease excuses as much extra time as it took, and never le
   assert.is(leaseProblems(reporting(look, 0), pause(look.invokedMs, 60_000)).length, 1);
 });
 
-test('a time to live that begins anew or is lost, and a lease that is found after its end, are seen', () => {
+test('the simulator detects a reset or lost TTL, and a lease that outlives its expiry', () => {
   assert.equal(leaseProblems(operations), []);
   const [look] = successfulOperations('leaseLook').filter(
     ({ results: [result] }) => result?.type === 'look' && result.remainingMs > 1_500,
@@ -149,7 +149,7 @@ test('a time to live that begins anew or is lost, and a lease that is found afte
   assert.ok(leaseProblems([...operations, revoke]).length > 0, 'used after it was revoked');
 });
 
-test('a read below a compaction, and a refusal that nobody asked for, are seen', () => {
+test('the simulator detects a read below the compaction revision, and an unjustified rejection', () => {
   const history = historyOf(operations);
   const template = successfulOperations('get')[0]!;
   const compaction: OperationRecord = {
@@ -183,7 +183,7 @@ test('a read below a compaction, and a refusal that nobody asked for, are seen',
   assert.is(problems([compaction, read('fail', 'COMPACTED', 1)]), 1, 'before it was asked for');
 });
 
-test('what is carried out without a right, or refused in spite of one, is seen', () => {
+test('the simulator detects a call allowed without permission or denied despite it', () => {
   const history = historyOf(operations);
   const without = {
     ...rights!,

@@ -28,7 +28,7 @@ const major = process.version.startsWith('v24.') ? '20' : '24';
 const other = requireBinaries([`node${major}`])?.[`node${major}`];
 
 if (other !== undefined) {
-  test(`the same seeds give the same traces on Node ${major} as on ${process.version}`, () => {
+  test(`simulations give the same traces on Node ${major} as on ${process.version}`, () => {
     assert.match(run(other, '--version'), `v${major}.`);
     assert.is(run(other, SCENARIO_SCRIPT, ...SEEDS), run(process.execPath, SCENARIO_SCRIPT, ...SEEDS));
   });

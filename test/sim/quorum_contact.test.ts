@@ -37,7 +37,7 @@ const leaderView = (quorums: readonly (readonly NodeId[])[], term = 3): ContactV
   quorums: () => quorums,
 });
 
-test('a leader that hears of a majority is blamed for nothing, however silent the others are', () => {
+test('the CheckQuorum invariant accepts a leader in contact with a majority', () => {
   const { contact, told } = recordedContact();
   advanceTicks(contact, 5 * OVERDUE_TICKS, leaderView([[1, 2, 3]]), 3);
   advanceTicks(contact, 5 * OVERDUE_TICKS, leaderView([[1, 2, 3, 4, 5]], 4), 2, 5);
@@ -45,7 +45,7 @@ test('a leader that hears of a majority is blamed for nothing, however silent th
   assert.equal(told, []);
 });
 
-test('a leader that hears of half of the voters is blamed after two election timeouts, not before', () => {
+test('the CheckQuorum invariant flags a leader without a majority after two election timeouts', () => {
   const { contact, told } = recordedContact();
   advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2, 3, 4]]), 2);
   assert.equal(told, []);
@@ -54,7 +54,7 @@ test('a leader that hears of half of the voters is blamed after two election tim
   assert.match(told[0] ?? '', /^contact with a quorum @1: node 1 leads in term 3, and has heard of 2 of 4/);
 });
 
-test('while members change a leader needs a majority of both lists', () => {
+test('the CheckQuorum invariant requires both majorities during joint consensus', () => {
   const { contact, told } = recordedContact();
   advanceTicks(
     contact,
@@ -80,7 +80,7 @@ test('while members change a leader needs a majority of both lists', () => {
   assert.match(told[0] ?? '', /heard of 1 of 3/);
 });
 
-test('a new term, and a voter who is new, have their whole time', () => {
+test('the CheckQuorum invariant restarts its timer for a new term or a new voter', () => {
   const { contact, told } = recordedContact();
   advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2, 3]], 3));
   advanceTicks(contact, OVERDUE_TICKS, leaderView([[1, 2, 3]], 4));
@@ -90,7 +90,7 @@ test('a new term, and a voter who is new, have their whole time', () => {
   assert.is(told.length, 1);
 });
 
-test('a majority that is one no more because a member was removed is looked for anew', () => {
+test('the CheckQuorum invariant restarts its timer when a member removal breaks the majority', () => {
   const { contact, told } = recordedContact();
   // The leader is in contact only with node 3, which is then removed. Node 2 never responds.
   advanceTicks(contact, 3 * OVERDUE_TICKS, leaderView([[1, 2, 3]]), 3);
@@ -100,7 +100,7 @@ test('a majority that is one no more because a member was removed is looked for 
   assert.is(told.length, 1);
 });
 
-test('a follower names a leader for as long as it hears of it, and two election timeouts more', () => {
+test('a follower may report a leader for at most two election timeouts after the last contact', () => {
   const { contact, told } = recordedContact();
   const following: ContactView = { role: 'follower', term: 2, leader: 3, quorums: () => [[1, 2, 3]] };
   advanceTicks(contact, 5 * OVERDUE_TICKS, following, 3);
@@ -111,7 +111,7 @@ test('a follower names a leader for as long as it hears of it, and two election 
   assert.match(told[0] ?? '', /node 1 names node 3 as the leader of term 2/);
 });
 
-test('a tick is seen once, however often one looks, and also where nothing happens in between', () => {
+test('the CheckQuorum invariant counts each tick once, however often it polls', () => {
   const { contact } = recordedContact();
   const seen = [
     [0, 5],
@@ -131,7 +131,7 @@ for (const [nodes, down] of [
   [5, 1],
   [3, 0],
 ] as const) {
-  test(`${nodes} nodes${down > 0 ? ', one of them down' : ''}: a leader that reaches one follower only keeps nobody from working`, async () => {
+  test(`stays available when the leader reaches only one follower (${nodes} nodes${down > 0 ? ', one of them down' : ''})`, async () => {
     const world = new World({ seed: 11, nodes });
     const hazards = new Hazards(world);
     await world.run(async () => {

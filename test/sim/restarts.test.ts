@@ -25,7 +25,7 @@ async function logFiles(world: World, id: number): Promise<{ name: string; bytes
   );
 }
 
-test('a node comes back with other settings, and keeps them', () =>
+test('the simulator restarts a node with changed settings, which then persist', () =>
   scene(3, async ({ world, begin }) => {
     const settings = {
       limits: { maxLeases: 7 },
@@ -44,7 +44,7 @@ test('a node comes back with other settings, and keeps them', () =>
     assert.is(world.configs.length, 2);
   }));
 
-test('an empty disk, and no second one while the first is not replaced', () =>
+test('the simulator wipes no second disk until the first wiped node is replaced', () =>
   scene(3, async ({ world, hazards, begin, told }) => {
     await write(world.client('client').store, 3);
     await begin({ kind: 'emptyDisk', durationMs: 60_000, node: 2 });
@@ -60,7 +60,7 @@ test('an empty disk, and no second one while the first is not replaced', () =>
     assert.match(told(), /1 of 3 voters may be damaged at once, and node 2 is already/);
   }));
 
-test('a disk goes back to what it held before the last start', () =>
+test('the simulator rolls a disk back to its state before the last start', () =>
   scene(3, async ({ world, hazards, begin }) => {
     const { store } = world.client('client');
     await write(store, 2);
@@ -77,7 +77,7 @@ test('a disk goes back to what it held before the last start', () =>
   }));
 
 for (const whole of [true, false]) {
-  test(`after a stop in good order the log loses ${whole ? 'its newest file' : 'a part of it'}`, () =>
+  test(`the simulator makes the log lose ${whole ? 'its newest file' : 'a part of it'} after a graceful stop`, () =>
     scene(3, async ({ world, hazards, begin }) => {
       await write(world.client('client').store, 30);
       const before = (await logFiles(world, 2)).filter(({ bytes }) => bytes > 0);
@@ -91,7 +91,7 @@ for (const whole of [true, false]) {
     }));
 }
 
-test('another program takes the room, gives some of it back, and then all', () =>
+test('simulates another program that fills the disk and frees the space in steps', () =>
   scene(1, async ({ world, begin }) => {
     const { store } = world.client('client');
     const { memory } = world.disk(1);

@@ -8,7 +8,7 @@ import { runSeed } from '../../src/sim/run.ts';
 import { runMany, type SeedReport } from '../../src/sim/run_many.ts';
 import { test } from '../suite.ts';
 
-test('a run without faults passes, and its clients get what they ask for', async () => {
+test("a simulation without faults passes, and its clients' calls succeed", async () => {
   const { ok, failure, stats } = await runSeed({ seed: 1, ops: 300, nodes: 3, faults: NO_FAULTS });
   assert.ok(ok, failure?.message);
   assert.ok(stats.ops >= 300);
@@ -17,7 +17,7 @@ test('a run without faults passes, and its clients get what they ask for', async
   assert.equal(stats.faults, {});
 });
 
-test('a run with faults gives the same trace twice, recorded and judged or not', async () => {
+test('a simulation with faults gives the same trace with or without recording and checks', async () => {
   const options = { seed: 'twice', ops: 200, nodes: 3 };
   const first = await runSeed(options);
   const second = await runSeed({ ...options, record: true, judged: false });
@@ -28,7 +28,7 @@ test('a run with faults gives the same trace twice, recorded and judged or not',
   assert.ok(second.trace?.some(({ kind }) => kind === 'invoke'));
 });
 
-test('a run that does not end is a failure with all that is needed to do it again', async () => {
+test('reports a simulation that never ends as a failure, with what is needed to reproduce it', async () => {
   const result = await runSeed({ seed: 2, ops: 100, nodes: 3, maxEvents: 1_000 });
   assert.is(result.ok, false);
   assert.is(result.failure?.invariant, 'simulation');
@@ -40,7 +40,7 @@ test('a run that does not end is a failure with all that is needed to do it agai
   assert.ok(text.includes('"steps":['), 'the whole plan');
 });
 
-test('--twice runs a seed two times', async () => {
+test('the simulator runs each seed twice with --twice', async () => {
   const words = parseSimArgs(['--twice', '--ops', '60', '--nodes', '1']);
   const result = await runOne(words, 5, NO_FAULTS);
   assert.ok(result.ok, result.failure?.message);
@@ -48,7 +48,7 @@ test('--twice runs a seed two times', async () => {
 
 const ENDLESS = { untilMs: Number.POSITIVE_INFINITY, nowMs: () => 0 };
 
-test('no seed is begun when the time is up', async () => {
+test('the simulator starts no new seed after its time limit', async () => {
   const reports: SeedReport[] = [];
   await runMany({
     args: ['--ops', '40', '--nodes', '1'],
@@ -68,7 +68,7 @@ test('no seed is begun when the time is up', async () => {
   );
 });
 
-test('many seeds are run by several processes, and each is reported once', async () => {
+test('the simulator spreads seeds over several processes, and reports each once', async () => {
   const reports: SeedReport[] = [];
   await runMany({
     args: ['--ops', '40', '--nodes', '1'],
@@ -86,7 +86,7 @@ test('many seeds are run by several processes, and each is reported once', async
   assert.ok(reports.every(({ stats }) => stats.ops >= 40));
 });
 
-test('wrong words are refused', () => {
+test('the simulator rejects invalid command-line arguments', () => {
   for (const args of [
     ['--seed', 'x'],
     ['--ops', '0'],

@@ -21,7 +21,7 @@ async function failureOf(drive: Promise<unknown>): Promise<Error> {
   throw new Error('the drive has not failed');
 }
 
-test('events run by time, then in the order in which they were asked for', async () => {
+test('the simulation scheduler runs events by time, then in scheduling order', async () => {
   const scheduler = new Scheduler();
   const ran: string[] = [];
   await scheduler.drive(
@@ -37,7 +37,7 @@ test('events run by time, then in the order in which they were asked for', async
   assert.is(scheduler.nowMs, 6);
 });
 
-test('property: whatever events schedule, the order is that of time, then of being asked for', async () => {
+test('the simulation scheduler keeps its order when events schedule random further events', async () => {
   const delay = fc.constantFrom(0, 0, 0, 1, 2, 2.5);
   const children = fc.array(fc.array(delay, { maxLength: 4 }), { minLength: 1, maxLength: 60 });
   await fc.assert(
@@ -70,7 +70,7 @@ test('property: whatever events schedule, the order is that of time, then of bei
   );
 });
 
-test('all that an event sets off by promises has happened before the next event', async () => {
+test("the simulation scheduler drains an event's promises before the next event", async () => {
   const scheduler = new Scheduler();
   const ran: string[] = [];
   const chain = async (name: string): Promise<void> => {
@@ -92,9 +92,9 @@ test('all that an event sets off by promises has happened before the next event'
   assert.equal(ran, ['a begins', 'a', 'b begins', 'b', 'c begins', 'c']);
 });
 
-test('what cannot go on ends: nothing left to happen, time that stands still, bounds, errors, rejections', async () => {
+test('the simulation scheduler stops on deadlock, livelock, limits, errors and rejections', async () => {
   const never = (): Promise<void> => new Promise(() => undefined);
-  assert.match((await failureOf(new Scheduler().drive(never))).message, /nothing is left to happen/);
+  assert.match((await failureOf(new Scheduler().drive(never))).message, /no events remain/);
   const busy = new Scheduler();
   const spin = (): void => void busy.after(0, spin);
   const still = await failureOf(
@@ -104,7 +104,7 @@ test('what cannot go on ends: nothing left to happen, time that stands still, bo
     }),
   );
   assert.instance(still, SimulationError);
-  assert.match(still.message, /time stands still/);
+  assert.match(still.message, /livelock/);
   const ticking = new Scheduler();
   processOf(ticking).ports.timers.every(10, () => undefined);
   assert.match(
@@ -126,10 +126,10 @@ test('what cannot go on ends: nothing left to happen, time that stands still, bo
     rejecting.after(1, () => void Promise.reject(new Error('dropped')));
     return never();
   });
-  assert.match((await failureOf(rejected)).message, /nobody handled a rejection: dropped/);
+  assert.match((await failureOf(rejected)).message, /unhandled rejection: dropped/);
 });
 
-test('a dead process does nothing any more', async () => {
+test('a killed simulated process runs no more events', async () => {
   const scheduler = new Scheduler();
   const mortal = processOf(scheduler);
   const ran: string[] = [];
@@ -150,7 +150,7 @@ test('a dead process does nothing any more', async () => {
   assert.equal(ran, ['tick']);
 });
 
-test('a paused process goes on with what came due, in order, intervals once; its monotonic clock never stopped', async () => {
+test('a paused simulated process runs overdue timers in order on resume, and intervals once', async () => {
   const scheduler = new Scheduler();
   const sleepy = processOf(scheduler);
   const ran: string[] = [];
@@ -174,7 +174,7 @@ test('a paused process goes on with what came due, in order, intervals once; its
   assert.not.ok(cancelled, 'cancelled by an event that was due before it');
 });
 
-test('clocks: the wall clock jumps and drifts, the monotonic one drifts only, and timers follow it', async () => {
+test('simulated wall clocks jump and drift, and timers follow the drift-only monotonic clock', async () => {
   const scheduler = new Scheduler();
   const clock = new MachineClock(scheduler, 1_000);
   const machine = processOf(scheduler, clock);
@@ -191,7 +191,7 @@ test('clocks: the wall clock jumps and drifts, the monotonic one drifts only, an
   });
 });
 
-test('chance: equal seeds, equal streams; forks do not depend on what was drawn', () => {
+test('equal seeds give equal random streams, and forks do not depend on earlier draws', () => {
   const draw = (random: SeededRandom): number[] => Array.from({ length: 5 }, () => random.next());
   assert.equal(draw(new SeededRandom(7)), draw(new SeededRandom('7')));
   assert.not.equal(draw(new SeededRandom(7)), draw(new SeededRandom(8)));

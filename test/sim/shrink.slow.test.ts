@@ -22,7 +22,7 @@ const ids = ({ plan }: FailingRun): number[] => plan.steps.map(({ id }) => id);
 const step = (run: FailingRun, id: number): FaultStep | undefined =>
   run.plan.steps.find((one) => one.id === id);
 
-test('the steps, calls, nodes and durations that a failure needs are all that is left', async () => {
+test('shrinks a failing run to the steps, calls, nodes and durations that the failure needs', async () => {
   const run: FailingRun = { seed: 7, ops: 2_000, nodes: 5, plan: planOf(40, (id) => (id % 3) + 1) };
   let runs = 0;
   const result = await shrink({
@@ -51,7 +51,7 @@ test('the steps, calls, nodes and durations that a failure needs are all that is
   assert.ok(runs < 200, `${runs} runs`);
 });
 
-test('a plan that has nothing to do with it goes at once', async () => {
+test('the shrinker drops the whole fault plan when the failure does not depend on it', async () => {
   const result = await shrink({
     run: { seed: 1, ops: 100, nodes: 3, plan: planOf(30) },
     runner: async ({ ops }) => (ops >= 2 ? VIOLATION : undefined),
@@ -60,7 +60,7 @@ test('a plan that has nothing to do with it goes at once', async () => {
   assert.ok(result.runs < 25, `${result.runs} runs`);
 });
 
-test('nodes that the plan names are kept', async () => {
+test('the shrinker keeps the nodes that the fault plan names', async () => {
   const plan: FaultPlan = {
     version: 1,
     steps: [
@@ -82,7 +82,7 @@ test('nodes that the plan names are kept', async () => {
   assert.equal([...tried], [7, 4]);
 });
 
-test('another violation counts as none, and is told of', async () => {
+test('the shrinker reports a different violation, but does not count it as a reproduction', async () => {
   const other: FailureSeen = { invariant: 'liveness', message: 'stuck', atMs: 1e6 };
   const result = await shrink({
     run: { seed: 1, ops: 64, nodes: 3, plan: planOf(8) },
@@ -93,11 +93,11 @@ test('another violation counts as none, and is told of', async () => {
   assert.is(result.others.length, 1);
   assert.is(result.others[0]?.failure, other);
   assert.ok(result.others[0]!.times > 1);
-  assert.ok(describeShrink(result, 'p.json').includes('failed otherwise'));
+  assert.ok(describeShrink(result, 'p.json').includes('failed differently'));
   assert.ok(describeShrink(result, 'p.json').includes('--seed 1 --ops 1 --nodes 1 --plan p.json'));
 });
 
-test('a run that does not fail in that way is not shrunk', async () => {
+test('the shrinker does not shrink a run that does not reproduce the failure', async () => {
   const run: FailingRun = { seed: 1, ops: 10, nodes: 3, plan: planOf(3) };
   for (const failure of [undefined, { invariant: 'liveness', message: 'stuck', atMs: 1e6 }]) {
     const result = await shrink({ run, runner: async () => failure, invariant: 'log matching' });
@@ -109,7 +109,7 @@ test('a run that does not fail in that way is not shrunk', async () => {
   }
 });
 
-test('runs and time are bounded, and what was found until then is given', async () => {
+test('the shrinker returns its best result so far when it reaches its run or time limit', async () => {
   const run: FailingRun = { seed: 1, ops: 1_000, nodes: 5, plan: planOf(50) };
   const runner = async (candidate: FailingRun): Promise<FailureSeen | undefined> =>
     ids(candidate).length >= 20 ? VIOLATION : undefined;
@@ -128,7 +128,7 @@ test('runs and time are bounded, and what was found until then is given', async 
   assert.is((await shrink({ run, runner, maxRuns: 0 })).reproduced, false);
 });
 
-test('steps after the violation go first', async () => {
+test('the shrinker first removes the steps after the violation', async () => {
   const sizes: number[] = [];
   await shrink({
     run: { seed: 1, ops: 1, nodes: 1, plan: planOf(40, () => 1) },
@@ -140,7 +140,7 @@ test('steps after the violation go first', async () => {
   assert.equal(sizes.slice(0, 2), [40, 4]);
 });
 
-test('property: no step that is left could be left out, no run is made twice, and it is the same each time', async () => {
+test('shrinking is deterministic, repeats no run, and leaves no removable step', async () => {
   const needs = fc.uniqueArray(fc.integer({ min: 0, max: 24 }), { maxLength: 6 });
   await fc.assert(
     fc.asyncProperty(needs, fc.integer({ min: 1, max: 300 }), async (needed, minOps) => {
@@ -164,7 +164,7 @@ test('property: no step that is left could be left out, no run is made twice, an
   );
 });
 
-test('property: whatever a failure depends on, the result fails in the same way and is no greater', async () => {
+test('a shrunk run fails in the same way and is no larger than the original', async () => {
   await fc.assert(
     fc.asyncProperty(fc.integer(), fc.integer({ min: 2, max: 9 }), async (salt, rarity) => {
       const runner = async (candidate: FailingRun): Promise<FailureSeen | undefined> => {
@@ -184,7 +184,7 @@ test('property: whatever a failure depends on, the result fails in the same way 
   );
 });
 
-test('the files of a failure: the smaller plan, the timeline and the page of the smaller run', async () => {
+test('writes the shrunk plan, the timeline and the HTML report when a simulation fails', async () => {
   const files = new Map<string, string>();
   const recorded: number[] = [];
   const told = await writeFailureFiles({
@@ -207,13 +207,13 @@ test('the files of a failure: the smaller plan, the timeline and the page of the
   assert.ok(told.includes('--plan small.json') && told.includes('written: t.html'));
 });
 
-test('a failure that is gone when recorded is told of, and a run that is well can be shown', async () => {
+test('reports a failure that disappears when recorded, and can show a passing simulation', async () => {
   const files = new Map<string, string>();
   const write = (file: string, text: string): void => void files.set(file, text);
   const run: FailingRun = { seed: 9, ops: 50, nodes: 3, plan: planOf(0) };
   const rerun = async (): Promise<object> => ({});
   const gone = await writeFailureFiles({ run, failure: VIOLATION, rerun, timeline: 't.txt', write });
-  assert.ok(gone.includes('ended otherwise'));
+  assert.ok(gone.includes('had a different outcome'));
   const well = await writeFailureFiles({
     run,
     failure: undefined,
@@ -226,7 +226,7 @@ test('a failure that is gone when recorded is told of, and a run that is well ca
   assert.not(files.has('s'));
 });
 
-test('a real run shrinks to the one fault that matters', async () => {
+test('shrinks a real simulation to the one fault that causes the failure', async () => {
   const run: FailingRun = { seed: 4, ops: 60, nodes: 3, plan: planOf(4, () => 1) };
   const result = await shrink({
     run,

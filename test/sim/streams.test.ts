@@ -77,7 +77,7 @@ function observe(stream: ByteStream): { told: string[]; received: number[] } {
   return { told, received };
 }
 
-test('bytes arrive in order, both ways, and an end is an end for both', async () => {
+test('a simulated stream delivers bytes in order both ways, and closes at both ends', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near, far } = await lab.connected();
@@ -98,7 +98,7 @@ test('bytes arrive in order, both ways, and an end is an end for both', async ()
   });
 });
 
-test('bytes that were written are the writer’s again at once', async () => {
+test('a simulated stream lets the writer reuse its buffer immediately', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near, far } = await lab.connected();
@@ -111,7 +111,7 @@ test('bytes that were written are the writer’s again at once', async () => {
   });
 });
 
-test('a receiver that does not read stops its sender, whose bytes then count as queued until they drain', async () => {
+test('a simulated stream applies backpressure until the receiver reads', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near, far } = await lab.connected();
@@ -130,7 +130,7 @@ test('a receiver that does not read stops its sender, whose bytes then count as 
   });
 });
 
-test('a paused process takes nothing, and everything in order once it goes on', async () => {
+test('a paused simulated process receives nothing, then everything in order on resume', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near, far } = await lab.connected();
@@ -145,7 +145,7 @@ test('a paused process takes nothing, and everything in order once it goes on', 
   });
 });
 
-test('a blocked way is silence; what was sent comes when it is mended, in order', async () => {
+test('a partitioned simulated stream delivers its bytes in order once healed', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near, far } = await lab.connected();
@@ -167,7 +167,7 @@ test('a blocked way is silence; what was sent comes when it is mended, in order'
   });
 });
 
-test('what was sent right before a blocked way is mended does not overtake what waited', async () => {
+test('a simulated stream does not reorder bytes sent just before a partition heals', async () => {
   // The last chunk is still in flight when the blocked chunks are released. The seed determines which would
   // arrive first.
   for (let seed = 1; seed <= 20; seed++) {
@@ -187,7 +187,7 @@ test('what was sent right before a blocked way is mended does not overtake what 
   }
 });
 
-test('where nobody listens, and where a fault refuses, connections are refused', async () => {
+test('refuses a simulated connection when there is no listener or a fault blocks it', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const first = lab.dial();
@@ -206,7 +206,7 @@ test('where nobody listens, and where a fault refuses, connections are refused',
   });
 });
 
-test('a process that is killed resets its streams; a machine without power is silent until it is back', async () => {
+test('simulated streams reset when a process is killed, and hang during a power failure', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near } = await lab.connected();
@@ -232,7 +232,7 @@ test('a process that is killed resets its streams; a machine without power is si
   });
 });
 
-test('a reset breaks both ends at once', async () => {
+test('resetting a simulated stream breaks both ends at once', async () => {
   const lab = new Lab();
   await lab.run(async () => {
     const { near, far } = await lab.connected();

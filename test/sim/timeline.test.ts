@@ -16,7 +16,7 @@ function events(...bare: readonly PartialEvent[]): TraceEvent[] {
 
 const BLOCKED_LABEL = '{"blocked":true}';
 
-test('messages have their fate, with duplicates and losses', () => {
+test('the simulation timeline marks messages as delivered, duplicated or lost', () => {
   const a = { lane: 'node-1', to: 'node-2' };
   const b = { lane: 'node-2', to: 'node-1' };
   const { messages } = timelineOf(
@@ -42,7 +42,7 @@ test('messages have their fate, with duplicates and losses', () => {
   );
 });
 
-test('calls have their outcome; a client that begins anew does not answer for the one before', () => {
+test('the simulation timeline matches calls to outcomes, but not across a client restart', () => {
   const lane = 'client-1';
   const { calls } = timelineOf(
     events(
@@ -64,7 +64,7 @@ test('calls have their outcome; a client that begins anew does not answer for th
   );
 });
 
-test('nodes are up, down, paused, and in a role', () => {
+test("the simulation timeline shows each node's role and whether it is up, down or paused", () => {
   const lane = 'node-1';
   const { spans } = timelineOf(
     events(
@@ -94,7 +94,7 @@ test('nodes are up, down, paused, and in a role', () => {
   );
 });
 
-test('cut ways become stretches, and who is apart from most is told', () => {
+test('the simulation timeline shows partitions as intervals, and marks the minority side', () => {
   const way = (from: number, to: number, label: string, atMs: number): PartialEvent => ({
     atMs,
     kind: 'fault',
@@ -139,7 +139,7 @@ test('cut ways become stretches, and who is apart from most is told', () => {
   );
 });
 
-test('a node that is yet to come holds no group together', () => {
+test('the simulation timeline ignores nodes not yet started when it groups a partition', () => {
   const { cuts } = timelineOf(
     events(
       { atMs: 0, kind: 'start', lane: 'node-1' },
@@ -157,7 +157,7 @@ test('a node that is yet to come holds no group together', () => {
   );
 });
 
-test('faults last until they end', () => {
+test('the simulation timeline shows each fault from its start to its end', () => {
   const lane = 'faults';
   const { faults } = timelineOf(
     events(
@@ -177,7 +177,7 @@ test('faults last until they end', () => {
   );
 });
 
-test('lanes: faults, nodes, clients, the world, each by number', () => {
+test('the simulation timeline orders its lanes by kind, then by number', () => {
   const lanes = ['world', 'client-10', 'node-10', 'client-2', 'admin', 'faults', 'node-9'];
   const { lanes: sorted } = timelineOf(
     events(...lanes.map((lane): PartialEvent => ({ atMs: 0, kind: 'note', lane }))),
@@ -205,7 +205,7 @@ function busyTrace(count: number, violation: boolean): TraceEvent[] {
   return events(...bare);
 }
 
-test('what happens all the time is folded, except right before the violation', () => {
+test('the simulation timeline collapses routine events, except right before the violation', () => {
   const text = textTimeline(busyTrace(100, true), { contextEvents: 20 });
   const lines = text.trimEnd().split('\n');
   assert.ok(lines.some((line) => line.includes('10 messages (10 heartbeat), 10 disk operations')));
@@ -215,7 +215,7 @@ test('what happens all the time is folded, except right before the violation', (
   assert.ok(lines.length < 45);
 });
 
-test('length, lanes and time can be bounded', () => {
+test('the simulation timeline can be limited by length, lanes and time range', () => {
   const all = busyTrace(1_000, true);
   const lines = textTimeline(all, { maxLines: 40 }).trimEnd().split('\n');
   assert.is(lines.length, 40);
@@ -229,7 +229,7 @@ test('length, lanes and time can be bounded', () => {
   assert.ok(lane.includes('1000 messages'), 'messages to a lane belong to it, too');
 });
 
-test('calls read as one line, slow and failed ones as two', () => {
+test('the simulation timeline prints a call on one line, and a slow or failed one on two', () => {
   const lane = 'client-1';
   const text = textTimeline(
     events(
@@ -257,7 +257,7 @@ test('calls read as one line, slow and failed ones as two', () => {
   );
 });
 
-test('late, lost and repeated messages, faults and lives are told', () => {
+test('the simulation timeline prints late, lost and duplicate messages, faults and restarts', () => {
   const a = { lane: 'node-1', to: 'node-2' };
   const b = { lane: 'node-2', to: 'node-1' };
   const text = textTimeline(
@@ -298,7 +298,7 @@ test('late, lost and repeated messages, faults and lives are told', () => {
   }
 });
 
-test('keys can hold anything and do nothing to a terminal', () => {
+test('the simulation timeline escapes terminal control characters in keys', () => {
   const label = `put "\u001b[2J\n\u202e${'x'.repeat(1_000)}"`;
   const text = textTimeline(events({ atMs: 0, kind: 'note', lane: 'client-1', label }));
   assert.ok(text.includes('\\u001b[2J\\u000a\\u202e'));
@@ -306,7 +306,7 @@ test('keys can hold anything and do nothing to a terminal', () => {
   assert.ok(text.length < 400);
 });
 
-test('a real run reads well', async () => {
+test('prints a readable timeline for a real simulation', async () => {
   const text = textTimeline(await scenarioEvents(1));
   for (const part of [
     'role leader in term',
@@ -319,7 +319,7 @@ test('a real run reads well', async () => {
     assert.ok(text.includes(part), part);
 });
 
-test('property: any events make a timeline, bounded and in order', () => {
+test('builds a bounded, ordered timeline from arbitrary simulation events', () => {
   const lane = fc.constantFrom('node-1', 'node-2', 'client-1', 'faults', 'world', '');
   const kinds = [
     'send',

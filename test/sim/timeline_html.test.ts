@@ -71,7 +71,7 @@ function view(data: PageData, change: Partial<PageView> = {}): PageView {
   };
 }
 
-test('nodes, messages, calls, faults and the violation are where and what they were', () => {
+test('the HTML timeline places nodes, messages, calls, faults and the violation correctly', () => {
   const data = pageData(timelineOf(SHORT_TRACE));
   const { shapes, leftOut } = layoutShapes(data, view(data));
   assert.is(leftOut, 0);
@@ -119,7 +119,7 @@ test('nodes, messages, calls, faults and the violation are where and what they w
   assert.ok(find('violation', 'line')[0]?.text.includes('log matching: entry 1 differs'));
 });
 
-test('hidden lanes and kinds are not drawn, nor what is out of view', () => {
+test('the HTML timeline skips hidden lanes, hidden event kinds and off-screen shapes', () => {
   const data = pageData(timelineOf(SHORT_TRACE));
   const append = data.kinds.indexOf('append');
   const arrows = (change: Partial<PageView>): number =>
@@ -134,7 +134,7 @@ test('hidden lanes and kinds are not drawn, nor what is out of view', () => {
   for (const { form, x1, x2 } of whole) if (form !== 'note') assert.ok(x1 >= 0 && x1 <= 1_100 && x2 <= 1_100);
 });
 
-test('what the pointer is at: the topmost shape', () => {
+test('the HTML timeline picks the topmost shape under the pointer', () => {
   const data = pageData(timelineOf(SHORT_TRACE));
   const { shapes } = layoutShapes(data, view(data));
   const crash = shapes.find(({ tone }) => tone === 'crash')!;
@@ -147,7 +147,7 @@ test('what the pointer is at: the topmost shape', () => {
   assert.is(shapeAt([point], 6, 6), point);
 });
 
-test('the axis and zooming', () => {
+test('the HTML timeline computes its time axis and zoom range', () => {
   assert.equal(axisTicks(0, 100), [0, 20, 40, 60, 80, 100]);
   assert.equal(axisTicks(1_001.6, 1_005.4), [1_002, 1_002.5, 1_003, 1_003.5, 1_004, 1_004.5, 1_005]);
   const data = pageData(timelineOf(SHORT_TRACE));
@@ -179,7 +179,7 @@ function denseTrace(count: number): TraceEvent[] {
   return events(...bare);
 }
 
-test('50,000 events: a view draws a bounded part of them, and never hides losses behind others', () => {
+test('the HTML timeline draws a bounded subset of 50,000 events, and never hides lost messages', () => {
   const data = pageData(timelineOf(denseTrace(25_000)));
   const { shapes, leftOut } = layoutShapes(data, view(data, { maxArrows: 1_000 }));
   const arrows = shapes.filter(({ form }) => form === 'arrow');
@@ -191,7 +191,7 @@ test('50,000 events: a view draws a bounded part of them, and never hides losses
   assert.is(near.shapes.filter(({ form }) => form === 'arrow').length, 101);
 });
 
-test('the page is bounded, noise goes first', () => {
+test('the HTML timeline limits its size by dropping routine events first', () => {
   const noise = events(
     ...Array.from(
       { length: 50 },
@@ -215,7 +215,7 @@ test('the page is bounded, noise goes first', () => {
 
 const HOSTILE = `</script><script>alert(1)</script><!-- <img src=x onerror=alert(1)> https://example.org/ \u2028 ]]> \${x} \\ "'`;
 
-test('whatever keys and errors hold, the page loads nothing and has two scripts', () => {
+test('the HTML timeline allows no script injection or external loads through keys and errors', () => {
   const trace = events(
     { atMs: 0, kind: 'invoke', lane: `client-${HOSTILE}`, id: 1, label: `put ${HOSTILE}` },
     { atMs: 1, kind: 'note', lane: 'node-1', label: HOSTILE },
@@ -235,7 +235,7 @@ test('whatever keys and errors hold, the page loads nothing and has two scripts'
   assert.ok(data.lanes.some(({ name }) => name === `client-${HOSTILE}`));
 });
 
-test('every tag is closed, every id that the script asks for is there', () => {
+test('the HTML timeline closes every tag and contains every ID that its script uses', () => {
   const page = htmlTimeline(SHORT_TRACE);
   const markup = page
     .replace(/<script[^>]*>[\s\S]*?<\/script>/g, '')
@@ -337,7 +337,7 @@ function open(page: string) {
   return { get: (id: string): Element => elements.get(id)!, draw };
 }
 
-test('the script draws, zooms, moves, filters, finds and tells', () => {
+test("the HTML timeline's script draws, zooms, pans, filters, searches and shows details", () => {
   const page = open(htmlTimeline(SHORT_TRACE, { title: 'Seed 7', notes: ['a note'] }));
   const canvas = page.draw();
   assert.is(page.get('title').textContent, 'Seed 7');
@@ -400,7 +400,7 @@ test('the script draws, zooms, moves, filters, finds and tells', () => {
   assert.is(page.get('found').textContent, 'not found');
 });
 
-test('a run without a violation has no button for it; one without events has a page', () => {
+test('the HTML timeline renders a run without events, and has no violation button without one', () => {
   const page = open(htmlTimeline(events({ atMs: 1, kind: 'note', lane: 'world' })));
   page.draw();
   assert.is(page.get('last').hidden, true);
@@ -412,7 +412,7 @@ test('a run without a violation has no button for it; one without events has a p
   assert.match(failed.get('notes').textContent, /VIOLATION of liveness at 1 ms: stuck/);
 });
 
-test('a real run has its page, and quiet kinds are off at first', async () => {
+test('the HTML timeline of a real simulation hides routine event kinds by default', async () => {
   const trace = await scenarioEvents(1);
   const text = htmlTimeline(trace, { title: 'A life' });
   assert.not.match(text, /https?:\/\//);

@@ -62,7 +62,7 @@ async function runWorkload(
   }
 }
 
-test('a healthy cluster passes, and every kind of call is made', async () => {
+test('a healthy cluster passes the simulated workload, which makes every kind of call', async () => {
   const { workload, violations } = await runWorkload(11, 600);
   assert.equal(violations, []);
   const { operations, watchers } = workload.recorder;
@@ -86,7 +86,7 @@ test('a healthy cluster passes, and every kind of call is made', async () => {
   assert.is(workload.pending().length, 0);
 });
 
-test('where little history is kept, some watchers ask for what is compacted', async () => {
+test('simulated watchers request compacted revisions when little history is retained', async () => {
   const { workload, violations } = await runWorkload(12, 600, undefined, { historyRevisions: 20 });
   assert.equal(violations, []);
   const refused = workload.recorder.watchers.filter(({ ended }) => ended?.code === 'COMPACTED');
@@ -94,7 +94,7 @@ test('where little history is kept, some watchers ask for what is compacted', as
   for (const { ended, fromRevision } of refused) assert.ok(ended!.compactRevision >= fromRevision);
 });
 
-test('a watcher whose consumer stands still is overtaken by compaction, and is told so', async () => {
+test('a stalled simulated watcher gets an error when compaction overtakes it', async () => {
   const world = new World({ seed: 12, nodes: 3, config: { node: { historyRevisions: 20 } } });
   const recorder = new Recorder(() => world.nowMs);
   const recorded = (name: string): ClientRecorder => {
@@ -128,7 +128,7 @@ test('a watcher whose consumer stands still is overtaken by compaction, and is t
   world.close();
 });
 
-test('the same seed makes the same calls, and another seed others', async () => {
+test('the simulated workload makes the same calls for the same seed, and others for another', async () => {
   const first = await runWorkload(5, 150);
   const again = await runWorkload(5, 150);
   const other = await runWorkload(6, 150);
@@ -137,7 +137,7 @@ test('the same seed makes the same calls, and another seed others', async () => 
   assert.is.not(other.hash, first.hash);
 });
 
-test('crashes and cuts leave unknown outcomes, few on a register, and the run passes', async () => {
+test('the simulated workload passes under crashes and partitions, with few unknown outcomes', async () => {
   const { workload, violations } = await runWorkload(3, 900, async (world) => {
     for (let round = 0; round < 4; round++) {
       await world.sleep(500);
@@ -166,7 +166,7 @@ test('crashes and cuts leave unknown outcomes, few on a register, and the run pa
   assert.ok(Math.max(0, ...unknown.values()) <= 8);
 });
 
-test('a value tells who wrote it, and shows damage', () => {
+test('simulated workload values identify their writer and reveal corruption', () => {
   for (const size of [0, 12, 100, 5_000]) {
     const token = valueToken('c1', 7, size);
     const bytes = valueBytes(token);

@@ -27,7 +27,7 @@ async function scenarioHash(seed: number): Promise<string> {
   return world.trace.hash;
 }
 
-test('the same seed gives the same trace, whatever ran in between', async () => {
+test('a simulated cluster gives the same trace for the same seed, whatever ran in between', async () => {
   const first = await scenarioHash(1);
   const other = await scenarioHash(2);
   assert.is.not(first, other);

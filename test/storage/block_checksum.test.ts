@@ -8,7 +8,7 @@ import { test } from '../suite.ts';
 
 const data = createHash('shake128', { outputLength: 3_000_000 }).update('seed').digest();
 
-test('every length up to three chunks, at changing alignments, has the checksum that zlib computes', () => {
+test('computes the same CRC-32 as zlib for any length up to three chunks and varying alignment', () => {
   const memory = new MergeMemory();
   const address = memory.put(data);
   for (let length = 0; length < 13_000; length++) {
@@ -22,7 +22,7 @@ test('every length up to three chunks, at changing alignments, has the checksum 
   assert.is(memory.checksum.of(address, data.length), crc32(data));
 });
 
-test('it writes only to its scratch, and reads nothing behind the message', () => {
+test('the checksum routine writes only to its scratch memory and never reads past its input', () => {
   const { exports, bytes } = new MergeMemory();
   const scratchAt = 100_000;
   const expected = data.subarray(0, bytes.length);
@@ -34,7 +34,7 @@ test('it writes only to its scratch, and reads nothing behind the message', () =
   assert.ok(expected.equals(bytes));
 });
 
-test('the bulk checksum continues from any seed, whatever is left for its last chunk', () => {
+test('computes the right bulk checksum for any seed and any size of the last chunk', () => {
   let seed = 0xffffffff;
   for (const base of [0, 4_000, 32_700, 65_500])
     for (let length = base; length < base + 800; length++) {

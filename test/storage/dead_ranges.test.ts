@@ -98,7 +98,7 @@ async function withLab(tree: Tree, use: (lab: Lab) => Promise<void>): Promise<vo
 
 for (const reverse of [false, true])
   for (const length of [0, 5])
-    test(`the last job of a queue of ${length} costs what an early one does${reverse ? ', in reverse' : ''}`, async () =>
+    test(`finds the last job of a queue of ${length} as cheaply as an early one${reverse ? ', in reverse' : ''}`, async () =>
       withLab(await openTables(), async (lab) => {
         const jobs = 1_500;
         const at = (job: number): number => (reverse ? jobs + length - job : job);
@@ -115,7 +115,7 @@ for (const reverse of [false, true])
         assert.ok(Math.max(...costs.slice(50)) <= 8, `${Math.max(...costs.slice(50))} records`);
       }));
 
-test('a put among deleted keys is found, and both sides of it stay cheap', async () =>
+test('finds a key put among deleted keys and still skips the tombstones on both sides', async () =>
   withLab(await openTables(), async (lab) => {
     lab.bury(0, 2_000);
     assert.ok((await lab.cost()) > 2_000);
@@ -125,7 +125,7 @@ test('a put among deleted keys is found, and both sides of it stay cheap', async
     assert.ok((await lab.cost({ limit: 5 })) < 30);
   }));
 
-test('a scan of an older revision sees the keys that were live then, and hides no newer one', async () =>
+test('returns since-deleted keys when scanning an old revision, and hides no newer key', async () =>
   withLab(await openTables(), async (lab) => {
     lab.bury(0, 100);
     const allDeleted = lab.revision;
@@ -138,7 +138,7 @@ test('a scan of an older revision sees the keys that were live then, and hides n
     assert.equal(await lab.scan({ revision: withKey }), [50]);
   }));
 
-test('after a start, scans add ranges only once the newest revision is known', async () =>
+test('caches deleted key ranges after a restart only once the newest revision is known', async () =>
   withLab(await openTables(), async (lab) => {
     lab.bury(0, 100);
     const allDeleted = lab.revision;
@@ -152,7 +152,7 @@ test('after a start, scans add ranges only once the newest revision is known', a
     assert.ok((await lab.cost()) < 10);
   }));
 
-test('an installed snapshot brings back keys in a range that was dead', async () =>
+test('finds keys in a previously deleted range after installing a snapshot that holds them', async () =>
   withLab(await openTables(), async (lab) => {
     lab.bury(0, 100);
     assert.equal(await lab.scan(), []);
@@ -164,7 +164,7 @@ test('an installed snapshot brings back keys in a range that was dead', async ()
   }));
 
 for (const reverse of [false, true])
-  test(`puts made while ${reverse ? 'reverse ' : ''}scans wait are found afterwards, however many wait`, async () =>
+  test(`finds keys that were put while any number of ${reverse ? 'reverse ' : ''}scans waited for the disk`, async () =>
     withLab(new AsyncTree(await openTables()), async (lab) => {
       lab.bury(0, 200);
       const scans = Array.from({ length: 40 }, () => lab.scan({ reverse }));
@@ -173,7 +173,7 @@ for (const reverse of [false, true])
       assert.equal(await lab.scan({ reverse }), [100]);
     }));
 
-test('a scan that waits adds the range before the puts that arrive meanwhile', async () =>
+test('still caches a deleted key range when a put arrives while the scan waits for the disk', async () =>
   withLab(new AsyncTree(await openTables()), async (lab) => {
     lab.bury(0, 200);
     const first = lab.scan();
@@ -182,7 +182,7 @@ test('a scan that waits adds the range before the puts that arrive meanwhile', a
     assert.ok((await lab.cost()) < 10);
   }));
 
-test('a first scan over many deleted keys lets the event loop run', async () =>
+test('yields to the event loop during the first scan over many deleted keys', async () =>
   withLab(await openTables(), async (lab) => {
     lab.bury(0, 10_000);
     lab.put(10_000);
@@ -197,7 +197,7 @@ test('a first scan over many deleted keys lets the event loop run', async () =>
     assert.ok(turns >= 3, `${turns} turns`);
   }));
 
-test('the ranges stay within their memory, and one that is in use outlives longer ones that are not', () => {
+test('bounds the cache of deleted key ranges and evicts unused ranges first', () => {
   const dead = new DeadRanges(1, 20 * 1024);
   const add = (i: number, tombstones: number): void => dead.add(keyOf(10 * i), keyOf(10 * i + 5), tombstones);
   add(0, 500);
@@ -215,7 +215,7 @@ for (const [name, isAsync] of [
   ['at once', false],
   ['later', true],
 ] as const)
-  test(`random scans among runs of deletes agree with a model, over a tree that answers ${name}`, async () => {
+  test(`random scans over deleted ranges match a model when the LSM tree answers ${name}`, async () => {
     const tables = await openTables();
     await withLab(isAsync ? new AsyncTree(tables) : tables, async (lab) => {
       const keys = 300;

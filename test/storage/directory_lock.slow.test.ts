@@ -93,7 +93,7 @@ const LOCK_MECHANISMS = [
 ];
 
 for (const { way, flock } of LOCK_MECHANISMS) {
-  test(`two containers on one volume: one of them opens it (${way})`, async () => {
+  test(`lets only one of two containers lock a shared data directory (using ${way})`, async () => {
     if (!canUnshare) return skip('needs namespaces: run it as root on Linux');
     if (flock && !hasFlock) return skip('needs flock: install util-linux');
     const root = newRoot();
@@ -113,7 +113,7 @@ for (const { way, flock } of LOCK_MECHANISMS) {
     assert.equal(fs.readdirSync(root), []);
   });
 
-  test(`a stale LOCK goes to exactly one of those who find it at once (${way})`, async () => {
+  test(`gives a stale LOCK file to exactly one of several racing processes (using ${way})`, async () => {
     const root = newRoot();
     // Disable abstract sockets, as on macOS, so that only the mechanism under test picks the winner.
     const options = { flock, platform: 'darwin' as const };
@@ -130,7 +130,7 @@ for (const { way, flock } of LOCK_MECHANISMS) {
     }
   });
 
-  test(`a holder that is paused keeps its directory (${way})`, async () => {
+  test(`keeps the data directory locked while its owner process is paused (using ${way})`, async () => {
     const root = newRoot();
     const [holder, other] = await Promise.all(
       [1, 2].map(() => LockProcess.start(root, { flock, platform: 'darwin' })),
@@ -143,7 +143,7 @@ for (const { way, flock } of LOCK_MECHANISMS) {
   });
 }
 
-test('refuses a second container when LOCK was removed', async () => {
+test('keeps a second container out of the data directory when the LOCK file was removed', async () => {
   if (!canUnshare || !hasFlock) return skip('needs namespaces and flock: run it as root on Linux');
   const root = newRoot();
   const [one, other] = await Promise.all([1, 2].map(() => LockProcess.start(root, { container: true })));
@@ -153,7 +153,7 @@ test('refuses a second container when LOCK was removed', async () => {
   assert.equal(fs.readdirSync(root), []);
 });
 
-test('whoever can lock files sees the socket of a holder that cannot, and the reverse', async () => {
+test('excludes a second process when one locks the directory by flock and the other by socket', async () => {
   if (!canUnshare || !hasFlock) return skip('needs namespaces and flock: run it as root on Linux');
   const root = newRoot();
   const [able, unable] = await Promise.all(
@@ -166,7 +166,7 @@ test('whoever can lock files sees the socket of a holder that cannot, and the re
   assert.match(await unable!.send('lock'), /^LOCKED/);
 });
 
-test('a directory whose path is longer than that of a socket may be', async () => {
+test('locks a data directory whose path exceeds the Unix socket path limit', async () => {
   for (const platform of ['linux', 'darwin'] as const) {
     const root = newRoot('x'.repeat(120));
     const openers = await Promise.all([1, 2].map(() => LockProcess.start(root, { flock: false, platform })));
@@ -177,7 +177,7 @@ test('a directory whose path is longer than that of a socket may be', async () =
   }
 });
 
-test('after a power loss the number in LOCK may belong to any program, this one too', async () => {
+test('takes over a LOCK file after a power loss even when its pid belongs to a live process', async () => {
   const root = newRoot();
   const stranger = spawn('sleep', ['1000']);
   processes.add(stranger);
@@ -194,7 +194,7 @@ test('after a power loss the number in LOCK may belong to any program, this one 
   fs.closeSync(file);
 });
 
-test('what openers leave behind that are killed while they try is removed', async () => {
+test('removes the files left by processes that were killed while locking the directory', async () => {
   const root = newRoot();
   const id = '0f8fad5b-d9cb-469f-a165-70867728950e';
   for (const name of [`LOCK.4711.${id}`, `LOCK.stale.${id}`]) fs.writeFileSync(`${root}/${name}`, '');
@@ -206,7 +206,7 @@ test('what openers leave behind that are killed while they try is removed', asyn
   assert.equal(fs.readdirSync(root), []);
 });
 
-test('a holder whose directory was moved leaves the LOCK of its successor alone', async () => {
+test("leaves the new owner's LOCK file alone when the old owner's directory was moved", async () => {
   const root = newRoot();
   const moved = `${root}-moved`;
   roots.push(moved);

@@ -24,7 +24,7 @@ export function diskConformance(
   name: string,
   make: () => Promise<{ disk: Disk; root: string }>,
 ): void {
-  test(`${name}: open modes: read wants a file, create wants none, open takes both`, async () => {
+  test(`${name}: requires a file in read mode, none in create mode, and either in open mode`, async () => {
     const { disk, root } = await make();
     const path = `${root}/a`;
     const error = await rejectsWith('NOT_FOUND', () => disk.open(path, 'read'));
@@ -41,7 +41,7 @@ export function diskConformance(
     await rejectsWith('IO', () => disk.open(root, 'read'));
   });
 
-  test(`${name}: gathered writes land at their offset, and a hole reads as zeros`, async () => {
+  test(`${name}: writes several buffers at the given offset and reads a hole as zeros`, async () => {
     const { disk, root } = await make();
     const file = await disk.open(`${root}/a`, 'create');
     file.writeSync([bytes(1, 2), bytes(), bytes(3)], 4);
@@ -61,7 +61,7 @@ export function diskConformance(
     assert.equal([...(await disk.readFile(`${root}/a`))], [9, 8, 7, 0, 1, 2, 3, 0, 0, 5]);
   });
 
-  test(`${name}: more buffers than one system call takes are all written`, async () => {
+  test(`${name}: writes all buffers when they exceed the limit of one system call`, async () => {
     const { disk, root } = await make();
     const parts = Array.from({ length: 2500 }, (_, i) => bytes(i & 255, (i >> 8) & 255));
     const file = await disk.open(`${root}/a`, 'create');
@@ -76,7 +76,7 @@ export function diskConformance(
     }
   });
 
-  test(`${name}: truncate cuts and extends with zeros`, async () => {
+  test(`${name}: truncate shortens a file or extends it with zeros`, async () => {
     const { disk, root } = await make();
     const file = await disk.open(`${root}/a`, 'create');
     file.writeSync([bytes(1, 2, 3, 4)], 0);
@@ -90,7 +90,7 @@ export function diskConformance(
     assert.equal([...(await disk.readFile(`${root}/a`))], [1, 2, 0, 0]);
   });
 
-  test(`${name}: a file that was opened again keeps its bytes; one opened for reading takes no writes`, async () => {
+  test(`${name}: keeps the bytes of a reopened file and rejects writes to a read-only one`, async () => {
     const { disk, root } = await make();
     const file = await disk.open(`${root}/a`, 'create');
     file.writeSync([bytes(1, 2)], 0);
@@ -104,7 +104,7 @@ export function diskConformance(
     await reader.close();
   });
 
-  test(`${name}: directories: make with parents, list sorted, rename, remove, remove a tree`, async () => {
+  test(`${name}: creates, lists, renames and removes directories, also recursively`, async () => {
     const { disk, root } = await make();
     await disk.makeDirectory(`${root}/x/y`);
     await disk.makeDirectory(`${root}/x/y`);
@@ -130,7 +130,7 @@ export function diskConformance(
     assert.equal(await disk.list(root), []);
   });
 
-  test(`${name}: a link is a second name of one file: what is written shows under both, and one outlives the other`, async () => {
+  test(`${name}: shares writes between hard links and keeps the file when one is removed`, async () => {
     const { disk, root } = await make();
     const file = await disk.open(`${root}/a`, 'create');
     file.writeSync([bytes(1, 2)], 0);
@@ -153,7 +153,7 @@ export function diskConformance(
     assert.equal([...(await disk.readFile(`${root}/d/b`))], [1, 2, 3]);
   });
 
-  test(`${name}: a buffer may be used again as soon as its write has answered`, async () => {
+  test(`${name}: allows reuse of a buffer as soon as its write has completed`, async () => {
     const { disk, root } = await make();
     const file = await disk.open(`${root}/a`, 'create');
     const buffer = Buffer.from([1, 2, 3]);
@@ -166,12 +166,12 @@ export function diskConformance(
     assert.equal([...(await disk.readFile(`${root}/a`))], [1, 2, 3, 9, 9, 9]);
   });
 
-  test(`${name}: there is space left`, async () => {
+  test(`${name}: reports a positive amount of free disk space`, async () => {
     const { disk, root } = await make();
     assert.ok((await disk.spaceLeftBytes(root)) > 0);
   });
 
-  test(`${name}: a directory has one holder; a second one is told who it is, and gets it after the release`, async () => {
+  test(`${name}: rejects a second directory lock and names the owner until it is released`, async () => {
     const { disk, root } = await make();
     const held = await disk.lock(root);
     const error = await rejectsWith('LOCKED', () => disk.lock(root));

@@ -36,7 +36,7 @@ async function diskWithUnsyncedWrite(): Promise<MemoryDisk> {
   return disk;
 }
 
-test('a crash that loses all goes back to the last sync; one that loses nothing keeps everything', async () => {
+test('a simulated crash reverts to the last fsync or keeps all data, as its loss rule says', async () => {
   const lost = await diskWithUnsyncedWrite();
   lost.crash('all', () => 0);
   assert.ok((await lost.readFile('/d/a')).every((byte) => byte === 1));
@@ -45,7 +45,7 @@ test('a crash that loses all goes back to the last sync; one that loses nothing 
   assert.ok((await kept.readFile('/d/a')).every((byte) => byte === 2));
 });
 
-test('property: a crash that loses all leaves each file as its last sync found it, however much was written before', async () => {
+test('reverts each file to its last fsync when a simulated crash loses all unsynced writes', async () => {
   const place = fc.integer({ min: 0, max: 40_000 });
   const change = fc.oneof(
     { weight: 4, arbitrary: fc.record({ at: place, length: fc.integer({ min: 1, max: 30_000 }) }) },
@@ -89,7 +89,7 @@ test('property: a crash that loses all leaves each file as its last sync found i
   );
 });
 
-test('random loss takes whole sectors in any order; torn512 keeps a prefix up to a sector, torn1 up to a byte', async () => {
+test('a simulated crash loses random sectors, or tears a write at a sector or at a byte', async () => {
   const seen = new Map<string, Set<string>>();
   for (let seed = 1; seed <= 200; seed++) {
     for (const rule of ['random', 'torn512', 'torn1'] as const) {
@@ -111,7 +111,7 @@ test('random loss takes whole sectors in any order; torn512 keeps a prefix up to
   for (const shape of torn) assert.match(shape, /^(1@0|2@0|2@0 1@\d+) $/);
 });
 
-test('a file that was synced is still lost when its directory was not', async () => {
+test('loses a synced file in a simulated crash when its directory was not synced', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/d');
   await disk.syncDirectory('/');
@@ -122,7 +122,7 @@ test('a file that was synced is still lost when its directory was not', async ()
   assert.equal(await disk.list('/d'), []);
 });
 
-test('an unsynced rename or removal comes undone', async () => {
+test('undoes an unsynced rename or removal in a simulated crash', async () => {
   const disk = await diskWithUnsyncedWrite();
   await disk.rename('/d/a', '/d/b');
   disk.crash('all', () => 0);
@@ -136,7 +136,7 @@ test('an unsynced rename or removal comes undone', async () => {
   assert.equal(await disk.list('/d'), []);
 });
 
-test('a rename between directories may leave one file under both names or none', async () => {
+test('a simulated crash can leave a file moved between directories under both names or none', async () => {
   const outcomes = new Set<string>();
   for (let seed = 1; seed <= 60; seed++) {
     const disk = await diskWithUnsyncedWrite();
@@ -149,7 +149,7 @@ test('a rename between directories may leave one file under both names or none',
   assert.equal([...outcomes].sort(), ['a|', 'a|a', '|', '|a']);
 });
 
-test('a truncation that was not synced may be lost', async () => {
+test('can lose an unsynced truncation in a simulated crash', async () => {
   for (const rule of LOSS_RULES) {
     const disk = await diskWithUnsyncedWrite();
     const file = await disk.open('/d/a', 'open');
@@ -161,7 +161,7 @@ test('a truncation that was not synced may be lost', async () => {
   }
 });
 
-test('files and locks of before a crash are unusable, and the directory can be locked again', async () => {
+test('invalidates open files and releases directory locks in a simulated crash', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   const held = await disk.lock('/d');
@@ -174,7 +174,7 @@ test('files and locks of before a crash are unusable, and the directory can be l
   await again.release();
 });
 
-test('failAt, failWrite and failSync strike the nth operation from now, once', async () => {
+test('fails only the nth disk operation, write or fsync when a fault is injected', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   const write = (): void => file.writeSync([Uint8Array.of(9)], 0);
@@ -195,7 +195,7 @@ test('failAt, failWrite and failSync strike the nth operation from now, once', a
   assert.ok(disk.counts.get('write')! >= 5);
 });
 
-test('what a failed sync should have made durable stays visible, and no later sync saves it', async () => {
+test('the simulated disk keeps data readable but never durable after its fsync failed', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.failSync(1);
@@ -206,7 +206,7 @@ test('what a failed sync should have made durable stays visible, and no later sy
   assert.ok((await disk.readFile('/d/a')).every((byte) => byte === 1));
 });
 
-test('after crashAt has struck the disk is down until crash is called', async () => {
+test('keeps the simulated disk down after an injected power cut until crash() is called', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.crashAt(1);
@@ -219,7 +219,7 @@ test('after crashAt has struck the disk is down until crash is called', async ()
   assert.equal(await disk.list('/d'), ['a']);
 });
 
-test('a full disk takes what fits and then says NO_SPACE; freed space counts again', async () => {
+test('the simulated disk writes what fits, then fails with NO_SPACE until space is freed', async () => {
   const disk = await diskWithUnsyncedWrite();
   disk.capacityBytes = 1024 + 100;
   const file = await disk.open('/d/b', 'create');
@@ -233,7 +233,7 @@ test('a full disk takes what fits and then says NO_SPACE; freed space counts aga
   await file.write([new Uint8Array(60)], 100);
 });
 
-test('short writes are continued inside', async () => {
+test('the simulated disk completes a write when it is split into short writes', async () => {
   const disk = await diskWithUnsyncedWrite();
   disk.shortWriteBytes = 3;
   const file = await disk.open('/d/a', 'open');
@@ -241,7 +241,7 @@ test('short writes are continued inside', async () => {
   assert.equal([...(await disk.readFile('/d/a')).subarray(0, 6)], [1, 2, 3, 4, 5, 6]);
 });
 
-test('damage shows at once, and survives a sync and a crash', async () => {
+test('shows injected corruption at once and keeps it across an fsync and a crash', async () => {
   const disk = await diskWithUnsyncedWrite();
   disk.damage('/d/a', 5, 0xff);
   assert.is((await disk.readFile('/d/a'))[5], 2 ^ 0xff);
@@ -250,7 +250,7 @@ test('damage shows at once, and survives a sync and a crash', async () => {
   assert.is((await disk.readFile('/d/a'))[5], 2 ^ 0xff);
 });
 
-test('bytes that were handed over in a buffer stay what they were, also on the platter', async () => {
+test('the simulated disk keeps written bytes when the caller later changes its buffer', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   const buffer = Buffer.alloc(1024, 7);
@@ -261,7 +261,7 @@ test('bytes that were handed over in a buffer stay what they were, also on the p
   assert.ok((await disk.readFile('/d/a')).every((byte) => byte === 7));
 });
 
-test('an unsynced link comes undone, and a file is lost with its last durable name only', async () => {
+test('a simulated crash undoes an unsynced hard link and keeps a file with any durable name', async () => {
   const outcomes = new Set<string>();
   for (let seed = 1; seed <= 40; seed++) {
     const disk = await diskWithUnsyncedWrite();
@@ -284,7 +284,7 @@ test('an unsynced link comes undone, and a file is lost with its last durable na
   assert.equal(await disk.list('/d'), ['b']);
 });
 
-test('failRead strikes the nth read', async () => {
+test('fails the nth read of the simulated disk when failRead is set', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'read');
   disk.failRead(2);
@@ -295,7 +295,7 @@ test('failRead strikes the nth read', async () => {
   assert.ok(isCode('IO')(await thrownBy(disk.readFile('/d/a'))));
 });
 
-test('from the operation that fillAt names the disk is full, for new names too, until something is removed', async () => {
+test('the simulated disk is full from the operation set by fillAt until a file is removed', async () => {
   const disk = await diskWithUnsyncedWrite();
   disk.fillAt(2);
   const file = await disk.open('/d/b', 'create');
@@ -313,7 +313,7 @@ test('from the operation that fillAt names the disk is full, for new names too, 
   file.writeSync([Uint8Array.of(1)], 1024);
 });
 
-test('another program takes and gives back room at any moment, also between a look at the free space and the write', async () => {
+test('simulates another program using disk space between a free space check and a write', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.takeSpaceAt(1, 10);
@@ -330,7 +330,7 @@ test('another program takes and gives back room at any moment, also between a lo
   assert.is(await disk.spaceLeftBytes('/d'), Number.MAX_SAFE_INTEGER);
 });
 
-test('where writes copy, a full disk does not even take what overwrites', async () => {
+test('rejects even overwrites when a simulated copy-on-write disk is full', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   disk.takeSpace();
@@ -343,7 +343,7 @@ test('where writes copy, a full disk does not even take what overwrites', async 
   assert.ok(isCode('NO_SPACE')(await thrownBy(file.sync())));
 });
 
-test('a fork goes its own way from the same state, unsynced changes included', async () => {
+test('forks the simulated disk into an independent copy that includes unsynced changes', async () => {
   const disk = await diskWithUnsyncedWrite();
   await disk.link('/d/a', '/d/b');
   const fork = disk.fork();
@@ -366,7 +366,7 @@ test('a fork goes its own way from the same state, unsynced changes included', a
   assert.is((await disk.readFile('/d/b')).length, 2048);
 });
 
-test('a misdirected write and a lost end show at once, and survive a sync and a crash', async () => {
+test('keeps an injected misdirected write or truncation across an fsync and a crash', async () => {
   const disk = await diskWithUnsyncedWrite();
   const file = await disk.open('/d/a', 'open');
   file.writeSync([Uint8Array.of(5, 6, 7)], 10);
@@ -378,7 +378,7 @@ test('a misdirected write and a lost end show at once, and survive a sync and a 
   assert.equal([...(await disk.readFile('/d/a')).subarray(498)], [2, 2, 5, 6]);
 });
 
-test('an observer sees every operation and read before it takes place', async () => {
+test('calls the observer of the simulated disk before every operation and read', async () => {
   const disk = await diskWithUnsyncedWrite();
   const seen: string[] = [];
   disk.observer = {
@@ -390,7 +390,7 @@ test('an observer sees every operation and read before it takes place', async ()
   assert.equal(seen, ['rename /d/a', 'read /d/b 5 of 1024']);
 });
 
-test('a delay comes before the operation, and an operation that a crash overtakes does nothing', async () => {
+test('drops a delayed disk operation when a simulated crash happens during the delay', async () => {
   let release: () => void = () => undefined;
   let delayed = false;
   const disk = new MemoryDisk({

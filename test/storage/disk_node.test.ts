@@ -26,7 +26,7 @@ test.after(() => {
 
 diskConformance(test, 'NodeDisk', async () => ({ disk: new NodeDisk(), root: newRoot() }));
 
-test('errnos become codes', () => {
+test('maps system errno values to disk error codes', () => {
   const code = (errno: string): string =>
     toDiskError(Object.assign(new Error('x'), { code: errno }), 'p').code;
   assert.is(code('ENOSPC'), 'NO_SPACE');
@@ -44,7 +44,7 @@ test('errnos become codes', () => {
   assert.is(toDiskError(already, 'q'), already);
 });
 
-test('free space is never counted in blocks that are larger than those of the file system', () => {
+test('never counts free disk space in blocks larger than those of the file system', () => {
   const MIB = 1024 * 1024;
   const fuse = 0x65735546;
   const zfs = 0x2fc12fc1;
@@ -56,7 +56,7 @@ test('free space is never counted in blocks that are larger than those of the fi
   assert.is(freeBytes({ type: 0, bsize: 65_536, bavail: 16 }, 'win32'), MIB);
 });
 
-test('a closed file fails with IO in every operation', async () => {
+test('fails every operation with an IO error when the file is closed', async () => {
   const disk = new NodeDisk();
   const file = await disk.open(`${newRoot()}/a`, 'create');
   await file.close();
@@ -77,7 +77,7 @@ test('a closed file fails with IO in every operation', async () => {
   }
 });
 
-test('exists tells a missing file from one that cannot be looked at', async () => {
+test('exists() returns false for a missing file and throws when the path cannot be checked', async () => {
   const disk = new NodeDisk();
   const root = newRoot();
   assert.is(await disk.exists(`${root}/none`), false);
@@ -88,7 +88,7 @@ test('exists tells a missing file from one that cannot be looked at', async () =
   assert.ok(caught instanceof DiskError && caught.code === 'IO');
 });
 
-test('short writes are continued, with the rest and at the right place, and a write without progress is an error', async () => {
+test('resumes a short write at the right offset and fails when a write makes no progress', async () => {
   const target = new Uint8Array(12);
   const short = (parts: readonly Uint8Array[], offset: number): number => {
     const part = parts[0]!;
@@ -102,12 +102,12 @@ test('short writes are continued, with the rest and at the right place, and a wr
   target.fill(0);
   await writeFully(async (rest, at) => short(rest, at), parts, 2);
   assert.equal([...target], [0, 0, 1, 2, 3, 4, 5, 6, 7, 8, 0, 0]);
-  assert.throws(() => writeFullySync(() => 0, parts, 0), /took no bytes/);
+  assert.throws(() => writeFullySync(() => 0, parts, 0), /0 bytes written/);
   let message = '';
   await writeFully(async () => 0, parts, 0).catch((error: unknown) => {
     message = String(error);
   });
-  assert.match(message, /took no bytes/);
+  assert.match(message, /0 bytes written/);
 });
 
 const LOCK_HOLDER_SCRIPT = `
@@ -126,7 +126,7 @@ async function startHolder(root: string): Promise<ChildProcess> {
   return child;
 }
 
-test('kill -9 of the holder leaves the directory free at once, with its stale LOCK taken over', async () => {
+test('takes over the directory lock at once when its owner was killed with SIGKILL', async () => {
   const root = newRoot();
   const disk = new NodeDisk();
   const child = await startHolder(root);
@@ -148,7 +148,7 @@ test('kill -9 of the holder leaves the directory free at once, with its stale LO
   assert.is(fs.existsSync(`${root}/LOCK`), false);
 });
 
-test('a LOCK whose process lives is honoured even where its socket cannot be seen', async () => {
+test('respects a LOCK file when its process is alive but its socket is not visible', async () => {
   const root = newRoot();
   const child = await startHolder(root);
   const seen = newRoot();
@@ -166,7 +166,7 @@ test('a LOCK whose process lives is honoured even where its socket cannot be see
   await (await lockDirectory(seen, `${seen}/LOCK`)).release();
 });
 
-test('a LOCK whose process was killed is stale even where its parent never asks what became of it', async () => {
+test('treats a LOCK file as stale when its process is a zombie', async () => {
   if (skipUnlessLinux('/proc')) return;
   const root = newRoot();
   const module = new URL('../../src/storage/disk/node_disk.js', import.meta.url).href;
@@ -188,7 +188,7 @@ test('a LOCK whose process was killed is stale even where its parent never asks 
   }
 });
 
-test('a socket that holds the directory without a readable LOCK is still refused', async () => {
+test('refuses a directory whose lock socket is held even when no LOCK file is readable', async () => {
   const root = newRoot();
   const stats = fs.statSync(root, { bigint: true });
   const server = createServer();
@@ -203,7 +203,7 @@ test('a socket that holds the directory without a readable LOCK is still refused
   await once(server, 'close');
 });
 
-test('a LOCK that makes no sense, or names a reused pid, is stale', async () => {
+test('treats a LOCK file as stale when it is malformed or names a reused pid', async () => {
   for (const text of [
     '',
     '{',
@@ -218,7 +218,7 @@ test('a LOCK that makes no sense, or names a reused pid, is stale', async () => 
   }
 });
 
-test('without abstract sockets the LOCK file alone is the mutex', async () => {
+test('locks the directory with the LOCK file alone when abstract sockets are unavailable', async () => {
   const root = newRoot();
   const lockFile = `${root}/LOCK`;
   fs.writeFileSync(lockFile, 'left behind by a crash');

@@ -179,7 +179,7 @@ async function runTrial(trial: EngineTrial, entries: number): Promise<void> {
   assert.ok(trial.rotations > 4, `${trial.rotations} rotations`);
 }
 
-test('over a tree that answers at once, every read agrees with the model through rotations and compactions', async () => {
+test('reads match a model across flushes and compactions when the LSM tree is synchronous', async () => {
   for (const seed of [1, 2]) {
     const tree = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
     const trial = new EngineTrial(createEngine(tree), seed);
@@ -188,14 +188,14 @@ test('over a tree that answers at once, every read agrees with the model through
   }
 });
 
-test('over a tree that never answers at once, every read agrees with the model all the same', async () => {
+test('reads match a model when the LSM tree always answers asynchronously', async () => {
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const trial = new EngineTrial(createEngine(tree), 3);
   await runTrial(trial, 120);
   await trial.engine.close();
 });
 
-test('whatever part of its reads an entry finds loaded, every read agrees with the model', async () => {
+test("reads match a model however much of a log entry's data was prefetched", async () => {
   for (const [seed, maxLoadedBytes] of [
     [4, 1],
     [5, 20_000],
@@ -209,7 +209,7 @@ test('whatever part of its reads an entry finds loaded, every read agrees with t
   }
 });
 
-test('what a check of a key found is used for that key alone, though the same bytes may be another key by then', async () => {
+test('does not reuse a prefetched record when its key buffer now holds another key', async () => {
   const engine = createEngine(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const flushed = plainRecord('\u0001flushed', 1, new Uint8Array(10).fill(7));
   putRecord(engine, flushed);
@@ -229,7 +229,7 @@ test('what a check of a key found is used for that key alone, though the same by
   await engine.close();
 });
 
-test('what was flushed between a load and the end of its entry can still be read in that entry', async () => {
+test('keeps a key readable by a log entry when its memtable is flushed during the apply', async () => {
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const engine = createEngine(tree);
   let open = (): void => {};
@@ -251,7 +251,7 @@ test('what was flushed between a load and the end of its entry can still be read
     'the memtable stays until the entry is applied',
   );
   engine.afterEntry(2, 1, () => new Uint8Array(0));
-  assert.throws(() => engine.latest(record.key), /not loaded/);
+  assert.throws(() => engine.latest(record.key), /not prefetched/);
   assert.is(tree.gets, 0);
   await engine.load({ keys: [record.key], ranges: [] });
   assert.is(tree.gets, 1);
@@ -259,7 +259,7 @@ test('what was flushed between a load and the end of its entry can still be read
   await engine.close();
 });
 
-test('a key that the tree cannot contain is not looked up', async () => {
+test('skips the lookup when the LSM tree cannot contain the key', async () => {
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const engine = createEngine(tree);
   const key = Buffer.from('\u0001new');
@@ -269,23 +269,23 @@ test('a key that the tree cannot contain is not looked up', async () => {
   await engine.close();
 });
 
-test('reading what was not loaded throws instead of claiming that it is absent', async () => {
+test('throws instead of reporting a key as absent when the key was not prefetched', async () => {
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const engine = createEngine(tree);
   const [start, end] = [Uint8Array.of(1), Uint8Array.of(2)];
-  assert.throws(() => engine.latest(start), /not loaded/);
-  assert.throws(() => engine.at(start, 5), /not loaded/);
+  assert.throws(() => engine.latest(start), /not prefetched/);
+  assert.throws(() => engine.at(start, 5), /not prefetched/);
   const shape = { reverse: false, keysOnly: false, limit: 1 };
   const page = { start, end, revision: LATEST_REVISION, maxBytes: 1, ...shape };
-  assert.throws(() => engine.page(page), /not loaded/);
+  assert.throws(() => engine.page(page), /not prefetched/);
   await engine.load({ keys: [], ranges: [{ start, end, revision: 0, ...shape }] });
   assert.equal(engine.page(page), { records: [], more: false, owned: true });
   assert.is(engine.latest(start), undefined, 'a key of a loaded range is known');
-  assert.throws(() => engine.page({ ...page, end: undefined }), /not loaded/);
+  assert.throws(() => engine.page({ ...page, end: undefined }), /not prefetched/);
   await engine.close();
 });
 
-test('a checkpoint makes everything durable, and a reopened engine has it', async () => {
+test('keeps all data when the storage engine is reopened after a checkpoint', async () => {
   const disk = new MemoryDisk();
   const open = async (): Promise<StorageEngine> =>
     createEngine(await TablesTree.open({ disk, path: '/tree', ports }));
@@ -326,7 +326,7 @@ test('a checkpoint makes everything durable, and a reopened engine has it', asyn
   await again.close();
 });
 
-test('a flush leaves out what compaction allowed when its memtable was frozen, not what it allowed later', async () => {
+test('flushes a memtable with the compaction revision from the time it was frozen', async () => {
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const engine = createEngine(tree);
   let open = (): void => {};
@@ -359,7 +359,7 @@ test('a flush leaves out what compaction allowed when its memtable was frozen, n
   await engine.close();
 });
 
-test('an install replaces memtables and tree', async () => {
+test('replaces the memtables and the LSM tree when a snapshot is installed', async () => {
   for (const late of [false, true]) {
     const memory = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
     const engine = createEngine(late ? new AsyncTree(memory) : memory);

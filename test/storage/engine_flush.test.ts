@@ -53,7 +53,7 @@ function blockFlushes(tree: AsyncTree): () => void {
   return () => open();
 }
 
-test('writes must wait while too many memtables do, oldest first, until a flush has ended', async () => {
+test('stalls writes until a flush ends when too many memtables wait to be flushed', async () => {
   const { engine, tree, fill, pool } = await createFixture();
   const open = blockFlushes(tree);
   fill();
@@ -81,7 +81,7 @@ test('writes must wait while too many memtables do, oldest first, until a flush 
   await engine.close();
 });
 
-test('a full disk is told at once and waited out: what is applied goes on while memtables are left, the flush is tried again, and all goes on', async () => {
+test('reports a full disk at once, keeps applying to memtables and retries the flush', async () => {
   const { engine, tree, ports, failures, fill } = await createFixture();
   tree.failures.push(new DiskError('NO_SPACE', '/tree', 'full'), new DiskError('NO_SPACE', '/tree', 'full'));
   fill();
@@ -99,7 +99,7 @@ test('a full disk is told at once and waited out: what is applied goes on while 
   await engine.close();
 });
 
-test('writers that wait for compaction hear of its end though nothing is written meanwhile', async () => {
+test('resumes stalled writers when a compaction ends, even without new writes', async () => {
   const { engine, tree, fill } = await createFixture();
   tree.pressure = 1;
   fill();
@@ -115,7 +115,7 @@ test('writers that wait for compaction hear of its end though nothing is written
   await engine.close();
 });
 
-test('memtables that are flushed nearly empty say nothing about how fast full ones are', async () => {
+test('ignores nearly empty memtables when estimating the flush rate', async () => {
   const { engine, tree, fill, ports } = await createFixture();
   tree.pressure = 1;
   const limitAfter = async (index: number): Promise<number> => {
@@ -135,7 +135,7 @@ test('memtables that are flushed nearly empty say nothing about how fast full on
   await engine.close();
 });
 
-test('any other failure of a flush is told once and ends all waiting', async () => {
+test('reports a flush error other than a full disk once and stops all waiting writers', async () => {
   const { engine, tree, failures, fill, ports } = await createFixture();
   const open = blockFlushes(tree);
   tree.failures.push(new DiskError('IO', '/tree', 'broken'));
@@ -169,7 +169,7 @@ test('any other failure of a flush is told once and ends all waiting', async () 
   await engine.close();
 });
 
-test('a checkpoint on a full disk is refused for now; one that fails otherwise ends the engine', async () => {
+test('rejects a checkpoint when the disk is full, and stops the engine on any other error', async () => {
   const { engine, tree, failures } = await createFixture();
   const checkpoint = (index: number): Promise<string> =>
     engine
@@ -189,7 +189,7 @@ test('a checkpoint on a full disk is refused for now; one that fails otherwise e
   await engine.close();
 });
 
-test('an install during a pause for a full disk ends that pause', async () => {
+test('ends the wait for disk space when a snapshot is installed', async () => {
   const { engine, tree, ports, fill } = await createFixture();
   tree.failures.push(new DiskError('NO_SPACE', '/tree', 'full'));
   fill();
@@ -201,7 +201,7 @@ test('an install during a pause for a full disk ends that pause', async () => {
   await engine.close();
 });
 
-test('an install that fails leaves everything, and flushing goes on', async () => {
+test('keeps all data and continues to flush when a snapshot installation fails', async () => {
   const { engine, fill, ports } = await createFixture();
   fill();
   const failing = async function* (): AsyncGenerator<StoredRecord[], void, void> {
@@ -219,7 +219,7 @@ test('an install that fails leaves everything, and flushing goes on', async () =
   await engine.close();
 });
 
-test('a page under way keeps its memtables from being used again', async () => {
+test('does not recycle a memtable while a scan still reads a page from it', async () => {
   const { engine, ports, pool, fill } = await createFixture();
   const count = fill();
   const page = engine.scan({
@@ -241,7 +241,7 @@ test('a page under way keeps its memtables from being used again', async () => {
   await engine.close();
 });
 
-test('closing ends waiting with CLOSED and refuses what comes later', async () => {
+test('rejects waiting and later calls with CLOSED when the storage engine closes', async () => {
   const { engine, tree, fill, failures } = await createFixture();
   const open = blockFlushes(tree);
   fill();

@@ -46,7 +46,7 @@ async function createFixture(memtableSizeBytes: number) {
   return { engine, seen, write, wait };
 }
 
-test('fast writes have each new memtable prefaulted once, and only its unused part', async () => {
+test('prefaults the unused part of each new memtable once when writes are fast', async () => {
   const { engine, seen, write } = await createFixture(8 * MIB);
   await write(5, 2);
   assert.is(seen.prefaults.length, 1);
@@ -58,7 +58,7 @@ test('fast writes have each new memtable prefaulted once, and only its unused pa
   await engine.close();
 });
 
-test('slow writes get no memory ahead of their data, and no memtable that they filled is prefaulted', async () => {
+test('does not prefault memtable memory when writes are slow', async () => {
   const { engine, seen, write } = await createFixture(8 * MIB);
   await write(17, 100);
   await write(17, 2);
@@ -66,7 +66,7 @@ test('slow writes get no memory ahead of their data, and no memtable that they f
   await engine.close();
 });
 
-test('a retained memtable and the flush thread go half a minute after the last freeze; all data stays', async () => {
+test('frees the flushed memtable and the flush thread after 30 idle seconds, losing no data', async () => {
   const { engine, seen, write, wait } = await createFixture(MIB);
   for (let burst = 0; burst < 3; burst++) {
     await write(1, 10);
@@ -81,7 +81,7 @@ test('a retained memtable and the flush thread go half a minute after the last f
   await engine.close();
 });
 
-test('a retained memtable stays as long as reads hit it', async () => {
+test('keeps a flushed memtable in memory as long as reads hit it', async () => {
   const { engine, seen, write, wait } = await createFixture(MIB);
   await write(1.25, 10);
   await wait(3 * IDLE_MS, () => engine.get(keyOf(1), Number.MAX_SAFE_INTEGER));

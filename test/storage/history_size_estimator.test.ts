@@ -14,7 +14,7 @@ function overwrite(history: HistorySizeEstimator, from: number, count: number, b
   return from + count;
 }
 
-test('first versions are no history, and what is compacted is none any more', () => {
+test('excludes first versions and compacted versions from the history size estimate', () => {
   const history = new HistorySizeEstimator();
   for (let i = 0; i < 100; i++) history.put(MIB, true);
   assert.is(history.keptBytes, 0);
@@ -29,14 +29,14 @@ test('first versions are no history, and what is compacted is none any more', ()
   assert.is(history.keptBytes, 20 * MIB);
 });
 
-test('a delete weighs as much as a value does on average', () => {
+test('adds the average value size to the history size estimate for each delete', () => {
   const history = new HistorySizeEstimator();
   for (let i = 0; i < 5_000; i++) history.put(1_000, true);
   for (let i = 0; i < 5_000; i++) history.deleted();
   assert.ok(Math.abs(history.keptBytes - 5_000_000) < 10_000, String(history.keptBytes));
 });
 
-test('so does one after a few puts only, or after none since the start', () => {
+test('estimates the history size of deletes when few or no puts came since the start', () => {
   const few = new HistorySizeEstimator();
   for (let i = 0; i < 3; i++) few.put(MIB, true);
   for (let i = 0; i < 3; i++) few.deleted();
@@ -47,7 +47,7 @@ test('so does one after a few puts only, or after none since the start', () => {
   assert.is(none.keptBytes, 50 * MIB);
 });
 
-test('what one command deletes weighs nothing before it, however long nothing was superseded', () => {
+test('attributes the history size of a bulk delete to its own revision, not to earlier ones', () => {
   const history = new HistorySizeEstimator();
   for (let revision = 1; revision <= 400; revision++) {
     history.put(100_000, true);
@@ -63,7 +63,7 @@ test('what one command deletes weighs nothing before it, however long nothing wa
   assert.is(history.removableRevision(401), 401, 'too much to outlive its compaction');
 });
 
-test('deletes before anything is known of values are weighed when it is', () => {
+test('adds early deletes to the history size estimate once the average value size is known', () => {
   const history = new HistorySizeEstimator();
   for (let i = 0; i < 50; i++) history.deleted();
   history.applied(901);
@@ -73,7 +73,7 @@ test('deletes before anything is known of values are weighed when it is', () => 
   assert.is(history.removableRevision(901), 901);
 });
 
-test('what was counted before that is known stays where it is', () => {
+test('keeps the history size counted per revision before the average value size was known', () => {
   const history = new HistorySizeEstimator();
   for (let i = 0; i < 20; i++) {
     history.put(MIB, true);
@@ -88,7 +88,7 @@ test('what was counted before that is known stays where it is', () => {
   assert.is(history.compactRevisionFor(20 * MIB), 100);
 });
 
-test('gives the lowest revision with which no more than so many bytes are kept, over any length of life', () => {
+test('finds the lowest compaction revision that keeps the history within a byte limit', () => {
   const history = new HistorySizeEstimator();
   let revision = overwrite(history, 0, 10_000, MIB);
   revision = overwrite(history, revision, 1_000_000, 1024);
@@ -100,7 +100,7 @@ test('gives the lowest revision with which no more than so many bytes are kept, 
   assert.ok(history.compactRevisionFor(0) > revision - 2_000, 'next to nothing may');
 });
 
-test('what there was before this process began is spread over its revisions', () => {
+test('spreads the size of the history found at startup evenly over its revisions', () => {
   const history = new HistorySizeEstimator();
   history.begin(1_000, 2_000, 100 * MIB, 0);
   assert.is(history.keptBytes, 100 * MIB);

@@ -64,7 +64,7 @@ for (const build of ['release', 'debug'] as const) {
   // All runs of a property share one memtable, so each run also checks that a reset clears all state.
   const memtable = new Memtable({ sizeBytes: 1 << 20, build, hashSeed: 77n });
 
-  test(`${build}: point reads at any revision give what the model gives`, () => {
+  test(`memtable point reads match a model at any revision (${build} build)`, () => {
     fc.assert(
       fc.property(anyWrites, fc.array(anyKey, { maxLength: 5 }), anyRevision, (writes, others, revision) => {
         memtable.reset();
@@ -88,7 +88,7 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`${build}: scans of any range, direction, revision, limit and byte bound give what the model gives`, () => {
+  test(`memtable scans match a model for any range, direction, revision and limit (${build} build)`, () => {
     const anyScan = fc.record({
       start: anyBound,
       end: anyEnd,
@@ -110,7 +110,7 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`${build}: versions of any range, filter and continuation give what the model gives`, () => {
+  test(`memtable version listings match a model for any range, filter and cursor (${build} build)`, () => {
     const anyVersions = fc.record({
       start: anyBound,
       end: anyEnd,
@@ -143,7 +143,7 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`${build}: records() walks every version in record order, and the counters add up`, () => {
+  test(`iterates all memtable versions in order and counts them correctly (${build} build)`, () => {
     fc.assert(
       fc.property(anyWrites, (writes) => {
         memtable.reset();
@@ -161,7 +161,7 @@ for (const build of ['release', 'debug'] as const) {
     );
   });
 
-  test(`${build}: paging by limit meets every key once, in both directions, and a walk may be read beside`, () => {
+  test(`returns each memtable key once when paging in either direction (${build} build)`, () => {
     memtable.reset();
     const keys = Array.from({ length: 3000 }, (_, i) =>
       Buffer.from(`k${(i * 7919) % 3000}`.padStart(9, '0')),
@@ -208,7 +208,7 @@ for (const build of ['release', 'debug'] as const) {
     assert.equal(walked, sorted);
   });
 
-  test(`${build}: a key overwritten very often is found at every revision, also through long pages of versions`, () => {
+  test(`finds every revision of a frequently overwritten key in the memtable (${build} build)`, () => {
     memtable.reset();
     const key = Buffer.from('hot');
     const value = Buffer.alloc(8);
@@ -244,7 +244,7 @@ for (const build of ['release', 'debug'] as const) {
   });
 }
 
-test('the fields of a handle are those of the record', () => {
+test('reads all fields of a record through its memtable handle', () => {
   const memtable = new Memtable({ sizeBytes: 1 << 20 });
   const key = Buffer.from('a');
   assert.is(memtable.find(key), 0);
@@ -265,7 +265,7 @@ test('the fields of a handle are those of the record', () => {
   assert.is(memtable.findAt(key, 4), 0);
 });
 
-test('copies stay what they were while the memtable and other copies go on', () => {
+test('keeps values copied from a memtable unchanged by later writes and copies', () => {
   const memtable = new Memtable({ sizeBytes: 1 << 20 });
   const copies: { size: number; fill: number; copy: Uint8Array }[] = [];
   for (let i = 0; i < 200; i++) {
@@ -282,7 +282,7 @@ test('copies stay what they were while the memtable and other copies go on', () 
   }
 });
 
-test('values keep their bytes, lease and expiry wherever in a buffer they come from', () => {
+test('stores a value, its lease and its expiry in the memtable from any buffer offset', () => {
   const buffer = Uint8Array.from({ length: 6000 }, (_, i) => (i * 7) & 255);
   for (const build of ['release', 'debug'] as const) {
     const memtable = new Memtable({ sizeBytes: 1 << 20, build });
@@ -306,7 +306,7 @@ test('values keep their bytes, lease and expiry wherever in a buffer they come f
   }
 });
 
-test('a put after a look-up of its key, or of another one, goes where it belongs', () => {
+test('inserts a key at the right memtable position after a lookup of that or another key', () => {
   const memtable = new Memtable({ sizeBytes: 1 << 20, build: 'debug' });
   const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)];
   const put = (key: Uint8Array, revision: number): void =>

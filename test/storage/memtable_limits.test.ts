@@ -47,7 +47,7 @@ function state(memtable: Memtable): unknown {
 }
 
 for (const build of ['release', 'debug'] as const) {
-  test(`${build}: the longest key and the largest value are stored; one byte more is refused and changes nothing`, () => {
+  test(`the memtable accepts the largest key and value and rejects one byte more (${build} build)`, () => {
     const memtable = new Memtable({ sizeBytes: MIB, build });
     const key = Buffer.alloc(MAX_STORED_KEY_BYTES, 0xff);
     const value = Buffer.alloc(MAX_STORED_VALUE_BYTES, 7);
@@ -69,7 +69,7 @@ for (const build of ['release', 'debug'] as const) {
     assert.equal(state(memtable), before);
   });
 
-  test(`${build}: a revision that does not grow is refused and changes nothing`, () => {
+  test(`the memtable rejects a put whose revision does not increase (${build} build)`, () => {
     const memtable = new Memtable({ sizeBytes: MIB, build });
     put(memtable, 'a', Buffer.from('1'), 5);
     const before = state(memtable);
@@ -85,7 +85,7 @@ for (const build of ['release', 'debug'] as const) {
     assert.is(memtable.largestRevision, 5);
   });
 
-  test(`${build}: it is full at its soft size, and goes on far beyond it`, () => {
+  test(`the memtable reports full at its soft limit but still accepts puts (${build} build)`, () => {
     const memtable = new Memtable({ sizeBytes: MIB, build });
     const value = Buffer.alloc(20_000);
     let revision = 0;
@@ -104,7 +104,7 @@ for (const build of ['release', 'debug'] as const) {
     }
   });
 
-  test(`${build}: at the end of its memory a put is refused, changes nothing, and smaller ones still fit`, () => {
+  test(`the memtable rejects only the puts that exceed its remaining memory (${build} build)`, () => {
     const memtable = new Memtable({ sizeBytes: MIB, build, maximumBytes: 3 * MIB });
     put(memtable, 'a', Buffer.alloc(MIB, 1), 1);
     const before = state(memtable);
@@ -121,7 +121,7 @@ for (const build of ['release', 'debug'] as const) {
     assert.is(memtable.getView(Buffer.from('b'))![5], 2);
   });
 
-  test(`${build}: where memory is too short to double the hash index, keys still fit and are found`, () => {
+  test(`the memtable stores and finds keys when its hash index cannot grow (${build} build)`, () => {
     // At 2560 keys the next hash table (64 KiB) no longer fits, but hundreds more keys do.
     const memtable = new Memtable({ sizeBytes: 256 * 1024, build, maximumBytes: 448 * 1024 });
     put(memtable, 'padding', Buffer.alloc(10_000), 1);
@@ -140,7 +140,7 @@ for (const build of ['release', 'debug'] as const) {
   });
 }
 
-test('keys in ascending, descending and shuffled order are all found and come out sorted, through growth of the index', () => {
+test('finds and sorts memtable keys inserted in any order while the index grows', () => {
   const memtable = new Memtable({ sizeBytes: MIB, build: 'debug' });
   const sorted = Array.from({ length: 20_000 }, (_, i) => Buffer.from(String(i).padStart(6, '0')));
   const shuffled = sorted.map((_, i) => sorted[(i * 7919) % sorted.length]!);
@@ -156,7 +156,7 @@ test('keys in ascending, descending and shuffled order are all found and come ou
   }
 });
 
-test('a key too long to exist is not found; a range bound too long to exist is refused', () => {
+test('the memtable finds no oversized key and rejects an oversized range bound', () => {
   const memtable = new Memtable({ sizeBytes: MIB });
   put(memtable, 'a', EMPTY, 1);
   const long = Buffer.alloc(MAX_STAGED_BYTES + 1, 0x61);
@@ -165,7 +165,7 @@ test('a key too long to exist is not found; a range bound too long to exist is r
   assert.is(failureOfSync(() => memtable.scan({ ...FULL_SCAN, start: long })).code, 'KEY_TOO_LARGE');
 });
 
-test('impossible sizes are refused', () => {
+test('rejects an invalid memtable size', () => {
   for (const sizeBytes of [0, 1000, 2 ** 30 + 1, 1.5 * MIB + 0.5, Number.NaN]) {
     assert.is(failureOfSync(() => new Memtable({ sizeBytes })).code, 'CONFIG_INVALID');
   }
@@ -176,7 +176,7 @@ test('impossible sizes are refused', () => {
   assert.is(failureOfSync(() => createWasmMemory(2 ** 40, 2 ** 40)).code, 'UNAVAILABLE');
 });
 
-test('an assertion of the debug build comes out as an error; the release build has none', () => {
+test('turns a failed memtable assertion into an error in the debug build only', () => {
   const memory = createWasmMemory(MIB, MIB);
   const debug = instantiateWasm(memory, 'debug');
   assert.is(debug.reset(6, 0n, 1), 1);
@@ -186,13 +186,13 @@ test('an assertion of the debug build comes out as an error; the release build h
   assert.is(instantiateWasm(memory, 'release').find(MAX_STAGED_BYTES + 1000), 0);
 });
 
-test('sixteen memtables of 64 MiB, each able to grow by 1 GiB, exist at once', () => {
+test('holds sixteen 64 MiB memtables at once when each may grow by 1 GiB', () => {
   const memtables = Array.from({ length: 16 }, () => new Memtable({ sizeBytes: 64 * MIB }));
   for (const [i, memtable] of memtables.entries()) put(memtable, 'k', Buffer.alloc(4, i), 1);
   for (const [i, memtable] of memtables.entries()) assert.is(memtable.getView(Buffer.from('k'))![0], i);
 });
 
-test('a recycled memtable shows nothing of its past', () => {
+test('shows no old data when a memtable is recycled', () => {
   const pool = new MemtablePool({ sizeBytes: MIB, build: 'debug' }, 2);
   const first = pool.acquire();
   for (let i = 0; i < 5000; i++) put(first, `old${i}`, Buffer.alloc(50, 0xaa), i + 1000);
@@ -213,7 +213,7 @@ test('a recycled memtable shows nothing of its past', () => {
   assert.is([...again.records()].length, 3000);
 });
 
-test('the pool keeps no more than it may, drops memories that grew far, and refuses what it did not lend', () => {
+test('bounds the memtable pool, drops oversized memories and rejects foreign ones', () => {
   const pool = new MemtablePool({ sizeBytes: MIB }, 1);
   const [a, b, c] = [pool.acquire(), pool.acquire(), pool.acquire()];
   put(c, 'big', Buffer.alloc(8 * MIB), 1);
@@ -266,7 +266,7 @@ walk();
 parentPort.postMessage({ walks, seen });
 `;
 
-test('another thread walks the memory while the writer writes, and only ever sees whole versions in order', async () => {
+test('another thread sees only complete, ordered versions while the memtable is written', async () => {
   const memtable = new Memtable({ sizeBytes: 8 * MIB });
   const stop = new SharedArrayBuffer(4);
   const worker = new Worker(READER_SOURCE, {

@@ -10,7 +10,7 @@ const memtable = (defersOrder: boolean) => new Memtable({ sizeBytes: 1 << 20, bu
 const put = (to: Memtable, key: Uint8Array, revision: number, value = key) =>
   to.put(key, value, revision, 1, 1, 0, 0, 0n, 0);
 
-test('every ordered read sees all earlier puts', () => {
+test('includes all earlier puts in every ordered read of the memtable', () => {
   const [deferred, eager] = [memtable(true), memtable(false)];
   const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 7 });
   const page = {
@@ -51,7 +51,7 @@ test('every ordered read sees all earlier puts', () => {
   );
 });
 
-test('more keys than one batch holds come out in order', () => {
+test('returns memtable keys in order when they exceed one batch', () => {
   const table = memtable(true);
   const keys = Array.from({ length: 30_000 }, (_, i) => `k${(i * 7919) % 30_000}`);
   for (const [i, key] of keys.entries()) put(table, Buffer.from(key), i + 1);
@@ -61,7 +61,7 @@ test('more keys than one batch holds come out in order', () => {
   );
 });
 
-test('copies of values of any length and alignment are aligned, and outlive the memtable', () => {
+test('returns aligned copies of values that stay valid after the memtable is released', () => {
   const table = memtable(true);
   const source = Uint8Array.from({ length: 100_000 }, (_, i) => i % 251);
   const values = [0, 1, 100, 2048, 2049, 32_768, 32_769, 99_000].map((length, i) =>

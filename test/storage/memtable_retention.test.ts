@@ -47,7 +47,7 @@ async function settledTreeShare(keys: number, retainsFlushed: boolean): Promise<
   return share;
 }
 
-test('spares the tree some reads, and finds the newest versions, when it retains a flushed memtable', async () => {
+test('serves the newest versions with fewer table reads when a flushed memtable is retained', async () => {
   const keys = 1.5 * KEYS_PER_MEMTABLE;
   const [retaining, plain] = [await settledTreeShare(keys, true), await settledTreeShare(keys, false)];
   assert.ok(retaining > 0.3, `${retaining} of the reads reach the tree`);

@@ -18,7 +18,7 @@ function keyOf(i: number): Uint8Array {
   return encoder.encode(`key-${i % KEYS}`);
 }
 
-test('instances with slots of their own do not disturb each other', () => {
+test('keeps readers of one memtable independent when each has its own slot', () => {
   const memtable = new Memtable({ sizeBytes: 1 << 20, readers: 2, build: 'debug' });
   for (let i = 0; i < 20; i++) memtable.put(keyOf(i), encoder.encode(`v${i}`), i + 1, i + 1, 1, 0, 0, 0n, 0);
   const a = new MemtableReads(MemtableMemory.attach(memtable.sharedMemory, 1, 'debug'));
@@ -38,7 +38,7 @@ test('instances with slots of their own do not disturb each other', () => {
   assert.is(first.next().done, true);
 });
 
-test('repeats a search when it traps on a stale memory size, but not when it traps again', () => {
+test('retries a memtable search once when WebAssembly traps on a stale memory size', () => {
   const memtable = new Memtable({ sizeBytes: 1 << 20, readers: 1 });
   memtable.put(keyOf(1), encoder.encode('v'), 1, 1, 1, 0, 0, 0n, 0);
   const memory = MemtableMemory.attach(memtable.sharedMemory, 1);
@@ -56,7 +56,7 @@ test('repeats a search when it traps on a stale memory size, but not when it tra
   assert.throws(() => reads.findAt(keyOf(1), 1), /out of bounds/);
 });
 
-test('reader slots do not count as data: such a memtable takes as much as any', () => {
+test('fits the same amount of data in a memtable with and without reader slots', () => {
   const fill = (memtable: Memtable): number => {
     let i = 0;
     while (!memtable.full)
@@ -115,7 +115,7 @@ try {
 `;
 
 for (const build of ['release', 'debug'] as const) {
-  test(`two threads read beside the writer while the memory grows (${build})`, async () => {
+  test(`two threads read a memtable while a writer grows its memory (${build} build)`, async () => {
     const memtable = new Memtable({ sizeBytes: 256 * 1024, readers: 2, build, hashSeed: 5n });
     const words = new SharedArrayBuffer(8);
     const control = new Int32Array(words);

@@ -27,7 +27,7 @@ async function openEngine(disk = new MemoryDisk()) {
   };
 }
 
-test('the largest key is found in the active memtable, a frozen one, the tree, and after a restart', async () => {
+test('finds the largest key in the active or a frozen memtable, in tables, and after a restart', async () => {
   const { disk, engine, put, revisions } = await openEngine();
   put('m', 1);
   put('b', 2);
@@ -45,7 +45,7 @@ test('the largest key is found in the active memtable, a frozen one, the tree, a
   await reopened.engine.close();
 });
 
-test('keys that a snapshot brings are found, though they are above all earlier ones', async () => {
+test('finds keys from an installed snapshot when they sort after all earlier keys', async () => {
   const [source, target] = [await openEngine(), await openEngine()];
   source.put('z', 5);
   await source.engine.checkpoint(5, 1, NO_STATE);
@@ -60,7 +60,7 @@ test('keys that a snapshot brings are found, though they are above all earlier o
   await Promise.all([source.engine.close(), target.engine.close()]);
 });
 
-test('a key that counts up is not looked for in the tree', async () => {
+test('skips the LSM tree lookup when keys are written in ascending order', async () => {
   const { engine, tree, put, revisions } = await openEngine();
   put('1', 1);
   await engine.checkpoint(1, 1, NO_STATE);
@@ -71,7 +71,7 @@ test('a key that counts up is not looked for in the tree', async () => {
   await engine.close();
 });
 
-test('each key of a batch is read from the tree once, and not remembered beyond its entry', async () => {
+test('reads each key of a batch from the LSM tree once and forgets it after the apply', async () => {
   const { engine, tree, put } = await openEngine();
   const names = ['a', 'b', 'c'];
   for (const name of names) put(name, 1);
@@ -88,7 +88,7 @@ test('each key of a batch is read from the tree once, and not remembered beyond 
   await engine.close();
 });
 
-test('an absent key that passes the filter is searched in the tree once', async () => {
+test('searches the LSM tree only once for an absent key that passes the Bloom filter', async () => {
   const { engine, tree, put } = await openEngine();
   put('z', 1);
   await engine.checkpoint(1, 1, NO_STATE);
@@ -102,7 +102,7 @@ test('an absent key that passes the filter is searched in the tree once', async 
   await engine.close();
 });
 
-test('holds no memory for writes that are refused after their check', async () => {
+test('frees prefetched records when their writes are rejected', async () => {
   const { engine, put } = await openEngine();
   const names = Array.from({ length: 100 }, (_, n) => `key ${n}`);
   for (const name of names) put(name, 1);

@@ -60,7 +60,7 @@ if (childPath !== undefined) await flushUntilKilled(childPath);
 
 const binding = await loadOrSkip();
 if (binding !== undefined) {
-  test('kill -9 at any moment of a flush', async () => {
+  test('recovers RocksDB when the process is killed at any moment of a flush', async () => {
     const root = await mkdtemp(join(tmpdir(), 'kvorum-crash-'));
     const path = join(root, 'tree');
     try {

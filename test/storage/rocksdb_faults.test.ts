@@ -48,7 +48,7 @@ async function withPackage(source: string, run: (path: string) => Promise<void>)
 
 const timers = realPorts().timers;
 
-test('the probe survives a binding that aborts, and says what happened and what to do', async () => {
+test('reports the cause and a remedy when the RocksDB binding aborts during its load check', async () => {
   const source = 'process.stderr.write("terminate called\\n  what():  std::bad_alloc\\n"); process.abort();';
   await withPackage(source, async (packageName) => {
     const error = await failureOf(probeRocksDb({ timers, packageName }));
@@ -59,14 +59,14 @@ test('the probe survives a binding that aborts, and says what happened and what 
   });
 });
 
-test('the probe tells a binding that throws, one that hangs and one that is missing', async () => {
+test('distinguishes a RocksDB binding that throws, one that hangs and one that is missing', async () => {
   await withPackage("throw new Error('no native build was found')", async (packageName) => {
     const error = await failureOf(probeRocksDb({ timers, packageName }));
     assert.match(error.message, 'no native build was found');
   });
   await withPackage('for (;;);', async (packageName) => {
     const error = await failureOf(probeRocksDb({ timers, packageName, limitMs: 300 }));
-    assert.match(error.message, 'no answer within 300 ms');
+    assert.match(error.message, 'timed out after 300 ms');
   });
   const missing = await failureOf(probeRocksDb({ timers, packageName: 'kvorum-no-such-package' }));
   assert.is(missing.code, 'TREE_UNAVAILABLE');
@@ -76,7 +76,7 @@ test('the probe tells a binding that throws, one that hangs and one that is miss
   });
 });
 
-test('a binding that is not what it should be is refused', async () => {
+test('rejects a RocksDB binding that lacks the expected interface', async () => {
   for (const wrong of [undefined, 7, {}, { default: {} }])
     assert.throws(() => levelOpen(wrong), /level-rocksdb/);
   const odd = levelOpen({
@@ -90,7 +90,7 @@ test('a binding that is not what it should be is refused', async () => {
   assert.is((await failureOf(failing('/nowhere', true))).code, 'CORRUPT');
 });
 
-test("RocksDB's complaints become codes", () => {
+test('maps RocksDB errors to error codes', () => {
   const codeOf = (message: string) =>
     rocksDbError(new Error('wrapped', { cause: new Error(message) }), 'x').code;
   assert.is(codeOf('Corruption: block checksum mismatch'), 'CORRUPT');
@@ -115,7 +115,7 @@ const record = fc
   })
   .map((fields): StoredRecord => fields);
 
-test('the order of row keys as bytes is record order, then newest flush first, for any bytes in keys', () => {
+test('sorts RocksDB row keys by record order, then newest flush first, for any key bytes', () => {
   fc.assert(
     fc.property(record, record, fc.nat({ max: 3 }), fc.nat({ max: 3 }), (a, b, flushA, flushB) => {
       const bytes = Math.sign(Buffer.compare(encodeRowKey(a, flushA), encodeRowKey(b, flushB)));
@@ -126,7 +126,7 @@ test('the order of row keys as bytes is record order, then newest flush first, f
   );
 });
 
-test('a record comes back from its row, and a row with one byte changed does not pass', () => {
+test('round-trips a record through a RocksDB row and rejects a row with a changed byte', () => {
   fc.assert(
     fc.property(record, fc.nat(), fc.integer({ min: 1, max: 255 }), (written, place, change) => {
       const key = encodeRowKey(written, 7);
@@ -144,7 +144,7 @@ test('a record comes back from its row, and a row with one byte changed does not
   );
 });
 
-test('row keys and states of another form are called damage', () => {
+test('reports malformed RocksDB row keys and state records as corrupt', () => {
   const row = new Row();
   const key = encodeRowKey(plainRecord('abc', 5, bytes('v')), 1);
   for (const wrong of [
@@ -155,10 +155,10 @@ test('row keys and states of another form are called damage', () => {
   ])
     assert.throws(() => row.parse(wrong), /damaged/);
   row.parse(Buffer.concat([Buffer.from([1, 97, 0, 7]), key.subarray(4)]));
-  assert.throws(() => row.storedKey(), /wrong escape/);
+  assert.throws(() => row.storedKey(), /invalid escape/);
   const huge = Buffer.from(key);
   huge.fill(0xff, key.length - 17, key.length - 9);
-  assert.throws(() => row.parse(huge), /impossible number/);
+  assert.throws(() => row.parse(huge), /row key is out of range/);
   const state = encodeState({ flushId: 3, applied: { index: 4, term: 2, state: bytes('blob') } });
   assert.is(decodeState(state).applied.index, 4);
   for (let i = 0; i < state.length; i++) {
@@ -234,7 +234,7 @@ async function withFake(run: (tree: RocksDbTree, database: FakeDatabase) => Prom
 
 const APPLIED = { index: 1, term: 1, state: bytes('s') };
 
-test('after a write that failed nothing more is written, and what was there can still be read', async () => {
+test('stops writing but still serves reads when a RocksDB write has failed', async () => {
   await withFake(async (tree, database) => {
     await tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), APPLIED);
     database.failWrites = true;
@@ -253,7 +253,7 @@ test('after a write that failed nothing more is written, and what was there can 
   });
 });
 
-test('a failure in the background is told by the next flush', async () => {
+test('reports a RocksDB background error at the next flush', async () => {
   await withFake(async (tree, database) => {
     await tree.flush(runOf([plainRecord('a', 2, bytes('y')), plainRecord('a', 1, bytes('x'))]), APPLIED);
     database.failWrites = true;
@@ -263,7 +263,7 @@ test('a failure in the background is told by the next flush', async () => {
   });
 });
 
-test('a block that cannot be read is damage, and the tree that has one at open does not open', async () => {
+test('reports an unreadable RocksDB block as corrupt and refuses to open with one', async () => {
   await withFake(async (tree, database) => {
     await tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), APPLIED);
     database.failReads = true;

@@ -72,7 +72,7 @@ if (binding !== undefined) {
   });
   conformance.run();
 
-  withPlace('a flush that a crash cut short is neither seen nor left behind', async (place) => {
+  withPlace('hides and removes the data of a RocksDB flush that a crash interrupted', async (place) => {
     const long = new Uint8Array(1000);
     await place.tree.flush(runOf([plainRecord('a', 1, long), plainRecord('b', 2, long)]), stateAt(2));
     // The second flush overwrites a version from the first, which is allowed for internal records. It spans
@@ -111,41 +111,38 @@ if (binding !== undefined) {
     assert.is((await place.tree.get(bytes('a'), NEWEST))?.value.length, 9, 'the newer flush counts');
   });
 
-  withPlace(
-    'keys that begin others and keys of zero bytes keep their order and are told apart',
-    async (place) => {
-      const keys = [
-        [],
-        [0],
-        [0, 0],
-        [0, 0, 1],
-        [0, 1],
-        [0, 255],
-        [1],
-        [1, 0],
-        [1, 0, 0],
-        [1, 1],
-        [255],
-        [255, 0],
-        [255, 255],
-      ];
-      const records = keys.map((key, i) => plainRecord(Uint8Array.from(key), 100 - i, Uint8Array.of(i)));
-      await place.tree.flush(runOf(records), stateAt(1));
-      assert.equal(formatRecords((await place.tree.versions(ALL_VERSIONS)).records), formatRecords(records));
-      for (const record of records)
-        assert.is(formatRecord(await place.tree.get(record.key, NEWEST)), formatRecord(record));
-      const page = await place.tree.scan({
-        ...ALL_LIVE,
-        start: Uint8Array.of(0, 1),
-        end: Uint8Array.of(1, 1),
-      });
-      assert.equal(formatRecords(page.records), formatRecords(records.slice(4, 9)));
-      const none = await place.tree.scan({ ...ALL_LIVE, start: Uint8Array.of(2), end: Uint8Array.of(1) });
-      assert.equal(none, { records: [], more: false });
-    },
-  );
+  withPlace('keeps RocksDB keys in order when they share prefixes or have zero bytes', async (place) => {
+    const keys = [
+      [],
+      [0],
+      [0, 0],
+      [0, 0, 1],
+      [0, 1],
+      [0, 255],
+      [1],
+      [1, 0],
+      [1, 0, 0],
+      [1, 1],
+      [255],
+      [255, 0],
+      [255, 255],
+    ];
+    const records = keys.map((key, i) => plainRecord(Uint8Array.from(key), 100 - i, Uint8Array.of(i)));
+    await place.tree.flush(runOf(records), stateAt(1));
+    assert.equal(formatRecords((await place.tree.versions(ALL_VERSIONS)).records), formatRecords(records));
+    for (const record of records)
+      assert.is(formatRecord(await place.tree.get(record.key, NEWEST)), formatRecord(record));
+    const page = await place.tree.scan({
+      ...ALL_LIVE,
+      start: Uint8Array.of(0, 1),
+      end: Uint8Array.of(1, 1),
+    });
+    assert.equal(formatRecords(page.records), formatRecords(records.slice(4, 9)));
+    const none = await place.tree.scan({ ...ALL_LIVE, start: Uint8Array.of(2), end: Uint8Array.of(1) });
+    assert.equal(none, { records: [], more: false });
+  });
 
-  withPlace('a key with many versions is passed over quickly and found at each revision', async (place) => {
+  withPlace('skips a key with many versions quickly and finds each one in RocksDB', async (place) => {
     const hot = Array.from({ length: 3000 }, (_, i) => plainRecord('hot', 6000 - 2 * i, bytes(`${i}`)));
     await place.tree.flush(runOf([...hot, plainRecord('later', 7, bytes('x'))]), stateAt(1));
     for (const revision of [2, 3, 777, 5999, 6000, NEWEST])
@@ -161,7 +158,7 @@ if (binding !== undefined) {
     }
   });
 
-  withPlace('compaction removes what is superseded, tombstones last, in the background', async (place) => {
+  withPlace('drops superseded versions, then tombstones, in RocksDB compactions', async (place) => {
     const records: StoredRecord[] = [];
     for (let i = 0; i < 600; i++) {
       const key = `k${String(i).padStart(4, '0')}`;
@@ -182,7 +179,7 @@ if (binding !== undefined) {
     assert.ok(place.tree.stats().sizeBytes > 0);
   });
 
-  withPlace('an install ends neither a snapshot nor a read of what was there before', async (place) => {
+  withPlace('keeps running RocksDB reads valid when a snapshot is installed', async (place) => {
     const before = Array.from({ length: 500 }, (_, i) =>
       plainRecord(`k${1000 + i}`, i + 1, new Uint8Array(100)),
     );
@@ -208,7 +205,7 @@ if (binding !== undefined) {
     assert.equal((await disk.list(place.path)).sort(), ['CURRENT', 'rocksdb-2']);
   });
 
-  withPlace('what a crash during an install left over is removed at open', async (place) => {
+  withPlace('removes the leftovers of a crashed installation when RocksDB opens', async (place) => {
     await place.tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), stateAt(1));
     await place.tree.close();
     await mkdir(`${place.path}/rocksdb-2`);
@@ -223,7 +220,7 @@ if (binding !== undefined) {
     assert.is(await readFile(`${place.path}/CURRENT`, 'latin1'), 'rocksdb-2\n');
   });
 
-  withPlace('a CURRENT that is missing, damaged or names nothing refuses to open', async (place) => {
+  withPlace('refuses to open RocksDB when CURRENT is missing, corrupt or dangling', async (place) => {
     await place.tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), stateAt(1));
     await place.tree.close();
     const open = () => codeOf(place.open());
@@ -242,11 +239,11 @@ if (binding !== undefined) {
     assert.is(await open(), 'CORRUPT', 'a database that lost its own CURRENT is not created anew');
   });
 
-  withPlace('a second open of the same directory is refused', async (place) => {
+  withPlace('refuses to open the same RocksDB directory twice', async (place) => {
     assert.is(await codeOf(place.open()), 'LOCKED');
   });
 
-  withPlace('a closed tree and one without a flush say so', async (place) => {
+  withPlace('fails with CLOSED after closing RocksDB, and NOT_FOUND before any flush', async (place) => {
     assert.is(await codeOf(place.tree.snapshot()), 'NOT_FOUND');
     await place.tree.flush(runOf([plainRecord('a', 1, bytes('x'))]), stateAt(1));
     const snapshot = await place.tree.snapshot();
@@ -259,7 +256,7 @@ if (binding !== undefined) {
     assert.is(await codeOf(place.tree.flush(runOf([]), stateAt(2))), 'CLOSED');
   });
 
-  withPlace('the filter grows with the keys and stays right after a reopen', async (place) => {
+  withPlace('grows the RocksDB key filter and keeps it correct after a reopen', async (place) => {
     const records = Array.from({ length: 4000 }, (_, i) =>
       plainRecord(`key ${10_000 + i}`, i + 1, new Uint8Array(10)),
     );

@@ -39,7 +39,7 @@ async function runWithErrors(errors: readonly Error[], lasts = false): Promise<O
   return { result, calls, waitedMs, warnings };
 }
 
-test('a shortage passes, and is told once', async () => {
+test('retries and warns once when file descriptors or memory run out briefly', async () => {
   const { result, calls, warnings } = await runWithErrors(
     ['EMFILE', 'ENFILE', 'ENOMEM', 'EAGAIN'].map((code) => systemError(code)),
   );
@@ -49,14 +49,14 @@ test('a shortage passes, and is told once', async () => {
   assert.match(warnings[0]!, 'EMFILE: open');
 });
 
-test('a shortage that lasts is given up after a minute, with what the system said', async () => {
+test('fails with the system error when a resource shortage lasts for a minute', async () => {
   const error = systemError('EMFILE');
   const { result, waitedMs } = await runWithErrors([error], true);
   assert.is(result, error);
   assert.ok(waitedMs >= 60_000 && waitedMs < 62_000, `${waitedMs} ms`);
 });
 
-test('a failed sync is never tried again, nor is what no wait can mend', async () => {
+test('never retries a failed fsync or another permanent error', async () => {
   for (const error of [
     systemError('ENOMEM', 'fsync'),
     systemError('EAGAIN', 'fdatasync'),

@@ -45,7 +45,7 @@ function randomRecords(count: number, maxValueBytes: number): StoredRecord[] {
   return [...model.records];
 }
 
-test('any record survives packing, and cutting the bytes short anywhere is noticed', () => {
+test('round-trips any snapshot record and detects truncation at any offset', () => {
   const revision = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
   const anyRecord = fc.record({
     key: fc.uint8Array({ minLength: 1, maxLength: 300 }),
@@ -76,20 +76,20 @@ test('any record survives packing, and cutting the bytes short anywhere is notic
   );
 });
 
-test('a record that breaks every limit is refused by the encoder and by the decoder', () => {
+test('rejects a snapshot record that exceeds the limits, on both encoding and decoding', () => {
   const huge = plainRecord(new Uint8Array(70_000), 1, new Uint8Array(0));
-  assert.throws(() => encodeRecord(new Uint8Array(100_000), 0, huge), /larger than any limit/);
+  assert.throws(() => encodeRecord(new Uint8Array(100_000), 0, huge), /key or value too large/);
   assert.throws(() =>
     encodeRecord(new Uint8Array(1_000), 0, { ...plainRecord('a', 1, new Uint8Array(1)), flags: 64 }),
   );
   // Encodes a key length of 2^27.
   const bytes = Uint8Array.of(1, 0x80, 0x80, 0x80, 0x40, 0, 0, 0, 0, 0, 0, 0, 0);
-  assert.throws(() => new RecordReader(bytes).read(0), /longer than allowed/);
+  assert.throws(() => new RecordReader(bytes).read(0), /exceeds the limit/);
   // Encodes a 70-bit revision.
   assert.throws(() => new RecordReader(new Uint8Array(20).fill(0xff)).read(0), /out of range/);
 });
 
-test('what is written comes back, whatever the sizes of pages and values', async () => {
+test('round-trips a snapshot file with any page and value sizes', async () => {
   const cases: [StoredRecord[], number][] = [
     [[], 1],
     [randomRecords(1, 10), 1],
@@ -110,7 +110,7 @@ test('what is written comes back, whatever the sizes of pages and values', async
   }
 });
 
-test('a flipped bit at any offset is found', async () => {
+test('detects a flipped bit at any offset of a snapshot file', async () => {
   const disk = new MemoryDisk();
   const sizeBytes = await writeSnapshot(disk, '/s', APPLIED, pages(randomRecords(60, 60), 20));
   assert.ok(sizeBytes > 2_000 && sizeBytes < 8_000);
@@ -126,7 +126,7 @@ test('a flipped bit at any offset is found', async () => {
   assert.equal(await verifySnapshot(disk, '/s'), []);
 });
 
-test('a file cut off or grown at any place is found', async () => {
+test('detects a snapshot file that was truncated or extended at any offset', async () => {
   const disk = new MemoryDisk();
   const sizeBytes = await writeSnapshot(disk, '/s', APPLIED, pages(randomRecords(30, 60), 20));
   const whole = await disk.readFile('/s');
@@ -141,7 +141,7 @@ test('a file cut off or grown at any place is found', async () => {
   }
 });
 
-test('blocks moved or left out are found although each is whole', async () => {
+test('detects reordered or missing snapshot blocks even when each block is intact', async () => {
   const disk = new MemoryDisk();
   const records = Array.from({ length: 30 }, (_, i) =>
     plainRecord(`\u0001${10 + i}`, i + 1, new Uint8Array(20_000)),
@@ -168,14 +168,14 @@ test('blocks moved or left out are found although each is whole', async () => {
   assert.match((await verifySnapshot(disk, '/missing'))[0]?.problem ?? '', 'footer says');
 });
 
-test('a file of another kind or version is refused', async () => {
+test('rejects a snapshot file of another type or version', async () => {
   const disk = new MemoryDisk();
   const file = await disk.open('/text', 'create');
   await file.write([new Uint8Array(100).fill(65)], 0);
   assert.match((await verifySnapshot(disk, '/text'))[0]?.problem ?? '', 'not a snapshot');
   await writeSnapshot(disk, '/s', APPLIED, pages([], 1));
   disk.damage('/s', 8, 3);
-  assert.match((await verifySnapshot(disk, '/s'))[0]?.problem ?? '', 'version 2 is unknown');
+  assert.match((await verifySnapshot(disk, '/s'))[0]?.problem ?? '', 'unsupported format version 2');
   const later = encodeHeader(APPLIED);
   const view = new DataView(later.buffer);
   view.setUint16(8, 2, true);
@@ -190,7 +190,7 @@ test('a file of another kind or version is refused', async () => {
   );
 });
 
-test('the writer refuses records out of order, and leaves no half file behind', async () => {
+test('rejects unordered records and leaves no partial snapshot file', async () => {
   const disk = new MemoryDisk();
   const records = randomRecords(20, 10);
   for (const wrong of [[...records].sort((a, b) => compareRecords(b, a)), [records[0]!, records[0]!]]) {

@@ -70,7 +70,7 @@ async function sourceAt(
   return { key: { index, term, sizeBytes }, bytes };
 }
 
-test('a snapshot is made, survives a restart, and is not made twice', async () => {
+test('creates a snapshot once and keeps it across a restart', async () => {
   const disk = new MemoryDisk();
   const store = await open(disk);
   assert.is(store.latest(), undefined);
@@ -90,7 +90,7 @@ test('a snapshot is made, survives a restart, and is not made twice', async () =
   await again.close();
 });
 
-test('an older snapshot stays while it is being read, and no longer; several quick ones stay bounded', async () => {
+test('keeps an older snapshot only while it is being read, and bounds the number kept', async () => {
   const disk = new MemoryDisk();
   const store = await open(disk);
   await store.create(viewAt(1));
@@ -112,7 +112,7 @@ test('an older snapshot stays while it is being read, and no longer; several qui
   await again.close();
 });
 
-test('chunks out of order, doubled or too large change nothing; the wanted offset tells the sender where to go on', async () => {
+test('ignores unordered, duplicate or oversized snapshot chunks and returns the next offset', async () => {
   const { key, bytes } = await sourceAt(8);
   const disk = new MemoryDisk();
   const store = await open(disk);
@@ -120,7 +120,7 @@ test('chunks out of order, doubled or too large change nothing; the wanted offse
   assert.is(store.receive(key, 0, bytes.subarray(0, 100)), 100);
   assert.is(store.receive(key, 0, bytes.subarray(0, 100)), 100);
   assert.is(store.receive(key, 300, bytes.subarray(300, 400)), 100);
-  assert.throws(() => store.receive(key, key.sizeBytes - 1, new Uint8Array(2)), /outside its snapshot/);
+  assert.throws(() => store.receive(key, key.sizeBytes - 1, new Uint8Array(2)), /outside the snapshot/);
   assert.is(await codeOrMessageOf(store.finishIncoming()), 'INVALID_ARGUMENT');
   send(store, key, bytes);
   const file = await store.finishIncoming();
@@ -134,7 +134,7 @@ test('chunks out of order, doubled or too large change nothing; the wanted offse
   assert.is(await codeOrMessageOf(store.create(viewAt(9))), 'CLOSED');
 });
 
-test('a transfer goes on after a restart, and another snapshot begins anew', async () => {
+test('resumes a snapshot transfer after a restart, and starts over for another snapshot', async () => {
   const { key, bytes } = await sourceAt(8);
   const disk = new MemoryDisk();
   const store = await open(disk);
@@ -150,7 +150,7 @@ test('a transfer goes on after a restart, and another snapshot begins anew', asy
   await again.close();
 });
 
-test('a damaged transfer is noticed, thrown away, and can be sent again', async () => {
+test('discards a corrupt snapshot transfer and accepts it when it is sent again', async () => {
   const { key, bytes } = await sourceAt(8);
   const store = await open(new MemoryDisk());
   const wrong = Uint8Array.from(bytes);
@@ -164,7 +164,7 @@ test('a damaged transfer is noticed, thrown away, and can be sent again', async 
   await store.close();
 });
 
-test('a full disk refuses a chunk or a snapshot for now', async () => {
+test('rejects a snapshot or a chunk temporarily when the disk is full', async () => {
   const { key, bytes } = await sourceAt(8);
   const disk = new MemoryDisk({ capacityBytes: 5_000 });
   const store = await open(disk);
@@ -182,7 +182,7 @@ test('a full disk refuses a chunk or a snapshot for now', async () => {
   await store.close();
 });
 
-test('more than a bounded number of bytes never waits for a slow disk', async () => {
+test('bounds the buffered snapshot bytes when the disk is slow', async () => {
   let letGo = (): void => {};
   const slow = new Promise<void>((resolve) => {
     letGo = resolve;
@@ -198,7 +198,7 @@ test('more than a bounded number of bytes never waits for a slow disk', async ()
   await store.close();
 });
 
-test('a crash at any disk operation leaves a store that opens with a whole snapshot, the old or the new', async () => {
+test('keeps the complete old or new snapshot after a crash at any disk operation', async () => {
   const { key, bytes } = await sourceAt(8);
   for (const rule of LOSS_RULES) {
     for (let operation = 1; ; operation++) {
@@ -241,7 +241,7 @@ test('a crash at any disk operation leaves a store that opens with a whole snaps
   }
 });
 
-test('a finished snapshot that is damaged is sent once, and thrown away when it is asked for again', async () => {
+test('discards a corrupt snapshot when it is requested a second time', async () => {
   const disk = new MemoryDisk();
   const store = await open(disk);
   const reasons: unknown[] = [];
@@ -269,7 +269,7 @@ test('a finished snapshot that is damaged is sent once, and thrown away when it 
   await store.close();
 });
 
-test('a snapshot goes when its last reader has it, unless other nodes read it too', async () => {
+test('deletes a snapshot when its last reader has finished', async () => {
   const disk = new MemoryDisk();
   const store = await open(disk);
   const names = (): Promise<string[]> => disk.list('/snapshots');
@@ -294,7 +294,7 @@ test('a snapshot goes when its last reader has it, unless other nodes read it to
   await store.close();
 });
 
-test('a snapshot that nobody reads any more goes, sooner while room is short, also where a reader never began', async () => {
+test('deletes a snapshot whose readers are idle, and sooner when disk space is low', async () => {
   for (const [isShort, rounds] of [
     [false, 130],
     [true, 25],
@@ -318,7 +318,7 @@ test('a snapshot that nobody reads any more goes, sooner while room is short, al
   }
 });
 
-test('a damaged snapshot keeps no store from opening, one of a later release is left alone', async () => {
+test('opens despite a corrupt snapshot, and leaves a snapshot of a later release alone', async () => {
   const disk = new MemoryDisk();
   let store = await open(disk);
   const { path } = await store.create(viewAt(5));

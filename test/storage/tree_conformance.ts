@@ -147,14 +147,14 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     });
   };
 
-  withTree('an empty tree answers nothing, durably nothing', async ({ tree }) => {
+  withTree('returns no records and no durable state when the LSM tree is empty', async ({ tree }) => {
     assert.is(tree.durable, undefined);
     assert.is(await tree.get(bytes('a'), NEWEST), undefined);
     assert.equal(await tree.scan(randomScan(seeded(1), 1, 2)), { records: [], more: false });
     assert.equal(await allVersions(tree), []);
   });
 
-  withTree('every field of a record comes back as it was written', async ({ tree }) => {
+  withTree('round-trips every field of a record through the LSM tree', async ({ tree }) => {
     const records = [
       {
         ...plainRecord('a', 5, bytes('x')),
@@ -173,7 +173,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     assert.equal(formatRecords(await allVersions(tree)), formatRecords(records));
   });
 
-  withTree('flushes, reads and pages agree with a plain model at every revision', async ({ tree }) => {
+  withTree('matches a model in reads and scan pages at every revision across flushes', async ({ tree }) => {
     const random = seeded(42);
     const model = new RecordModel();
     for (let index = 1; index <= 12; index++) {
@@ -197,7 +197,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
   });
 
   withTree(
-    'compaction keeps what is readable at or above its revision and brings nothing back',
+    'keeps all data readable from the compaction revision on and resurrects no deleted key',
     async ({ tree }) => {
       const random = seeded(7);
       const model = new RecordModel();
@@ -217,29 +217,26 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     },
   );
 
-  withTree(
-    'a snapshot shows the moment it was taken, whatever is flushed and compacted meanwhile',
-    async ({ tree }) => {
-      const random = seeded(3);
-      const model = new RecordModel();
-      await tree.flush(runOf(addRandomWrites(model, random, 400)), stateAt(1));
-      await tree.flush(runOf(addRandomWrites(model, random, 300)), stateAt(2));
-      const then = new RecordModel();
-      for (const record of [...model.records].sort((a, b) => a.modRevision - b.modRevision)) then.add(record);
-      const snapshot = await tree.snapshot();
-      assert.equal(snapshot.applied, stateAt(2));
-      const first = (await snapshot.next(500)).map(copyRecord);
-      for (let index = 3; index < 12; index++) {
-        await tree.flush(runOf(addRandomWrites(model, random, 200)), stateAt(index));
-        tree.compact(model.revision - 10);
-      }
-      assertValidRecords([...first, ...(await snapshotRecords(snapshot, 700))], then, 0, 'snapshot');
-      snapshot.release();
-    },
-  );
+  withTree("keeps a snapshot's view unchanged during later flushes and compactions", async ({ tree }) => {
+    const random = seeded(3);
+    const model = new RecordModel();
+    await tree.flush(runOf(addRandomWrites(model, random, 400)), stateAt(1));
+    await tree.flush(runOf(addRandomWrites(model, random, 300)), stateAt(2));
+    const then = new RecordModel();
+    for (const record of [...model.records].sort((a, b) => a.modRevision - b.modRevision)) then.add(record);
+    const snapshot = await tree.snapshot();
+    assert.equal(snapshot.applied, stateAt(2));
+    const first = (await snapshot.next(500)).map(copyRecord);
+    for (let index = 3; index < 12; index++) {
+      await tree.flush(runOf(addRandomWrites(model, random, 200)), stateAt(index));
+      tree.compact(model.revision - 10);
+    }
+    assertValidRecords([...first, ...(await snapshotRecords(snapshot, 700))], then, 0, 'snapshot');
+    snapshot.release();
+  });
 
   withTree(
-    'an install replaces everything; one whose stream fails changes nothing',
+    'replaces all data on a snapshot installation, and changes nothing when its stream fails',
     async ({ tree, reopen }) => {
       const random = seeded(9);
       const model = new RecordModel();
@@ -267,7 +264,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     },
   );
 
-  withTree('a reopened tree holds exactly what `durable` says', async ({ tree, reopen }) => {
+  withTree('reopens the LSM tree with exactly the state reported as durable', async ({ tree, reopen }) => {
     const random = seeded(11);
     const model = new RecordModel();
     await tree.flush(runOf(addRandomWrites(model, random, 600)), stateAt(5));
@@ -287,7 +284,7 @@ export function treeConformance(test: Test, create: () => Promise<TreeFixture>):
     assert.equal(again.durable, stateAt(7), 'a flush of nothing moves the applied state all the same');
   });
 
-  withTree('the statistics follow the content', async ({ tree }) => {
+  withTree('reports a plausible record count and size after a flush', async ({ tree }) => {
     const random = seeded(13);
     await tree.flush(runOf(addRandomWrites(new RecordModel(), random, 300)), stateAt(1));
     const { recordCount, sizeBytes } = tree.stats();

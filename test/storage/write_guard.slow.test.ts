@@ -62,7 +62,7 @@ test('stops serving reads when the directory of an idle store is moved', async (
   await store.close();
 });
 
-test('lets the holder write to a file that it has removed itself', async () => {
+test("allows a write to a file that the directory's owner has itself removed", async () => {
   const [disk, path] = [new NodeDisk(), temporaryDirectory()];
   const lock = await disk.lock(path, true);
   const file = await disk.open(`${path}/part`, 'create');
@@ -72,14 +72,14 @@ test('lets the holder write to a file that it has removed itself', async () => {
   await lock.release();
 });
 
-test('closes quietly when the program has removed the directory', async () => {
+test('closes the store without an error when the application has removed its directory', async () => {
   const [store, path] = await runningStore();
   fs.rmSync(path, { recursive: true });
   assert.is(await codeOf(store.close()), 'fine');
   assert.not(fs.existsSync(path));
 });
 
-test('creates LOCK again and continues when only LOCK is removed', async () => {
+test('recreates the LOCK file and continues when only that file is removed', async () => {
   if (!hasFlock) return skip('needs flock: install util-linux');
   const [store, path] = await runningStore();
   fs.rmSync(`${path}/LOCK`);
@@ -90,7 +90,7 @@ test('creates LOCK again and continues when only LOCK is removed', async () => {
   assert.not(fs.existsSync(`${path}/LOCK`));
 });
 
-test('excludes release 0.2.0 in another container, and stops when that got in without LOCK', async () => {
+test('locks out release 0.2.0 in another container, and stops if a removed LOCK let it in', async () => {
   if (!canUnshare || !hasFlock) return skip('needs namespaces and flock: run it as root on Linux');
   const [store, path] = await runningStore();
   const program = `const { open } = await import(process.argv[1]);
@@ -104,7 +104,7 @@ test('excludes release 0.2.0 in another container, and stops when that got in wi
   await store.put('meanwhile', 'x');
   fs.rmSync(`${path}/LOCK`);
   assert.is(runSecond().status, 0);
-  assert.match((await failureOf(store.put('first', 'x'))).message, 'LOCK was removed');
+  assert.match((await failureOf(store.put('first', 'x'))).message, 'LOCK file was removed');
   await store.close();
   await using again = await open({ path });
   assert.is(await again.count(), 3);

@@ -28,14 +28,14 @@ function write(
   return { bytes, longestMs };
 }
 
-test('without pressure there is no limit', () => {
+test('does not throttle writes when there is no flush or compaction backlog', () => {
   const throttle = new WriteThrottle();
   throttle.update(0, 0);
   assert.not.ok(throttle.limited);
   assert.is(throttle.delayMs(1), 0);
 });
 
-test('the rate follows what drains and falls with the pressure; waits stay short', () => {
+test('throttles writes to the flush rate, lower as the backlog grows, in short waits', () => {
   let before = Number.POSITIVE_INFINITY;
   for (const pressure of [0.1, 0.5, 0.9, 1]) {
     const throttle = new WriteThrottle();
@@ -49,7 +49,7 @@ test('the rate follows what drains and falls with the pressure; waits stay short
   }
 });
 
-test('a large write is let in and paid for afterwards, in waits of bounded length', () => {
+test('admits a large write at once and throttles later writes in bounded waits', () => {
   const throttle = new WriteThrottle();
   throttle.update(0.5, 0);
   assert.is(throttle.delayMs(0), 0);
@@ -59,7 +59,7 @@ test('a large write is let in and paid for afterwards, in waits of bounded lengt
   assert.is(throttle.delayMs(5_000), 0);
 });
 
-test('what was written without asking is paid for within about a second, however much it was', () => {
+test('limits the throttling caused by any amount of unthrottled writes to about a second', () => {
   const throttle = new WriteThrottle();
   for (let i = 0; i < 50; i++) throttle.recordFlush(1_000_000, 1000);
   throttle.update(1, 0);
@@ -69,7 +69,7 @@ test('what was written without asking is paid for within about a second, however
   assert.is(throttle.delayMs(1_001), 0);
 });
 
-test('an end of the pressure ends the waiting at once', () => {
+test('stops throttling writes as soon as the backlog is gone', () => {
   const throttle = new WriteThrottle();
   throttle.update(1, 0);
   throttle.spend(10_000_000);
@@ -78,7 +78,7 @@ test('an end of the pressure ends the waiting at once', () => {
   assert.is(throttle.delayMs(2), 0);
 });
 
-test('one memtable being flushed while the next fills is no pressure; it then grows without a jump', () => {
+test('starts to throttle writes, gradually, only when more than one memtable awaits a flush', () => {
   assert.is(memtablePressure(0, 1, 3), 0);
   assert.is(memtablePressure(1, 0.5, 3), 0);
   let last = 0;

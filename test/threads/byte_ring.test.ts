@@ -14,7 +14,7 @@ function ring(sizeBytes: number): ByteRing {
   );
 }
 
-test('frames come out as they went in, or are refused for want of room', () => {
+test('passes frames through the ring buffer unchanged and rejects them when it is full', () => {
   const step = fc.oneof(
     fc.record({ push: fc.constant(true), bytes: fc.uint8Array({ maxLength: 300 }) }),
     fc.record({ push: fc.constant(false), bytes: fc.constant(new Uint8Array(0)) }),
@@ -47,7 +47,7 @@ test('frames come out as they went in, or are refused for want of room', () => {
   );
 });
 
-test('frames that were read keep their space until they are released together', () => {
+test('keeps the ring buffer space of read frames until they are released together', () => {
   const subject = ring(256);
   for (let round = 0; round < 10; round++) {
     const payloads: Uint8Array[] = [];
@@ -65,7 +65,7 @@ test('frames that were read keep their space until they are released together', 
   }
 });
 
-test('the counters go round', () => {
+test('keeps the ring buffer working when its counters wrap around', () => {
   const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 256);
   const words = new Int32Array(buffer);
   words[0] = -64;
@@ -80,7 +80,7 @@ test('the counters go round', () => {
   }
 });
 
-test('a payload up to the promised size fits an empty ring wherever its end is; a damaged length is noticed', () => {
+test('fits a maximum payload at any position of an empty ring buffer and detects a bad length', () => {
   const subject = ring(512);
   const largest = new Uint8Array(subject.maxPayloadBytes);
   for (let i = 0; i < 30; i++) {
@@ -96,7 +96,7 @@ test('a payload up to the promised size fits an empty ring wherever its end is; 
   const damaged = new ByteRing(buffer, 0, RING_COUNTERS_BYTES, 64);
   damaged.push(1, 1, new Uint8Array(4));
   new Int32Array(buffer)[RING_COUNTERS_BYTES / 4] = 1000;
-  assert.throws(() => damaged.next(), /a frame of 1000 bytes/);
+  assert.throws(() => damaged.next(), /frame of 1000 bytes at offset/);
 });
 
 const PRODUCER_SOURCE = `
@@ -109,7 +109,7 @@ for (let i = 0; i < workerData.frames; ) {
 }
 `;
 
-test('one thread puts in while another takes out', async () => {
+test('passes frames through the ring buffer while two threads write and read concurrently', async () => {
   const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 4096);
   const frames = 20_000;
   const module = new URL('../../src/api/threads/byte_ring.js', import.meta.url).href;

@@ -59,7 +59,7 @@ function createFixture(service: Partial<LocalService> = {}): Fixture {
   };
 }
 
-test('a request that nobody answers times out; a write says that it may have been applied', () => {
+test('times out an unanswered cross-thread request and flags a write as possibly applied', () => {
   const { client, end } = createFixture();
   const write = failureOfSync(() => client.callSync(REQUEST.WRITE, new Uint8Array(5), decodeResult, 20));
   assert.is(write.code, 'TIMEOUT');
@@ -70,7 +70,7 @@ test('a request that nobody answers times out; a write says that it may have bee
   end();
 });
 
-test('an answer that comes after the time-out is dropped', async () => {
+test('drops a cross-thread reply that arrives after the timeout', async () => {
   const { client, server, state, end } = createFixture({
     write: async () => ({ type: 'put', revision: 9 }) as CommandResult,
   });
@@ -86,7 +86,7 @@ test('an answer that comes after the time-out is dropped', async () => {
   end();
 });
 
-test('consecutive writes reach the store together, and a read between them keeps its place', async () => {
+test("batches a worker thread's consecutive writes and keeps a read between them in order", async () => {
   const seen: (number[] | 'get')[] = [];
   const together: number[] = [];
   const { client, server, end } = createFixture({
@@ -120,7 +120,7 @@ test('consecutive writes reach the store together, and a read between them keeps
   end();
 });
 
-test('what waits is bounded; the end of the store settles all of it', async () => {
+test('bounds pending cross-thread requests and settles them all when the store closes', async () => {
   const { client, state, end } = createFixture();
   const piece = new Uint8Array(100_000);
   const waiting: Promise<KvError>[] = [];
@@ -144,7 +144,7 @@ test('what waits is bounded; the end of the store settles all of it', async () =
   end();
 });
 
-test('what waited for room goes on in its order when there is some, large ones too', async () => {
+test('sends queued cross-thread requests in order, large ones too, when buffer space frees up', async () => {
   const seen: number[] = [];
   const { client, server, end } = createFixture({
     write: async (command) => {
@@ -176,7 +176,7 @@ test('what waited for room goes on in its order when there is some, large ones t
   end();
 });
 
-test('failures come over with code and details; unknown kinds and malformed bytes are refused', async () => {
+test('passes error codes and details across threads and rejects unknown or malformed requests', async () => {
   const { client, server, end } = createFixture();
   const kinds: [number, Uint8Array][] = [
     [REQUEST.WRITE, new Uint8Array(3)],
@@ -198,7 +198,7 @@ test('failures come over with code and details; unknown kinds and malformed byte
   end();
 });
 
-test('a reply that is not what was asked for fails the request', async () => {
+test('fails a cross-thread request when the reply has the wrong type', async () => {
   const { client, server, end } = createFixture({
     write: async () => ({ type: 'put', revision: 9 }) as CommandResult,
   });
@@ -221,7 +221,7 @@ test('a reply that is not what was asked for fails the request', async () => {
   assert.is(server.drain(), 0, 'it ended');
   client.close();
   assert.is((await failureOf(after)).code, 'CLOSED');
-  assert.throws(() => new Mailbox(new SharedArrayBuffer(8)), /a mailbox of 8 bytes/);
+  assert.throws(() => new Mailbox(new SharedArrayBuffer(8)), /invalid mailbox size: 8 bytes/);
   end();
 });
 

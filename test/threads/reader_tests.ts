@@ -58,7 +58,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     tree = kind;
   });
 
-  test('calls of a reader, and of a store with readers, end with their signal', () =>
+  test('aborts the calls of a reader thread, and of its store, when their signal fires', () =>
     withStore(async (store) => {
       const { revision } = await store.put('a', 'one');
       const result = await store.readers[0]!.run<{ readonly before: string[]; readonly during: string }>(
@@ -79,7 +79,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       assert.is(await codeOrMessageOf(store.getMany(['a'], { signal: AbortSignal.abort() })), 'CANCELLED');
     }));
 
-  test('a reader sees what was written before, and what it writes itself', () =>
+  test('shows a reader thread all earlier writes and its own writes', () =>
     withStore(async (store) => {
       await store.put('a', 'one');
       const { revision } = await store.put('b', 'two', { ttlMs: 1_000_000 });
@@ -122,7 +122,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       assert.equal(await store.get('c'), encoder.encode('4'));
     }));
 
-  test('what is in the tree by now is read over the store, values of any size, at any revision that is kept', () =>
+  test('serves flushed values of any size to a reader thread at any retained revision', () =>
     withStore(
       async (store) => {
         const large = new Uint8Array(700_000).fill(7);
@@ -156,7 +156,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       { storage: { memtableSizeBytes: 1024 * 1024 } },
     ));
 
-  test('scans show one revision, both ways, in pages; limits and ranges hold', () =>
+  test('scans in a reader thread at one revision, in both directions, within limits and ranges', () =>
     withStore(async (store) => {
       for (let i = 0; i < 1200; i++) await store.put(`k${String(i).padStart(5, '0')}`, `v${i}`);
       const result = await store.readers[0]!.run<Record<string, unknown>>(
@@ -191,7 +191,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       });
     }));
 
-  test('bad keys, values and revisions are refused with their codes', () =>
+  test('rejects invalid keys, values and revisions in a reader thread with their error codes', () =>
     withStore(
       async (store) => {
         for (let i = 0; i < 5; i++) await store.put('a', `${i}`);
@@ -230,7 +230,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       { limits: { maxKeyBytes: 100, maxValueBytes: 1000 } },
     ));
 
-  test('what the code throws comes back; a module that is none, or has no function, says so', () =>
+  test('propagates errors thrown in a reader thread and reports an invalid reader module', () =>
     withStore(async (store) => {
       const [thread] = store.readers;
       const error = await thread!.run(readerModule(`throw new RangeError('mine');`)).then(
@@ -256,7 +256,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       assert.is(await thread!.run(readerModule('return args + 1;'), 41), 42);
     }));
 
-  test('a thread that ends in the middle of its work fails its runs, frees its place, and is replaced', () =>
+  test('fails the tasks of a reader thread that exits, frees its slot and replaces it', () =>
     withStore(async (store) => {
       await store.put('a', '1');
       const [thread] = store.readers;
@@ -285,7 +285,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       );
     }));
 
-  test("the caller's own worker takes a reader by its handle; the place is free when it ends or closes", () =>
+  test("attaches a user's worker as a reader by handle and frees the slot on exit or close", () =>
     withStore(async (store) => {
       await store.put('a', '1');
       const [thread] = store.readers;
@@ -333,11 +333,11 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
         await worker.terminate();
       }
       const here = thread!.handle();
-      assert.throws(() => attachReader(here), /another thread/);
+      assert.throws(() => attachReader(here), /cannot run in the thread that opened the store/);
       here.port.close();
     }));
 
-  test('the close of the store reaches readers that run, wait, or come late', async () => {
+  test('notifies running, waiting and late reader threads when the store closes', async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-readers-'));
     const store = await open({ path, readers: 3, config: { storage: { durability: 'os', tree } } });
     await store.put('a', '1');
@@ -355,7 +355,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     rmSync(path, { recursive: true, force: true });
   });
 
-  test('a reopened store shows its readers everything from the start', async () => {
+  test('shows reader threads all existing data right after the store is reopened', async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-readers-'));
     const config = { storage: { durability: 'os', tree, memtableSizeBytes: 1024 * 1024 } } as const;
     let store = await open({ path, config });
@@ -372,7 +372,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
     rmSync(path, { recursive: true, force: true });
   });
 
-  test('a wake-up that a read takes out of the port is not lost', () =>
+  test("does not lose a reader thread's wake-up message when a read drains the message port", () =>
     withStore(
       async (store) => {
         const word = new Int32Array(new SharedArrayBuffer(4));
@@ -394,7 +394,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       { storage: { memtableSizeBytes: 1024 * 1024 } },
     ));
 
-  test('getMany gives what many gets would, with threads and without', () =>
+  test('getMany returns the same as separate gets, with and without reader threads', () =>
     withStore(async (store) => {
       const keys: (string | Uint8Array)[] = [];
       for (let i = 0; i < 300; i++) {
@@ -411,7 +411,7 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       assert.is(await codeOrMessageOf(store.getMany(['a', ''])), 'INVALID_ARGUMENT');
     }));
 
-  test('an impossible number of readers is refused, and the directory is free again', async () => {
+  test('rejects an invalid number of reader threads and releases the data directory', async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-readers-'));
     assert.is(await codeOrMessageOf(open({ path, readers: 61 })), 'CONFIG_INVALID');
     assert.is(await codeOrMessageOf(open({ path, readers: -1 })), 'CONFIG_INVALID');

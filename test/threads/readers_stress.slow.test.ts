@@ -11,7 +11,7 @@ import { stress } from './stress.ts';
 const MIB = 1024 * 1024;
 const seconds = timeBudgetMs(60_000, 'KVORUM_STRESS_MS') / 1_000;
 
-test(`every read of four threads is one that was right at the time (${seconds} s)`, async () => {
+test(`four reader threads read only values that were current at the time (${seconds} s)`, async () => {
   const report = await stress({
     seconds,
     minGets: 200,

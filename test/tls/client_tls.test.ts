@@ -14,7 +14,7 @@ import { test } from '../suite.ts';
 const modeOf = (tls: ConfigInput['tls']) => clientTlsMode(parseConfig({ tls }).tls);
 const files = { certFile: 'a', keyFile: 'b' };
 
-test('a certificate makes TLS required, and authorities make certificates of clients required', () => {
+test('a certificate setting makes TLS required, and a CA setting requires client certificates', () => {
   assert.equal(modeOf({}), { mode: 'off', clientCertificates: 'no' });
   assert.equal(modeOf(files), { mode: 'require', clientCertificates: 'no' });
   assert.equal(modeOf({ ...files, mode: 'both' }), { mode: 'both', clientCertificates: 'no' });
@@ -24,7 +24,7 @@ test('a certificate makes TLS required, and authorities make certificates of cli
   assert.is(modeOf({ ...withAuthorities, mode: 'off' }).mode, 'off');
 });
 
-test('settings that protect less than they seem to are refused', async () => {
+test('rejects TLS settings that are less secure than they appear', async () => {
   const wrong: [ConfigInput['tls'], RegExp][] = [
     [{ mode: 'require' }, /tls\.mode is require, which needs tls\.certFile/],
     [{ trustedCaFile: 'c' }, /over TLS only/],
@@ -39,7 +39,7 @@ test('settings that protect less than they seem to are refused', async () => {
   }
 });
 
-test('true and false mean yes and no', () => {
+test('accepts true and false for the yes/no TLS settings', () => {
   const { config } = effectiveSettings([
     { settings: { door: { insecure: true }, tls: { clientCertAuth: false } }, locationOf: () => 'a file' },
     environmentSettings({ KVORUM_TLS_CLIENT_CERT_AUTH: 'true' }),
@@ -48,7 +48,7 @@ test('true and false mean yes and no', () => {
   assert.is(config.tls.clientCertAuth, 'yes');
 });
 
-test('one line warns of ports that other machines reach without TLS', () => {
+test('logs one warning about ports that other machines can reach without TLS', () => {
   const warned = (input: ConfigInput, clientListen = '0.0.0.0:1', peerListen = '10.0.0.1:2'): string[] => {
     const logger = new RecordedLogger();
     warnOfInsecurePorts(parseConfig(input), { clientListen, peerListen }, logger);

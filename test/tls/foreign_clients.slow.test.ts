@@ -40,7 +40,7 @@ if (binaries !== undefined) {
       ['--cacert', ca.certificate, '--cert', one.certificate, '--key', one.key],
     );
 
-  test('etcdctl reads and writes with a certificate, on both ports', async () => {
+  test('etcdctl reads and writes with a client certificate on the etcd and client ports', async () => {
     for (const address of [node.tcp, node.etcd]) {
       assert.equal(await as(client, address).lines(['put', 'a', address]), ['OK']);
       assert.equal(await as(client, address).lines(['get', 'a']), ['a', address]);
@@ -50,7 +50,7 @@ if (binaries !== undefined) {
     assert.match((await as(client).lines(['endpoint', 'status', '--cluster']))[0]!, `https://${node.tcp}`);
   });
 
-  test('its common name is the user of etcdctl', async () => {
+  test("authenticates etcdctl as the user in its certificate's common name", async () => {
     const root = as(certificates.issue('root', {}));
     for (const words of [
       'user add root:secret',
@@ -65,7 +65,7 @@ if (binaries !== undefined) {
     await root.lines(['auth', 'disable']);
   });
 
-  test('a watch of etcdctl goes on when certificates are replaced', async () => {
+  test('an etcdctl watch continues when certificates are rotated', async () => {
     const watch = as(client).runInBackground(['watch', 'w', '--prefix']);
     await eventually('the watch has begun', async () => {
       await as(client).lines(['put', 'w0', 'first']);
@@ -88,7 +88,7 @@ if (curl !== undefined) {
   const files = ['--cert', client.certificate, '--key', client.key];
   const format = ['-w', ' %{http_code} %{http_version}'];
   for (const version of ['1.1', '2']) {
-    test(`curl over HTTP/${version}`, async () => {
+    test(`serves curl over TLS with HTTP/${version}`, async () => {
       for (const address of [node.tcp, node.etcd]) {
         const words = [...flags, ...files, `--http${version}`, ...format, `https://${address}/version`];
         assert.match((await run(curl, words)).stdout, new RegExp(`etcdserver.* 200 ${version}$`));
@@ -96,9 +96,9 @@ if (curl !== undefined) {
     });
   }
 
-  test('curl is told why it is refused', async () => {
+  test('gives curl the reason when its connection to a TLS port is rejected', async () => {
     const { stdout } = await run(curl, [...flags, '--http1.1', ...format, `https://${node.tcp}/version`]);
-    assert.match(stdout, /the node wants a certificate .* 400 1\.1$/s);
+    assert.match(stdout, /the node requires a client certificate: .* 400 1\.1$/s);
     assert.match((await run(curl, ['-sS', `http://${node.tcp}/version`])).stdout, /over TLS only/);
   });
 }
@@ -129,7 +129,7 @@ function presentedCertificate(): Promise<string> {
   });
 }
 
-test('connections of HTTP/1.1 and HTTP/2 are asked to end when certificates change, and no request fails', async () => {
+test('drains HTTP/1.1 and HTTP/2 connections on certificate rotation without a failed request', async () => {
   const agent = new Agent({ keepAlive: true, maxSockets: 1, ...pem });
   assert.equal(await get(agent), { status: 200, connection: 'keep-alive' });
   const session = connectHttp2(`https://${node.tcp}`, pem);

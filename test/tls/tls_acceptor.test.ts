@@ -56,21 +56,21 @@ async function roundTrip(socket: Socket): Promise<string> {
 const overTls = (options: ConnectionOptions = {}): Promise<string> =>
   roundTrip(connect({ host: '127.0.0.1', port, ca: ca.certificatePem, ...options }));
 
-test('both kinds are told apart by their first bytes, and ALPN chooses the protocol', async () => {
+test('detects TLS or plaintext from the first bytes, and selects the protocol by ALPN', async () => {
   assert.match(await overTls(), /^tls false h/);
   assert.match(await overTls({ ALPNProtocols: ['http/1.1', 'h2'] }), /^tls h2 h/);
   assert.match(await roundTrip(connectPlain(port, '127.0.0.1')), /^plain true h/);
 });
 
-test('TLS 1.2 is refused', async () => {
+test('rejects TLS 1.2 connections', async () => {
   assert.match(await overTls({ maxVersion: 'TLSv1.2' }), /protocol version/);
   assert.match(rejections.pop() ?? '', /UNSUPPORTED_PROTOCOL/);
 });
 
-test('a plain connection is refused where only TLS is taken', async () => {
+test('rejects a plaintext connection when TLS is required', async () => {
   acceptsPlaintext = false;
   assert.match(await roundTrip(connectPlain(port, '127.0.0.1')), /^$|ECONNRESET|EPIPE/);
-  assert.equal(rejections.splice(0), ['a connection without TLS']);
+  assert.equal(rejections.splice(0), ['plaintext connection rejected: this listener requires TLS']);
 });
 
 test.after(() => {

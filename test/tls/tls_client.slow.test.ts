@@ -56,7 +56,7 @@ const connectError = async (tls: ConnectOptions['tls'], endpoint = node.tcp): Pr
   return `${code} ${message}`;
 };
 
-test('a client with a certificate reads and writes, by files or by PEM', async () => {
+test('the client reads and writes over TLS with a certificate given as files or PEM strings', async () => {
   await using store = await connectClient(tlsOptionsFor(client));
   await store.put('a', 'b');
   const { certificatePem: cert, keyPem: key } = client;
@@ -64,10 +64,13 @@ test('a client with a certificate reads and writes, by files or by PEM', async (
   assert.equal(await other.get('a'), new Uint8Array(Buffer.from('b')));
 });
 
-test('whoever is refused is told why, at once', async () => {
+test('the client fails immediately with the reason when its TLS connection is rejected', async () => {
   const expired = certificates.issue('old', { nowMs: Date.now() - 100 * DAY_MS, days: 10 });
   const startedMs = performance.now();
-  assert.match(await connectError({ caFile: ca.certificate }), /^AUTH_FAILED the node wants a certificate/);
+  assert.match(
+    await connectError({ caFile: ca.certificate }),
+    /^AUTH_FAILED the node requires a client certificate/,
+  );
   assert.match(await connectError(tlsOptionsFor(revoked)), /^AUTH_FAILED .*"bob": CERT_REVOKED/);
   assert.match(await connectError(tlsOptionsFor(expired)), /^AUTH_FAILED .*"old": CERT_HAS_EXPIRED/);
   assert.match(
@@ -75,34 +78,37 @@ test('whoever is refused is told why, at once', async () => {
     /^AUTH_FAILED .*"ann": UNABLE_TO/,
   );
   assert.match(await connectError(tlsOptionsFor(server)), /^AUTH_FAILED .*INVALID_PURPOSE/);
-  assert.match(await connectError(undefined), /^UNSUPPORTED the node takes connections over TLS only/);
+  assert.match(await connectError(undefined), /^UNSUPPORTED the node accepts connections over TLS only/);
   assert.match(await connectError(true), /^AUTH_FAILED the node's certificate is not trusted/);
   assert.match(
     await connectError({ ...tlsOptionsFor(client), serverName: 'other.example' }),
-    /^AUTH_FAILED .*not for the host/,
+    /^AUTH_FAILED .*does not match the host name/,
   );
   // The rejections must be quick: each attempt would take five seconds if it timed out.
   assert.ok(performance.now() - startedMs < 8_000);
   const plain = await startTestServer();
-  assert.match(
-    await connectError({ caFile: ca.certificate }, plain.tcp),
-    /^UNSUPPORTED .*does not speak TLS/,
-  );
+  assert.match(await connectError({ caFile: ca.certificate }, plain.tcp), /^UNSUPPORTED .*does not use TLS/);
   await plain.stop();
 });
 
-test('options that contradict each other are refused', async () => {
-  assert.match(await connectError({ caFile: 'a', ca: 'b' }), /^INVALID_ARGUMENT tls takes ca or caFile/);
-  assert.match(await connectError({ cert: 'b' }), /^INVALID_ARGUMENT .*go together/);
+test('the client rejects conflicting TLS options', async () => {
+  assert.match(
+    await connectError({ caFile: 'a', ca: 'b' }),
+    /^INVALID_ARGUMENT tls: set either ca or caFile/,
+  );
+  assert.match(await connectError({ cert: 'b' }), /^INVALID_ARGUMENT .*must be set together/);
   assert.match(
     await connectError({ ca: 'no certificate', cert: 'a', key: 'b' }),
-    /^INVALID_ARGUMENT .*can't be used/,
+    /^INVALID_ARGUMENT .*cannot load the certificates/,
   );
-  assert.match(await connectError(true, `http://${node.tcp}`), /^INVALID_ARGUMENT .*tls says otherwise/);
+  assert.match(
+    await connectError(true, `http://${node.tcp}`),
+    /^INVALID_ARGUMENT .*contradicts the tls option/,
+  );
   assert.match(await connectError({ caFile: join(directory, 'none.pem') }), /^CONFIG_INVALID .*none\.pem/);
 });
 
-test('a client without a certificate does not get in with the session of its refusal', async () => {
+test('rejects a client without a certificate when it resumes a rejected TLS session', async () => {
   const { connect: secure } = await import('node:tls');
   const [host, port] = node.tcp.split(':');
   const attempt = (session: Buffer | undefined): Promise<{ said: string; next: Buffer | undefined }> =>
@@ -123,10 +129,10 @@ test('a client without a certificate does not get in with the session of its ref
   const first = await attempt(undefined);
   assert.match(first.said, /^HTTP\/1\.1 400 .*/);
   assert.ok(first.next);
-  assert.match((await attempt(first.next)).said, /the node wants a certificate/);
+  assert.match((await attempt(first.next)).said, /the node requires a client certificate/);
 });
 
-test('with mode both plain clients are served beside those with TLS', async () => {
+test('serves plaintext and TLS clients on one port when the TLS mode is "both"', async () => {
   await using plain = await connectClient(undefined, mixedModeNode.tcp);
   await using anonymous = await connectClient({ caFile: ca.certificate }, mixedModeNode.tcp);
   await using named = await connectClient(tlsOptionsFor(client), mixedModeNode.tcp);
@@ -138,7 +144,7 @@ test('with mode both plain clients are served beside those with TLS', async () =
   );
 });
 
-test('calls of one turn leave together', async () => {
+test('the TLS client batches the calls of one event loop turn into few socket writes', async () => {
   let writes = 0;
   const [host, port] = node.tcp.split(':');
   const proxy = createServer((from) => {
@@ -160,7 +166,7 @@ test('calls of one turn leave together', async () => {
   proxy.close();
 });
 
-test('where rights are enforced, the certificate names the user', async () => {
+test('takes the user from the client certificate when authentication is enabled', async () => {
   const root = await connectClient(tlsOptionsFor(certificates.issue('root', {})), mixedModeNode.tcp);
   await root.auth.addUser('root', 'secret');
   await root.auth.grantRole('root', 'root');
@@ -175,7 +181,7 @@ test('where rights are enforced, the certificate names the user', async () => {
   await using nobody = await connectClient(tlsOptionsFor(certificates.issue('carl', {})), mixedModeNode.tcp);
   const refused = await failureOf(nobody.get('app/1'));
   assert.is(refused.code, 'USER_EMPTY');
-  assert.match(refused.message, 'the client certificate names carl, who is no user');
+  assert.match(refused.message, 'user carl of the client certificate does not exist');
   await using withPassword = await connect({
     endpoints: [mixedModeNode.tcp],
     tls: tlsOptionsFor(client),
@@ -197,7 +203,7 @@ test('where rights are enforced, the certificate names the user', async () => {
   await root.close();
 });
 
-test('certificates are renewed under calls and a watch, and none of them fails', async () => {
+test('rotates certificates without failing running calls or a watch', async () => {
   const store = await connectClient(tlsOptionsFor(client));
   let changes = 0;
   const end = new AbortController();
@@ -215,7 +221,7 @@ test('certificates are renewed under calls and a watch, and none of them fails',
   const work = Promise.all([0, 1, 2, 3].map(worker));
   installCertificate(certificates.issue('server-2', { usage: 'server', hosts: ['127.0.0.1'] }));
   await eventually('the certificate is reread', () =>
-    logger.messagesAt('info').includes('certificates were reread') ? true : undefined,
+    logger.messagesAt('info').includes('reloaded TLS certificates') ? true : undefined,
   );
   const before = [calls, changes] as const;
   await eventually('calls and watch go on', () =>
@@ -228,7 +234,7 @@ test('certificates are renewed under calls and a watch, and none of them fails',
   await store.close();
 });
 
-test('a client whose authority is removed is locked out, with its session, too', async () => {
+test('rejects a client whose CA was removed, even when it resumes a TLS session', async () => {
   const store = await connectClient(tlsOptionsFor(client));
   await store.put('a', 'b');
   copyFileSync(untrustedCertificates.ca.certificate, activeFiles.trustedCaFile);

@@ -18,7 +18,7 @@ const [clientPort, peerPort, otherPort, otherPeerPort] = await freePorts(4);
 const flags = ['--cacert', ca.certificate, '--cert', client.certificate, '--key', client.key];
 const serverCertFlags = ['--cert-file', server.certificate, '--key-file', server.key];
 
-test('commands reach a node over TLS, by flags or by the environment', async () => {
+test('CLI commands connect over TLS configured by flags or environment variables', async () => {
   const args = [...serverCertFlags, '--trusted-ca-file', ca.certificate, '--client-cert-auth=true'];
   const node = await serve({ data: join(data, '1'), clientPort: clientPort!, peerPort: peerPort!, args });
   assert.not.match(node.command.stderr, 'without TLS', 'loopback is silent');
@@ -41,7 +41,7 @@ test('commands reach a node over TLS, by flags or by the environment', async () 
   assert.match(refused.stderr, /over TLS only: .* --cacert/);
 });
 
-test('a node joins a cluster whose clients use TLS', async () => {
+test('a node joins a cluster that serves clients over TLS', async () => {
   const joined = await serve({
     data: join(data, '2'),
     clientPort: otherPort!,

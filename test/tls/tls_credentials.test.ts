@@ -24,7 +24,7 @@ function openCredentials(nowMs = Date.now()) {
   return { time, logger, credentials, changes: () => changes };
 }
 
-test('a new certificate is in use once its key is there, too', async () => {
+test('loads a new certificate only once its key is also present', async () => {
   const { time, logger, credentials, changes } = openCredentials();
   const before = credentials.clientContext;
   assert.is(credentials.clientContext, before, 'the context is made once');
@@ -41,14 +41,17 @@ test('a new certificate is in use once its key is there, too', async () => {
   assert.is(time.timers, 0);
 });
 
-test('a key that does not fit leaves the earlier pair in use, and is told once', async () => {
+test('keeps the previous certificate and logs once when the new key does not match', async () => {
   const { time, logger, credentials, changes } = openCredentials();
   writeFileSync(keyFile, server.keyPem);
   await time.advance(5_000);
   assert.is(credentials.material.certificate?.subject, 'CN=ann');
   assert.is(changes(), 0);
   assert.is(logger.messagesAt('error').length, 1);
-  assert.match(String(logger.lines.find(({ level }) => level === 'error')?.facts?.['reason']), 'not the key');
+  assert.match(
+    String(logger.lines.find(({ level }) => level === 'error')?.facts?.['reason']),
+    'does not match the certificate',
+  );
   assert.not.match(JSON.stringify(logger.lines), 'PRIVATE');
   credentials.close();
 });
@@ -83,7 +86,7 @@ const OUTAGES: Readonly<Record<string, readonly [begin: () => void, end: () => v
   ],
 };
 for (const [outage, [begin, end]] of Object.entries(OUTAGES))
-  test(`keeps the earlier files, logs once and recovers when ${outage}`, async () => {
+  test(`keeps the previous TLS files, logs once and recovers when ${outage}`, async () => {
     const { time, logger, credentials, changes } = openCredentials();
     begin();
     await time.advance(5_000).finally(end);
@@ -94,7 +97,7 @@ for (const [outage, [begin, end]] of Object.entries(OUTAGES))
     credentials.close();
   });
 
-test('a certificate that ends soon is told once a day', async () => {
+test('warns once a day about a certificate that expires soon', async () => {
   const { time, logger, credentials } = openCredentials(Date.now() + 360 * DAY_MS);
   assert.equal(logger.messagesAt('warn'), ['the certificate expires soon']);
   await time.advance(10_000);

@@ -17,7 +17,7 @@ const fileOf = (name: string, content: string | Uint8Array): string => {
 const loadError = async (files: TlsFiles): Promise<string> =>
   (await failureOf(Promise.resolve().then(() => readTlsFiles(files)))).message;
 
-test('files may have a byte order mark, CRLF, text between the blocks, or hold DER', () => {
+test('reads TLS files with a BOM, CRLF, text between PEM blocks, or DER encoding', () => {
   const asWindows = (pem: string): string => `\ufeffsubject=x\r\n${pem.replaceAll('\n', '\r\n')}`;
   const der = Buffer.from(client.certificatePem.replaceAll(/-----.*-----|\s/g, ''), 'base64');
   const key = fileOf('windows-key.pem', asWindows(client.keyPem));
@@ -37,31 +37,34 @@ test('files may have a byte order mark, CRLF, text between the blocks, or hold D
   }
 });
 
-test('what does not fit is refused with the file and what is wrong', async () => {
+test('rejects invalid TLS files with the file name and the reason', async () => {
   const { certificate: certFile, key: keyFile } = client;
-  assert.match(await loadError({ certFile }), /go together/);
-  assert.match(await loadError({ certFile, keyFile: server.key }), /server-key\.pem is not the key of/);
-  assert.match(await loadError({ certFile: keyFile, keyFile }), /ann-key\.pem holds no certificate/);
+  assert.match(await loadError({ certFile }), /must be set together/);
+  assert.match(
+    await loadError({ certFile, keyFile: server.key }),
+    /server-key\.pem does not match the certificate in/,
+  );
+  assert.match(await loadError({ certFile: keyFile, keyFile }), /ann-key\.pem contains no certificate/);
   assert.match(await loadError({ certFile, keyFile: certFile }), /ann\.pem/);
   assert.match(await loadError({ caFile: join(directory, 'none.pem') }), /none\.pem can't be read/);
-  assert.match(await loadError({ crlFile: certFile }), /no revocation list/);
+  assert.match(await loadError({ crlFile: certFile }), /no PEM revocation list/);
   const damaged = client.certificatePem.replace(/\n.{10}/, '\nAAAAAAAAAA');
-  assert.match(await loadError({ caFile: fileOf('damaged.pem', damaged) }), /damaged/);
+  assert.match(await loadError({ caFile: fileOf('damaged.pem', damaged) }), /malformed certificate/);
   const encrypted = '-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n';
   assert.match(
     await loadError({ certFile, keyFile: fileOf('locked.pem', encrypted) }),
-    /encrypted: `openssl/,
+    /encrypted: decrypt it with `openssl/,
   );
 });
 
-test('a key that others can read is refused', async () => {
+test('rejects a TLS private key that other users can read', async () => {
   if (process.platform === 'win32') return;
   const keyFile = fileOf('open-key.pem', client.keyPem);
   chmodSync(keyFile, 0o644);
   assert.match(await loadError({ certFile: client.certificate, keyFile }), /chmod 600/);
 });
 
-test('a version tells whether a file was replaced', () => {
+test('detects that a TLS file was replaced', () => {
   const caFile = fileOf('changing.pem', ca.certificatePem);
   const before = filesVersion({ caFile });
   assert.is(filesVersion({ caFile }), before);

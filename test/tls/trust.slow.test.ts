@@ -84,7 +84,7 @@ async function put({ clientAddress }: Server, tls: TlsOptions): Promise<void> {
 const refusalOf = async (node: Server, tls: TlsOptions): Promise<string> =>
   (await failureOf(put(node, tls))).message;
 
-test('trusts an intermediate authority, but not its siblings, when the root is not in the file', async () => {
+test('trusts an intermediate CA, but not its siblings, when the root is not in the CA file', async () => {
   const files = { ...own('node'), trustedCaFile: caFile };
   await using node = await start({ tls: files, peerTls: files });
   await put(node, { ...own('ann'), caFile });
@@ -101,7 +101,7 @@ test('trusts an intermediate authority, but not its siblings, when the root is n
   await peer.whenLed(20_000);
 });
 
-test('applies the revocation lists below an intermediate authority without a list of the root', async () => {
+test("applies the CRLs below an intermediate CA without needing the root's CRL", async () => {
   issue('team', 'issuing', AUTHORITY);
   issue('member', 'team', NODE);
   const crlFile = save('lists', listOf('issuing', ['bob', 'team']), listOf('team', []));
@@ -116,14 +116,14 @@ test('applies the revocation lists below an intermediate authority without a lis
   assert.match(await refusalOf(node, { ...own('ann'), caFile }), 'CRL_HAS_EXPIRED');
 });
 
-test("refuses an intermediate authority that the root's list revokes when both are trusted", async () => {
+test("rejects an intermediate CA revoked by the root's CRL, even when both are trusted", async () => {
   const crlFile = save('lists', listOf('issuing', []), listOf('root', ['issuing']));
   const trustedCaFile = save('both', pem('issuing'), pem('root'));
   await using node = await start({ tls: { ...own('node'), trustedCaFile, crlFile } });
   assert.match(await refusalOf(node, { ...own('ann'), caFile }), 'CERT_REVOKED');
 });
 
-test('accepts a revoked serial number when another authority of the same name issued it', async () => {
+test('accepts a revoked serial number when another CA with the same name issued it', async () => {
   issue('issuing-twin', 'root', AUTHORITY);
   issue('old', 'issuing', [...NODE, '-set_serial=7']);
   issue('new', 'issuing-twin', [...NODE, '-set_serial=7']);
@@ -134,7 +134,7 @@ test('accepts a revoked serial number when another authority of the same name is
   assert.match(await refusalOf(node, { ...own('old'), caFile }), 'CERT_REVOKED');
 });
 
-test('cuts off clients and peers when revoked.pem appears beside the trusted file', async () => {
+test('disconnects revoked clients and peers when revoked.pem appears next to the CA file', async () => {
   const { ca, node: first, client, revocationList, issue: issueOne, remove } = testCertificates();
   rmSync(revocationList);
   const second = issueOne('node-2', { usage: 'node', hosts: ['127.0.0.1'] });
@@ -161,7 +161,7 @@ test('cuts off clients and peers when revoked.pem appears beside the trusted fil
   );
   const logOf = ({ logger }: typeof node): string => JSON.stringify(logger.lines);
   await until(() => socket.closed && /its certificate was revoked/.test(logOf(node)), 'the client is out');
-  await until(() => /node 2 showed [^"]*which is revoked/.test(logOf(node)), 'the peer is out', 20_000);
+  await until(() => /node 2 presented [^"]*which is revoked/.test(logOf(node)), 'the peer is out', 20_000);
   await until(() => /other nodes will refuse this node[^"]*revoked/.test(logOf(peer)), 'the peer knows');
   assert.match(await refusalOf(node, tlsOf(client)), '"ann": CERT_REVOKED');
   const other = tlsOf(issueOne('eve', {}));
@@ -174,7 +174,7 @@ test('cuts off clients and peers when revoked.pem appears beside the trusted fil
   remove();
 });
 
-test('warns of the earliest expiry and exports it when it is not that of the certificate', async () => {
+test("warns about and exports the earliest expiry, even when it is not the node certificate's", async () => {
   issue('ending', 'root', AUTHORITY, 2);
   issue('lasting', 'ending', NODE);
   const crlFile = save('lists', listOf('issuing', [], 2));

@@ -8,7 +8,7 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { RecordedTracer } from './recorded_tracer.ts';
 
-test('reads and writes have a span each, which ends once and says what failed', async () => {
+test('creates one tracing span per read or write, ends it once, and records errors', async () => {
   const tracer = new RecordedTracer(true, true);
   const store = await open({ memory: true, tracer });
   await store.put('a', 'the-value');
@@ -33,7 +33,7 @@ test('reads and writes have a span each, which ends once and says what failed', 
   await store.close();
 });
 
-test('without sampling the store works as ever; without being asked nobody is told a key', async () => {
+test('works with or without trace sampling, and puts no keys in spans by default', async () => {
   for (const samples of [false, true]) {
     const tracer = new RecordedTracer(samples);
     const store = await open({ memory: true, tracer });

@@ -12,7 +12,7 @@ import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { RecordedTracer } from './recorded_tracer.ts';
 
-test('a leader without a tracer is forwarded plain writes, and a client tells it no trace', async () => {
+test('sends no trace context to a leader that has no tracer', async () => {
   const ports = await freePorts(4);
   const members = [1, 2].map((id) => ({
     id,

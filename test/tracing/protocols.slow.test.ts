@@ -153,7 +153,7 @@ if (binaries !== undefined) {
   }
 
   // This test must run first, because the other tests' stores emit extra traces when they end their sessions.
-  test('a request without a sampled trace leaves no span', async () => {
+  test('creates no span for a request without a sampled trace', async () => {
     const traceId = 'a'.repeat(32);
     const before = receiver.spans.length;
     const { clientAddress } = serverThat(true);
@@ -172,7 +172,7 @@ if (binaries !== undefined) {
 
   for (const [protocol, put] of Object.entries(PUTS))
     for (const leads of protocol === 'nats' ? [undefined] : [true, false])
-      test(`${protocol}: a put ${leads === undefined ? 'over the bus' : `to the ${leads ? 'leader' : 'follower'}`} is one trace`, async () => {
+      test(`records a put ${leads === undefined ? 'over the bus' : `to the ${leads ? 'leader' : 'follower'}`} as one trace (${protocol})`, async () => {
         const tracer = tracing();
         const span = tracer.start('a program', { kind: 'client' })!;
         const { traceparent }: TraceContext = span.context;
@@ -182,7 +182,7 @@ if (binaries !== undefined) {
         checkWrite(await traceOf(traceId), id, leads === undefined ? undefined : !leads);
       });
 
-  test('kvorum: the client takes the span that runs, and each call below it is one of the same trace', async () => {
+  test('the client traces each call as a child of the active span', async () => {
     for (const leads of [true, false]) {
       const store = await connect({
         endpoints: [serverThat(leads).clientAddress],
@@ -201,7 +201,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('an increment and a watch over NATS have spans in the trace that they bring', async () => {
+  test("an increment and a watch over NATS create spans in the caller's trace", async () => {
     const client = await connectNats({ servers: nats.address });
     for (const [call, name, traceId] of [
       ['increment', 'kvorum/write', 'c'.repeat(32)],

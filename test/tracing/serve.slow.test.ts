@@ -12,7 +12,7 @@ import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { SpanReceiver } from './span_receiver.ts';
 
-test('the usual variables say whether there are traces', () => {
+test('enables tracing through the standard OpenTelemetry environment variables', () => {
   assert.is(wantsTraces({}), false);
   assert.is(wantsTraces({ OTEL_SERVICE_NAME: 'x' }), false);
   assert.is(wantsTraces({ OTEL_TRACES_EXPORTER: 'otlp' }), true);
@@ -22,7 +22,7 @@ test('the usual variables say whether there are traces', () => {
   assert.is(wantsTraces({ OTEL_EXPORTER_OTLP_ENDPOINT: 'http://a', OTEL_SDK_DISABLED: 'TRUE' }), false);
 });
 
-test('without the SDK one line says what to install', () => {
+test('logs one line with what to install when the OpenTelemetry SDK is missing', () => {
   const lines: string[] = [];
   const variables = { OTEL_TRACES_EXPORTER: 'otlp' };
   assert.is(
@@ -37,7 +37,7 @@ test('without the SDK one line says what to install', () => {
   );
   assert.is(lines.length, 1);
 });
-test('programs bring OpenTelemetry themselves: with a copy of our own beside theirs, spans would be lost', () => {
+test('declares OpenTelemetry as an optional peer dependency, not a direct one', () => {
   const { dependencies, peerDependencies, peerDependenciesMeta } = JSON.parse(
     readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
   );
@@ -48,7 +48,7 @@ test('programs bring OpenTelemetry themselves: with a copy of our own beside the
   assert.is(peerDependencies['@opentelemetry/api'], '>=1.9.0 <2');
 });
 
-test('a node sends its spans, the last ones when it stops; --log-format text is for people', async () => {
+test('a node exports its spans, flushes them on shutdown, and logs text with --log-format text', async () => {
   const receiver = await SpanReceiver.start();
   const [client, peer] = await freePorts(2);
   const address = `127.0.0.1:${client}`;

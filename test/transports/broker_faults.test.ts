@@ -185,7 +185,7 @@ async function run(seed: number): Promise<void> {
   });
 }
 
-test(`${SEEDS} plans of faults`, async () => {
+test(`reconnects all nodes over the broker after each of ${SEEDS} random fault plans`, async () => {
   const first = firstSeed();
   for (let seed = first; seed < first + SEEDS; seed++)
     await run(seed).catch((cause: unknown) => {

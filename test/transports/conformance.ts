@@ -134,24 +134,21 @@ export function transportConformance(
       }
     });
 
-  scenario(
-    'a peer that has ended is reported as unreachable, one that stands still is not',
-    async (harness) => {
-      const [a, b] = await connectedPair(harness);
-      const c = await new TestNode(3, harness.create(3)).start(harness);
-      a.transport.setPeer(3, c.address);
-      await until(() => a.connected.has(3), 'the third is connected');
-      a.unreachable.clear();
-      harness.stall(3);
-      await b.transport.close();
-      await until(() => !a.connected.has(2) && a.unreachable.has(2), 'the loss is reported');
-      assert.equal([...a.unreachable], [2]);
-      harness.resume(3);
-      await Promise.all([a.transport.close(), c.transport.close()]);
-    },
-  );
+  scenario('reports a closed peer as unreachable, but not a stalled one', async (harness) => {
+    const [a, b] = await connectedPair(harness);
+    const c = await new TestNode(3, harness.create(3)).start(harness);
+    a.transport.setPeer(3, c.address);
+    await until(() => a.connected.has(3), 'the third is connected');
+    a.unreachable.clear();
+    harness.stall(3);
+    await b.transport.close();
+    await until(() => !a.connected.has(2) && a.unreachable.has(2), 'the loss is reported');
+    assert.equal([...a.unreachable], [2]);
+    harness.resume(3);
+    await Promise.all([a.transport.close(), c.transport.close()]);
+  });
 
-  scenario('frames arrive whole, in order and once, both ways', async (harness) => {
+  scenario('delivers frames whole, in order and once in both directions', async (harness) => {
     const [a, b] = await connectedPair(harness);
     for (let i = 0; i < 500; i++) {
       await a.sendWithRetry(2, numberedFrame(i, i % 50));
@@ -171,7 +168,7 @@ export function transportConformance(
     assert.is(a.transport.stats().bytesReceived, b.transport.stats().bytesSent);
   });
 
-  scenario('frames of 0 bytes to 4 MiB, in any number of parts, are not corrupted', async (harness) => {
+  scenario('delivers frames of 0 bytes to 4 MiB intact, in any number of parts', async (harness) => {
     const [a, b] = await connectedPair(harness);
     const sizes = [0, 1, 2, 7, 8191, 8192, 8193, 65535, 65536, 65537, MIB, 3, 4 * MIB, 0, 100_000, 5];
     let got = 0;
@@ -191,7 +188,7 @@ export function transportConformance(
     assert.is(b.inbox[0]!.payload.length, 0);
   });
 
-  scenario('the receiver owns what it gets: payloads kept for long do not change', async (harness) => {
+  scenario('keeps received payloads unchanged when later frames arrive', async (harness) => {
     const [a, b] = await connectedPair(harness);
     for (let round = 0; round < 20; round++) {
       for (let i = 0; i < 20; i++) await a.sendWithRetry(2, numberedFrame(round * 20 + i, 3000));
@@ -202,7 +199,7 @@ export function transportConformance(
     });
   });
 
-  scenario('nothing is delivered inside send, and flush sends what is queued', async (harness) => {
+  scenario('never delivers a frame inside send(), and sends queued frames on flush()', async (harness) => {
     const [a, b] = await connectedPair(harness);
     assert.ok(a.transport.send(2, numberedFrame(0, 10)));
     assert.is(b.inbox.length, 0);
@@ -211,7 +208,7 @@ export function transportConformance(
   });
 
   scenario(
-    'a receiver that does not read: send says no, what is queued stays bounded, and later it goes on',
+    'refuses sends and bounds the queue while the receiver does not read, then resumes',
     async (harness) => {
       const [a, b] = await connectedPair(harness);
       harness.stall(2);
@@ -242,7 +239,7 @@ export function transportConformance(
   );
 
   scenario(
-    'a frame above the limit is refused and costs no connection',
+    'refuses an oversized frame and keeps the connection',
     async (harness) => {
       const [a, b] = await connectedPair(harness);
       assert.not(a.transport.send(2, [new Uint8Array(60_000), new Uint8Array(60_000)]));
@@ -254,7 +251,7 @@ export function transportConformance(
     { maxFrameBytes: 100_000 },
   );
 
-  scenario('a peer that restarts is found again, by both', async (harness) => {
+  scenario('reconnects in both directions when a peer restarts', async (harness) => {
     const [a, b] = await connectedPair(harness);
     await a.sendWithRetry(2, numberedFrame(0, 10));
     await until(() => b.inbox.length === 1, 'the first arrived');
@@ -270,7 +267,7 @@ export function transportConformance(
     assert.is(verifyFrame(again.inbox[0]!.payload), 2);
   });
 
-  scenario('a peer that starts later than its address was set is found', async (harness) => {
+  scenario('connects to a peer that starts after its address was set', async (harness) => {
     const [a, b] = await connectedPair(harness);
     await b.transport.close();
     await until(() => !a.connected.has(2), 'the loss is noticed');
@@ -282,7 +279,7 @@ export function transportConformance(
     await until(() => again.inbox.length === 1, 'it hears');
   });
 
-  scenario('setPeer with a new address leads there', async (harness) => {
+  scenario('connects to the new address when setPeer changes it', async (harness) => {
     const [a, b] = await connectedPair(harness);
     await b.transport.close();
     harness.move(2);
@@ -297,7 +294,7 @@ export function transportConformance(
     assert.is(b.inbox.length, 0);
   });
 
-  scenario('unknown peers, oneself, removed peers and a closed transport get nothing', async (harness) => {
+  scenario('sends nothing to an unknown or removed peer, to itself, or after close', async (harness) => {
     const [a, b] = await connectedPair(harness);
     a.transport.setPeer(1, a.address);
     assert.not(a.transport.send(9, numberedFrame(0, 1)));
@@ -315,7 +312,7 @@ export function transportConformance(
     await rejects('CLOSED', () => b.transport.start({ frame: () => {} }));
   });
 
-  scenario('closing in the middle of sending loses frames and nothing else', async (harness) => {
+  scenario('delivers only intact, ordered frames when closed while sending', async (harness) => {
     const [a, b] = await connectedPair(harness);
     let last = -1;
     b.onFrame = (_from, payload) => {
@@ -330,7 +327,7 @@ export function transportConformance(
     assert.ok(last < 200);
   });
 
-  scenario('many nodes talk to each other at the same time', async (harness) => {
+  scenario('delivers frames when many nodes send to each other concurrently', async (harness) => {
     const ids = [1, 2, 3, 4, 5];
     const nodes = await Promise.all(ids.map((id) => new TestNode(id, harness.create(id)).start(harness)));
     for (const a of nodes) for (const b of nodes) if (a !== b) a.transport.setPeer(b.id, b.address);

@@ -97,7 +97,7 @@ async function threeNodes(options: Partial<MemoryNetworkOptions> = {}, seed = 1)
   return { ports, network, nodes, say, take };
 }
 
-test('the sender may change its bytes after sending: they were copied', async () => {
+test('copies a frame on send so that the sender may reuse its buffer', async () => {
   const { ports, nodes, take } = await threeNodes();
   const bytes = Buffer.from('before');
   nodes[0]!.send(2, [bytes]);
@@ -106,7 +106,7 @@ test('the sender may change its bytes after sending: they were copied', async ()
   assert.equal(take(), ['1>2:before']);
 });
 
-test('a partition cuts both ways, a one-way partition one, and healing ends both', async () => {
+test('blocks both directions, or one in a one-way partition, until the partition heals', async () => {
   const { ports, network, say, take, nodes } = await threeNodes();
   network.partition([1], [2, 3]);
   assert.ok(say(1, 2, 'a'), 'a sender does not notice');
@@ -127,7 +127,7 @@ test('a partition cuts both ways, a one-way partition one, and healing ends both
   assert.equal(take(), ['1>2:f']);
 });
 
-test('a partition also loses what is under way', async () => {
+test('drops frames in flight when a partition begins', async () => {
   const { ports, network, say, take, nodes } = await threeNodes();
   network.setLink(1, 2, { delayMs: 10 });
   say(1, 2, 'under way');
@@ -138,7 +138,7 @@ test('a partition also loses what is under way', async () => {
   assert.is(nodes[0]!.stats().queuedBytes, 0);
 });
 
-test('a delay is kept, and a delay that shrinks does not reorder', async () => {
+test('delays frames as configured and keeps their order when the delay shrinks', async () => {
   const { ports, network, say, take } = await threeNodes();
   network.setLink(1, 2, { delayMs: 100 });
   say(1, 2, 'slow');
@@ -150,7 +150,7 @@ test('a delay is kept, and a delay that shrinks does not reorder', async () => {
   assert.equal(take(), ['1>2:slow', '1>2:fast']);
 });
 
-test('a drop rate loses about its share, and the same seed loses the same frames', async () => {
+test('drops frames at about the configured rate, and the same ones for the same seed', async () => {
   const run = async (seed: number) => {
     const { ports, network, say, take } = await threeNodes({}, seed);
     network.setLink(1, 2, { dropRate: 0.5 });
@@ -164,7 +164,7 @@ test('a drop rate loses about its share, and the same seed loses the same frames
   assert.not.equal(await run(8), first);
 });
 
-test('delivery may also follow the call stack at once', async () => {
+test('delivers frames right after the current call stack when delivery is "soon"', async () => {
   const { ports, say, take } = await threeNodes({ delivery: 'soon' });
   say(1, 2, 'x');
   assert.equal(take(), []);
@@ -172,7 +172,7 @@ test('delivery may also follow the call stack at once', async () => {
   assert.equal(take(), ['1>2:x']);
 });
 
-test('frames to a node that restarted in the meantime are lost, not given to the new one', async () => {
+test('drops frames in flight when their receiver restarts', async () => {
   const { ports, network, say, take, nodes } = await threeNodes();
   network.setLink(1, 2, { delayMs: 10 });
   say(1, 2, 'for the old one');
@@ -186,13 +186,13 @@ test('frames to a node that restarted in the meantime are lost, not given to the
   assert.equal(heard, ['frame']);
 });
 
-test('two nodes cannot have one address, and a transport starts once', async () => {
+test('rejects a duplicate address and a second start of an in-memory transport', async () => {
   const { network, nodes } = await threeNodes();
   await rejects('UNAVAILABLE', () => network.transport(4, 'memory:1').start({ frame: () => {} }));
   await rejects('INTERNAL', () => nodes[0]!.start({ frame: () => {} }));
 });
 
-test('an address at which another node lives is no connection', async () => {
+test("sends nothing when a peer's address belongs to another node", async () => {
   const { ports, nodes, say } = await threeNodes();
   nodes[0]!.setPeer(2, 'memory:3');
   ports.run();

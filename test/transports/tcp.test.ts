@@ -17,7 +17,7 @@ transportConformance(test, (options) => tcpHarness(options));
 
 const scenario = scenariosOf(test);
 
-scenario('whoever receives a large frame hears of it before its end', async (lab) => {
+scenario('notifies the receiver of a large frame before it has fully arrived', async (lab) => {
   const a = await lab.node(1);
   const b = await lab.node(2);
   a.transport.setPeer(2, b.address);
@@ -29,7 +29,7 @@ scenario('whoever receives a large frame hears of it before its end', async (lab
   assert.equal([...b.receiving], [[1, 1]]);
 });
 
-scenario('a half-open connection is noticed by both ends although nobody closes it', async (lab) => {
+scenario('detects a half-open connection at both ends', async (lab) => {
   const quick = { keepAliveMs: 20, deadAfterMs: 100, handshakeTimeoutMs: 100 };
   const a = await lab.node(1, quick);
   const b = await lab.node(2, quick);
@@ -37,9 +37,12 @@ scenario('a half-open connection is noticed by both ends although nobody closes 
   a.transport.setPeer(2, address);
   await until(() => a.connected.has(2), 'connected');
   proxy.freeze();
-  await until(() => a.lost.some((reason) => /nothing heard/.test(reason)), 'the dialing end notices');
+  await until(() => a.lost.some((reason) => /no data from the peer/.test(reason)), 'the dialing end notices');
   await until(
-    () => lab.events.some((event) => event.type === 'incomingClosed' && /nothing heard/.test(event.reason)),
+    () =>
+      lab.events.some(
+        (event) => event.type === 'incomingClosed' && /no data from the peer/.test(event.reason),
+      ),
     'the accepting end notices',
   );
   assert.not(a.transport.send(2, [new Uint8Array(1)]));
@@ -47,7 +50,7 @@ scenario('a half-open connection is noticed by both ends although nobody closes 
   await until(() => a.connected.has(2), 'connected again');
 });
 
-scenario('an idle connection is kept alive by pings', async (lab) => {
+scenario('keeps an idle peer connection alive with pings', async (lab) => {
   const quick = { keepAliveMs: 10, deadAfterMs: 60 };
   const a = await lab.node(1, quick);
   const b = await lab.node(2, quick);
@@ -62,7 +65,7 @@ scenario('an idle connection is kept alive by pings', async (lab) => {
   );
 });
 
-scenario('a process that was paused does not blame its peers for the silence', async (lab) => {
+scenario('does not time out peer connections when its own process was paused', async (lab) => {
   let skippedMs = 0;
   const ports: Ports = {
     ...testPorts,
@@ -80,7 +83,7 @@ scenario('a process that was paused does not blame its peers for the silence', a
   assert.is(a.lost.length, 0);
 });
 
-scenario('a peer that is not where the record has it is found where a list has it', async (lab) => {
+scenario("dials a peer's listed fallback address when it is not at its registered address", async (lab) => {
   const silent = await lab.server((socket) => socket.destroy());
   const b = await lab.node(2);
   const other = await lab.node(3);
@@ -97,7 +100,7 @@ scenario('a peer that is not where the record has it is found where a list has i
   await until(() => c.connected.has(2), 'the address on record to be tried first');
 });
 
-scenario('a connection that breaks in the middle of a frame loses that frame alone', async (lab) => {
+scenario('loses only the frame in transit when a connection breaks in the middle of it', async (lab) => {
   const a = await lab.node(1);
   const b = await lab.node(2);
   const { proxy, address } = await lab.proxy(b.address);
@@ -117,7 +120,7 @@ scenario('a connection that breaks in the middle of a frame loses that frame alo
   }
 });
 
-scenario('an address that cannot be one is reported, and a better one later is taken', async (lab) => {
+scenario('reports an invalid peer address and accepts a valid one later', async (lab) => {
   const a = await lab.node(1);
   const b = await lab.node(2);
   a.transport.setPeer(2, 'nowhere');
@@ -132,29 +135,26 @@ scenario('an address that cannot be one is reported, and a better one later is t
   assert.is(a.lost.length, 0, 'the same address again changes nothing');
 });
 
-scenario(
-  'a peer that is to move is heard from where it still is, and dialed where it will be',
-  async (lab) => {
-    const a = await lab.node(1);
-    const b = await lab.node(2);
-    const old = await lab.proxy(b.address);
-    a.transport.setPeer(2, old.address);
-    await until(() => a.connected.has(2), 'connected');
-    const { proxy, address } = await lab.proxy(b.address);
-    a.transport.setPeer(2, address);
-    await a.sendWithRetry(2, [Buffer.from('still there')]);
-    await until(() => b.inbox.length === 1, 'heard');
-    assert.is(a.lost.length, 0);
-    assert.is(proxy.accepted, 0);
-    old.proxy.dropConnections();
-    await until(() => a.lost.length === 1 && a.connected.has(2), 'connected anew');
-    assert.is(proxy.accepted, 1);
-    await a.sendWithRetry(2, [Buffer.from('there now')]);
-    await until(() => b.inbox.length === 2, 'heard again');
-  },
-);
+scenario("keeps a live connection when a peer's address changes, then dials the new one", async (lab) => {
+  const a = await lab.node(1);
+  const b = await lab.node(2);
+  const old = await lab.proxy(b.address);
+  a.transport.setPeer(2, old.address);
+  await until(() => a.connected.has(2), 'connected');
+  const { proxy, address } = await lab.proxy(b.address);
+  a.transport.setPeer(2, address);
+  await a.sendWithRetry(2, [Buffer.from('still there')]);
+  await until(() => b.inbox.length === 1, 'heard');
+  assert.is(a.lost.length, 0);
+  assert.is(proxy.accepted, 0);
+  old.proxy.dropConnections();
+  await until(() => a.lost.length === 1 && a.connected.has(2), 'connected anew');
+  assert.is(proxy.accepted, 1);
+  await a.sendWithRetry(2, [Buffer.from('there now')]);
+  await until(() => b.inbox.length === 2, 'heard again');
+});
 
-scenario('a peer that cannot be reached is dialed at its new address at once', async (lab) => {
+scenario('dials an unreachable peer at once when its address changes', async (lab) => {
   const a = await lab.node(1, { reconnectMinMs: 3_600_000, reconnectMaxMs: 3_600_000 });
   const b = await lab.node(2);
   a.transport.setPeer(2, 'nowhere');
@@ -163,7 +163,7 @@ scenario('a peer that cannot be reached is dialed at its new address at once', a
   await until(() => a.connected.has(2), 'connected');
 });
 
-scenario('after close nothing is left: no socket, no server, no timer', async (lab) => {
+scenario('leaves no socket, server or timer when the TCP transport closes', async (lab) => {
   let timers = 0;
   const counted: Ports = {
     ...testPorts,
@@ -218,7 +218,7 @@ scenario('after close nothing is left: no socket, no server, no timer', async (l
   await until(() => handles() <= before, 'no handle is left', 2000);
 });
 
-scenario('start: an address in use, a second start, closing at once', async (lab) => {
+scenario('fails to start a TCP transport whose port is in use, or that runs or is closing', async (lab) => {
   const node = await lab.node(1);
   const second = tcpTransport({ ...FAST_RETRY_OPTIONS, listen: node.address, id: 2, ports: testPorts });
   await rejects('UNAVAILABLE', () => second.start({ frame: () => {} }));
@@ -230,13 +230,13 @@ scenario('start: an address in use, a second start, closing at once', async (lab
   await starting;
 });
 
-scenario('the address for peers is the advertised one, with the real port in place of 0', async (lab) => {
+scenario('reports the advertised peer address with the bound port in place of port 0', async (lab) => {
   assert.match((await lab.node(1)).address, /^127\.0\.0\.1:[1-9]\d*$/);
   assert.match((await lab.node(2, { advertise: 'node.example:0' })).address, /^node\.example:[1-9]\d*$/);
   assert.is((await lab.node(3, { advertise: '[::1]:7401' })).address, '[::1]:7401');
 });
 
-test('wrong options are named', () => {
+test('names the invalid option when a TCP transport is misconfigured', () => {
   const wrong = (options: Partial<TcpOptions>, pattern: RegExp) =>
     assert.throws(
       () => tcpTransport({ ...FAST_RETRY_OPTIONS, id: 1, ports: testPorts, ...options }),
@@ -253,7 +253,7 @@ test('wrong options are named', () => {
   wrong({ maxFrameBytes: 1.5 }, /maxFrameBytes/);
 });
 
-test('pauses between attempts grow to the maximum, with jitter, and start over after a reset', () => {
+test('backs off reconnects with jitter up to a maximum and starts over after a reset', () => {
   for (const chance of [0, 0.999]) {
     const backoff = new Backoff(100, 1000, { next: () => chance, bytes: (count) => new Uint8Array(count) });
     const pauses = Array.from({ length: 6 }, () => backoff.nextMs());

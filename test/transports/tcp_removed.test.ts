@@ -9,7 +9,7 @@ import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { FAST_RETRY_OPTIONS, tcpTransport } from './tcp_lab.ts';
 
-test('a removed member is refused and told; others are let in', async () => {
+test('rejects a connection from a removed member with the reason, and admits other nodes', async () => {
   const member = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 1, ports: realPorts() });
   const removed = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 2, ports: realPorts() });
   const joining = tcpTransport({ ...FAST_RETRY_OPTIONS, id: 3, ports: realPorts() });

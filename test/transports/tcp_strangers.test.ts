@@ -29,7 +29,7 @@ for (const [name, bytes, reason] of [
   ],
   ['an empty frame', framed(new Uint8Array(0)), /PROTOCOL/],
 ] as const) {
-  scenario(`${name} closes that connection, and the others are served`, async (lab) => {
+  scenario(`closes only the offending peer connection when its first data is ${name}`, async (lab) => {
     const node = await lab.node(1);
     const stranger = lab.rawClient(node.address);
     stranger.socket.write(bytes);
@@ -41,7 +41,7 @@ for (const [name, bytes, reason] of [
   });
 }
 
-scenario('after the handshake, too, bad frames end the connection and nothing else', async (lab) => {
+scenario('closes only the offending connection when a bad frame follows the handshake', async (lab) => {
   const node = await lab.node(1, { maxFrameBytes: 1000 });
   const noise = [
     framed(Buffer.from([99])),
@@ -61,7 +61,7 @@ scenario('after the handshake, too, bad frames end the connection and nothing el
   await assertStillServes(lab, node);
 });
 
-scenario('a payload that the node above finds malformed ends the connection that brought it', async (lab) => {
+scenario('closes a peer connection when the node finds its payload malformed', async (lab) => {
   const node = await lab.node(1);
   node.onFrame = () => {
     throw new KvError('PROTOCOL', 'not a message');
@@ -73,7 +73,7 @@ scenario('a payload that the node above finds malformed ends the connection that
   await assertStillServes(lab, node);
 });
 
-scenario('another cluster is refused with a typed reason, and tried again at a slow pace', async (lab) => {
+scenario('rejects a peer of another cluster with CLUSTER_MISMATCH and slows its retries', async (lab) => {
   const node = await lab.node(1);
   const other = await lab.node(2, { clusterId: '78', refusedRetryMs: 200 });
   other.transport.setPeer(1, node.address);
@@ -91,7 +91,7 @@ scenario('another cluster is refused with a typed reason, and tried again at a s
   await assertStillServes(lab, node);
 });
 
-scenario('another protocol version is told so, in both directions', async (lab) => {
+scenario('reports UNSUPPORTED_VERSION in both directions when protocol versions differ', async (lab) => {
   const node = await lab.node(1);
   const stranger = lab.rawClient(node.address);
   const hello = Buffer.from(encodeHello(77n, 5, 1));
@@ -112,7 +112,7 @@ scenario('another protocol version is told so, in both directions', async (lab) 
   );
 });
 
-scenario('an address where another node lives is refused', async (lab) => {
+scenario('rejects a connection when the node at the dialed address has another id', async (lab) => {
   const node = await lab.node(1);
   const two = await lab.node(2);
   two.transport.setPeer(3, node.address);
@@ -126,7 +126,7 @@ scenario('an address where another node lives is refused', async (lab) => {
   await until(() => impostor.closed, 'somebody with our own id is refused');
 });
 
-scenario('a wrong answer to the hello is not trusted', async (lab) => {
+scenario("does not connect when the peer's handshake response is invalid", async (lab) => {
   const node = await lab.node(1);
   const answers = [encodeWelcome(78n, 3), encodeWelcome(77n, 4), Buffer.from([2, 0]), encodeHello(77n, 3, 1)];
   let next = 0;
@@ -140,7 +140,7 @@ scenario('a wrong answer to the hello is not trusted', async (lab) => {
   assert.ok(codes.has('CLUSTER_MISMATCH'));
 });
 
-scenario('data from the accepting end closes the connection', async (lab) => {
+scenario('closes an outgoing peer connection when the accepting side sends data on it', async (lab) => {
   const node = await lab.node(1);
   const { address } = await lab.server((socket) => {
     socket.write(framed(encodeWelcome(77n, 3)));
@@ -151,7 +151,7 @@ scenario('data from the accepting end closes the connection', async (lab) => {
   assert.is(node.inbox.length, 0);
 });
 
-scenario('a handshake that drips in or never comes is cut off, on both ends', async (lab) => {
+scenario('times out a slow or missing handshake at both ends', async (lab) => {
   const node = await lab.node(1, { handshakeTimeoutMs: 60 });
   const silent = lab.rawClient(node.address);
   const dripping = lab.rawClient(node.address);
@@ -171,7 +171,7 @@ scenario('a handshake that drips in or never comes is cut off, on both ends', as
   await assertStillServes(lab, node);
 });
 
-scenario('one that was refused and does not hang up is cut off, too', async (lab) => {
+scenario('closes the connection of a rejected peer that does not disconnect', async (lab) => {
   const node = await lab.node(1, { handshakeTimeoutMs: 60 });
   const socket = connect({ ...parseAddress(node.address), allowHalfOpen: true });
   const stranger = new RawClient(socket);
@@ -182,7 +182,7 @@ scenario('one that was refused and does not hang up is cut off, too', async (lab
   socket.destroy();
 });
 
-scenario('strangers without a handshake are bounded, and the newest gets its turn', async (lab) => {
+scenario('limits connections that have not completed a handshake and evicts the oldest', async (lab) => {
   const node = await lab.node(1, { maxConnections: 4 });
   const crowd = Array.from({ length: 20 }, () => lab.rawClient(node.address));
   await until(() => crowd.filter(({ closed }) => closed).length >= 16, 'all but four are closed');
@@ -190,7 +190,7 @@ scenario('strangers without a handshake are bounded, and the newest gets its tur
   await assertStillServes(lab, node);
 });
 
-scenario('peers are bounded, too', async (lab) => {
+scenario('limits the number of accepted peer connections', async (lab) => {
   const node = await lab.node(1, { maxConnections: 2 });
   for (const id of [2, 3]) {
     const peer = await lab.node(id);
@@ -205,7 +205,7 @@ scenario('peers are bounded, too', async (lab) => {
   );
 });
 
-scenario("a peer's newer connection takes the place of its older one", async (lab) => {
+scenario("replaces a peer's older connection when it opens a new one", async (lab) => {
   const node = await lab.node(1);
   const older = lab.rawClient(node.address);
   older.socket.write(framed(encodeHello(77n, 5, 1)));

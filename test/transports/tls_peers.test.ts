@@ -73,7 +73,7 @@ async function assertRejected(lab: Lab, from: TestNode, to: TestNode, reason: Re
   from.transport.removePeer(to.id);
 }
 
-scenario('a node is refused with a certificate that is not its own, and both ends log why', async (lab) => {
+scenario("rejects a peer with another node's certificate and logs why at both ends", async (lab) => {
   const acceptor = await startTlsNode(lab, 1, one, { crl: certificates.revocationList });
   const expired = nodeCertificate(7, certificates, { nowMs: Date.now() - 9 * 86_400_000, days: 2 });
   const revoked = { ...certificates.revoked };
@@ -81,9 +81,9 @@ scenario('a node is refused with a certificate that is not its own, and both end
     [
       3,
       two,
-      /node 3 showed the certificate of node-2 for kvorum:\/\/main\/2.* should be for kvorum:\/\/main\/3/,
+      /node 3 presented the certificate of node-2 for kvorum:\/\/main\/2.* should be for kvorum:\/\/main\/3/,
     ],
-    [3, nodeCertificate(3, untrustedCertificates), /an authority that is not in the trusted file/],
+    [3, nodeCertificate(3, untrustedCertificates), /issued by a CA that the other node does not trust/],
     [3, nodeCertificate(3, certificates, { uris: ['kvorum://other/3'] }), /should be for kvorum:\/\/main\/3/],
     [7, expired, /has expired/],
     [5, revoked, /is revoked/],
@@ -100,26 +100,26 @@ scenario('a node is refused with a certificate that is not its own, and both end
     'an earlier version of TLS is reported',
   );
   const plain = await lab.node(6);
-  await assertRejected(lab, plain, acceptor, /a connection without TLS/);
+  await assertRejected(lab, plain, acceptor, /plaintext connection rejected/);
 });
 
-scenario('the node that is dialed must show its own certificate, too', async (lab) => {
+scenario('rejects a dialed peer that does not present its own certificate', async (lab) => {
   const dialer = await startTlsNode(lab, 1, one);
   await assertRejected(
     lab,
     dialer,
     await startTlsNode(lab, 2, three),
-    /node 2 showed the certificate of node-3/,
+    /node 2 presented the certificate of node-3/,
   );
   await assertRejected(
     lab,
     dialer,
     await startTlsNode(lab, 2, nodeCertificate(2, untrustedCertificates), { ca }),
-    /an authority that is not/,
+    /a CA that the other node does not trust/,
   );
 });
 
-scenario('a peer without TLS is reached without it, and over TLS once it has some', async (lab) => {
+scenario('connects in plain text to a peer without TLS, and over TLS once it has it', async (lab) => {
   const modern = await startTlsNode(lab, 1, one, { allowsPlain: true });
   const plain = await lab.node(2);
   const { proxy, address } = await lab.proxy(plain.address);
@@ -142,7 +142,7 @@ scenario('a peer without TLS is reached without it, and over TLS once it has som
   await until(() => next.inbox.length === 1, 'it arrived');
 });
 
-scenario('a refused certificate is no reason to connect without TLS', async (lab) => {
+scenario('does not fall back to plain text when a certificate is rejected', async (lab) => {
   const dialer = await startTlsNode(lab, 1, one, { allowsPlain: true });
   await assertRejected(
     lab,
@@ -172,7 +172,7 @@ function rotatableTlsFiles(name: string, files: CertificateFiles) {
   return { files: { ...files, certificate, key }, ca: trusted, crl, use };
 }
 
-scenario('after a change of certificates connections are renewed and no frame is lost', async (lab) => {
+scenario('renews peer connections without losing a frame when certificates are rotated', async (lab) => {
   const live = rotatableTlsFiles('a', one);
   const a = await startTlsNode(lab, 1, live.files, { ca: live.ca });
   const b = await startTlsNode(lab, 2, two);
@@ -195,7 +195,7 @@ scenario('after a change of certificates connections are renewed and no frame is
   assert.equal([a.lost, b.lost], [[], []]);
 });
 
-scenario('a node whose certificate is revoked loses its connections, both ways', async (lab) => {
+scenario('closes both connections of a peer when its certificate is revoked', async (lab) => {
   const live = rotatableTlsFiles('b', one);
   const a = await startTlsNode(lab, 1, live.files, { ca: live.ca, crl: live.crl });
   const [b, c] = [await startTlsNode(lab, 2, two), await startTlsNode(lab, 3, three)];
@@ -212,7 +212,7 @@ scenario('a node whose certificate is revoked loses its connections, both ways',
   assert.equal([a.connected.has(3), a.lost.length, c.lost.length], [true, 1, 0]);
 });
 
-scenario('many small frames of one turn leave in few TLS records', async (lab) => {
+scenario('packs the small frames of one event loop turn into few TLS records', async (lab) => {
   const [a, b] = [await startTlsNode(lab, 1, one), await startTlsNode(lab, 2, two)];
   const { proxy, address } = await lab.proxy(b.address);
   a.transport.setPeer(2, address);

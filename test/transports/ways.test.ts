@@ -19,7 +19,7 @@ async function peerWithTwoAddresses(lab: Lab) {
   return { a, b, best, second };
 }
 
-scenario('the first address that answers is used, and the best one again once it works', async (lab) => {
+scenario('uses the first peer address that answers and returns to the preferred one', async (lab) => {
   const { a, b, best, second } = await peerWithTwoAddresses(lab);
   const down = await lab.server((socket) => socket.destroy());
   a.transport.setPeer(2, `${down.address},${second.address}`);
@@ -36,7 +36,7 @@ scenario('the first address that answers is used, and the best one again once it
   await until(() => a.connected.has(2) && best.proxy.accepted === 2, 'connected again, to the best one');
 });
 
-scenario('frames pass in order and once while the address changes again and again', async (lab) => {
+scenario("delivers frames in order and at most once while the peer's address keeps changing", async (lab) => {
   const { a, b, best, second } = await peerWithTwoAddresses(lab);
   a.transport.setPeer(2, best.address);
   let sent = 0;
@@ -63,7 +63,7 @@ scenario('frames pass in order and once while the address changes again and agai
   );
 });
 
-scenario('while a better address does not answer, the connection that works stays', async (lab) => {
+scenario('keeps a working connection while the preferred peer address does not answer', async (lab) => {
   const { a, b, second } = await peerWithTwoAddresses(lab);
   const tried: number[] = [];
   const down = await lab.server((socket) => {
@@ -77,7 +77,7 @@ scenario('while a better address does not answer, the connection that works stay
   await until(() => b.inbox.length === 1, 'it arrived');
 });
 
-scenario('a peer is found where it was when its new address leads nowhere', async (lab) => {
+scenario("falls back to a peer's old address when its new one is unreachable", async (lab) => {
   const { a, best } = await peerWithTwoAddresses(lab);
   const down = await lab.server((socket) => socket.destroy());
   a.transport.setPeer(2, best.address);

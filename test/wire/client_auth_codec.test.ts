@@ -67,7 +67,7 @@ const CODEC_CASES: readonly (readonly [string, CodecCase<unknown>])[] = [
 ];
 
 for (const [name, { values, write, read }] of CODEC_CASES) {
-  test(`${name} comes back as it was; spoilt, it is another or a KvError`, () => {
+  test(`round-trips ${name} in the auth codec and throws only KvError on corrupt bytes`, () => {
     fc.assert(
       fc.property(values, mutation, (value, how) => {
         const writer = new ByteWriter(64);
@@ -88,7 +88,7 @@ for (const [name, { values, write, read }] of CODEC_CASES) {
   });
 }
 
-test('what only a node may make is no request', () => {
+test('rejects a node-internal auth command when a client sends it', () => {
   const writer = new ByteWriter(64);
   writer.u8(12);
   assert.throws(

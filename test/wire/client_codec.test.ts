@@ -261,7 +261,7 @@ function toComparable(value: unknown): unknown {
 }
 
 for (const { name, values, write, read } of cases) {
-  test(`${name}: what is written is read; damaged bytes are refused as PROTOCOL or read as something else`, () => {
+  test(`round-trips the client message "${name}" and throws only PROTOCOL on corrupt bytes`, () => {
     fc.assert(
       fc.property(values, fc.nat(), fc.nat(255), fc.boolean(), (value, position, byte, cut) => {
         const writer = new ByteWriter();
@@ -282,7 +282,7 @@ for (const { name, values, write, read } of cases) {
   });
 }
 
-test('the example of the protocol document is what the code writes', () => {
+test('encodes the example of the protocol documentation byte for byte', () => {
   const frame = (opcode: number, requestId: number, write: (writer: ByteWriter) => void) => {
     const writer = new ByteWriter();
     const start = beginFrame(writer, opcode, requestId);
@@ -342,7 +342,7 @@ test('the example of the protocol document is what the code writes', () => {
   assert.equal(documented, frames);
 });
 
-test('a stream of frames is cut the same however its bytes arrive', () => {
+test('splits a client stream into the same frames however its bytes are chunked', () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.nat(255), fc.nat(0xffffffff), fc.uint8Array({ maxLength: 300 })), {
@@ -380,7 +380,7 @@ test('a stream of frames is cut the same however its bytes arrive', () => {
   );
 });
 
-test('a frame is refused by its length before its bytes are there', () => {
+test('rejects an oversized client frame by its length before its payload arrives', () => {
   const reader = new FrameReader(100);
   reader.push(Uint8Array.of(101, 0));
   assert.is(reader.next(), false);
@@ -397,7 +397,7 @@ test('a frame is refused by its length before its bytes are there', () => {
   );
 });
 
-test('time-outs on the wire are whole milliseconds from 1 to a day; 0 is the server\u2019s choice', () => {
+test('encodes timeouts as whole milliseconds from 1 ms to a day, with 0 for the server default', () => {
   assert.equal([undefined, 0, 0.2, 7.1, 1e12].map(wireTimeoutMs), [0, 1, 1, 8, 86_400_000]);
 });
 

@@ -20,7 +20,7 @@ import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
-test('a command comes back as it was, its bytes end to end', () => {
+test('round-trips any command and consumes all of its bytes', () => {
   fc.assert(
     fc.property(command, (one) => {
       const encoded = encodeCommand(one);
@@ -32,14 +32,14 @@ test('a command comes back as it was, its bytes end to end', () => {
   );
 });
 
-test('the bytes of a put are what the document says', () => {
+test('encodes a put byte for byte as documented', () => {
   const id = { session: 300, sequence: 9, acknowledgedBelow: 7 };
   const encoded = encodeCommand(write(put('k', 'vv', { ttlMs: 5, lease: 2n, prevKv: true }), id));
   const expected = [1, 1, 0xac, 2, 9, 2, 1, 7, 2, 1, 0x6b, 5, 2, 0, 0, 0, 0, 0, 0, 0, 2, 0x76, 0x76];
   assert.equal([...encoded], expected);
 });
 
-test('encodePut gives the bytes of encodeCommand, from strings as from bytes', () => {
+test('encodePut produces the same bytes as encodeCommand for string and binary input', () => {
   const text = fc.oneof(fc.string({ maxLength: 300 }), fc.string({ unit: 'grapheme', maxLength: 100 }));
   const number = fc.oneof(fc.nat(200), fc.nat(1e9));
   fc.assert(
@@ -73,7 +73,7 @@ test('encodePut gives the bytes of encodeCommand, from strings as from bytes', (
   );
 });
 
-test('spoilt bytes give a KvError or a command with this one encoding; nothing else', () => {
+test('decodes corrupt command bytes to a KvError or to a command with exactly that encoding', () => {
   let refused = 0;
   let taken = 0;
   fc.assert(
@@ -94,7 +94,7 @@ test('spoilt bytes give a KvError or a command with this one encoding; nothing e
   assert.ok(refused > 100 && taken > 100);
 });
 
-test('every cut of a valid command is refused', () => {
+test('rejects every truncation of an encoded command', () => {
   const encoded = encodeCommand(
     txn(
       [
@@ -114,7 +114,7 @@ test('every cut of a valid command is refused', () => {
   }
 });
 
-test('counts are checked against the bytes that are there before anything is allocated', () => {
+test('checks decoded counts against the remaining bytes before allocating memory', () => {
   const huge = [255, 255, 255, 255, 255, 255, 255, 15];
   for (const head of [
     [1, 2, 0],
@@ -130,7 +130,7 @@ test('counts are checked against the bytes that are there before anything is all
   }
 });
 
-test('unknown versions, kinds and operations are told apart from garbage', () => {
+test('distinguishes unknown command versions, kinds and operations from garbage', () => {
   const decode = (...list: number[]) => codeOfSync(() => decodeCommand(Uint8Array.from(list)));
   assert.is(decode(2, 3), 'UNSUPPORTED_VERSION');
   assert.is(decode(1, 99), 'UNSUPPORTED');
@@ -161,12 +161,12 @@ test('unknown versions, kinds and operations are told apart from garbage', () =>
   assert.is(decode(1, 2, 0, 1, 0x05, 1, 1, 0, 0, 0), 'PROTOCOL', 'unknown target of a comparison');
 });
 
-test('an id that makes no sense is not written', () => {
+test('refuses to encode a command with an invalid write id', () => {
   const id = { session: 1, sequence: 2, acknowledgedBelow: 3 };
   assert.throws(() => encodeCommand(write(put('a', ''), id)), /sequence 2/);
 });
 
-test('what a client may send', () => {
+test('accepts valid client commands and rejects internal or invalid ones', () => {
   const check = (one: Command, size?: number) => codeOfSync(() => checkClientCommand(one, LIMITS, size));
   const raw = (...list: number[]) => Uint8Array.from(list);
   const within = { type: 'delete', key: USER_SPACE_START, end: USER_SPACE_END, prevKv: false } as const;
@@ -197,7 +197,7 @@ test('what a client may send', () => {
   assert.is(check(write(put('a', '')), LIMITS.maxCommandBytes + 1), 'REQUEST_TOO_LARGE');
 });
 
-test('what a client may send within transactions: every level is looked at', () => {
+test('validates client operations at every nesting level of a transaction', () => {
   const check = (...operations: Operation[]) => codeOfSync(() => checkClientCommand(txn(operations), LIMITS));
   const deep = (levels: number, inner: Operation): Operation =>
     levels === 0 ? inner : nested([], [], [deep(levels - 1, inner)]);
@@ -214,7 +214,7 @@ test('what a client may send within transactions: every level is looked at', () 
   assert.is(check(tenGets, tenGets, tenGets), 'TOO_MANY_OPERATIONS');
 });
 
-test('transactions that nest too deep are neither written nor read', () => {
+test('refuses to encode or decode a transaction that is nested too deeply', () => {
   let operation: Operation = put('a', '1');
   for (let level = 0; level < MAX_TXN_DEPTH; level++) operation = nested([operation]);
   const command = txn([operation]);

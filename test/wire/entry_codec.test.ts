@@ -7,7 +7,7 @@ import { decodeEntry, EntryBuilder, EntryReader } from '../../src/wire/commands/
 import { test } from '../suite.ts';
 import { applyMutation, command, mutation, plain } from './command_arbitraries.ts';
 
-test('an entry carries its time and its commands, in order; its size is known beforehand', () => {
+test('round-trips the time and commands of a log entry and predicts its size', () => {
   const builder = new EntryBuilder();
   fc.assert(
     fc.property(fc.array(command, { minLength: 1, maxLength: 6 }), fc.maxSafeNat(), (commands, timeMs) => {
@@ -32,7 +32,7 @@ test('an entry carries its time and its commands, in order; its size is known be
   assert.is(builder.count, 0);
 });
 
-test('spoilt entries give a KvError or whole commands', () => {
+test('decodes a corrupt log entry to a KvError or to complete commands', () => {
   let refused = 0;
   fc.assert(
     fc.property(fc.array(command, { minLength: 1, maxLength: 4 }), mutation, (commands, how) => {
@@ -52,7 +52,7 @@ test('spoilt entries give a KvError or whole commands', () => {
   assert.ok(refused > 50);
 });
 
-test('refused: another version, no commands, more commands than bytes, bytes after the last', () => {
+test('rejects a log entry with an unknown version, a bad command count or trailing bytes', () => {
   const codeOf = (...list: number[]): string => {
     try {
       decodeEntry(Uint8Array.from(list), () => {});

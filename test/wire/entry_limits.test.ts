@@ -55,7 +55,7 @@ const ZERO_LIMITS: StateMachineLimits = {
   maxAuthBytes: 0,
 };
 
-test('limits come back as they were written, and hold for the commands after them', () => {
+test('round-trips the limits in a log entry and applies them to the commands that follow', () => {
   const command = Uint8Array.from(encodeCommand({ type: 'openSession' }));
   fc.assert(
     fc.property(limits, (given) => {
@@ -76,7 +76,7 @@ test('limits come back as they were written, and hold for the commands after the
   );
 });
 
-test('a node that does not know them applies a command that does nothing', () => {
+test('applies a limits record as a no-op on a node that does not support it', () => {
   const store = new Store();
   store.run(write(put('a', '1')));
   const before = encodeState(store.machine.captureState());
@@ -84,7 +84,7 @@ test('a node that does not know them applies a command that does nothing', () =>
   assert.equal(encodeState(store.machine.captureState()), before);
 });
 
-test('what does not depend on limits ends alike under any', () => {
+test('gives the same outcome under any limits when a command is marked independent of them', () => {
   const grants = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 500 }));
   const asUser = (command: PlainCommand): Command => ({
     type: 'asUser',
@@ -116,7 +116,7 @@ test('what does not depend on limits ends alike under any', () => {
   assert.ok(free > 500, `${free} commands`);
 });
 
-test('the id of a write does not change whether it depends on limits', () => {
+test('ignores the write id when deciding whether a command depends on limits', () => {
   const number = fc.integer({ min: 1, max: 300 });
   const id = fc.record({
     session: number,

@@ -60,7 +60,7 @@ function writerOn(socket: FakeSocket, maxQueuedBytes = 1 << 20, maxFrameBytes = 
   return { writer, endTurn, turns, drains: () => drains };
 }
 
-test('frames come out whole and in order however the stream is cut', () => {
+test('decodes frames whole and in order however the stream is chunked', () => {
   fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 20 }),
@@ -86,7 +86,7 @@ test('frames come out whole and in order however the stream is cut', () => {
   );
 });
 
-test('many small frames in one chunk are views of it: no copy', () => {
+test('decodes many small frames from one chunk without copying', () => {
   const payloads = Array.from({ length: 100 }, (_, i) => Buffer.alloc(10, i));
   const stream = Buffer.concat(payloads.map(frame));
   let count = 0;
@@ -97,7 +97,7 @@ test('many small frames in one chunk are views of it: no copy', () => {
   assert.is(count, 100);
 });
 
-test('a length above the limit is refused before the frame is there, and ends the decoder', () => {
+test('fails the decoder as soon as a frame header exceeds the size limit', () => {
   const decoder = new FrameDecoder(1000);
   const header = Buffer.from([0xff, 0xff, 0xff, 0xff]);
   assert.is(
@@ -113,7 +113,7 @@ test('a length above the limit is refused before the frame is there, and ends th
   );
 });
 
-test('the limit can grow between frames, even inside one chunk', () => {
+test('applies a raised frame size limit to the next frame, even within one chunk', () => {
   const decoder = new FrameDecoder(4);
   const sizes: number[] = [];
   decoder.push(Buffer.concat([frame(Buffer.alloc(4)), frame(Buffer.alloc(400))]), (payload) => {
@@ -123,7 +123,7 @@ test('the limit can grow between frames, even inside one chunk', () => {
   assert.equal(sizes, [4, 400]);
 });
 
-test('a stream that ends inside a header or a payload is a protocol error', () => {
+test('reports a protocol error when the stream ends inside a frame', () => {
   const inHeader = new FrameDecoder(100);
   inHeader.push(Buffer.from([1, 0]), () => assert.unreachable());
   assert.is(
@@ -140,7 +140,7 @@ test('a stream that ends inside a header or a payload is a protocol error', () =
   inPayload.end();
 });
 
-test('stop() from within a frame and an error from within a frame end the push', () => {
+test('stops decoding a chunk when a frame handler calls stop() or throws', () => {
   const two = Buffer.concat([frame(Buffer.from('a')), frame(Buffer.from('b'))]);
   const stopping = new FrameDecoder(10);
   let seen = 0;
@@ -158,7 +158,7 @@ test('stop() from within a frame and an error from within a frame end the push',
   failing.push(two, () => assert.unreachable());
 });
 
-test('random bytes give frames or FRAME_TOO_LARGE, nothing else', () => {
+test('decodes random bytes to frames or FRAME_TOO_LARGE and throws nothing else', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 64 }), { maxLength: 20 }), (chunks) => {
       const decoder = new FrameDecoder(1 << 16);
@@ -173,7 +173,7 @@ test('random bytes give frames or FRAME_TOO_LARGE, nothing else', () => {
   );
 });
 
-test('what a writer writes, a decoder reads, for any mix of small and large parts', () => {
+test('round-trips frames made of any mix of small and large parts', () => {
   const part = fc.oneof(
     fc.uint8Array({ maxLength: 50 }),
     fc
@@ -202,7 +202,7 @@ test('what a writer writes, a decoder reads, for any mix of small and large part
   );
 });
 
-test('the frames of one turn leave in one write; large parts are not copied', () => {
+test('sends the frames of one event loop turn in one write without copying large parts', () => {
   const socket = new FakeSocket();
   const { writer, endTurn, turns } = writerOn(socket);
   for (let i = 0; i < 100; i++) writer.writeFrame([Buffer.from('head'), Buffer.alloc(20, i)]);
@@ -219,14 +219,14 @@ test('the frames of one turn leave in one write; large parts are not copied', ()
   assert.is(socket.writes[2], large);
 });
 
-test('a burst does not wait for the end of the turn', () => {
+test('flushes a burst of frames before the event loop turn ends', () => {
   const socket = new FakeSocket();
   const { writer } = writerOn(socket, 1 << 30, 1 << 30);
   writer.writePayload(Buffer.alloc(EAGER_WRITE_BYTES));
   assert.is(socket.writes.length, 2);
 });
 
-test('past the bound a writer says no, counts the socket queue, and tells when it drained', () => {
+test('refuses frames while the send queue is over its limit and signals when it drains', () => {
   const socket = new FakeSocket();
   const { writer, endTurn, drains } = writerOn(socket, 1000);
   socket.stuck = true;
@@ -244,7 +244,7 @@ test('past the bound a writer says no, counts the socket queue, and tells when i
   assert.ok(writer.writePayload(Buffer.alloc(5000)), 'an empty queue takes any legal frame');
 });
 
-test('a frame above the limit is refused, and a destroyed socket takes nothing', () => {
+test('refuses to send an oversized frame, or any frame on a destroyed socket', () => {
   const socket = new FakeSocket();
   const { writer, endTurn } = writerOn(socket, 1 << 20, 100);
   assert.is(

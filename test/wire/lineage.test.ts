@@ -33,7 +33,7 @@ function extend({ terms }: Lineage, lengths: readonly number[], salt: number): L
 const lengths = fc.array(fc.integer({ min: 1, max: 20 }), { minLength: 1, maxLength: 12 });
 const endOf = ({ terms }: Lineage): number => terms.at(-1)!.last;
 
-test('finds no fork between any parts of one history', () => {
+test('finds no fork when comparing any two parts of the same cluster history', () => {
   fc.assert(
     fc.property(lengths, fc.nat(), fc.nat(), fc.nat(), (sizes, a, b, mask) => {
       const whole = extend({ terms: [] }, sizes, 1);
@@ -51,7 +51,7 @@ test('finds no fork between any parts of one history', () => {
   );
 });
 
-test('finds the fork and the shared past when a history is rolled back and continued', () => {
+test("finds the fork point when a cluster's history is rolled back and continued", () => {
   fc.assert(
     fc.property(lengths, lengths, fc.nat(), (sizes, laterSizes, at) => {
       const original = extend({ terms: [] }, [...sizes, 1], 1);
@@ -65,7 +65,7 @@ test('finds the fork and the shared past when a history is rolled back and conti
   );
 });
 
-test('finds no shared past when a cluster is bootstrapped again with the same terms', () => {
+test('finds no common history when a cluster is bootstrapped again with the same terms', () => {
   const [first, second] = [extend({ terms: [] }, [5, 5], 1), extend({ terms: [] }, [5, 5], 2)];
   assert.is(findFork(first, second), 1);
   assert.not(sharesPast(first, second));
@@ -73,7 +73,7 @@ test('finds no shared past when a cluster is bootstrapped again with the same te
   assert.not(sharesPast(unmarked, unmarked));
 });
 
-test('keeps the first and the newest terms when there are too many', () => {
+test('keeps the first and the newest terms when the term history exceeds its limit', () => {
   const { terms } = mergeLineages({ terms: [] }, extend({ terms: [] }, Array(100).fill(1), 1));
   assert.equal([terms.length, terms[0]!.term, terms[1]!.term, terms.at(-1)!.term], [MAX_TERMS, 1, 70, 100]);
 });
@@ -84,7 +84,7 @@ function throughWire(lineage: Lineage): Lineage {
   return readLineage(new ByteReader(writer.finish()));
 }
 
-test('round-trips as bytes and as JSON', () => {
+test("round-trips a cluster's term history as bytes and as JSON", () => {
   const point = { index: 7, term: 2, revision: 5 };
   const parents = [
     {},
@@ -100,7 +100,7 @@ test('round-trips as bytes and as JSON', () => {
   );
 });
 
-test('rejects terms that are out of order, too many or badly marked', () => {
+test('rejects a term history that is unordered, too long or has invalid markers', () => {
   const { terms } = extend({ terms: [] }, [3, 3], 1);
   for (const wrong of [
     { terms: terms.toReversed() },

@@ -21,7 +21,7 @@ const PAGE: LogPage = {
   ...{ appliedIndex: 400, revision: 0, timeMs: 1_798_017_215_321, entries },
 };
 
-test('a question and its answer come back as they were sent', () => {
+test('round-trips the request and the response for a page of log entries', () => {
   const request = { from: 300, archived: 299, maxBytes: 1 << 22, waitMs: 5_000, reader: 'a1-b.c_d' };
   const asked = new ByteWriter();
   writeLogPageRequest(asked, request);
@@ -31,7 +31,7 @@ test('a question and its answer come back as they were sent', () => {
   assert.equal(readLogPage(new ByteReader(writer.finish()), 300), PAGE);
 });
 
-test('what is cut off, or has an entry of no known kind, is refused', async () => {
+test('rejects a page of log entries that is truncated or has an unknown entry kind', async () => {
   const writer = new ByteWriter();
   writeLogPage(writer, PAGE);
   const bytes = writer.finish();

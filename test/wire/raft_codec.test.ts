@@ -82,7 +82,7 @@ function toComparable(value: unknown): unknown {
 
 const decodeFailure = (payload: Uint8Array) => failureIfAnySync(() => decodeMessage(payload));
 
-test('every message comes back as it was sent', () => {
+test('round-trips every type of Raft message', () => {
   fc.assert(
     fc.property(message, (sent) => {
       assert.equal(toComparable(decodeMessage(Buffer.concat(encodeMessage(sent)))), toComparable(sent));
@@ -91,7 +91,7 @@ test('every message comes back as it was sent', () => {
   );
 });
 
-test('one message has one encoding: what decodes encodes to the same bytes, even after mutation', () => {
+test('re-encodes any decodable Raft message to the same bytes, even after mutation', () => {
   fc.assert(
     fc.property(message, fc.nat(), fc.nat({ max: 255 }), (sent, place, byte) => {
       const payload = Buffer.concat(encodeMessage(sent));
@@ -103,7 +103,7 @@ test('one message has one encoding: what decodes encodes to the same bytes, even
   );
 });
 
-test('cut, lengthened, mutated and random bytes are refused with PROTOCOL or UNSUPPORTED_VERSION', () => {
+test('rejects malformed Raft messages with PROTOCOL or UNSUPPORTED_VERSION', () => {
   const allowed = (error: KvError | undefined) =>
     assert.ok(error === undefined || error.code === 'PROTOCOL' || error.code === 'UNSUPPORTED_VERSION');
   fc.assert(
@@ -136,7 +136,7 @@ const request: AppendRequest = {
   ],
 };
 
-test('entry data is sent as it is and received as views', () => {
+test('sends and receives the data of Raft entries without copying it', () => {
   const parts = encodeMessage(request);
   assert.is(parts.length, 3);
   assert.is(parts[1], request.entries[0]!.data);
@@ -149,7 +149,7 @@ test('entry data is sent as it is and received as views', () => {
   assert.is(Buffer.from(decoded.entries[2]!.data).toString(), 'second');
 });
 
-test('the bytes of version 1 stay what they are', () => {
+test('keeps the version 1 encoding of Raft messages unchanged', () => {
   const hex = Buffer.concat(encodeMessage(request)).toString('hex');
   assert.is(
     hex,
@@ -159,7 +159,7 @@ test('the bytes of version 1 stay what they are', () => {
   assert.is(Buffer.concat(encodeMessage(heartbeat)).toString('hex'), '010701ac02020506');
 });
 
-test('another version, an unknown type, an unknown kind and impossible counts are named', () => {
+test('names the cause when a Raft message has an unknown version, type or kind, or a bad count', () => {
   assert.is(decodeFailure(Buffer.from([2, 7, 1, 1, 1, 1, 1]))?.code, 'UNSUPPORTED_VERSION');
   assert.match(decodeFailure(Buffer.from([1, 14, 1, 1, 1]))?.message ?? '', 'type 14');
   assert.is(decodeFailure(Buffer.from([1, 5, 1, 2, 3, 0, 0, 0, 1, 3, 3, 0]))?.code, 'PROTOCOL');
@@ -178,7 +178,7 @@ test('another version, an unknown type, an unknown kind and impossible counts ar
   assert.is(decodeFailure(Buffer.concat([lastIndexes, Buffer.from([1, 0, 0])]))?.code, 'PROTOCOL');
 });
 
-test('a snapshot chunk beyond the end of its snapshot and a configuration of thousands are refused', () => {
+test("rejects a snapshot chunk past the snapshot's end and an oversized Raft configuration", () => {
   const snapshot = {
     index: 1,
     term: 1,
@@ -194,7 +194,10 @@ test('a snapshot chunk beyond the end of its snapshot and a configuration of tho
     offset: 5,
     data: new Uint8Array(6),
   };
-  assert.match(decodeFailure(Buffer.concat(encodeMessage(sent)))?.message ?? '', 'beyond');
+  assert.match(
+    decodeFailure(Buffer.concat(encodeMessage(sent)))?.message ?? '',
+    'extends past the snapshot size',
+  );
   const crowd = Array.from({ length: 5000 }, (_, i) => i);
   const large: Message = {
     ...sent,
@@ -204,7 +207,7 @@ test('a snapshot chunk beyond the end of its snapshot and a configuration of tho
   assert.match(decodeFailure(Buffer.concat(encodeMessage(large)))?.message ?? '', '5000');
 });
 
-test('entries that do not follow each other are a bug of the caller', () => {
+test('throws when asked to encode Raft entries that are not consecutive', () => {
   assert.throws(() => encodeMessage({ ...request, prevIndex: 5 }), /entry 5/);
 });
 

@@ -8,19 +8,19 @@ import { test } from '../suite.ts';
 const measure = (text: string) => measureJson(Buffer.from(text), 100_000);
 const fields = (count: number, value = '0') => Array.from({ length: count }, (_, at) => `"k${at}":${value}`);
 
-test('refuses an object with over 1,024 fields, whatever its fields hold', () => {
+test('rejects a JSON request object with over 1,024 fields, whatever they hold', () => {
   for (const value of ['0', '{"a":1}', '[{"a":"::"}]']) {
     measure(`[{${fields(1_024, value)}},{${fields(1_024, value)}}]`);
     assert.throws(() => measure(`{"a":[{${fields(1_025, value)}}]}`), /more than 1024 fields/);
   }
 });
 
-test('reports a long number only outside strings', () => {
+test('flags an overlong number in a JSON request, but not one inside a string', () => {
   assert.ok(measure('{"ID":-9007199254740993}'));
   assert.not.ok(measure('{"ID":"9007199254740993","a":[900719925474099,900719925474099]}'));
 });
 
-test('refuses protobuf with more list items than a transaction may have', () => {
+test('rejects a protobuf request with more list items than a transaction may have', () => {
   const decode = (items: number) =>
     TxnRequest.decodeFrom(new WireReader(Buffer.alloc(2 * items, '1200', 'hex'), maxRequestValues()), 0);
   decode(maxCommandItems());

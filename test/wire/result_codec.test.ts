@@ -23,7 +23,7 @@ interface CodecCase<T> {
 }
 
 function testCodec<T>({ name, values, encode, decode }: CodecCase<T>): void {
-  test(`${name}: comes back as it was`, () => {
+  test(`round-trips any ${name} through the result codec`, () => {
     fc.assert(
       fc.property(values, (value) => {
         const writer = new ByteWriter();
@@ -36,7 +36,7 @@ function testCodec<T>({ name, values, encode, decode }: CodecCase<T>): void {
     );
   });
 
-  test(`${name}: spoilt bytes give a KvError or a value with these bytes`, () => {
+  test(`decodes a corrupt ${name} to a KvError or to a value with exactly that encoding`, () => {
     let refused = 0;
     fc.assert(
       fc.property(values, mutation, (value, how) => {
@@ -71,7 +71,7 @@ testCodec({ name: 'record', values: record, encode: encodeRecord, decode: decode
 testCodec({ name: 'event', values: event, encode: encodeEvent, decode: decodeEvent });
 testCodec({ name: 'result', values: result, encode: encodeResult, decode: decodeResult });
 
-test('refused: unknown kinds, results that nest too deep, numbers written out that need not be', () => {
+test('rejects results with an unknown kind, too deep nesting or non-canonical numbers', () => {
   const codeOf = (decode: (reader: ByteReader) => unknown, ...list: number[]): string => {
     try {
       decode(new ByteReader(Uint8Array.from(list)));

@@ -24,7 +24,7 @@ class HoldingSocket {
   }
 }
 
-test('bytes arrive unchanged however late the socket takes them', () => {
+test('delivers bytes unchanged however late the socket consumes them', () => {
   const steps = fc.array(fc.tuple(fc.integer({ min: 1, max: 40_000 }), fc.nat(2)));
   fc.assert(
     fc.property(steps, (plan) => {
@@ -42,7 +42,7 @@ test('bytes arrive unchanged however late the socket takes them', () => {
   );
 });
 
-test('two buffers serve a socket that releases each before the next write', () => {
+test('uses only two buffers when the socket releases each before the next write', () => {
   const [writer, socket] = [new SocketWriter(), new HoldingSocket()];
   for (let i = 0; i < 20; i++) {
     writer.raw(new Uint8Array(10_000)).sendTo(socket);
@@ -51,7 +51,7 @@ test('two buffers serve a socket that releases each before the next write', () =
   assert.is(socket.buffers.size, 2);
 });
 
-test('shared bytes of any alignment and length are written like other bytes', () => {
+test('encodes bytes from shared memory of any alignment and length like ordinary bytes', () => {
   const shared = new Uint8Array(new SharedArrayBuffer(2_000));
   shared.set(shared.map((_, i) => i % 251));
   for (const length of [0, 255, 256, 1_025]) {
@@ -65,7 +65,7 @@ test('shared bytes of any alignment and length are written like other bytes', ()
   }
 });
 
-test('a guess never changes which text is read', () => {
+test('decodes the right string whichever cached string is offered for reuse', () => {
   const texts = ['', 'ann', 'anne', 'bob', 'é', 'Ã©', 'x'.repeat(128)];
   for (const text of texts) {
     for (const guess of texts) {

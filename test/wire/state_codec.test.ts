@@ -84,7 +84,7 @@ function timeRows(steps: readonly (readonly [number, number])[], revision: numbe
   return { ms: rows.map(({ ms }) => ms), revisions: rows.map((row) => row.revision) };
 }
 
-test('a state comes back as it was', () => {
+test('round-trips the saved state of the state machine', () => {
   fc.assert(
     fc.property(state, (one) => {
       assert.equal(plain(decodeState(encodeState(one))), plain(one));
@@ -92,7 +92,7 @@ test('a state comes back as it was', () => {
   );
 });
 
-test('a captured state can be encoded, restored and captured again without a change', () => {
+test('saves an identical state after encoding and restoring the state machine', () => {
   const store = new Store();
   for (let i = 0; i < 3; i++) store.run({ type: 'openSession' });
   for (let sequence = 1; sequence < 30; sequence++) {
@@ -107,7 +107,7 @@ test('a captured state can be encoded, restored and captured again without a cha
   assert.is(other.machine.revision, store.machine.revision);
 });
 
-test('spoilt states give a KvError or a state with these bytes', () => {
+test('decodes a corrupt saved state to a KvError or to a state with that encoding', () => {
   let refused = 0;
   fc.assert(
     fc.property(state, mutation, (one, how) => {
@@ -132,7 +132,7 @@ test('spoilt states give a KvError or a state with these bytes', () => {
 const NOSPACE_ALARM = { type: 'nospace', member: 1, byNode: true } as const;
 const INITIAL_TIME_ROWS: TimeRows = { ms: [0], revisions: [1] };
 
-test('refused: what no state machine can have captured', () => {
+test('rejects a saved state that no state machine could have produced', () => {
   const base: KvState = { ...EMPTY };
   const one = { id: 3, acknowledgedBelow: 4, lastActiveMs: 0, results: [] };
   const done = { type: 'done', revision: 1 } as const;
@@ -170,7 +170,7 @@ test('refused: what no state machine can have captured', () => {
   );
 });
 
-test('a state of the first version, which had no sections, is read; a section that nobody knows is not', () => {
+test('reads a version 1 saved state and rejects a state with an unknown section', () => {
   const base: KvState = { ...EMPTY };
   const bytes = encodeState(base);
   const first = new Uint8Array(bytes.subarray(0, -1));

@@ -13,7 +13,7 @@ function assertRejected(bytes: number[], read: (reader: ByteReader) => unknown):
   assert.throws(() => read(new ByteReader(Uint8Array.from(bytes))), isProtocolError);
 }
 
-test('what was written is read back, and nothing else', () => {
+test('round-trips values through the byte writer and reader with no bytes left over', () => {
   fc.assert(
     fc.property(
       safeInteger,
@@ -53,7 +53,7 @@ test('what was written is read back, and nothing else', () => {
   );
 });
 
-test('varintBytes and putVarint agree', () => {
+test('predicts with varintBytes the size that putVarint writes', () => {
   const target = new Uint8Array(16);
   for (let bits = 0; bits <= 53; bits++) {
     for (const value of [2 ** bits - 1, 2 ** bits]) {
@@ -65,7 +65,7 @@ test('varintBytes and putVarint agree', () => {
   }
 });
 
-test('a reader stays within the range that it was given', () => {
+test('never reads outside the byte range given to the reader', () => {
   const bytes = Uint8Array.from([9, 1, 2, 3, 9]);
   const reader = new ByteReader(bytes, 1, 4);
   assert.equal([...reader.view(2)], [1, 2]);
@@ -79,7 +79,7 @@ test('a reader stays within the range that it was given', () => {
   assert.throws(() => new ByteReader(bytes, 3, 2), isProtocolError);
 });
 
-test('refused: cut off, too large, in a longer form than needed, counts that cannot be', () => {
+test('rejects truncated, oversized and non-minimal varints, and impossible counts', () => {
   assertRejected([], (reader) => reader.u8());
   assertRejected([1, 2, 3], (reader) => reader.u32());
   assertRejected([0, 0, 0, 0, 0, 0, 32, 0], (reader) => reader.u64());
@@ -97,7 +97,7 @@ test('refused: cut off, too large, in a longer form than needed, counts that can
   assert.is(new ByteReader(Uint8Array.of(2, 0, 0, 0, 0)).count(2), 2);
 });
 
-test('a writer refuses what is no number of its kind', () => {
+test('refuses to encode a number that is invalid for its integer type', () => {
   const writer = new ByteWriter();
   for (const bad of [-1, 1.5, Number.NaN, 2 ** 53, Number.POSITIVE_INFINITY]) {
     assert.throws(() => writer.varint(bad), /safe integer/);
@@ -108,7 +108,7 @@ test('a writer refuses what is no number of its kind', () => {
   assert.is(writer.sizeBytes, 0);
 });
 
-test('a writer can be reset or give its buffer away and go on', () => {
+test('keeps a byte writer usable after a reset or after it hands over its buffer', () => {
   const writer = new ByteWriter();
   const first = writer.string('first').finish();
   writer.raw(new Uint8Array(1_000)).reset().string('second');

@@ -17,7 +17,7 @@ const commands = (id: WriteId): Record<Extract<Command, { id: WriteId }>['type']
 const encoded = (id: WriteId) =>
   Object.values(commands(id)).map((command) => new Uint8Array(encodeCommand(command)));
 
-test('every command with an id, and ids of every length', () => {
+test('stamps a write id of any length into every encoded command that carries one', () => {
   for (const number of [1, 127, 128, 2 ** 32, Number.MAX_SAFE_INTEGER]) {
     const id = { session: number, sequence: number, acknowledgedBelow: 1 };
     assert.equal(

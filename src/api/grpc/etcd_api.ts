@@ -1,5 +1,5 @@
 /**
- * The door for etcd clients: gRPC and the JSON gateway, over HTTP/2 and HTTP/1.1 on one port.
+ * The API for etcd clients: gRPC and the JSON gateway, over HTTP/2 and HTTP/1.1 on one port.
  *
  * The first bytes identify the protocol: HTTP/2 starts with `PRI `, which is not an HTTP/1.1 method.
  *
@@ -44,7 +44,7 @@ const STREAMS_PER_REQUEST = 16;
 const HTTP2_PREFIX = Buffer.from('PRI ', 'latin1');
 
 export interface EtcdApiOptions extends ApiOptions {
-  /** Creates the HTTP/1.1 server. Without it, the door serves only HTTP/2. */
+  /** Creates the HTTP/1.1 server. Without it, the listener serves only HTTP/2. */
   readonly http1?: ((options: Http1Options) => Http1) | undefined;
   /** Middleware that adds HTTP routes beyond etcd's. It passes unmatched requests to `others`. */
   readonly moreHttp?: ((others: HttpHandler) => HttpHandler) | undefined;
@@ -139,7 +139,7 @@ export class EtcdApi {
     const { listen = listenTcp, log } = this.#options;
     const listener = await listen(address, {
       accept: (stream) => this.accept(stream),
-      failed: (error) => log?.('listener for clients of etcd failed', { error }),
+      failed: (error) => log?.('etcd API listener failed', { error }),
     });
     this.#listeners.push(listener);
     return listener.address;
@@ -268,6 +268,6 @@ export class EtcdApi {
 
   #logError(error: unknown, requestId?: string): void {
     const details = requestId === undefined ? { error } : { error, requestId };
-    this.#options.log?.('a call of a client of etcd failed', details);
+    this.#options.log?.('etcd API call failed', details);
   }
 }

@@ -304,7 +304,10 @@ function parseMessages(
   // etcd ignores unknown fields, but one such as `end` or `ttl` changes what the caller asks for.
   const onUnknown: UnknownField = (type, name, value) => {
     if (unknownFields.add(name).size > MAX_UNKNOWN_FIELDS)
-      throw new KvError('INVALID_ARGUMENT', `more than ${MAX_UNKNOWN_FIELDS} unknown fields: remove them`);
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        `request has more than ${MAX_UNKNOWN_FIELDS} unknown fields: remove them`,
+      );
     fieldsOf(type).checkName(name, value, strict);
   };
   return list.map((value) => fromJson(method.request, value, onUnknown));
@@ -323,7 +326,7 @@ function parseLines(text: string, parse: (text: string) => unknown): unknown[] {
   // The caller rejects a list that exceeds the limit.
   return text.split('\n', MAX_REQUESTS + 1).map((line) => {
     const value = parseJson(line, parse);
-    if (value === undefined) throw new KvError('INVALID_ARGUMENT', 'the body is not JSON');
+    if (value === undefined) throw new KvError('INVALID_ARGUMENT', 'request body is not valid JSON');
     return value;
   });
 }

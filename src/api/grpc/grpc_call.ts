@@ -234,7 +234,10 @@ class UnaryCall implements StreamReceiver {
 
   #onMessage(message: Message): void {
     if (this.#message !== undefined) {
-      throw new GrpcError(CODE.INTERNAL, 'grpc: a unary call has one message');
+      throw new GrpcError(
+        CODE.INTERNAL,
+        'grpc: received more than one message in a call without client streaming',
+      );
     }
     this.#message = message;
     this.#host.counts.receivedBytes += message.length;
@@ -261,7 +264,7 @@ class UnaryCall implements StreamReceiver {
   #begin(): void {
     const message = this.#message;
     if (message === undefined || this.#assembler.bufferedBytes > 0) {
-      throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a whole message');
+      throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a complete message');
     }
     this.#message = undefined;
     if (Buffer.isBuffer(message) && message.length <= SMALL_REQUEST_BYTES) this.#run(message);
@@ -320,7 +323,7 @@ class UnaryCall implements StreamReceiver {
     const stream = this.#stream;
     if (stream.isClosed) return;
     if (stream.isOverloaded) {
-      this.#fail(new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many answers wait to be read'));
+      this.#fail(new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many unread responses'));
       return;
     }
     const { out } = stream;
@@ -442,7 +445,7 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
       this.#assembler.push(bytes, (message) => this.#onMessage(message));
       if (!end || this.#closed) return;
       if (this.#assembler.bufferedBytes > 0 || (!this.#method.clientStreams && this.#requests === 0)) {
-        throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a whole message');
+        throw new GrpcError(CODE.INTERNAL, 'grpc: the request ended without a complete message');
       }
       this.#handler?.onHalfClose();
     } catch (error) {
@@ -473,13 +476,16 @@ class StreamingCall implements StreamReceiver, StreamCall<object> {
     if (this.#closed) return;
     // Reject a client that keeps sending requests without reading the responses.
     if (this.#stream.isOverloaded) {
-      throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many answers wait to be read');
+      throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many unread responses');
     }
     const bytes = bytesOf(message);
     this.#requests++;
     this.#host.counts.receivedBytes += bytes.length;
     if (!this.#method.clientStreams && this.#requests > 1) {
-      throw new GrpcError(CODE.INTERNAL, 'grpc: this call has one request');
+      throw new GrpcError(
+        CODE.INTERNAL,
+        'grpc: received more than one message in a call without client streaming',
+      );
     }
     this.#handler?.message(this.#method.request.decodeFrom(new WireReader(bytes), 0));
   }
@@ -592,7 +598,10 @@ export class MessageAssembler {
 
   #buffer(bytes: Buffer): void {
     if (!this.#buffered.resize(this.bufferedBytes + bytes.length)) {
-      throw new GrpcError(CODE.RESOURCE_EXHAUSTED, 'grpc: too many requests are being received');
+      throw new GrpcError(
+        CODE.RESOURCE_EXHAUSTED,
+        'grpc: too many requests in flight: memory limit reached; retry later',
+      );
     }
     // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));

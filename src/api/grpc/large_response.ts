@@ -74,7 +74,7 @@ export async function sendLargeMessage(
       await turnstile.until(() => stream.isClosed || stream.hasSpace);
     }
     if (stream.isClosed) return bytes;
-    if (left !== 0) throw new KvError('INTERNAL', 'a long answer was not as long as it was measured');
+    if (left !== 0) throw new KvError('INTERNAL', 'large response does not match its computed length');
   } catch (error) {
     stream.reset(REASON.INTERNAL_ERROR);
     throw error;

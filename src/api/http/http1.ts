@@ -131,7 +131,7 @@ class Http1Server implements Http1 {
 
   #onRequest(request: IncomingMessage, response: ServerResponse): void {
     const output = this.#outputs.get(request.socket);
-    if (output === undefined) throw new TypeError('a request of a connection that was not taken');
+    if (output === undefined) throw new TypeError('received a request on an unregistered connection');
     if (this.#closeRequested.has(request.socket)) response.setHeader('connection', 'close');
     // Ignore the error here, because the response is notified too.
     request.on('error', () => undefined);

@@ -81,13 +81,13 @@ function rejectionReason(
   const isSameOrigin =
     origin === undefined || (authority !== undefined && /^https?:\/\/(.*)$/.exec(origin)?.[1] === authority);
   if (!isSameOrigin || site === 'cross-site' || site === 'same-site')
-    return `web pages${origin === undefined ? '' : ` of ${origin}`} may not use this port: server.allowedOrigins allows them`;
+    return `cross-origin request${origin === undefined ? '' : ` from ${origin}`} rejected: add the origin to server.allowedOrigins`;
   if (authority === undefined) return undefined;
   const isBrowser =
     origin !== undefined || site !== undefined || BROWSER_AGENT.test(request.header('user-agent') ?? '');
   const host = hostOf(authority);
   if (!isBrowser || isKnownHost(host)) return undefined;
-  return `this node is not known as ${host}: server.allowedHosts names it`;
+  return `host ${host} is not allowed: add it to server.allowedHosts`;
 }
 
 /**

@@ -238,7 +238,7 @@ export class Http2Connection implements StreamHost {
     // Refresh the backlog, because a TLS socket flushes small writes later without emitting an event.
     this.options.responseBudget.setOutput(this.sender.queuedBytes);
     if (!this.#hasSettings) {
-      if (silentMs >= handshakeTimeoutMs) this.destroy('no settings in time');
+      if (silentMs >= handshakeTimeoutMs) this.destroy('timed out waiting for SETTINGS');
       return;
     }
     for (const stream of [...this.streams.values()]) {
@@ -246,7 +246,7 @@ export class Http2Connection implements StreamHost {
     }
     if (silentMs >= idleTimeoutMs) {
       // While reading is paused, silence does not mean that the client is gone.
-      if (!this.#paused) this.destroy('nothing was heard from the client');
+      if (!this.#paused) this.destroy('idle timeout: no data from the client');
     } else if (silentMs >= idleTimeoutMs / 2 && !this.#pinged) {
       this.#pinged = true;
       writePing(this.sender.out, 0, PING_BYTES);
@@ -299,7 +299,7 @@ export class Http2Connection implements StreamHost {
    * @throws Http2Error ENHANCE_YOUR_CALM
    */
   #chargeReset(): void {
-    this.#charge(this.#resetLimiter, 1, 'too many streams were reset');
+    this.#charge(this.#resetLimiter, 1, 'too many stream resets');
   }
 
   /**
@@ -310,7 +310,7 @@ export class Http2Connection implements StreamHost {
     const { responseFrames } = this.sender;
     this.#idleFrameLimiter.add(TOKENS_PER_RESPONSE_FRAME * (responseFrames - this.#creditedFrames));
     this.#creditedFrames = responseFrames;
-    this.#charge(this.#idleFrameLimiter, cost, 'too many frames that ask for nothing');
+    this.#charge(this.#idleFrameLimiter, cost, 'too many control or empty frames');
   }
 
   #charge(bucket: TokenBucket, cost: number, flood: string): void {
@@ -328,7 +328,7 @@ export class Http2Connection implements StreamHost {
         this.#prefaceBytes++;
         continue;
       }
-      this.#fail(new Http2Error(REASON.PROTOCOL_ERROR, 'this is no HTTP/2'));
+      this.#fail(new Http2Error(REASON.PROTOCOL_ERROR, 'invalid HTTP/2 connection preface'));
       return new Uint8Array(0);
     }
     return at === 0 ? chunk : chunk.subarray(at);
@@ -469,9 +469,10 @@ export class Http2Connection implements StreamHost {
   #dispatch(frame: FrameReader): void {
     const { type } = frame;
     if (this.#block !== undefined && type !== FRAME.CONTINUATION) {
-      throw protocolError('a header block that is not finished');
+      throw protocolError('incomplete header block: expected CONTINUATION');
     }
-    if (!this.#hasSettings && type !== FRAME.SETTINGS) throw protocolError('settings must come first');
+    if (!this.#hasSettings && type !== FRAME.SETTINGS)
+      throw protocolError('the first frame must be SETTINGS');
     switch (type) {
       case FRAME.DATA:
         return this.#data(frame);
@@ -484,7 +485,7 @@ export class Http2Connection implements StreamHost {
       case FRAME.SETTINGS:
         return this.#settings(frame);
       case FRAME.PUSH_PROMISE:
-        throw protocolError('clients push nothing');
+        throw protocolError('clients must not send PUSH_PROMISE');
       case FRAME.PING:
         return this.#ping(frame);
       case FRAME.GOAWAY:
@@ -501,10 +502,11 @@ export class Http2Connection implements StreamHost {
 
   #data(frame: FrameReader): void {
     const { streamId, flags, payload } = frame;
-    if (streamId === 0) throw protocolError('DATA without a stream');
+    if (streamId === 0) throw protocolError('DATA frame on stream 0');
     const length = payload.length;
     this.#window -= length;
-    if (this.#window < 0) throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'more data than the window allows');
+    if (this.#window < 0)
+      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'DATA exceeds the flow-control window');
     const end = (flags & FLAG.END_STREAM) !== 0;
     const data = (flags & FLAG.PADDED) === 0 ? payload : withoutPadding(payload);
     const stream = this.#streamFor(streamId, 'DATA');
@@ -515,11 +517,11 @@ export class Http2Connection implements StreamHost {
     if (stream === undefined) return;
     stream.receiveWindow -= length;
     if (stream.receiveWindow < 0) {
-      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'more data than the window allows', streamId);
+      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'DATA exceeds the flow-control window', streamId);
     }
     stream.receivedBytes += data.length;
     if (stream.contentLength >= 0 && hasLengthMismatch(stream, end)) {
-      throw new Http2Error(REASON.PROTOCOL_ERROR, 'data are not as long as was said', streamId);
+      throw new Http2Error(REASON.PROTOCOL_ERROR, 'body length does not match content-length', streamId);
     }
     if (end) stream.remoteEnd();
     else if (data.length === 0) this.#chargeIdle(EMPTY_DATA_COST);
@@ -532,11 +534,11 @@ export class Http2Connection implements StreamHost {
 
   #headers(frame: FrameReader): void {
     const { streamId, flags } = frame;
-    if (streamId % 2 === 0) throw protocolError(`HEADERS on stream ${streamId}`);
+    if (streamId % 2 === 0) throw protocolError(`HEADERS frame with invalid stream ID ${streamId}`);
     let { payload } = frame;
     if ((flags & FLAG.PADDED) !== 0) payload = withoutPadding(payload);
     if ((flags & FLAG.PRIORITY) !== 0) {
-      if (payload.length < 5) throw protocolError('HEADERS that are cut off');
+      if (payload.length < 5) throw protocolError('truncated HEADERS frame');
       payload = payload.subarray(5);
     }
     const end = (flags & FLAG.END_STREAM) !== 0;
@@ -547,11 +549,11 @@ export class Http2Connection implements StreamHost {
   #continuation(frame: FrameReader): void {
     const block = this.#block;
     if (block === undefined || frame.streamId !== block.streamId)
-      throw protocolError('CONTINUATION of nothing');
+      throw protocolError('unexpected CONTINUATION frame');
     block.parts.push(frame.payload);
     block.bytes += frame.payload.length;
     if (block.bytes > MAX_HEAD_BYTES || block.parts.length > MAX_CONTINUATIONS + 1) {
-      throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'headers are too long');
+      throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'header block too large');
     }
     if ((frame.flags & FLAG.END_HEADERS) === 0) return;
     this.#block = undefined;
@@ -569,7 +571,7 @@ export class Http2Connection implements StreamHost {
     const { maxStreams } = this.options.limits;
     if (this.#draining || streams.size >= maxStreams) {
       if (!this.#draining) {
-        this.options.onLimitHit(`all ${maxStreams} streams that a connection may have are in use`);
+        this.options.onLimitHit(`too many concurrent streams on one connection: the limit is ${maxStreams}`);
         this.#chargeReset();
       }
       writeReset(this.sender.out, streamId, REASON.REFUSED_STREAM);
@@ -577,14 +579,14 @@ export class Http2Connection implements StreamHost {
       return;
     }
     if (fields === undefined || exceedsFieldLimit(fields)) {
-      throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'the header list is too long', streamId);
+      throw new Http2Error(REASON.ENHANCE_YOUR_CALM, 'header list too large', streamId);
     }
     const head = parseRequestHead(fields);
     if (head === undefined) throw new Http2Error(REASON.PROTOCOL_ERROR, 'malformed headers', streamId);
     const stream = new Http2Stream(streamId, this, STREAM_WINDOW, this.#now());
     stream.contentLength = contentLengthOf(fields, streamId);
     if (end && stream.contentLength > 0) {
-      throw new Http2Error(REASON.PROTOCOL_ERROR, 'data are not as long as was said', streamId);
+      throw new Http2Error(REASON.PROTOCOL_ERROR, 'body length does not match content-length', streamId);
     }
     streams.set(streamId, stream);
     if (end) stream.remoteEnd();
@@ -610,10 +612,10 @@ export class Http2Connection implements StreamHost {
     const stream = this.streams.get(streamId);
     if (stream === undefined) {
       if (streamId % 2 === 0 || streamId > this.#lastStreamId) {
-        throw protocolError(`${what} on stream ${streamId}, which is not open`);
+        throw protocolError(`${what} on idle stream ${streamId}`);
       }
       if (streamId > this.#resetUpTo) {
-        throw new Http2Error(REASON.STREAM_CLOSED, `${what} on stream ${streamId}, which has ended`);
+        throw new Http2Error(REASON.STREAM_CLOSED, `${what} on closed stream ${streamId}`);
       }
       this.#chargeIdle(1);
       return undefined;
@@ -625,14 +627,15 @@ export class Http2Connection implements StreamHost {
   }
 
   #priority({ streamId, payload }: FrameReader): void {
-    if (streamId === 0) throw protocolError('PRIORITY without a stream');
+    if (streamId === 0) throw protocolError('PRIORITY frame on stream 0');
     this.#chargeIdle(1);
     if (payload.length !== 5) throw frameSizeError('PRIORITY', streamId);
   }
 
   #reset({ streamId, payload }: FrameReader): void {
     if (payload.length !== 4) throw frameSizeError('RST_STREAM');
-    if (streamId === 0 || streamId > this.#lastStreamId) throw protocolError('RST_STREAM of no stream');
+    if (streamId === 0 || streamId > this.#lastStreamId)
+      throw protocolError('RST_STREAM frame on an idle stream');
     const stream = this.streams.get(streamId);
     // Only an immediate cancel counts as a rapid reset. A reset after response data or after a wait is
     // normal.
@@ -644,10 +647,10 @@ export class Http2Connection implements StreamHost {
   }
 
   #settings({ streamId, flags, payload }: FrameReader): void {
-    if (streamId !== 0) throw protocolError('SETTINGS of a stream');
+    if (streamId !== 0) throw protocolError('SETTINGS frame with a non-zero stream ID');
     if ((flags & FLAG.ACK) !== 0) {
       if (payload.length !== 0) throw frameSizeError('SETTINGS');
-      if (!this.#hasSettings) throw protocolError('settings must come first');
+      if (!this.#hasSettings) throw protocolError('the first frame must be SETTINGS');
       this.#chargeIdle(1);
       return;
     }
@@ -667,22 +670,24 @@ export class Http2Connection implements StreamHost {
         sender.encoder.setTableSize(value);
         return;
       case SETTING.ENABLE_PUSH:
-        if (value > 1) throw protocolError(`ENABLE_PUSH ${value}`);
+        if (value > 1) throw protocolError(`invalid SETTINGS_ENABLE_PUSH value ${value}`);
         return;
       case SETTING.INITIAL_WINDOW_SIZE: {
-        if (value > MAX_WINDOW) throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
+        if (value > MAX_WINDOW)
+          throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'flow-control window exceeds 2^31 - 1');
         const change = value - sender.initialStreamWindow;
         sender.initialStreamWindow = value;
         for (const stream of streams.values()) {
           stream.sendWindow += change;
           if (stream.sendWindow > MAX_WINDOW) {
-            throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
+            throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'flow-control window exceeds 2^31 - 1');
           }
         }
         return;
       }
       case SETTING.MAX_FRAME_SIZE:
-        if (value < MAX_FRAME_BYTES || value > 2 ** 24 - 1) throw protocolError(`MAX_FRAME_SIZE ${value}`);
+        if (value < MAX_FRAME_BYTES || value > 2 ** 24 - 1)
+          throw protocolError(`invalid SETTINGS_MAX_FRAME_SIZE value ${value}`);
         // Larger frames would only keep other streams waiting.
         sender.maxFrameBytes = Math.min(value, 4 * MAX_FRAME_BYTES);
         return;
@@ -693,14 +698,14 @@ export class Http2Connection implements StreamHost {
   }
 
   #ping({ streamId, flags, payload }: FrameReader): void {
-    if (streamId !== 0) throw protocolError('PING of a stream');
+    if (streamId !== 0) throw protocolError('PING frame with a non-zero stream ID');
     if (payload.length !== 8) throw frameSizeError('PING');
     this.#chargeIdle(1);
     if ((flags & FLAG.ACK) === 0) writePing(this.sender.out, FLAG.ACK, payload);
   }
 
   #goAway({ streamId, payload }: FrameReader): void {
-    if (streamId !== 0) throw protocolError('GOAWAY of a stream');
+    if (streamId !== 0) throw protocolError('GOAWAY frame with a non-zero stream ID');
     if (payload.length < 8) throw frameSizeError('GOAWAY');
     // A client's GOAWAY affects only server-initiated streams, and there are none.
     this.#chargeIdle(1);
@@ -712,23 +717,24 @@ export class Http2Connection implements StreamHost {
     const increment = readU32(payload, 0) & MAX_WINDOW;
     const { sender, streams } = this;
     if (streamId === 0) {
-      if (increment === 0) throw protocolError('a window that grows by 0');
+      if (increment === 0) throw protocolError('WINDOW_UPDATE with an increment of 0');
       sender.window += increment;
       if (sender.window > MAX_WINDOW) {
-        throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large');
+        throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'flow-control window exceeds 2^31 - 1');
       }
       return;
     }
     const stream = streams.get(streamId);
     if (stream === undefined) {
       if (streamId % 2 === 0 || streamId > this.#lastStreamId)
-        throw protocolError('WINDOW_UPDATE of no stream');
+        throw protocolError('WINDOW_UPDATE frame on an idle stream');
       return;
     }
-    if (increment === 0) throw new Http2Error(REASON.PROTOCOL_ERROR, 'a window that grows by 0', streamId);
+    if (increment === 0)
+      throw new Http2Error(REASON.PROTOCOL_ERROR, 'WINDOW_UPDATE with an increment of 0', streamId);
     stream.sendWindow += increment;
     if (stream.sendWindow > MAX_WINDOW) {
-      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'a window that is too large', streamId);
+      throw new Http2Error(REASON.FLOW_CONTROL_ERROR, 'flow-control window exceeds 2^31 - 1', streamId);
     }
   }
 }
@@ -736,7 +742,7 @@ export class Http2Connection implements StreamHost {
 function withoutPadding(payload: Buffer): Buffer {
   const padding = payload[0];
   if (padding === undefined || padding >= payload.length)
-    throw protocolError('more padding than there is payload');
+    throw protocolError('padding exceeds the frame payload');
   return payload.subarray(1, payload.length - padding);
 }
 
@@ -758,5 +764,5 @@ function protocolError(what: string): Http2Error {
 }
 
 function frameSizeError(what: string, streamId = 0): Http2Error {
-  return new Http2Error(REASON.FRAME_SIZE_ERROR, `${what} of a wrong size`, streamId);
+  return new Http2Error(REASON.FRAME_SIZE_ERROR, `invalid ${what} frame size`, streamId);
 }

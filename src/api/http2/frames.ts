@@ -74,7 +74,7 @@ export class FrameReader {
     if (length > MAX_FRAME_BYTES) {
       throw new Http2Error(
         REASON.FRAME_SIZE_ERROR,
-        `a frame of ${length} bytes, allowed: ${MAX_FRAME_BYTES}`,
+        `frame too large: ${length} bytes, the limit is ${MAX_FRAME_BYTES}`,
       );
     }
     const end = at + FRAME_HEADER_BYTES + length;

@@ -219,7 +219,7 @@ export function decodeHuffman(bytes: Uint8Array, start: number, end: number, tar
 }
 
 function badHuffman(): Http2Error {
-  return new Http2Error(REASON.COMPRESSION_ERROR, 'a header string is not Huffman-coded as it says');
+  return new Http2Error(REASON.COMPRESSION_ERROR, 'invalid Huffman encoding in a header string');
 }
 
 /** Size overhead of each table entry (section 4.1). */
@@ -293,7 +293,7 @@ export class HeaderDecoder {
     while (this.#at < this.#end) {
       const first = block[this.#at]!;
       if ((first & 0xe0) === 0x20) {
-        if (fields > 0) throw compressionError('a table size that does not begin its block');
+        if (fields > 0) throw compressionError('dynamic table size update after the first header field');
         this.#resize(this.#readInteger(5));
         continue;
       }
@@ -320,7 +320,7 @@ export class HeaderDecoder {
 
   #nameAt(index: number): string {
     if (index > STATIC_ENTRIES) return this.#entries[this.#slot(index)]!;
-    if (index === 0) throw compressionError('index 0');
+    if (index === 0) throw compressionError('invalid table index 0');
     return STATIC_NAMES[index]!;
   }
 
@@ -331,7 +331,7 @@ export class HeaderDecoder {
   /** Maps an HPACK index to the name's position in `#entries`. The newest entry has the lowest index. */
   #slot(index: number): number {
     const slot = this.#entries.length - 2 * (index - STATIC_ENTRIES);
-    if (slot < 2 * this.#first) throw compressionError(`index ${index} of an entry that is not there`);
+    if (slot < 2 * this.#first) throw compressionError(`table index ${index} out of range`);
     return slot;
   }
 
@@ -345,7 +345,10 @@ export class HeaderDecoder {
   }
 
   #resize(limit: number): void {
-    if (limit > this.#limits.maxTableBytes) throw compressionError(`a table of ${limit} bytes`);
+    if (limit > this.#limits.maxTableBytes)
+      throw compressionError(
+        `dynamic table size ${limit} exceeds the limit of ${this.#limits.maxTableBytes} bytes`,
+      );
     this.#tableLimit = limit;
     this.#evictTo(limit);
   }
@@ -371,17 +374,17 @@ export class HeaderDecoder {
     for (let scale = 1; ; scale *= 128) {
       const byte = this.#readByte();
       value += (byte & 127) * scale;
-      if (value > MAX_NUMBER || scale > MAX_NUMBER) throw compressionError('a number that is too large');
+      if (value > MAX_NUMBER || scale > MAX_NUMBER) throw compressionError('integer too large');
       if (byte < 128) return value;
     }
   }
 
   #readString(): string {
-    if (this.#at >= this.#end) throw compressionError('a block that is cut off');
+    if (this.#at >= this.#end) throw compressionError('unexpected end of input');
     const huffman = this.#bytes[this.#at]! >= 128;
     const length = this.#readInteger(7);
     const start = this.#at;
-    if (length > this.#end - start) throw compressionError('a block that is cut off');
+    if (length > this.#end - start) throw compressionError('unexpected end of input');
     this.#at = start + length;
     if (!huffman) return latin1(this.#bytes, start, this.#at);
     const maxLength = maxDecodedBytes(length);
@@ -390,7 +393,7 @@ export class HeaderDecoder {
   }
 
   #readByte(): number {
-    if (this.#at >= this.#end) throw compressionError('a block that is cut off');
+    if (this.#at >= this.#end) throw compressionError('unexpected end of input');
     return this.#bytes[this.#at++]!;
   }
 }
@@ -400,7 +403,7 @@ function latin1(bytes: Uint8Array, start: number, end: number): string {
 }
 
 function compressionError(what: string): Http2Error {
-  return new Http2Error(REASON.COMPRESSION_ERROR, `header block: ${what}`);
+  return new Http2Error(REASON.COMPRESSION_ERROR, `malformed header block: ${what}`);
 }
 
 declare global {

@@ -92,9 +92,12 @@ export async function handleBinaryCall(
   const { name } = call.endpoint;
   const opcode = OPCODE_BY_CALL.get(name);
   if (opcode === undefined)
-    throw new KvError('UNSUPPORTED', `${name} takes JSON only, with the header Content-Type`);
+    throw new KvError('UNSUPPORTED', `${name} accepts only JSON: set Content-Type to application/json`);
   if (headerOf(call.message, 'idempotency-key') !== undefined)
-    throw new KvError('INVALID_ARGUMENT', 'an Idempotency-Key goes with JSON; commands hold their session');
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'Idempotency-Key is valid only with JSON requests; binary commands carry their own session',
+    );
   const { identity, request } = await authenticateCall(parts, call);
   const reader = new ByteReader(call.message.data);
   const open = streamOpenerFor(opcode);

@@ -134,7 +134,7 @@ export class Calls {
     const { data, headers, maybeApplied } = response;
     const limitBytes = this.#deps.output.maxPayloadBytes;
     if (data.length > limitBytes) {
-      const message = `the answer has ${data.length} bytes, the limit is ${limitBytes}: ask for less, or raise max_payload of the NATS servers`;
+      const message = `response too large: ${data.length} bytes, the limit is ${limitBytes}; request less data, or raise max_payload on the NATS servers`;
       throw new KvError('FRAME_TOO_LARGE', message, { maybeApplied, details: { limitBytes } });
     }
     this.#deps.output.publish(call.reply, data, { headers });
@@ -145,9 +145,9 @@ export class Calls {
     const { config } = this.#options;
     const limit = maxRunning(config);
     if (this.#running > limit)
-      throw new KvError('OVERLOADED', `${limit} requests over NATS are under way at this node`);
+      throw new KvError('OVERLOADED', `too many NATS requests in flight on this node: the limit is ${limit}`);
     // A single request may exceed the byte limit.
     if (this.#running > 1 && this.#runningBytes > config.maxQueuedBytesPerConnection)
-      throw new KvError('OVERLOADED', 'requests over NATS that are under way hold too much memory');
+      throw new KvError('OVERLOADED', 'memory limit for in-flight NATS requests reached; retry later');
   }
 }

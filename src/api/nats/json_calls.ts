@@ -1,4 +1,4 @@
-/** Handles JSON calls over NATS by running the REST door's routes without HTTP. */
+/** Handles JSON calls over NATS by running the REST API's routes without HTTP. */
 import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -66,7 +66,7 @@ const ROUTE_SIGNATURES: Readonly<Record<string, string>> = {
 export const ROUTE_BY_CALL: ReadonlyMap<string, Route> = new Map(
   Object.entries(ROUTE_SIGNATURES).map(([name, place]) => {
     const route = ROUTES.find(({ method, path }) => `${method} ${path}` === place);
-    if (route === undefined) throw new TypeError(`there is no route ${place}`);
+    if (route === undefined) throw new TypeError(`unknown route ${place}`);
     return [name, route];
   }),
 );
@@ -108,7 +108,7 @@ export class JsonCalls {
       return undefined;
     }
     const route = ROUTE_BY_CALL.get(name);
-    if (route === undefined) throw new KvError('UNSUPPORTED', `${name} does not take JSON`);
+    if (route === undefined) throw new KvError('UNSUPPORTED', `${name} does not accept JSON`);
     return this.#run(route, jsonRequest(route, call.message, this.#deps.output.memory, this.#deps.ports));
   }
 
@@ -121,7 +121,7 @@ export class JsonCalls {
         response = { data: Buffer.from(body), headers: all, maybeApplied: route.method !== 'GET' };
       },
       begin() {
-        throw new TypeError(`${route.path} answers in parts`);
+        throw new TypeError(`${route.path} streams its response, which JSON calls over NATS do not support`);
       },
       onAborted: () => undefined,
       onDrain: () => undefined,
@@ -135,7 +135,7 @@ export class JsonCalls {
     } finally {
       for (const run of registered) this.#shutdownCallbacks.delete(run);
     }
-    if (response === undefined) throw new TypeError(`${route.path} did not answer`);
+    if (response === undefined) throw new TypeError(`${route.path} returned no response`);
     return response;
   }
 

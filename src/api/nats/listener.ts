@@ -1,6 +1,6 @@
 /**
- * The door that serves clients through a NATS server. docs/internals/formats/nats_protocol.md specifies its
- * protocol.
+ * The listener that serves clients through a NATS server. docs/internals/formats/nats_protocol.md specifies
+ * its protocol.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -63,7 +63,7 @@ export async function startNatsListener(options: NatsListenerOptions): Promise<N
 const WINDOW_BYTES = 1024 * 1024;
 
 /**
- * Accepts client byte streams tunnelled over NATS. They carry the TCP door's protocol unchanged.
+ * Accepts client byte streams tunnelled over NATS. They carry the TCP listener's protocol unchanged.
  *
  * A client that knows no node connects through the shared subject. One ready node responds, and the client
  * then uses that node's own subject.

@@ -222,7 +222,7 @@ export class MessageStreams {
   open(replySubject: string, output: ResponseOutput, onClose: (error: unknown) => void): MessageStream {
     const { subjects, nodeId, ports, maxStreams } = this.#options;
     if (this.#open.size >= maxStreams)
-      throw new KvError('OVERLOADED', `all ${maxStreams} streams over NATS are in use`);
+      throw new KvError('OVERLOADED', `too many NATS streams: the limit is ${maxStreams}`);
     const id = Buffer.from(ports.random.bytes(ID_BYTES)).toString('hex');
     const stream = new MessageStream({
       output,

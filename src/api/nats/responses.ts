@@ -32,7 +32,7 @@ export function headerOf(message: BusMessage, name: string): string | undefined 
     const actualName = headers?.keys().find((key) => key.toLowerCase() === name);
     return actualName === undefined ? undefined : headers?.get(actualName);
   } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', 'the headers of the message are malformed', { cause });
+    throw new KvError('INVALID_ARGUMENT', 'malformed NATS message headers', { cause });
   }
 }
 
@@ -56,7 +56,7 @@ function errorHeaders(error: unknown): Headers {
   };
 }
 
-/** The two response formats for NATS calls: the binary client protocol, and the REST door's JSON. */
+/** The two response formats for NATS calls: the binary client protocol, and the REST API's JSON. */
 export interface ResponseFormat {
   /** Headers sent with every response that has a body. */
   readonly headers: Headers | undefined;

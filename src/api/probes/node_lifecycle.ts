@@ -7,10 +7,10 @@ import type { Service } from '../../service/service.ts';
 
 /** The startup steps in order, each with the message that probes show for it. */
 export const START_STEPS = {
-  membership: 'waits for the cluster to take this node in',
-  data_directory: 'the data directory is being opened and its log read',
-  log_replay: 'writes from before the start are not applied yet',
-  catch_up: 'this node has not caught up with the others yet',
+  membership: 'waiting to join the cluster',
+  data_directory: 'opening the data directory and reading the log',
+  log_replay: 'replaying the log',
+  catch_up: 'catching up with the cluster',
 } as const;
 export type StartStep = keyof typeof START_STEPS;
 

@@ -36,7 +36,7 @@ const PROBES: Readonly<Record<string, Checks>> = {
   livez: { node_failure: ({ failure }) => failure },
   readyz: {
     startup: ({ step }) => (step === undefined ? undefined : START_STEPS[step]),
-    shutdown: ({ isStopping }) => (isStopping ? 'the node was told to stop' : undefined),
+    shutdown: ({ isStopping }) => (isStopping ? 'the node is shutting down' : undefined),
     data_corruption: requireService(corruptionProblem),
     serializable_read: serializableRead,
     linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
@@ -67,7 +67,7 @@ export function probePage(
 
 function startFailure({ step }: NodeLifecycle, checkedStep: StartStep): string | undefined {
   if (step === undefined || STEPS.indexOf(checkedStep) < STEPS.indexOf(step)) return undefined;
-  return checkedStep === step ? START_STEPS[step] : `${step} comes first`;
+  return checkedStep === step ? START_STEPS[step] : `waiting for startup step ${step}`;
 }
 
 /** Checks this node for corruption. An alarm for another node does not make this one unready. */

@@ -1,5 +1,5 @@
 /**
- * The REST door's OpenAPI 3.1 document: `GET /v1/openapi.json`.
+ * The REST API's OpenAPI 3.1 document: `GET /v1/openapi.json`.
  *
  * It is generated from the route definitions, so it always matches their validation and responses.
  */
@@ -45,7 +45,7 @@ export function openApiDocument(routes: readonly Route[]): Json {
       schemas: componentSchemas(),
       securitySchemes: {
         basic: { type: 'http', scheme: 'basic' },
-        bearer: { type: 'http', scheme: 'bearer', description: 'A token of `POST /v1/login`.' },
+        bearer: { type: 'http', scheme: 'bearer', description: 'A token from `POST /v1/login`.' },
       },
     },
   };
@@ -75,14 +75,14 @@ function operationOf(route: Route): Json {
 }
 
 const PROBLEM = {
-  description: 'What went wrong',
+  description: 'Error details',
   content: { [PROBLEM_TYPE]: { schema: schemaReference(Problem) } },
 };
 const KEY_PARAMETER = {
   name: IDEMPOTENCY_HEADER,
   in: 'header',
   description:
-    '`SESSION.SEQUENCE`: a repeated request with it gets its first answer, and is not applied again; another request gets 400.',
+    '`SESSION.SEQUENCE`. A retry with the same key returns the original response and is not applied again. Reusing the key for a different request returns 400.',
   schema: { type: 'string' },
   example: '12.1',
 };
@@ -112,7 +112,8 @@ function responseOf({ description, content }: ResponseSpec): Json {
 /** @throws TypeError if the schema is not a registered component */
 function schemaReference(schema: z.ZodType): Json {
   const id = COMPONENTS.get(schema)?.id;
-  if (id === undefined) throw new TypeError('a body or an answer has a schema that is no component');
+  if (id === undefined)
+    throw new TypeError('request or response schema is not a registered OpenAPI component');
   return { $ref: SCHEMAS + id };
 }
 

@@ -1,4 +1,4 @@
-/** All routes of the REST door. docs/reference/rest.md shows how they are used. */
+/** All routes of the REST API. docs/reference/rest.md shows how they are used. */
 
 import { openApiDocument } from './openapi.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
@@ -21,7 +21,7 @@ const DOCUMENT_ROUTE: Route = route({
   operationId: 'getOpenApi',
   method: 'GET',
   path: '/v1/openapi.json',
-  summary: 'Describes these routes.',
+  summary: 'Returns the OpenAPI document of this API.',
   isOpen: true,
   responses: [{ status: 200, description: 'An OpenAPI document', content: { [JSON_TYPE]: undefined } }],
   async handle({ answer }) {

@@ -1,5 +1,5 @@
 /**
- * Runs a route for the REST and NATS doors. The caller is authenticated before anything else is parsed.
+ * Runs a route for the REST and NATS APIs. The caller is authenticated before anything else is parsed.
  */
 import { callerOf } from '../../service/caller.ts';
 import type { CallOptions } from '../../service/service.ts';

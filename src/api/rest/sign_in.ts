@@ -18,7 +18,7 @@ export const LOGIN_ROUTE: Route = jsonRoute({
   operationId: 'login',
   method: 'POST',
   path: '/v1/login',
-  summary: 'Gives a token to the name and password of the request, or to a token that is still valid.',
+  summary: 'Issues a token in exchange for a user name and password, or for a valid token.',
   authenticates: true,
   answer: component('Login', z.object({ token: z.string() })),
   async handle({ api: { service }, request, options }) {
@@ -26,12 +26,12 @@ export const LOGIN_ROUTE: Route = jsonRoute({
     if (basic === '' && earlier === undefined)
       throw new KvError(
         'AUTH_FAILED',
-        'a login takes Basic authentication or a token; a certificate needs none',
+        'login requires Basic authentication or a token; clients with a certificate do not need to log in',
       );
     const { token } = await (earlier === undefined
       ? signIn(service, basic, options)
       : service.auth.renew(earlier, options));
-    if (token === '') throw new KvError('UNSUPPORTED', 'this node verifies tokens and issues none');
+    if (token === '') throw new KvError('UNSUPPORTED', 'this node can verify tokens but cannot issue them');
     return { token };
   },
 });
@@ -83,6 +83,7 @@ function credentialsOf(request: Headers): {
 function signIn(service: Service, credentials: string, options: CallOptions): Promise<LoginResult> {
   const pair = Buffer.from(credentials, 'base64').toString();
   const colon = pair.indexOf(':');
-  if (colon < 0) throw new KvError('AUTH_FAILED', 'Basic authentication takes NAME:PASSWORD, in base64');
+  if (colon < 0)
+    throw new KvError('AUTH_FAILED', 'malformed Basic credentials: expected NAME:PASSWORD in base64');
   return service.auth.authenticate(pair.slice(0, colon), pair.slice(colon + 1), options);
 }

@@ -1,5 +1,5 @@
 /**
- * One client connection of the TCP door: reads frames, calls the service and writes responses.
+ * One client connection of the TCP listener: reads frames, calls the service and writes responses.
  *
  * Invariants: requests start in arrival order. Reading pauses at `maxRequestsPerConnection` running requests,
  * at `maxQueuedBytesPerConnection` of unread output, or at the response budget. Gets that complete far over
@@ -165,10 +165,11 @@ export class ListenerConnection implements StreamOutput {
     const silentMs = this.liveness.silentMs(nowMs);
     const idleMs = this.context.config.idleTimeoutMs;
     if (!this.hasHello) {
-      if (silentMs >= this.context.handshakeTimeoutMs) this.fail(new KvError('TIMEOUT', 'no HELLO in time'));
+      if (silentMs >= this.context.handshakeTimeoutMs)
+        this.fail(new KvError('TIMEOUT', 'handshake timed out: no HELLO received'));
     } else if (silentMs >= idleMs) {
       // Silence is expected while reading is paused for running requests, which have their own timeouts.
-      if (!this.paused || this.running === 0) this.destroy('nothing was heard from the client');
+      if (!this.paused || this.running === 0) this.destroy('idle timeout: no data from the client');
     } else if (this.liveness.isIdlePingDue(nowMs, idleMs)) this.ping();
   }
 
@@ -281,7 +282,7 @@ export class ListenerConnection implements StreamOutput {
     else if (opcode === OPCODE.TRACE) this.request = tracedRequest(readTrace(reader));
     else if (opcode === OPCODE.CANCEL) this.streams.get(requestId)?.end(undefined);
     else if (opcode === OPCODE.CREDIT) this.streams.get(requestId)?.grant(reader.varint());
-    else if (opcode === OPCODE.HELLO) throw new KvError('PROTOCOL', 'HELLO was said before');
+    else if (opcode === OPCODE.HELLO) throw new KvError('PROTOCOL', 'duplicate HELLO frame');
     else if (opcode !== OPCODE.PONG) return this.handleRequest(opcode, requestId, reader);
     return undefined;
   }
@@ -321,10 +322,10 @@ export class ListenerConnection implements StreamOutput {
         return this.respondLater(requestId, pending, callWriter);
       }
       if (this.streams.has(requestId))
-        throw new KvError('PROTOCOL', `request ${requestId} is a stream that has not ended`);
+        throw new KvError('PROTOCOL', `request ID ${requestId} is in use by an open stream`);
       const limit = this.context.config.maxRequestsPerConnection;
       if (this.streams.size >= limit)
-        throw new KvError('OVERLOADED', `all ${limit} streams of this connection are in use`);
+        throw new KvError('OVERLOADED', `too many streams on this connection: the limit is ${limit}`);
       this.startStream(requestId, openStream(this, requestId, reader));
     } catch (error) {
       this.writeError(OPCODE.ERROR, requestId, asKvError(error));
@@ -440,12 +441,15 @@ function acceptHello(reader: ByteReader): Hello {
   if (hello.minVersion > PROTOCOL_VERSION || hello.maxVersion < PROTOCOL_VERSION) {
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `client speaks versions ${hello.minVersion} to ${hello.maxVersion}, this node ${PROTOCOL_VERSION}`,
+      `unsupported protocol version: the client supports ${hello.minVersion} to ${hello.maxVersion}, this node ${PROTOCOL_VERSION}`,
       { details: { minVersion: PROTOCOL_VERSION, maxVersion: PROTOCOL_VERSION } },
     );
   }
   if (hello.maxFrameBytes < MIN_CLIENT_FRAME_BYTES) {
-    throw new KvError('PROTOCOL', `a client must take frames of ${MIN_CLIENT_FRAME_BYTES} bytes`);
+    throw new KvError(
+      'PROTOCOL',
+      `the client's maximum frame size is ${hello.maxFrameBytes} bytes, allowed: at least ${MIN_CLIENT_FRAME_BYTES}`,
+    );
   }
   return hello;
 }
@@ -596,7 +600,7 @@ class LargeFrames {
     if (checksLogin) {
       const { identity, caller, request } = this.#source;
       frame.refusal = requireLogin(this.#service, { identity, caller, request })?.then(
-        () => new KvError('AUTH_STALE', 'rights were still enforced when the request arrived; try again'),
+        () => new KvError('AUTH_STALE', 'authentication was disabled after the request arrived; retry'),
         (error: unknown) => error,
       );
     }
@@ -608,10 +612,10 @@ class LargeFrames {
 }
 
 const slowReaderError = (): KvError =>
-  new KvError('OVERLOADED', 'too many answers wait to be read by this client');
+  new KvError('OVERLOADED', 'too many unread responses on this connection');
 
 const oversizeError = (limitBytes: number, maybeApplied: boolean): KvError =>
-  new KvError('FRAME_TOO_LARGE', 'the answer is longer than the client takes', {
+  new KvError('FRAME_TOO_LARGE', "response exceeds the client's maximum frame size", {
     maybeApplied,
     details: { limitBytes },
   });

@@ -1,5 +1,5 @@
 /**
- * The output of one TCP door connection. The frames of an event loop turn share one buffer and one write.
+ * The output of one TCP listener connection. The frames of an event loop turn share one buffer and one write.
  * Large output is written in chunks, to detect whether the client is reading.
  *
  * Invariants:

@@ -1,6 +1,6 @@
 /**
- * The TCP door's server: it accepts and limits connections, checks their liveness and shuts down gracefully.
- * connection.ts handles each connection.
+ * The TCP listener's server: it accepts and limits connections, checks their liveness and shuts down
+ * gracefully. connection.ts handles each connection.
  *
  * Invariants:
  * - A connection over the total or per-address limit gets an ERROR and is closed without its input being
@@ -26,7 +26,7 @@ import { type ConnectionContext, ListenerConnection } from './connection.ts';
 const REFUSED_TIMEOUT_MS = 1_000;
 
 export interface TcpListenerOptions extends ApiOptions {
-  /** The door name that calls are attributed to. Default: kvorum. */
+  /** The API name that calls are attributed to. Default: kvorum. */
   readonly door?: ApiName | undefined;
   /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;

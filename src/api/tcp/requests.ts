@@ -1,6 +1,6 @@
 /**
- * Handles the client protocol's unary requests for every door that uses the protocol. Also holds the shared
- * key validation.
+ * Handles the client protocol's unary requests for every listener that uses the protocol. Also holds the
+ * shared key validation.
  */
 import { isWildcard, resolveWildcard } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';

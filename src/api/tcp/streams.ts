@@ -242,7 +242,7 @@ class ScanStream extends ApiStream {
       // `maxBytes` counts neither the records' metadata nor the record that crosses it.
       const records = page.records.slice(0, page.records.length >> 1);
       if (records.length > 0) this.deliver({ ...page, records, more: true });
-      else this.end(new KvError('FRAME_TOO_LARGE', 'an entry of the scan is longer than the client takes'));
+      else this.end(new KvError('FRAME_TOO_LARGE', "scan entry exceeds the client's maximum frame size"));
       return;
     }
     if (this.singlePage) {
@@ -377,7 +377,9 @@ class WatchStream extends ApiStream {
         !this.writeFrame(OPCODE.STREAM_DATA, (out) => this.encoder.write(out, batch, from, to, to < count))
       ) {
         const details = { revision: batch.events[from]?.record.modRevision ?? batch.revision };
-        this.end(new KvError('FRAME_TOO_LARGE', 'an event is longer than the client takes', { details }));
+        this.end(
+          new KvError('FRAME_TOO_LARGE', "watch event exceeds the client's maximum frame size", { details }),
+        );
         return;
       }
       from = to;
@@ -454,7 +456,7 @@ class SnapshotFlow extends ApiStream {
   private send(write: (out: ByteWriter) => void): void {
     if (this.ended) return;
     if (!this.writeFrame(OPCODE.STREAM_DATA, write))
-      throw new KvError('FRAME_TOO_LARGE', 'a part of the snapshot is longer than the client takes');
+      throw new KvError('FRAME_TOO_LARGE', "snapshot chunk exceeds the client's maximum frame size");
     this.output.flushSoon();
   }
 

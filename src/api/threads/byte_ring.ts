@@ -107,7 +107,10 @@ export class ByteRing {
     const length = this.#words[word]!;
     const from = at + FRAME_HEADER_BYTES;
     if (length < 0 || from + length > this.#bytes.length) {
-      throw new KvError('INTERNAL', `a frame of ${length} bytes at ${at} of a ring of ${this.#bytes.length}`);
+      throw new KvError(
+        'INTERNAL',
+        `frame of ${length} bytes at offset ${at} overruns the ring buffer of ${this.#bytes.length} bytes`,
+      );
     }
     this.kind = this.#words[word + 1]!;
     this.id = this.#words[word + 2]!;

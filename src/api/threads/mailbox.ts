@@ -95,7 +95,10 @@ export class Mailbox {
 
   constructor(buffer: SharedArrayBuffer) {
     if (buffer.byteLength !== MAILBOX_BYTES) {
-      throw new KvError('INVALID_ARGUMENT', `a mailbox of ${buffer.byteLength} bytes`);
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        `invalid mailbox size: ${buffer.byteLength} bytes, expected ${MAILBOX_BYTES}`,
+      );
     }
     this.requests = new ByteRing(buffer, 0, DATA_AT, RING_BYTES);
     this.replies = new ByteRing(buffer, RING_COUNTERS_BYTES, DATA_AT + RING_BYTES, RING_BYTES);

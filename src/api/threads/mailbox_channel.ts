@@ -45,7 +45,7 @@ export class MailboxChannel implements Channel {
   get(request: GetRequest, { signal }: ChannelOptions): GetResponse {
     if (signal?.aborted) throw cancelled(false);
     if (request.atTimeMs !== undefined)
-      throw new KvError('UNSUPPORTED', 'a reader thread cannot get a key at a time: use revision, or scan');
+      throw new KvError('UNSUPPORTED', 'a reader thread cannot get a key by timestamp: use revision or scan');
     return this.#read(request.key, request.revision);
   }
 
@@ -63,7 +63,8 @@ export class MailboxChannel implements Channel {
   }
 
   range(): Promise<RangeResponse> {
-    const message = 'a reader thread has no ranges: scan, or ask in the thread that opened the store';
+    const message =
+      'a reader thread does not support range: use scan, or call range in the thread that opened the store';
     return Promise.reject(new KvError('UNSUPPORTED', message));
   }
 

@@ -178,7 +178,9 @@ export class MailboxClient {
     }
     if (this.#overflowBytes + payload.length > MAX_OVERFLOW_BYTES) {
       const details = { limit: MAX_OVERFLOW_BYTES };
-      pending.fail(new KvError('OVERLOADED', 'too many requests of this thread wait already', { details }));
+      pending.fail(
+        new KvError('OVERLOADED', 'too many pending requests from this reader thread', { details }),
+      );
       return id;
     }
     this.#pending.set(id, pending);
@@ -267,7 +269,7 @@ export class MailboxClient {
     const pending = this.#pending.get(id);
     this.#pending.delete(id);
     pending?.fail(
-      new KvError('TIMEOUT', `the store's thread did not answer within ${timeoutMs} ms`, {
+      new KvError('TIMEOUT', `the store's thread did not respond within ${timeoutMs} ms`, {
         maybeApplied: pending.isWrite,
       }),
     );

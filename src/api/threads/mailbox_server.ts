@@ -112,7 +112,7 @@ export class MailboxServer {
     while (this.#largeRequests.length === 0) {
       const received = receiveMessageOnPort(this.#port);
       if (received === undefined) {
-        const error = new KvError('INTERNAL', 'a large request did not come with its frame');
+        const error = new KvError('INTERNAL', 'missing payload for large request');
         this.#reply(REPLY.FAILED, id, error, encodeFailure);
         return;
       }
@@ -147,7 +147,7 @@ export class MailboxServer {
           return this.#replyWhenSettled(id, response, encodePage);
         }
         default:
-          throw new KvError('PROTOCOL', `a request of the unknown kind ${word & 0xff}`);
+          throw new KvError('PROTOCOL', `unknown request kind ${word & 0xff}`);
       }
     } catch (error) {
       this.#reply(REPLY.FAILED, id, error, encodeFailure);

@@ -82,7 +82,10 @@ export class Reader {
   /** Use `attachReader` to create a reader. */
   constructor(handle: ReaderHandle, ports: Ports) {
     if (handle.storeThread === threadId) {
-      throw new KvError('INVALID_ARGUMENT', "a reader belongs into another thread than its store's");
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        'a reader cannot run in the thread that opened the store: use it in a worker thread',
+      );
     }
     this.#handle = handle;
     this.#client = new MailboxClient(handle, ports.clock, () => this.#closed || this.#view.closed);
@@ -336,7 +339,7 @@ const RETRY = Symbol('read again');
 function compactedError(revision: number, compactRevision: number): KvError {
   return new KvError(
     'COMPACTED',
-    `revision ${revision} has been compacted; ${compactRevision} is the oldest`,
+    `revision ${revision} has been compacted; the oldest available revision is ${compactRevision}`,
     { details: { compactRevision } },
   );
 }

@@ -60,7 +60,8 @@ export class ReaderHub {
    */
   open(reader: number): ReaderHandle {
     if (this.#closed) throw new KvError('CLOSED', 'the store was closed');
-    if (this.#slots.has(reader)) throw new KvError('LOCKED', `reader ${reader} has a thread already`);
+    if (this.#slots.has(reader))
+      throw new KvError('LOCKED', `reader ${reader} is already in use by another thread`);
     const { shared, service, limits } = this.#options;
     const { port1: port, port2 } = new MessageChannel();
     let attachment: SharedAttachment;

@@ -139,7 +139,7 @@ export class ReaderThread {
   #failRuns(cause: unknown): void {
     const error = this.#hub.closed
       ? new KvError('CLOSED', 'the store was closed')
-      : new KvError('UNAVAILABLE', 'the reader thread has ended', { cause });
+      : new KvError('UNAVAILABLE', 'the reader thread has exited', { cause });
     for (const run of this.#runs.values()) run.reject(error);
     this.#runs.clear();
   }
@@ -155,7 +155,7 @@ function absoluteUrl(moduleUrl: URL | string): string {
   try {
     return new URL(moduleUrl).href;
   } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', `${String(moduleUrl)} is not an absolute URL of a module`, {
+    throw new KvError('INVALID_ARGUMENT', `${String(moduleUrl)} is not an absolute module URL`, {
       cause,
     });
   }

@@ -28,7 +28,7 @@ async function runModule({ id, moduleUrl, args }: RunMessage): Promise<RunOutcom
     const module: { default?: unknown } =
       moduleUrl === GET_MANY ? { default: getPacked } : await import(/* webpackIgnore: true */ moduleUrl);
     if (typeof module.default !== 'function') {
-      throw new KvError('INVALID_ARGUMENT', `${moduleUrl} has no function as its default export`);
+      throw new KvError('INVALID_ARGUMENT', `the default export of ${moduleUrl} must be a function`);
     }
     return { id, result: await module.default(reader, args) };
   } catch (error) {

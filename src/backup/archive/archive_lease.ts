@@ -135,7 +135,7 @@ export class ArchiveLease {
       // Another archiver won the race. The next call examines its lease.
       const other = newest ?? (await readArchiveStatus(target));
       if (other !== undefined) return other;
-      throw new KvError('UNAVAILABLE', 'the lease of the archive is changing hands');
+      throw new KvError('UNAVAILABLE', "another archiver is acquiring the archive's lease");
     }
     if (newest?.isDamaged === true) this.#options.onDamage(`${leaseName(newest.term)} is damaged`);
     this.#term = term;

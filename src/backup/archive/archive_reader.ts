@@ -107,7 +107,7 @@ export class ArchiveReader {
    */
   async part({ name, sizeBytes }: SnapshotParts['parts'][number]): Promise<Uint8Array> {
     const content = await this.#open(name, KIND_PART);
-    if (content.length !== sizeBytes) throw damagedObject(name, 'it is not as long as it should be');
+    if (content.length !== sizeBytes) throw damagedObject(name, 'length mismatch');
     return content;
   }
 

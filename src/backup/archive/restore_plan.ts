@@ -116,8 +116,7 @@ function candidatesOf(
     ({ name, number }) => wanted === name || (/^\d+$/.test(wanted) && Number(wanted) === number),
   );
   if (found.length === 1) return found;
-  const problem =
-    found.length === 0 ? 'no snapshot of the generation' : 'several generations with the number';
+  const problem = found.length === 0 ? 'no snapshot of generation' : 'several generations numbered';
   throw new KvError('NOT_FOUND', `the archive has ${problem} ${wanted}; choose one:${choicesOf(all)}`);
 }
 
@@ -162,8 +161,9 @@ function lostEndError(generation: ArchivedGeneration, all: readonly ArchivedGene
   const flags = `${all.length > 1 ? `${flagOf(generation, all)} ` : ''}--revision ${left.revision}`;
   return new KvError(
     'NOT_FOUND',
-    `the newest state of ${describeGeneration(generation)} can't be restored: the log after entry ${left.index} is missing or damaged. ` +
-      `To restore what is left, as of ${new Date(left.timeMs).toISOString()}, use ${flags}`,
+    `the newest state of ${describeGeneration(generation)} can't be restored: the log after entry ` +
+      `${left.index} is missing or damaged. To restore the last recoverable state, as of ` +
+      `${new Date(left.timeMs).toISOString()}, use ${flags}`,
   );
 }
 
@@ -191,6 +191,6 @@ function notCoveredError(all: readonly ArchivedGeneration[], { timeMs, revision 
   const requested = revision === undefined ? iso(timeMs!) : `revision ${revision}`;
   return new KvError(
     'NOT_FOUND',
-    `the archive can't go back to ${requested}; it can to: ${ranges.join(', ')}`,
+    `the archive cannot restore to ${requested}; restorable ranges: ${ranges.join(', ')}`,
   );
 }

@@ -81,27 +81,28 @@ export async function openObject(
   key: EncryptionKey | undefined,
 ): Promise<Uint8Array> {
   if (bytes.length < HEADER_BYTES + DIGEST_BYTES || MAGIC.compare(bytes, 0, MAGIC.length) !== 0)
-    throw damagedObject(name, 'this is no object of an archive');
+    throw damagedObject(name, 'not an archive object');
   const end = bytes.length - DIGEST_BYTES;
   const digest = createHash('sha256').update(bytes.subarray(0, end)).digest();
-  if (digest.compare(bytes, end) !== 0) throw damagedObject(name, 'the checksum is wrong');
+  if (digest.compare(bytes, end) !== 0) throw damagedObject(name, 'checksum mismatch');
   const reader = new ByteReader(bytes, MAGIC.length, end);
   const version = reader.u16();
   const [foundKind, compression, encryption] = [reader.u8(), reader.u8(), reader.u8()];
   if (version !== VERSION || compression > 1 || encryption > 1)
     throw new KvError('UNSUPPORTED_VERSION', `${name} was written by a later release of Kvorum`);
-  if (foundKind !== kind) throw damagedObject(name, 'another kind of object lies under this name');
+  if (foundKind !== kind) throw damagedObject(name, "the object's type does not match its name");
   reader.skip(3);
   const contentBytes = reader.u64();
-  if (contentBytes > MAX_CONTENT_BYTES) throw damagedObject(name, 'the length is wrong');
+  if (contentBytes > MAX_CONTENT_BYTES) throw damagedObject(name, 'length mismatch');
   const body = encryption === 1 ? decrypt(name, reader, key) : reader.rest();
   const content = compression === 1 ? await unzip(name, body, contentBytes) : body;
-  if (content.length !== contentBytes) throw damagedObject(name, 'the length is wrong');
+  if (content.length !== contentBytes) throw damagedObject(name, 'length mismatch');
   return content;
 }
 
 function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefined): Uint8Array {
-  if (reader.remaining < KEY_ID_BYTES + NONCE_BYTES + TAG_BYTES) throw damagedObject(name, 'it is too short');
+  if (reader.remaining < KEY_ID_BYTES + NONCE_BYTES + TAG_BYTES)
+    throw damagedObject(name, 'the object is truncated');
   if (key === undefined)
     throw new KvError(
       'CONFIG_INVALID',
@@ -119,7 +120,7 @@ function decrypt(name: string, reader: ByteReader, key: EncryptionKey | undefine
   try {
     return Buffer.concat([decipher.update(body), decipher.final()]);
   } catch {
-    throw damagedObject(name, 'changed, or written under another name');
+    throw damagedObject(name, 'decryption failed: the object was modified or renamed');
   }
 }
 
@@ -160,7 +161,7 @@ export function readEncryptionKey(path: string): EncryptionKey {
   }
   const bytes = keyBytes(content);
   if (bytes !== undefined) return encryptionKeyOf(bytes);
-  const message = `${path} holds no key: it must be 32 bytes in hexadecimal or base64 (make one with: openssl rand -hex 32)`;
+  const message = `${path} contains no valid key: it must be 32 bytes in hexadecimal or base64 (generate one with: openssl rand -hex 32)`;
   throw new KvError('CONFIG_INVALID', message, { details: { file: path } });
 }
 

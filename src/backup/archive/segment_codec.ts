@@ -39,7 +39,10 @@ export function decodeSegment(segment: LogSegment, content: Uint8Array): Segment
     previousTerm = reader.varint();
     const count = reader.count(3);
     if (first !== segment.first || first + count - 1 !== segment.last)
-      throw damagedObject(name, `it holds ${count} entries from ${first} on, not what its name says`);
+      throw damagedObject(
+        name,
+        `it holds ${count} entries starting at ${first}, which does not match its name`,
+      );
     let term = previousTerm;
     for (let index = first; index < first + count; index++) {
       const entry = { index, term: reader.varint(), kind: reader.u8(), data: reader.byteString() };

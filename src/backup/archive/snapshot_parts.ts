@@ -34,12 +34,12 @@ export function decodeParts(snapshot: ArchivedSnapshot, content: Uint8Array): Sn
   if (data === undefined) throw damagedObject(name, 'its list of parts is malformed');
   const { index, revision, timeMs } = snapshot;
   if (data.index !== index || data.revision !== revision || data.timeMs !== timeMs)
-    throw damagedObject(name, 'it lists another snapshot than its name says');
+    throw damagedObject(name, 'it lists a snapshot that does not match its name');
   const folder = partsFolder(snapshot.generation);
   if (data.parts.some((part) => !part.name.startsWith(folder)))
-    throw damagedObject(name, 'it lists parts of elsewhere');
+    throw damagedObject(name, 'it lists parts of another snapshot');
   if (data.parts.reduce((sum, part) => sum + part.sizeBytes, 0) !== data.sizeBytes)
-    throw damagedObject(name, 'its parts are not as long as the whole');
+    throw damagedObject(name, 'the sizes of its parts do not add up to the snapshot size');
   return data;
 }
 
@@ -76,7 +76,10 @@ export async function checkSnapshot(
   const { index, term, state } = reader.applied;
   const { revision, timeMs } = decodeNodeState(state).kv;
   if (index !== parts.index || term !== parts.term || revision !== parts.revision || timeMs !== parts.timeMs)
-    throw damagedObject(name, `it holds revision ${revision} at entry ${index}, not what its name says`);
+    throw damagedObject(
+      name,
+      `it holds revision ${revision} at entry ${index}, which does not match its name`,
+    );
   while ((await reader.nextBlock()) !== undefined);
   return reader.recordCount;
 }
@@ -91,7 +94,7 @@ async function contentBytes(file: PartsFile): Promise<number> {
     const footer = decodeFooter(tail.subarray(at, at + FOOTER_BYTES));
     if (footer.ok && footer.value.sizeBytes === from + at + FOOTER_BYTES) return footer.value.sizeBytes;
   }
-  throw damagedObject(file.path, 'the snapshot has no end');
+  throw damagedObject(file.path, 'the snapshot has no end marker');
 }
 
 /** Presents a snapshot's parts as a single file for sequential reading. */

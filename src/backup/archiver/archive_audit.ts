@@ -125,7 +125,7 @@ export class ArchiveAudit {
     );
     this.forget(gone.map(({ name }) => name));
     if (gone.length > 0)
-      this.report(`${gone[0]!.name} is gone${gone.length > 1 ? `, and ${gone.length - 1} more` : ''}`);
+      this.report(`${gone[0]!.name} is missing${gone.length > 1 ? `, and ${gone.length - 1} more` : ''}`);
   }
 
   async #findNeeded(archive: ListedArchive): Promise<void> {
@@ -151,7 +151,7 @@ export class ArchiveAudit {
         if (parts === undefined) continue;
         const missing = parts.find((name) => !listed.has(name));
         if (missing !== undefined) {
-          await this.markDamaged(archive, owner, `${missing} is gone`);
+          await this.markDamaged(archive, owner, `${missing} is missing`);
           continue;
         }
         known.set(version, parts);

@@ -86,7 +86,7 @@ export class ArchiveMaintenance {
   }
 
   get problem(): string {
-    const healing = this.#isHealing ? ['the archive has lost an object: a new snapshot is due'] : [];
+    const healing = this.#isHealing ? ['an archive object is missing: taking a new snapshot'] : [];
     return [...healing, ...this.#problems.values()].join('; ');
   }
 
@@ -164,7 +164,7 @@ export class ArchiveMaintenance {
       return;
     }
     if ((isFirstLook ? 0 : findings) === this.#audit.findings)
-      this.#audit.report(`the newest snapshot of generation ${open.name} or the log after it is gone`);
+      this.#audit.report(`the newest snapshot of generation ${open.name} or the log after it is missing`);
     this.#snapshot = undefined;
     this.#isHealing = true;
     this.#options.onProgress();
@@ -181,13 +181,13 @@ export class ArchiveMaintenance {
         copies.length === recordNames(generation).length
       )
         continue;
-      this.#audit.report(`a copy of the record of generation ${generation} is gone or damaged`);
+      this.#audit.report(`a copy of the record of generation ${generation} is missing or damaged`);
       await writeRecord(target, generation, record);
     }
     if (open === undefined || this.#audited?.open !== open) return;
     const names = recordNames(open.name);
     const isWhole = records.get(open.name)?.length === names.length;
-    if (!isWhole) this.#audit.report(`a copy of the record of generation ${open.name} is gone or damaged`);
+    if (!isWhole) this.#audit.report(`a copy of the record of generation ${open.name} is missing or damaged`);
     const expiredMs = ports.clock.wallMs() - this.#audit.refreshAfterMs;
     if (!isWhole || objects.some(({ name, modifiedMs }) => names.includes(name) && modifiedMs < expiredMs))
       this.#copier.rewriteRecord();
@@ -258,7 +258,7 @@ export class ArchiveMaintenance {
     if (!belongs)
       throw new KvError(
         'UNAVAILABLE',
-        `the snapshot at entry ${index} does not belong to the log that is archived: taking another one`,
+        `the snapshot at entry ${index} does not match the archived log: taking another one`,
       );
   }
 

@@ -129,7 +129,7 @@ export class ArchiveSession implements LogCopier {
     } catch (error) {
       if (signal.aborted) return;
       if (isFatalError(error)) throw error;
-      this.#sourceProblem = logProblem(logger, 'the log can not be read', error, this.#sourceProblem);
+      this.#sourceProblem = logProblem(logger, 'cannot read the log', error, this.#sourceProblem);
       await pause(ports, FIRST_RETRY_MS, signal);
     }
     const tail = this.#open?.tail;
@@ -188,7 +188,7 @@ export class ArchiveSession implements LogCopier {
     if (tail.hasPending) return;
     this.#compactedResponses = 0;
     this.#options.logger.warn(
-      'the log was cut before it was archived: the backup has a gap, and a new snapshot begins',
+      'the log was truncated before it was archived: the backup has a gap; taking a new snapshot',
       {
         archivedIndex: tail.archivedIndex,
         firstIndex: page.firstIndex,
@@ -227,14 +227,14 @@ export class ArchiveSession implements LogCopier {
       );
     onProgress();
     const fields = { generation: open.name, clusterId: open.clusterId, index: open.tail.archivedIndex };
-    if (open.isResumed) logger.info('going on with the archive', fields);
-    else if (verdict === undefined) logger.info('a new generation of the archive begins', fields);
+    if (open.isResumed) logger.info('resuming the archive', fields);
+    else if (verdict === undefined) logger.info('starting a new archive generation', fields);
     else {
       const reason =
         verdict === 'other'
-          ? 'the cluster has another history'
-          : 'nothing proves that the cluster continues the archive';
-      logger.warn('a new generation of the archive begins', { ...fields, reason });
+          ? "the cluster's history differs from the archive's"
+          : "cannot verify that the cluster's log continues the archive";
+      logger.warn('starting a new archive generation', { ...fields, reason });
     }
   }
 
@@ -248,7 +248,7 @@ export class ArchiveSession implements LogCopier {
       this.#targetProblem = '';
       onProgress();
     } catch (error) {
-      this.#targetProblem = logProblem(logger, 'the archive can not be written', error, this.#targetProblem);
+      this.#targetProblem = logProblem(logger, 'cannot write to the archive', error, this.#targetProblem);
       this.#retryAtMs = ports.clock.monotonicMs() + retryDelayMs(this.#failures++);
     }
   }

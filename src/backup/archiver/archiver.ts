@@ -120,16 +120,16 @@ export class Archiver {
         const { isConditional, undeletable } = await probeTarget(target, ports.random);
         if (!isConditional)
           logger.warn(
-            'the place of the backup lacks conditional writes: a lock in the cluster keeps its archivers apart, but not those of other clusters',
+            'the backup location lacks conditional writes: a cluster lock excludes other archivers of this cluster, but not those of other clusters',
           );
         if (undeletable !== undefined)
-          logger.warn('nothing can be deleted from the backup: it grows without end', {
+          logger.warn('cannot delete from the backup: it will grow without limit', {
             reason: undeletable,
           });
         return isConditional;
       } catch (error) {
         if (!(error instanceof KvError) || !error.retryable) throw error;
-        this.#logProblem('the place of the backup can not be reached', error);
+        this.#logProblem('the backup location is unreachable', error);
         await pause(ports, RETRY_MS, signal);
       }
     }
@@ -188,14 +188,14 @@ export class Archiver {
     }
     if (this.#compared?.isOther !== true) this.#lastProblem = '';
     else {
-      const message = `${holder} archives another cluster to ${target.displayName}: give each cluster a place of its own`;
+      const message = `${holder} archives another cluster to ${target.displayName}: give each cluster its own backup location`;
       this.#logProblem('this cluster is not archived', new KvError('CLUSTER_MISMATCH', message));
     }
   }
 
   readonly #onDamage = (problem: string): void => {
     this.#damageCount++;
-    this.#options.logger.warn('an object of the archive is gone or damaged', { problem });
+    this.#options.logger.warn('an object of the archive is missing or damaged', { problem });
     this.#lease.noteDamage(problem);
     this.#renewal.abort();
   };
@@ -233,7 +233,7 @@ export class Archiver {
       // If the release fails, the next archiver waits for the lease to expire.
       await this.#lease
         .release(session.progress)
-        .catch((error) => this.#logProblem('the lease can not be given back', error));
+        .catch((error) => this.#logProblem('cannot release the lease', error));
     }
     logger.info('archived everything that was fetched', { ...session.progress });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
@@ -262,7 +262,7 @@ export class Archiver {
         this.#lastProblem = '';
       } catch (error) {
         // Keep running: while the target is down, no other archiver can acquire the lease either.
-        this.#logProblem('the lease can not be renewed', error);
+        this.#logProblem('cannot renew the lease', error);
       }
       await pause(this.#options.ports, everyMs, this.#renewal.signal);
     }
@@ -293,7 +293,7 @@ export async function probeTarget(target: ArchiveTarget, random: Random): Promis
   const names: string[] = [];
   for await (const object of target.list('probe/')) names.push(object.name);
   if (found === undefined || !names.includes(name))
-    throw new KvError('UNAVAILABLE', `${target.displayName} does not give back what was just written`);
+    throw new KvError('UNAVAILABLE', `${target.displayName} did not return the data that was just written`);
   return { isConditional, undeletable: await deleteIfAllowed(target, name) };
 }
 
@@ -311,6 +311,6 @@ async function writeProbe(target: ArchiveTarget, name: string): Promise<boolean>
   }
   throw new KvError(
     'UNAVAILABLE',
-    `${target.displayName} refuses an object that is not there as one that is`,
+    `${target.displayName} rejected a conditional write of a new object as if it already existed`,
   );
 }

@@ -65,7 +65,7 @@ export class ClusterLogSource implements LogSource {
       if (!(error instanceof KvError)) throw error;
       if (RECONNECT_CODES.has(error.code)) this.close();
       if (error.code !== 'UNSUPPORTED') throw error;
-      const message = 'a node is of a release that knows no continuous backup: upgrade the cluster';
+      const message = 'a node runs a release without continuous backup: upgrade the cluster';
       throw new KvError('UNSUPPORTED', message, { cause: error });
     }
   }

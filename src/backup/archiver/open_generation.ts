@@ -152,7 +152,7 @@ export async function openGeneration(
     witness: { index },
   });
   if ((await anchor.compare(probe)) !== 'same')
-    throw new KvError('CLUSTER_MISMATCH', 'the endpoints answer with different histories');
+    throw new KvError('CLUSTER_MISMATCH', 'the endpoints report different cluster histories');
   const generation = { ...generationOf((newest?.number ?? 0) + 1, clusterId), beganMs: timeMs };
   return { open: new OpenGeneration(generation, anchor, { index, revision: 0, timeMs: 0 }), verdict };
 }

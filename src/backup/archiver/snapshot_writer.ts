@@ -74,7 +74,7 @@ export async function writeSnapshot(
   await checkSnapshot(snapshot, list, async ({ name }) => {
     const bytes = await target.get(name);
     if (bytes === undefined)
-      throw new KvError('CORRUPT', `${name} is gone right after it was written`, {
+      throw new KvError('CORRUPT', `${name} is missing right after it was written`, {
         details: { reason: 'damagedObject' },
       });
     return openObject(name, KIND_PART, bytes, seal.key);

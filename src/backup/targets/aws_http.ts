@@ -64,7 +64,7 @@ export async function exchange(
   const trust = ca === undefined ? {} : { ca, allowPartialTrustChain: true };
   const send = url.protocol === 'https:' ? httpsRequest : httpRequest;
   const request = send(url, { method, headers: { 'user-agent': 'kvorum', ...headers }, ...trust });
-  const stop = (): void => void request.destroy(new Error('no answer in time'));
+  const stop = (): void => void request.destroy(new Error('request timed out'));
   const timer = timers.after(timeoutMs, stop);
   signal.addEventListener('abort', stop);
   try {
@@ -76,7 +76,7 @@ export async function exchange(
     });
   } catch (cause) {
     const { code = '' } = cause as NodeJS.ErrnoException;
-    const hint = /SELF_SIGNED|^UNABLE_TO_/.test(code) ? '; name its authority in AWS_CA_BUNDLE' : '';
+    const hint = /SELF_SIGNED|^UNABLE_TO_/.test(code) ? '; set AWS_CA_BUNDLE to its CA certificate' : '';
     // The error for a host with several addresses has a code, but no message.
     throw new Error(`${messageOf(cause) || code}${hint}`, { cause });
   } finally {
@@ -121,7 +121,7 @@ export const elementText = (xml: string, tag: string): string | undefined =>
  */
 export function parseListing(xml: string, root: string, sentToken: string): ListedPage {
   if (!/<\/ListBucketResult\s*>|<ListBucketResult[^>]*\/>/.test(xml))
-    throw new KvError('PROTOCOL', 'the object store gave no listing');
+    throw new KvError('PROTOCOL', 'the object store returned no listing');
   const objects: ArchiveObject[] = [];
   for (const [, item = ''] of xml.matchAll(/<Contents>([\s\S]*?)<\/Contents>/g)) {
     const key = elementText(item, 'Key') ?? '';
@@ -150,7 +150,7 @@ export function s3Error(what: string, status: number, xml: string, region: strin
   const summary = `${status}${code === '' ? '' : ` ${code}`}${elementText(xml, 'Message') === undefined ? '' : `: ${elementText(xml, 'Message')}`}`;
   const message = `${what}: the object store answered ${summary}`;
   const options = { details: OF_TARGET };
-  if (code === 'NoSuchBucket') return new KvError('NOT_FOUND', `${message}; make the bucket first`);
+  if (code === 'NoSuchBucket') return new KvError('NOT_FOUND', `${message}; create the bucket first`);
   if (code === 'QuotaExceeded' || status === 507) return new KvError('NO_SPACE', message, options);
   if (status === 301 || status === 307 || code === 'AuthorizationHeaderMalformed')
     return new KvError('CONFIG_INVALID', `${message}; is the region ${region} right (AWS_REGION)?`, options);

@@ -179,7 +179,7 @@ export class DirectoryTarget implements ArchiveTarget {
       const found = codeOf(cause);
       const options = { cause, details: OF_TARGET };
       if (found === 'ENOENT') {
-        const message = `${this.#path} is not there, or was not made by kvorum backup start: is its disk mounted?`;
+        const message = `${this.#path} does not exist, or was not created by kvorum backup start: is its disk mounted?`;
         throw new KvError('UNAVAILABLE', message, options);
       }
       throw new KvError(CODE_BY_ERRNO[found] ?? 'UNAVAILABLE', `${path}: ${messageOf(cause)}`, options);

@@ -50,7 +50,7 @@ function parseDirectory(text: string): string {
   const hint = reading === undefined ? '' : `; it looks like ${reading}: begin a directory with / or ./`;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `${JSON.stringify(text)} is no place for a backup, allowed: a directory, or s3://BUCKET/PREFIX${hint}`,
+    `${JSON.stringify(text)} is not a valid backup location, allowed: a directory, or s3://BUCKET/PREFIX${hint}`,
   );
 }
 
@@ -66,7 +66,7 @@ export function parseS3Url(text: string): { readonly bucket: string; readonly ro
   if (parts.some((part) => !/^[\w.-]+$/.test(part) || /^\.+$/.test(part)))
     throw new KvError(
       'INVALID_ARGUMENT',
-      `the prefix in ${JSON.stringify(text)} may have letters, digits, _, ., - and / only`,
+      `the prefix in ${JSON.stringify(text)} may contain only letters, digits, _, ., - and /`,
     );
   return { bucket, root: parts.map((part) => `${part}/`).join('') };
 }

@@ -287,7 +287,7 @@ function fromProcess(context: CredentialContext, profile: string, command: strin
         if (error === null) return resolve(stdout);
         // The error's own message quotes the arguments.
         const end = error.killed
-          ? `no answer within ${TIMEOUT_MS} ms`
+          ? `timed out after ${TIMEOUT_MS} ms`
           : `exit status ${error.code ?? error.signal}`;
         reject(new Error(`${end} ${stderr.replace(/\s+/g, ' ').slice(-MAX_STDERR_CHARS)}`.trim()));
       }).stdin?.end();
@@ -318,7 +318,7 @@ async function fetchCredentials(
     };
   } catch (cause) {
     const isMalformed = cause instanceof z.ZodError || cause instanceof SyntaxError;
-    const why = isMalformed ? 'the answer holds no valid credentials' : messageOf(cause);
+    const why = isMalformed ? 'the response contains no valid credentials' : messageOf(cause);
     throw new KvError('UNAVAILABLE', `no credentials for the object store from ${source}: ${why}`, {
       details: OF_TARGET,
     });

@@ -43,21 +43,29 @@ interface ShowFlags {
 export function addAuditCommands(program: Command): void {
   const audit = program
     .command('audit')
-    .description('check and read the audit log of a node (docs/security/audit.md)');
+    .description("verify and read a node's audit log (docs/security/audit.md)");
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
 
   const verifyCommand = audit
     .command('verify')
-    .description('find records that were changed, removed, moved or cut off')
-    .argument('<directory>', 'the folder of the log')
+    .description('detect modified, deleted, reordered or truncated records')
+    .argument('<directory>', 'audit log directory')
     .option(
       '--key <file>',
       'public key or certificate of audit.signKeyFile, in PEM; may be repeated (default: audit-pub.pem of --certs-dir)',
       collect,
       [],
     )
-    .option('--head <hash:sequence>', 'a head that was noted before; may be repeated', collect, [])
-    .addHelpText('after', '\nExit status: 0 sound, 1 not sound, 2 unreadable, empty or wrong usage.')
+    .option(
+      '--head <hash:sequence>',
+      'previously saved head that the log must contain; may be repeated',
+      collect,
+      [],
+    )
+    .addHelpText(
+      'after',
+      '\nExit status: 0 intact, 1 verification failed, 2 unreadable, empty or usage error.',
+    )
     .exitOverride((error) => process.exit(error.exitCode === 0 ? 0 : EXIT_UNREADABLE))
     .action(async (directory: string, flags: VerifyFlags) => {
       try {
@@ -78,9 +86,9 @@ export function addAuditCommands(program: Command): void {
   audit
     .command('head')
     .description(
-      'print the head, HASH:SEQUENCE, to be noted elsewhere: with it `verify` finds a log whose end was cut off',
+      'print the head of the log as HASH:SEQUENCE; save it elsewhere so that `verify` can detect truncation',
     )
-    .argument('<directory>', 'the folder of the log')
+    .argument('<directory>', 'audit log directory')
     .action(async (directory: string) => {
       const head = await readHead(new NodeDisk(), directory).catch((error) =>
         Promise.reject(toUserError(error)),
@@ -91,12 +99,15 @@ export function addAuditCommands(program: Command): void {
 
   const showCommand = audit
     .command('show')
-    .description('print the records')
-    .argument('<directory>', 'the folder of the log')
-    .option('--user <name>', 'only those of this user')
-    .option('--since <time>', 'only those since then: 30m, "2 days ago", 10:00 or 2026-12-18T08:00Z')
-    .option('--operation <name>', 'only these: put, login, ...')
-    .option('--denied', 'only what was denied')
+    .description('print audit records')
+    .argument('<directory>', 'audit log directory')
+    .option('--user <name>', "show only this user's records")
+    .option(
+      '--since <time>',
+      'show only records since this time: 30m, "2 days ago", 10:00 or 2026-12-18T08:00Z',
+    )
+    .option('--operation <name>', 'show only these operations: put, login, ...')
+    .option('--denied', 'show only denied requests')
     .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
       const filter = {
         user,
@@ -132,7 +143,7 @@ function keysOfFolder(globals: GlobalOptions): string[] {
   const { certFile } = signingFiles(folder, 'audit');
   if (existsSync(certFile)) return [certFile];
   if (globals.certsDir === undefined) return [];
-  throw new KvError('NOT_FOUND', `${certFile} is missing: name the public key with --key`);
+  throw new KvError('NOT_FOUND', `${certFile} is missing: pass the public key with --key`);
 }
 
 async function verify(directory: string, flags: VerifyFlags): Promise<VerifyResult> {
@@ -170,10 +181,11 @@ function formatVerdict(result: VerifyResult, isKeyGiven: boolean): string {
     sound ? `sound: ${records} records` : `NOT SOUND: ${problemCount} problems in ${records} records`,
   );
   for (const { from, to } of stretches)
-    lines.push(`  unbroken from ${positionText(from)} to ${positionText(to)}`);
-  if (!isKeyGiven) lines.push('  signatures were not checked: --key names the public key');
+    lines.push(`  hash chain intact from ${positionText(from)} to ${positionText(to)}`);
+  if (!isKeyGiven) lines.push('  signatures were not checked: pass the public key with --key');
   else if (signedUpTo !== undefined) lines.push(`  signed up to ${positionText(signedUpTo)}`);
-  if (!endsWithStop) lines.push('  no stop at the end: the node runs or has crashed, or the end was cut off');
+  if (!endsWithStop)
+    lines.push('  no final stop record: the node is running or has crashed, or the log was truncated');
   if (result.head !== undefined) lines.push(`  head ${result.head}`);
   return lines.map(oneLine).join('\n');
 }

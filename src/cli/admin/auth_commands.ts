@@ -51,31 +51,34 @@ export function addAuthCommands(program: Command): void {
       reportSuccess(success);
     });
 
-  const auth = program.command('auth').description('enforce rights, or stop enforcing them');
+  const auth = program.command('auth').description('enable or disable authentication');
   auth
     .command('enable')
-    .description('from now on nobody does anything without a right to it')
+    .description('enable authentication')
     .option(
       '--add-root',
-      'add the user root first if it is missing, without a password: its certificate acts as root',
+      'first create the user root if it is missing, with certificate login and no password',
     )
     .action(async ({ addRoot }: { addRoot?: boolean }) => {
       if (addRoot === true) await enforceRightsWithRoot(globals());
       else await withStore(globals(), (store) => store.auth.enable());
-      reportSuccess('rights are enforced');
+      reportSuccess('authentication is enabled');
     });
   auth
     .command('disable')
-    .description('everybody may do everything')
-    .action(() => change((auth) => auth.disable(), 'rights are not enforced'));
+    .description('disable authentication')
+    .action(() => change((auth) => auth.disable(), 'authentication is disabled'));
   auth
     .command('status')
-    .description('whether rights are enforced')
+    .description('show whether authentication is enabled')
     .action(() =>
       withStore(globals(), async (store) => {
         const status = await store.auth.status();
         if (globals().json) printJson(status);
-        else print(`rights are ${status.enabled ? '' : 'not '}enforced (revision ${status.authRevision})`);
+        else
+          print(
+            `authentication is ${status.enabled ? 'enabled' : 'disabled'} (revision ${status.authRevision})`,
+          );
       }),
     );
   auth.addHelpText(
@@ -83,7 +86,7 @@ export function addAuthCommands(program: Command): void {
     '\nExample:\n  kvorum user add root --password-stdin\n  kvorum user grant-role root root\n  kvorum auth enable\n  kvorum --user root user list',
   );
 
-  const user = program.command('user').description('users, their passwords and roles');
+  const user = program.command('user').description('manage users, their passwords and their roles');
   withPasswordOptions(user.command('add').description('add a user').argument('<name>')).action(
     async (name: string, flags: PasswordFlags) => {
       const password = await passwordOf(flags);
@@ -91,10 +94,10 @@ export function addAuthCommands(program: Command): void {
     },
   );
   withPasswordOptions(
-    user.command('passwd').description('give a user another password').argument('<name>'),
+    user.command('passwd').description("change a user's password").argument('<name>'),
   ).action(async (name: string, flags: PasswordFlags) => {
     const password = await passwordOf(flags);
-    await change((auth) => auth.changePassword(name, password), `user ${name} has another password`);
+    await change((auth) => auth.changePassword(name, password), `changed the password of user ${name}`);
   });
   user
     .command('delete')
@@ -106,18 +109,18 @@ export function addAuthCommands(program: Command): void {
     .argument('<user>')
     .argument('<role>')
     .action((name: string, role: string) =>
-      change((auth) => auth.grantRole(name, role), `user ${name} has the role ${role}`),
+      change((auth) => auth.grantRole(name, role), `granted role ${role} to user ${name}`),
     );
   user
     .command('revoke-role')
     .argument('<user>')
     .argument('<role>')
     .action((name: string, role: string) =>
-      change((auth) => auth.revokeRole(name, role), `user ${name} has the role ${role} no more`),
+      change((auth) => auth.revokeRole(name, role), `revoked role ${role} from user ${name}`),
     );
   user
     .command('get')
-    .description('the roles of a user')
+    .description("show a user's roles")
     .argument('<name>')
     .action((name: string) =>
       withStore(globals(), async (store) => {
@@ -138,7 +141,7 @@ export function addAuthCommands(program: Command): void {
     '\nExamples:\n  kvorum user add ann --password-stdin < password\n  kvorum user grant-role ann app',
   );
 
-  const role = program.command('role').description('roles, and what they allow');
+  const role = program.command('role').description('manage roles and their permissions');
   role
     .command('add')
     .argument('<name>')
@@ -148,7 +151,11 @@ export function addAuthCommands(program: Command): void {
     .aliases(deleteAliases('delete'))
     .argument('<name>')
     .action((name: string) => change((auth) => auth.deleteRole(name), `deleted role ${name}`));
-  withGrantOptions(role.command('grant').description(`allow ${PERMISSIONS.join(', ')} of keys, or actions`))
+  withGrantOptions(
+    role
+      .command('grant')
+      .description(`grant a role a permission on keys (${PERMISSIONS.join(', ')}), or admin actions`),
+  )
     .argument('<role>')
     .argument('[permission]')
     .argument('[key]')
@@ -157,7 +164,7 @@ export function addAuthCommands(program: Command): void {
         if (flags.action !== undefined) {
           const actions = actionsOf(flags.action, [permission, key]);
           for (const action of actions) await store.auth.grantAction(name, action);
-          reportSuccess(`role ${name} allows ${actions.join(', ')}`);
+          reportSuccess(`granted ${actions.join(', ')} to role ${name}`);
           return;
         }
         if (permission === undefined || key === undefined)
@@ -169,11 +176,11 @@ export function addAuthCommands(program: Command): void {
             `the permission is ${JSON.stringify(permission)}, allowed: ${PERMISSIONS.join(', ')}`,
           );
         await store.auth.grant(name, kind, keysOf(key, flags));
-        reportSuccess(`role ${name} allows ${kind} there`);
+        reportSuccess(`granted ${kind} on these keys to role ${name}`);
       }),
     );
   withGrantOptions(
-    role.command('revoke').description('take back what was granted on the very same keys, or actions'),
+    role.command('revoke').description("revoke a role's permission on exactly these keys, or admin actions"),
   )
     .argument('<role>')
     .argument('[key]')
@@ -182,18 +189,18 @@ export function addAuthCommands(program: Command): void {
         if (flags.action !== undefined) {
           const actions = actionsOf(flags.action, [key]);
           for (const action of actions) await store.auth.revokeAction(name, action);
-          reportSuccess(`role ${name} allows ${actions.join(', ')} no more`);
+          reportSuccess(`revoked ${actions.join(', ')} from role ${name}`);
           return;
         }
         if (key === undefined) throw missingArgumentError('a key');
         await store.auth.revoke(name, keysOf(key, flags));
-        reportSuccess(`role ${name} allows nothing there`);
+        reportSuccess(`revoked the permission on these keys from role ${name}`);
       }),
     );
   role
     .command('get')
     .alias('show')
-    .description('what a role allows')
+    .description("show a role's permissions")
     .argument('<name>')
     .action((name: string) =>
       withStore(globals(), async (store) => {
@@ -222,17 +229,20 @@ export function addAuthCommands(program: Command): void {
 
 function withPasswordOptions(command: Command): Command {
   return command
-    .option('--password <password>', 'others on this machine may see it: rather use --password-stdin')
-    .option('--password-stdin', 'the first line of standard input')
-    .option('--no-password', 'the user cannot authenticate with a password');
+    .option(
+      '--password <password>',
+      'password (visible to other users of this machine; prefer --password-stdin)',
+    )
+    .option('--password-stdin', 'read the password from the first line of standard input')
+    .option('--no-password', 'disable password login for the user');
 }
 
 function withGrantOptions(command: Command): Command {
   return command
-    .option('--action <names>', `in place of keys, parts of the administration: ${ACTIONS.join(', ')}`)
-    .option('--prefix', 'all keys that begin with <key>')
-    .option('--to <key>', 'the keys from <key> to this one, which is not included')
-    .option('--from-key', 'the keys from <key> on');
+    .option('--action <names>', `admin actions instead of keys: ${ACTIONS.join(', ')}`)
+    .option('--prefix', 'apply to all keys with the prefix <key>')
+    .option('--to <key>', 'apply to the range from <key> to this key (exclusive)')
+    .option('--from-key', 'apply to all keys greater than or equal to <key>');
 }
 
 /**
@@ -241,12 +251,12 @@ function withGrantOptions(command: Command): Command {
  */
 function actionsOf(names: string, others: readonly (string | undefined)[]): AdminAction[] {
   if (others.some((other) => other !== undefined))
-    throw new KvError('INVALID_ARGUMENT', 'either --action or keys: an action is not about keys');
+    throw new KvError('INVALID_ARGUMENT', '--action cannot be combined with keys');
   return names.split(',').map((name) => parseAction(name.trim()));
 }
 
 function missingArgumentError(what: string): KvError {
-  return new KvError('INVALID_ARGUMENT', `name ${what}, or --action`);
+  return new KvError('INVALID_ARGUMENT', `missing argument: specify ${what}, or --action`);
 }
 
 async function passwordOf(flags: PasswordFlags): Promise<string | undefined> {
@@ -254,19 +264,23 @@ async function passwordOf(flags: PasswordFlags): Promise<string | undefined> {
   if (typeof flags.password === 'string') return nonEmpty(flags.password);
   if (flags.password === false) return undefined;
   if (canPrompt()) return newPassword();
-  throw new KvError('INVALID_ARGUMENT', 'which password? --password-stdin, --password or --no-password');
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    'missing password: use --password-stdin, --password or --no-password',
+  );
 }
 
 /** An empty file or an unset variable would make an account that anybody can log in to. */
 function nonEmpty(password: string): string {
-  if (password === '') throw new KvError('INVALID_ARGUMENT', 'the password is empty; --no-password for none');
+  if (password === '')
+    throw new KvError('INVALID_ARGUMENT', 'the password is empty; use --no-password for a user without one');
   return password;
 }
 
 async function newPassword(): Promise<string> {
   const password = nonEmpty(await askPassword('new password'));
-  if ((await askPassword('once more')) === password) return password;
-  throw new KvError('INVALID_ARGUMENT', 'the two are not the same: nothing was changed');
+  if ((await askPassword('repeat password')) === password) return password;
+  throw new KvError('INVALID_ARGUMENT', 'passwords do not match: nothing was changed');
 }
 
 function keysOf(key: string, flags: KeyFlags): GrantKeys {
@@ -314,7 +328,7 @@ export async function enforceRightsWithRoot(options: GlobalOptions): Promise<voi
     });
     throw new KvError(
       'INVALID_ARGUMENT',
-      'rights are not enforced, because nobody could act as root: show the certificate of root (--certs-dir) to nodes that ask for certificates',
+      "authentication was not enabled, because no client could log in as root: use root's certificate (--certs-dir) with nodes that verify client certificates",
       { cause },
     );
   }

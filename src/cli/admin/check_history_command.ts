@@ -29,12 +29,16 @@ interface Flags {
 export function addCheckHistory(program: Command): void {
   program
     .command('check-history')
-    .description('is a recorded history of operations linearizable? (docs/internals/formats/history.md)')
-    .argument('<file>', 'the history, as JSON lines; - for standard input')
-    .option('--model <model>', 'register, cas-register, kv or txn (default: what the operations are)')
-    .option('--time-limit <seconds>', 'how long to search before the verdict is "undecided"', '60')
-    .option('--html <file>', 'where to draw a violation (default: <file>.html)')
-    .option('--no-html', 'draw nothing')
+    .description('check a recorded history for linearizability (docs/internals/formats/history.md)')
+    .argument('<file>', 'history file in JSON Lines format; - for standard input')
+    .option('--model <model>', 'register, cas-register, kv or txn (default: inferred from the operations)')
+    .option(
+      '--time-limit <seconds>',
+      'search time limit in seconds, after which the verdict is "undecided"',
+      '60',
+    )
+    .option('--html <file>', 'output file for the diagram of a violation (default: <file>.html)')
+    .option('--no-html', 'do not write a diagram')
     .addHelpText(
       'after',
       `
@@ -114,7 +118,7 @@ function writePicture(target: string, html: string): void {
     writeFileSync(target, html);
     note(`picture: ${target}`);
   } catch (error) {
-    note(`kvorum: the picture could not be written: ${messageOf(error)}`);
+    note(`kvorum: cannot write the diagram: ${messageOf(error)}`);
   }
 }
 

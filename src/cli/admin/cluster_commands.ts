@@ -15,7 +15,7 @@ export function addClusterCommands(program: Command): void {
 
   program
     .command('status')
-    .description('the nodes that can be reached, with their roles and how far each is')
+    .description('show the role and replication progress of each reachable node')
     .addHelpText('after', '\nExamples:\n  kvorum status\n  kvorum status --json --endpoints 127.0.0.1:7400')
     .action(() =>
       withAdmin(globals(), async (admin) => {
@@ -34,14 +34,14 @@ export function addClusterCommands(program: Command): void {
           else if (text !== undefined) note(`node ${id}: ${text}`);
         }
         if (!nodes.some(({ role }) => role === 'leader'))
-          note('no leader at the moment; if a majority is lost for good, see kvorum recover --help');
+          note('no leader; if quorum is permanently lost, see kvorum recover --help');
       }),
     );
 
   const member = program.command('member').description('list, add, update, promote and remove members');
   member
     .command('list')
-    .description('the members, as the leader knows them')
+    .description('list the cluster members')
     .action(() =>
       withAdmin(globals(), async (admin) => {
         const members = await admin.members();
@@ -50,7 +50,7 @@ export function addClusterCommands(program: Command): void {
     );
   member
     .command('add')
-    .description('add a learner by its addresses (kvorum serve --join does this by itself)')
+    .description('add a learner by address (kvorum serve --join does this automatically)')
     .argument('<peer-host:port>')
     .argument('<client-host:port>')
     .action((peerAddress: string, clientAddress: string) =>
@@ -62,13 +62,13 @@ export function addClusterCommands(program: Command): void {
     );
   member
     .command('update')
-    .description('change the addresses at which others find a member; it has to be started there itself')
+    .description("update a member's advertised addresses; restart the member on them separately")
     .argument('<id>')
-    .option('--peer-advertise <host:port>', 'the address other nodes are told')
-    .option('--advertise <host:port>', 'the address clients are told')
+    .option('--peer-advertise <host:port>', 'address advertised to peers')
+    .option('--advertise <host:port>', 'address advertised to clients')
     .action((id: string, { peerAdvertise, advertise }: { peerAdvertise?: string; advertise?: string }) => {
       if (peerAdvertise === undefined && advertise === undefined)
-        throw new KvError('INVALID_ARGUMENT', 'give a new address: --peer-advertise, --advertise, or both');
+        throw new KvError('INVALID_ARGUMENT', 'missing address: use --peer-advertise, --advertise, or both');
       const addresses = { peerAddress: peerAdvertise, clientAddress: advertise };
       return withAdmin(globals(), async (admin) =>
         showMembers(await admin.memberUpdate(positiveInteger('id', id), addresses), globals()),
@@ -76,7 +76,7 @@ export function addClusterCommands(program: Command): void {
     });
   member
     .command('promote')
-    .description('give a learner that has caught up its vote')
+    .description('promote a caught-up learner to voter')
     .argument('<id>')
     .action((id: string) =>
       withAdmin(globals(), async (admin) =>
@@ -86,7 +86,7 @@ export function addClusterCommands(program: Command): void {
   member
     .command('remove')
     .aliases(deleteAliases('remove'))
-    .description('take a member out of the cluster')
+    .description('remove a member from the cluster')
     .argument('<id>')
     .action((id: string) =>
       withAdmin(globals(), async (admin) =>
@@ -100,8 +100,8 @@ export function addClusterCommands(program: Command): void {
 
   program
     .command('move-leader')
-    .description('hand leadership over')
-    .argument('[id]', 'the voter that is to lead; left out: the leader chooses')
+    .description('transfer leadership to another voter')
+    .argument('[id]', 'id of the new leader (default: chosen by the current leader)')
     .addHelpText('after', '\nExample:\n  kvorum move-leader 2')
     .action((id: string | undefined) =>
       withAdmin(globals(), async (admin) => {
@@ -138,7 +138,7 @@ function statusTable(nodes: readonly NodeStatus[]): string {
   const clocks = nodes.flatMap((node) => {
     const clock = clockStatusOf(node);
     if (clock?.isOff !== true) return [];
-    return `${offsetText(clock.offsetMs, `the wall clock of node ${node.id}`)}: it rejects reads at a time`;
+    return `${offsetText(clock.offsetMs, `the wall clock of node ${node.id}`)}: the node rejects point-in-time reads`;
   });
   return [table(rows), ...alarms, ...clocks].join('\n');
 }

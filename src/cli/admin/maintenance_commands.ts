@@ -13,9 +13,9 @@ export function addMaintenanceCommands(program: Command): void {
 
   program
     .command('compact')
-    .description('drop history up to a revision, which stays readable')
+    .description('discard the history before a revision')
     .argument('<revision>')
-    .option('--physical', 'return only when the node asked has flushed, so that its disk can be freed')
+    .option('--physical', 'wait until the node has flushed, so that disk space can be reclaimed')
     .addHelpText('after', '\nExample:\n  kvorum compact 1200')
     .action((revision: string, { physical }: { physical?: boolean }) =>
       withAdmin(globals(), async (admin) => {
@@ -28,8 +28,10 @@ export function addMaintenanceCommands(program: Command): void {
 
   program
     .command('hash')
-    .description('compare what all members hold; exit status 1 when they differ, 2 when one gives no hash')
-    .addHelpText('after', '\nMembers that differ raise the alarm CORRUPT.\n\nExample:\n  kvorum hash')
+    .description(
+      'compare the data hashes of all members; exit status 1 on a mismatch, 2 if a member returns no hash',
+    )
+    .addHelpText('after', '\nA mismatch raises the CORRUPT alarm.\n\nExample:\n  kvorum hash')
     .action(() =>
       withAdmin(globals(), async (admin) => {
         // Hashing may take two minutes. An unreachable cluster must fail within --timeout.
@@ -48,14 +50,14 @@ export function addMaintenanceCommands(program: Command): void {
         print(table([['node', 'hash', 'versions', ''], ...rows]));
         note(`at revision ${compared.revision}, from ${compared.compactRevision} on`);
         if (silent > 0)
-          note(`${silent} of ${rows.length} members gave no hash: the comparison is incomplete`);
+          note(`${silent} of ${rows.length} members returned no hash: the comparison is incomplete`);
       }),
     );
 
   const alarm = program.command('alarm').description('list, raise and clear alarms');
   alarm
     .command('list')
-    .description('the active alarms')
+    .description('list active alarms')
     .action(() =>
       withAdmin(globals(), async (admin) => showAlarms(await admin.maintenance.alarms(), globals())),
     );
@@ -64,7 +66,7 @@ export function addMaintenanceCommands(program: Command): void {
       .command(action)
       .description(`${action} an alarm`)
       .argument('<type>', 'nospace or corrupt')
-      .argument('[member]', 'whom it concerns', '0')
+      .argument('[member]', 'id of the affected member', '0')
       .action((type: string, member: string) =>
         withAdmin(globals(), async (admin) => {
           const changed = await admin.maintenance.changeAlarm(action, parseAlarm(type, member));

@@ -21,11 +21,11 @@ interface SetOptions {
 
 export function addQuotaCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
-  const quota = program.command('quota').description('list, set and remove quotas of prefixes');
+  const quota = program.command('quota').description('list, set and remove per-prefix quotas');
 
   quota
     .command('list')
-    .description('the quotas, and what there is under them')
+    .description('list quotas and their usage')
     .action(() =>
       withAdmin(globals(), async (admin) => {
         const quotas = await admin.maintenance.quotas();
@@ -46,11 +46,11 @@ export function addQuotaCommands(program: Command): void {
 
   quota
     .command('set')
-    .description('set the quota of a prefix; the empty prefix stands for all keys')
+    .description('set the quota of a prefix; the empty prefix covers all keys')
     .argument('<prefix>')
-    .option('--bytes <count>', 'of keys and values together, such as 64MB')
-    .option('--keys <count>', 'keys under the prefix')
-    .option('--rate <count>', 'requests a second, at each node')
+    .option('--bytes <count>', 'maximum total size of keys and values, such as 64MB')
+    .option('--keys <count>', 'maximum number of keys under the prefix')
+    .option('--rate <count>', 'maximum requests per second on each node')
     .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
     .action((prefix: string, { bytes, keys, rate }: SetOptions) =>
       withAdmin(globals(), async (admin) => {

@@ -11,18 +11,18 @@ import { note, print, printJson, table } from '../terminal/output.ts';
 
 export function addUpgradeCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
-  const upgrade = program.command('upgrade').description('go from one release to the next');
+  const upgrade = program.command('upgrade').description('manage a rolling upgrade');
 
   upgrade
     .command('status')
-    .description('the release of each member, and what the cluster waits for before it uses what is new')
+    .description("show each member's release and what blocks new features")
     .action(() =>
       withAdmin(globals(), async (admin) => printUpgradeStatus(await fetchUpgradeStatus(admin), globals())),
     );
 
   upgrade
     .command('finish')
-    .description('use what is new; earlier releases cannot take part from then on')
+    .description('enable the new features; older releases can no longer join the cluster')
     .action(() =>
       withAdmin(globals(), async (admin) => {
         assertSameLevels(await fetchUpgradeStatus(admin));
@@ -75,7 +75,7 @@ async function fetchUpgradeStatus(admin: AdminClient): Promise<UpgradeStatus> {
     knownLevel: 0,
     members: memberReleases,
     heldBack: [],
-    waitingFor: `${old.join(', ')}: install the new release there and start it again`,
+    waitingFor: `${old.join(', ')}: install the new release there and restart it`,
   };
 }
 
@@ -86,7 +86,7 @@ function printUpgradeStatus(status: UpgradeStatus, { json }: GlobalOptions): voi
     problem,
   ]);
   print(table([['node', 'peers', 'release', 'knows', ''], ...rows]));
-  print(`level in force: ${status.level}`);
-  for (const what of status.heldBack) print(`not used yet: ${what}`);
+  print(`active feature level: ${status.level}`);
+  for (const what of status.heldBack) print(`not enabled yet: ${what}`);
   note(status.waitingFor === '' ? 'nothing to wait for' : status.waitingFor);
 }

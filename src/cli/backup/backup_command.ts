@@ -25,23 +25,25 @@ import { openArchive, type TargetFlags, withTargetFlags } from './target_flags.t
 export function addBackupCommands(program: Command): void {
   const backup = program
     .command('backup')
-    .description('archive a running cluster all the time, to go back to any moment');
+    .description('back up a running cluster continuously for point-in-time restore');
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
 
   withTargetFlags(
-    backup.command('start').description('archive until it is stopped; several may run, one works'),
+    backup
+      .command('start')
+      .description('run an archiver until stopped; if several run, one is active and the others stand by'),
   )
-    .option('--every <time>', 'time between two snapshots', '6h')
-    .option('--keep <time>', 'how far back one can go; forever: nothing is deleted', '7d')
-    .option('--log-every <time>', 'the log is archived at the latest after so long', '5s')
-    .option('--takeover-after <time>', 'another archiver takes over when one was silent for so long', '60s')
-    .option('--reread <size>', 'how much of the archive is read again each day to find damage', '45GiB')
+    .option('--every <time>', 'interval between snapshots', '6h')
+    .option('--keep <time>', 'retention period; "forever" deletes nothing', '7d')
+    .option('--log-every <time>', 'maximum delay before new log entries are archived', '5s')
+    .option('--takeover-after <time>', 'archiver lease TTL, after which a standby archiver takes over', '60s')
+    .option('--reread <size>', 'amount of the archive to re-read each day to detect corruption', '45GiB')
     .option('--compress', 'compress with gzip')
-    .option('--metrics-listen <host:port>', 'serve /metrics for Prometheus there')
+    .option('--metrics-listen <host:port>', 'address on which to serve Prometheus /metrics')
     .addHelpText(
       'after',
       `
-Where rights are enforced it takes the action backup (--user).
+With authentication enabled, the user (--user) needs the backup action.
 Credentials for object stores: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL_S3, AWS_CA_BUNDLE, or a profile in ~/.aws.
 
 Examples:
@@ -53,24 +55,26 @@ Examples:
   withTargetFlags(
     backup
       .command('status')
-      .description('from when to when one can go back, and whether the backup is up to date'),
+      .description('show the restorable time range and whether the backup is up to date'),
   )
-    .option('--max-lag <time>', 'a backup that is further behind is a problem', '2m')
-    .addHelpText('after', '\nExit status: 0 fine, 1 behind, with gaps or without an archiver.')
+    .option('--max-lag <time>', 'maximum backup lag before the status is unhealthy', '2m')
+    .addHelpText('after', '\nExit status: 0 healthy, 1 if the backup lags, has gaps or has no archiver.')
     .action((flags: StatusFlags) => showStatus(flags, isJson()));
 
   withTargetFlags(backup.command('list').description('list the snapshots and the log after each')).action(
     (flags: TargetFlags) => listBackup(flags, isJson()),
   );
 
-  withTargetFlags(backup.command('verify').description('open everything again and check it, whole'))
-    .option('--newest', 'only the newest snapshot and the log after it')
-    .addHelpText('after', '\nExit status: 0 sound, 1 not sound.')
+  withTargetFlags(backup.command('verify').description('read and verify every object in the backup'))
+    .option('--newest', 'verify only the newest snapshot and the log after it')
+    .addHelpText('after', '\nExit status: 0 intact, 1 verification failed.')
     .action((flags: VerifyFlags) => verifyBackup(flags, isJson()));
 
-  withTargetFlags(backup.command('prune').description('delete what is not needed to go back so far'))
-    .requiredOption('--keep <time>', 'how far back one has to be able to go')
-    .option('--dry-run', 'only say what would go')
+  withTargetFlags(
+    backup.command('prune').description('delete backup objects older than the retention period'),
+  )
+    .requiredOption('--keep <time>', 'retention period')
+    .option('--dry-run', 'show what would be deleted without deleting it')
     .action((flags: PruneFlags) => pruneBackup(flags, isJson()));
 }
 
@@ -135,7 +139,7 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
   const stopping = new AbortController();
   onServiceSignals(() => {
     if (stopping.signal.aborted) process.exit(EXIT_FAILED);
-    note('kvorum: archiving what was fetched; a second signal ends at once');
+    note('kvorum: archiving the remaining fetched entries; send a second signal to exit immediately');
     stopping.abort();
   });
   const metrics =
@@ -215,7 +219,7 @@ async function showStatus(flags: StatusFlags, isJson: boolean): Promise<void> {
   for (const [at, { generation, from, to }] of ranges.entries()) {
     if (coverage.generations.length > 1 && generation.name !== ranges[at - 1]?.generation.name)
       print(`generation    ${generation.number}, cluster ${generation.clusterId}`);
-    print(`can go back   from ${pointText(from)}\n              to   ${pointText(to)}`);
+    print(`restorable    from ${pointText(from)}\n              to   ${pointText(to)}`);
   }
   for (const { after, before } of gaps)
     print(`gap           after ${pointText(after)}\n              until ${pointText(before)}`);
@@ -290,7 +294,9 @@ async function verifyBackup(flags: VerifyFlags, isJson: boolean): Promise<void> 
     throw new KvError('NOT_FOUND', `${target.displayName} has no snapshot: there is nothing to verify`);
   if (problems > 0) process.exitCode = EXIT_FAILED;
   if (!isJson)
-    print(problems === 0 ? `sound: ${objects} objects` : `${problems} of ${objects} objects are not sound`);
+    print(
+      problems === 0 ? `sound: ${objects} objects` : `${problems} of ${objects} objects failed verification`,
+    );
 }
 
 async function pruneBackup(flags: PruneFlags, isJson: boolean): Promise<void> {
@@ -300,5 +306,5 @@ async function pruneBackup(flags: PruneFlags, isJson: boolean): Promise<void> {
   const names = await pruneArchive(target, { keepMs, nowMs: ports.clock.wallMs(), dryRun });
   if (isJson) return printJson({ removed: names, dryRun });
   for (const name of names) print(name);
-  note(`${names.length} objects ${dryRun ? 'would go' : 'removed'}`);
+  note(`${names.length} objects ${dryRun ? 'would delete' : 'removed'}`);
 }

@@ -14,17 +14,17 @@ export function backupMetrics(
   const rows: Row[] = [
     [
       'kvorum_backup_active',
-      'Whether this archiver archives; 0: it stands by.',
+      '1 if this archiver is active, 0 if it is on standby.',
       state === 'archiving' ? 1 : 0,
     ],
     [
       'kvorum_backup_failing',
-      'Whether the archiver has a problem; its log says which.',
+      '1 if the archiver is failing; see its log for the cause.',
       problem === '' ? 0 : 1,
     ],
     [
       'kvorum_backup_damage_total',
-      'Times that an object of the archive was found gone or damaged.',
+      'Number of times an archive object was found missing or corrupt.',
       damageCount,
     ],
   ];
@@ -32,10 +32,10 @@ export function backupMetrics(
     const { index, clusterIndex, waitingBytes, confirmedMs, gaps = 0 } = progress;
     const lagSeconds = confirmedMs === 0 ? Number.NaN : Math.max(0, nowMs - confirmedMs) / 1_000;
     rows.push(
-      ['kvorum_backup_lag_seconds', 'Everything that was written before so long is archived.', lagSeconds],
+      ['kvorum_backup_lag_seconds', 'Backup lag: all writes older than this are archived.', lagSeconds],
       ['kvorum_backup_lag_entries', 'Log entries that are not archived yet.', clusterIndex - index],
-      ['kvorum_backup_waiting_bytes', 'Log that was fetched and waits to be archived.', waitingBytes],
-      ['kvorum_backup_gaps', 'Stretches of time within the archive that cannot be restored.', gaps],
+      ['kvorum_backup_waiting_bytes', 'Bytes of fetched log waiting to be archived.', waitingBytes],
+      ['kvorum_backup_gaps', "Number of gaps in the archive's restorable time range.", gaps],
     );
   }
   return rows

@@ -12,8 +12,8 @@ export interface TargetFlags {
 
 export const withTargetFlags = (command: Command): Command =>
   command
-    .requiredOption('--to <place>', 'where the backup lies: a directory, or s3://BUCKET/PREFIX')
-    .option('--encrypt-key-file <file>', 'file with the key of an encrypted backup');
+    .requiredOption('--to <place>', 'backup location: a directory, or s3://BUCKET/PREFIX')
+    .option('--encrypt-key-file <file>', "file with the backup's encryption key");
 
 /** @param create Whether to create a missing directory. */
 export async function openArchive(

@@ -42,7 +42,7 @@ export interface NewFile {
 
 /** Creates the directory with owner-only permissions if it is missing. */
 export function makeFolder(path: string): void {
-  withFileErrors(`make the folder ${path}`, () => mkdirSync(path, { recursive: true, mode: 0o700 }));
+  withFileErrors(`create the directory ${path}`, () => mkdirSync(path, { recursive: true, mode: 0o700 }));
 }
 
 /**
@@ -132,13 +132,12 @@ function isCertificate(bytes: Buffer): boolean {
 
 function describeContent(bytes: Buffer, label: string | undefined): string {
   if (label?.endsWith('PRIVATE KEY')) return 'is a private key, not a certificate';
-  if (label !== undefined) return `holds no certificate but: ${label}`;
+  if (label !== undefined) return `contains no certificate, found: ${label}`;
   if (bytes.length === 0) return 'is empty';
   if (bytes[0] === DER_SEQUENCE && (bytes[1] ?? 0) >= 0x80)
-    return 'is in DER, but no certificate: keys and revocation lists are read in PEM';
-  if (bytes.includes('-----BEGIN '))
-    return 'is cut off or damaged: it has the beginning of a PEM block, but not all of it';
-  return 'is no certificate in PEM (-----BEGIN CERTIFICATE-----)';
+    return 'is DER but not a certificate: keys and revocation lists must be PEM';
+  if (bytes.includes('-----BEGIN ')) return 'is truncated or damaged: incomplete PEM block';
+  return 'is not a PEM certificate (-----BEGIN CERTIFICATE-----)';
 }
 
 /**

@@ -71,7 +71,7 @@ export function initFolder(directory: string, request: FolderRequest): Initializ
   if (newHost !== undefined)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `${node.certFile} is there already, but not for ${newHost}: replace it with \`${COMMAND_NAME} certs node --dir ${directory} --name ${SHARED_NODE} --host LIST\``,
+      `${node.certFile} already exists but does not cover ${newHost}: replace it with \`${COMMAND_NAME} certs node --dir ${directory} --name ${SHARED_NODE} --host LIST\``,
     );
   const isNew = !exists(ca);
   const made: [string[], string][] = [];
@@ -80,8 +80,10 @@ export function initFolder(directory: string, request: FolderRequest): Initializ
     write();
     made.push([files, purpose]);
   };
-  make(Object.values(ca), 'the authority', () => makeAuthorityFiles(directory, cluster ?? 'main', days));
-  make([join(directory, CRL_FILE_NAME)], 'the revocation list, empty', () => revoke(directory, [], isNew));
+  make(Object.values(ca), 'certificate authority (CA)', () =>
+    makeAuthorityFiles(directory, cluster ?? 'main', days),
+  );
+  make([join(directory, CRL_FILE_NAME)], 'empty revocation list', () => revoke(directory, [], isNew));
   make(Object.values(node), `all nodes at ${[...new Set(hosts)].join(', ')}`, () =>
     issueForNode(directory, { hosts, name: SHARED_NODE }),
   );
@@ -105,7 +107,7 @@ const localHosts = (): string[] => [...LOCAL_HOSTS, ...[hostname()].filter(isHos
 const authorityExistsError = ({ certFile, keyFile }: FilePair): KvError =>
   new KvError(
     'INVALID_ARGUMENT',
-    `${existsSync(certFile) ? certFile : keyFile} is there already, and an authority is never overwritten. For another one: --dir FOLDER`,
+    `${existsSync(certFile) ? certFile : keyFile} already exists, and a CA is never overwritten; use --dir FOLDER to create another`,
   );
 
 function makeSigningKey(files: FilePair): void {
@@ -195,7 +197,7 @@ export function revoke(directory: string, files: readonly string[], isNewAuthori
   writeFiles([{ path: list, text }], true);
   if (earlier === undefined && !isNewAuthority)
     note(
-      `kvorum: ${list} was missing and is made anew: certificates that were revoked before are valid again`,
+      `kvorum: ${list} was missing and has been recreated: previously revoked certificates are valid again`,
     );
   const serials = serialsOf(text);
   for (const file of files)
@@ -217,7 +219,7 @@ function readAuthority(directory: string): CertificateAndKey {
   if (!exists(files))
     throw new KvError(
       'NOT_FOUND',
-      `there is no authority in ${directory}: make one with \`${COMMAND_NAME} certs init\`, or name its folder with --dir`,
+      `no CA found in ${directory}: create one with \`${COMMAND_NAME} certs init\`, or pass its directory with --dir`,
     );
   return { certificatePem: readCertificate(files.certFile), keyPem: readBytes(files.keyFile).toString() };
 }
@@ -227,7 +229,7 @@ function certificateIn(file: string): X509Certificate {
   try {
     return new X509Certificate(pem);
   } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', `${file} holds a certificate that is damaged`, { cause });
+    throw new KvError('INVALID_ARGUMENT', `${file} contains a damaged certificate`, { cause });
   }
 }
 
@@ -271,7 +273,7 @@ function copyOf(certFile: string): NewFile[] {
     return [{ path: `${certFile}.${earlier.serialNumber}`, text: earlier.toString() }];
   } catch (error) {
     // Issuing again is the remedy for a damaged file.
-    note(`the earlier certificate is not kept: ${messageOf(error)}`);
+    note(`cannot keep a copy of the earlier certificate: ${messageOf(error)}`);
     return [];
   }
 }

@@ -26,7 +26,7 @@ export function addCertsCommands(program: Command): void {
   const isJson = (): boolean => program.opts<GlobalOptions>().json === true;
   const certs = program
     .command('certs')
-    .description('make certificates for TLS, with an authority of your own')
+    .description('create and manage TLS certificates with your own CA')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum certs init\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1\n  kvorum certs client ann',
@@ -34,7 +34,7 @@ export function addCertsCommands(program: Command): void {
   const withDirectory = (command: Command): Command =>
     command.option(
       '--dir <folder>',
-      `where the authority and its certificates are (default: --certs-dir, else ${DEFAULT_FOLDER})`,
+      `directory of the CA and its certificates (default: --certs-dir, else ${DEFAULT_FOLDER})`,
     );
   const folderOf = ({ dir }: Flags): string => dir ?? certsDirOf(program.opts()) ?? DEFAULT_FOLDER;
 
@@ -46,11 +46,14 @@ export function addCertsCommands(program: Command): void {
 
   withDirectory(certs.command('init'))
     .description(
-      'make all that a secure cluster needs: an authority, certificates for the nodes and for root, keys for tokens and audit; keeps files that exist',
+      'create a CA, certificates for the nodes and root, and signing keys for tokens and audit logs; keeps existing files',
     )
-    .option('--host <list>', "HOST,... names and addresses of all nodes, beside this machine's")
-    .option('--cluster <name>', 'the cluster that its nodes belong to (default main)')
-    .option('--days <n>', 'how long the authority is valid (default 3650)')
+    .option(
+      '--host <list>',
+      "comma-separated host names and addresses of all nodes, in addition to this machine's",
+    )
+    .option('--cluster <name>', 'cluster name in the node certificates (default main)')
+    .option('--days <n>', 'validity of the CA in days (default 3650)')
     .addHelpText('after', '\nExample:\n  kvorum certs init --dir ./certs --host 10.0.0.1,10.0.0.2,10.0.0.3')
     .action(async (flags: Flags & { cluster?: string; host?: string }) => {
       const { initFolder } = await loadFolderModule();
@@ -61,31 +64,31 @@ export function addCertsCommands(program: Command): void {
       if (made.length === 0)
         throw new KvError(
           'INVALID_ARGUMENT',
-          `${authority.certificate} is there already, and the folder is complete: use it with --certs-dir ${where}, or add a user with \`${COMMAND_NAME} certs client --dir ${where} NAME\``,
+          `${authority.certificate} already exists, and no file is missing: use it with --certs-dir ${where}, or add a user with \`${COMMAND_NAME} certs client --dir ${where} NAME\``,
         );
       report(authority, { made: made.flatMap(([files]) => files) });
       note(`${table([['made', 'for'], ...made.map(([files, purpose]) => [files.join(' '), purpose])])}
 Keep ca-key.pem secret: with it anyone can make certificates. Nodes do not need it.
-Next, a cluster on this machine:
+Next, start a cluster on this machine:
   ${COMMAND_NAME} local --secure --certs-dir ${where}
-Or a node on each machine, and then rights:
+Or start a node on each machine, then enable authentication:
   ${COMMAND_NAME} serve --data ./node --certs-dir ${where}
   ${COMMAND_NAME} auth enable --add-root --certs-dir ${where}
-A certificate of its own for a node or a user:
+Issue a separate certificate for a node or a user:
   ${COMMAND_NAME} certs node --dir ${where} --id 1 --host db1.example.com,10.0.0.1
   ${COMMAND_NAME} certs client --dir ${where} ann`);
     });
 
   withDirectory(certs.command('node'))
-    .description('issue a certificate for a node, for clients and for other nodes')
-    .option('--id <n>', 'id of the node; left out for one that will join and has none yet')
+    .description('issue a node certificate for client and peer connections')
+    .option('--id <n>', 'node id; omit for a node that has not joined yet')
     .option(
       '--host <list>',
-      'HOST,... all names and addresses by which clients and nodes reach it (default: localhost, 127.0.0.1, ::1 and the name of this machine)',
+      "comma-separated host names and addresses of the node (default: localhost, 127.0.0.1, ::1 and this machine's name)",
     )
-    .option('--name <name>', 'for the names of the files (default: the id, or the first host)')
-    .option('--cluster <name>', 'the cluster of the node (default: that of `certs init`)')
-    .option('--days <n>', 'how long it is valid (default 365)')
+    .option('--name <name>', 'name used in the file names (default: the id, or the first host)')
+    .option('--cluster <name>', 'cluster name (default: the one given to `certs init`)')
+    .option('--days <n>', 'validity in days (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs node --id 1 --host db1.example.com,10.0.0.1')
     .action(async (flags: Flags & { id?: string; host?: string; name?: string; cluster?: string }) => {
       const { names, ...made } = (await loadFolderModule()).issueForNode(folderOf(flags), {
@@ -101,16 +104,16 @@ A certificate of its own for a node or a user:
 
   withDirectory(certs.command('client'))
     .description('issue a certificate for a user')
-    .argument('<name>', 'of the user')
-    .option('--days <n>', 'how long it is valid (default 365)')
+    .argument('<name>', 'user name')
+    .option('--days <n>', 'validity in days (default 365)')
     .addHelpText('after', '\nExample:\n  kvorum certs client ann')
     .action(async (name: string, flags: Flags) =>
       report((await loadFolderModule()).issueForClient(folderOf(flags), name, daysOf(flags))),
     );
 
   withDirectory(certs.command('revoke'))
-    .description('add certificates to the list of those that nodes refuse: revoked.pem')
-    .argument('[file...]', 'certificates; without any, the list is made anew with those it has')
+    .description('add certificates to the revocation list, revoked.pem')
+    .argument('[file...]', 'certificate files; if omitted, reissue the current list')
     .addHelpText('after', '\nExample:\n  kvorum certs revoke certs/client-ann.pem')
     .action(async (files: string[], flags: Flags) => {
       const { list, count, certificates } = (await loadFolderModule()).revoke(folderOf(flags), files);
@@ -124,7 +127,7 @@ On other machines, copy the list beside ca.pem, or to crlFile where that is set.
 
   certs
     .command('show')
-    .description('show whom certificates are for, and until when')
+    .description('show the subject and expiry of certificates')
     .argument('<file...>')
     .addHelpText('after', '\nExample:\n  kvorum certs show certs/ca.pem certs/node-1.pem')
     .action(async (files: string[]) => {

@@ -51,7 +51,7 @@ export function holdersIn(directory: string, kind: 'node' | 'client'): FilePair[
   } catch (cause) {
     throw new KvError(
       'CONFIG_INVALID',
-      `--certs-dir ${directory} can't be read: ${messageOf(cause)}; \`${COMMAND_NAME} certs init\` makes such a folder`,
+      `--certs-dir ${directory} can't be read: ${messageOf(cause)}; \`${COMMAND_NAME} certs init\` creates this directory`,
       { cause, details: { reason: 'unreadableFile' } },
     );
   }

@@ -11,12 +11,12 @@ export function addConfigCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const config = program
     .command('config')
-    .description('settings of `kvorum serve`: check a file, show what is in force, and what there is')
+    .description('validate, print and document the settings of `kvorum serve`')
     .addHelpText('after', '\nExamples:\n  kvorum config check kvorum.yaml\n  kvorum config print');
 
   config
     .command('check')
-    .description('say whether a file of settings is right; exit status 1 when it is not')
+    .description('validate a configuration file; exit status 1 if it is invalid')
     .argument('<file>')
     .addHelpText('after', '\nExample:\n  kvorum config check kvorum.yaml')
     .action(async (file: string) => {
@@ -29,12 +29,12 @@ export function addConfigCommands(program: Command): void {
       if (count === 0)
         throw new KvError('CONFIG_INVALID', `${file} holds no settings: there is nothing to check`);
       if (globals().json) printJson({ file, settings: count });
-      else print(`${file}: ${count === 1 ? '1 setting' : `${count} settings`}, all right`);
+      else print(`${file}: ${count === 1 ? '1 setting' : `${count} settings`}, valid`);
     });
 
   withSettingOptions(config.command('print'))
-    .description('print every setting as `kvorum serve` would take it here, and where it comes from, as YAML')
-    .option('--given', 'without those that have their default')
+    .description('print the effective settings of `kvorum serve` and the source of each, as YAML')
+    .option('--given', 'omit settings that have their default value')
     .addHelpText('after', '\nExample:\n  KVORUM_NODE_LOG_LEVEL=warn kvorum config print --config kvorum.yaml')
     .action(async (options: SettingOptions & { given?: boolean }) => {
       const { settingsAsYaml, settingsAsJson } = await import('./config_file.ts');
@@ -45,8 +45,8 @@ export function addConfigCommands(program: Command): void {
 
   config
     .command('docs')
-    .description('print a page about all settings, as Markdown')
-    .option('--errors', 'the page about all error codes instead')
+    .description('print the settings reference as Markdown')
+    .option('--errors', 'print the error code reference instead')
     .action(async ({ errors }: { errors?: boolean }) => {
       const { errorsPage, settingsPage } = await import('./reference_pages.ts');
       process.stdout.write(errors === true ? errorsPage() : settingsPage());

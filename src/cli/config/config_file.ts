@@ -47,7 +47,7 @@ export function readConfigFile(path: string): SettingsSource {
   const nulLine = text.split('\n').findIndex((line) => line.includes('\0')) + 1;
   if (nulLine > 0) throw configError(path, nulLine, `contains NUL characters: ${SAVE_AS_UTF8}`);
   const { value, lineOf } = parseConfigText(path, text);
-  if (!isObject(value)) throw configError(path, undefined, 'holds no object with settings');
+  if (!isObject(value)) throw configError(path, undefined, 'must contain an object of settings');
   // A comment may be in any encoding, but a garbled path or name would be taken for a different one.
   for (const [section, settings] of Object.entries(value)) {
     for (const [name, given] of Object.entries(isObject(settings) ? settings : {})) {
@@ -83,7 +83,11 @@ function parseJson(path: string, text: string): ParsedConfig {
   }
   const duplicate = findDuplicateKey(tree);
   if (duplicate !== undefined)
-    throw configError(path, lineAt(duplicate.offset), `has ${JSON.stringify(getNodeValue(duplicate))} twice`);
+    throw configError(
+      path,
+      lineAt(duplicate.offset),
+      `has the duplicate key ${JSON.stringify(getNodeValue(duplicate))}`,
+    );
   return {
     value: getNodeValue(tree),
     lineOf: (setting) => {

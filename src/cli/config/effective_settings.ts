@@ -179,6 +179,6 @@ export function unknownVariables(environment: Environment): string[] {
         : known.filter((one) => one.replaceAll('_', '') === closest);
     return suggestions.length === 0
       ? []
-      : [`${variable} is no setting; did you mean ${suggestions.join(' or ')}?`];
+      : [`${variable} is not a known setting; did you mean ${suggestions.join(' or ')}?`];
   });
 }

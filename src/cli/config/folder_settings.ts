@@ -101,7 +101,7 @@ function nodeFiles(directory: string, { id, host }: Place): FilePair {
   throw new KvError(
     'CONFIG_INVALID',
     best.length === 0
-      ? `${directory} holds no certificate and key for ${node}: make them with \`${issue}\``
-      : `${directory} holds ${best.length} certificates that may be for ${node}: keep only its own there, or name its host with --advertise`,
+      ? `${directory} has no certificate and key for ${node}: create them with \`${issue}\``
+      : `${directory} has ${best.length} certificates that could belong to ${node}: remove the others, or specify its host with --advertise`,
   );
 }

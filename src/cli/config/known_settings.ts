@@ -33,7 +33,7 @@ const propertiesOf = (schema: JsonSchema): Record<string, JsonSchema> =>
 function settingOf(section: string, name: string, schema: JsonSchema): KnownSetting {
   if (typeof schema === 'boolean') throw new Error(`${section}.${name} has no schema`);
   const { description, type, default: usual, minimum, maximum, enum: words } = schema;
-  if (description === undefined) throw new Error(`${section}.${name} does not say what it does`);
+  if (description === undefined) throw new Error(`${section}.${name} has no description`);
   return {
     section,
     name,

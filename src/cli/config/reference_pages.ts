@@ -12,17 +12,18 @@ import { type KnownSetting, knownSettings } from './known_settings.ts';
 const SETTINGS_INTRODUCTION = `# Configuration
 
 Settings of a server come from three places.
-Options of \`kvorum serve\` come before environment variables, those before a file, and that before the defaults.
+Options of \`kvorum serve\` override environment variables, which override the file, which overrides the defaults.
 
 - **A file**: \`kvorum serve --config kvorum.yaml\` (or \`KVORUM_CONFIG\`), as JSON or YAML.
   JSON may have comments and trailing commas.
 - **The environment**: \`server.clientListen\` is \`KVORUM_SERVER_CLIENT_LISTEN\`.
-  A variable that is empty is not set.
+  An empty variable counts as unset.
 - **Options**: \`kvorum serve --help\` lists them.
   \`--data\`, \`--id\`, \`--cluster\`, \`--join\` and \`--join-file\` can be given as \`KVORUM_DATA\`, \`KVORUM_ID\`, \`KVORUM_CLUSTER\`, \`KVORUM_JOIN\` and \`KVORUM_JOIN_FILE\`, too.
 - **In a program**: \`open({ path, config: { node: { historyHours: 24 } } })\`, with plain numbers.
 
-Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 bytes), times as well (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).
+Sizes take units (\`64MB\`, \`64MiB\` and \`64M\` are all 64 × 1,024 × 1,024 bytes).
+Durations also take units (\`500ms\`, \`5s\`, \`10m\`, \`2h\`, \`7d\`; a bare number is milliseconds).
 
 \`\`\`yaml
 # kvorum.yaml
@@ -36,28 +37,28 @@ storage:
 
 \`\`\`sh
 kvorum config check kvorum.yaml             # an error names the line
-kvorum config print --config kvorum.yaml    # every setting in force, and where it comes from
+kvorum config print --config kvorum.yaml    # the effective settings and their sources
 \`\`\`
 
 `;
 
 const SECTION_TITLES: Readonly<Record<string, string>> = {
-  limits: 'what a request may not exceed',
+  limits: 'request size limits',
   storage: 'memory, log and tables',
-  raft: 'how nodes follow their leader',
-  membership: 'replacing dead members, and who leads',
+  raft: 'heartbeats, elections and replication',
+  membership: 'dead member replacement and leader priority',
   server: 'addresses and connections',
   tls: 'TLS for clients',
   peerTls: 'TLS between nodes',
-  auth: 'tokens and who issues them',
-  nats: 'NATS servers, and who to be there',
-  rates: 'requests and logins of one user or address',
-  probes: 'how a node says that it is well, and leaves',
-  backup: 'what is kept for continuous backups',
-  upgrade: 'when what is new is used',
+  auth: 'authentication tokens and their issuers',
+  nats: 'NATS servers and credentials',
+  rates: 'request and login rate limits per user or address',
+  probes: 'health probes and graceful shutdown',
+  backup: 'log retention for continuous backups',
+  upgrade: 'when new features are enabled',
   node: 'history, time limits, logging',
-  audit: 'who did what, and what came of it',
-  log: 'the form of the log, and what counts as slow',
+  audit: 'audit log',
+  log: 'log format and slow call threshold',
 };
 
 export function settingsPage(): string {
@@ -92,15 +93,15 @@ function allowedValuesText({ name, min, max, enumValues, isNumber }: KnownSettin
 const ERRORS_INTRODUCTION = `# Errors
 
 Every call fails with a \`KvError\`.
-Judge it by its fields, never by its text.
+Branch on its fields, never on its message.
 
 - \`code\` says what happened, and never changes its meaning.
-- \`retryable\`: the same call may succeed later without anyone's help.
-  Clients have retried until the time of the call was over.
-- \`maybeApplied\`: the write may have taken effect all the same.
-  Read before you repeat it, or make it a transaction that compares.
-- \`details\` has facts for programs: file, offset, limit.
-  \`cause\` is the error beneath.
+- \`retryable\`: the same call may succeed later without intervention.
+  The client has already retried until the call's timeout.
+- \`maybeApplied\`: the write may still have taken effect.
+  Read the key before you retry, or use a transaction with a comparison.
+- \`details\` holds machine-readable context, such as file, offset, limit.
+  \`cause\` is the underlying error.
 
 \`\`\`ts
 import { KvError } from 'kvorum';
@@ -115,8 +116,8 @@ try {
 }
 \`\`\`
 
-In the table, "unsure" marks codes that by themselves leave it open whether a write took effect.
-Any other one may have \`maybeApplied\` too, when an earlier attempt of the same call got no answer.
+In the table, "unsure" marks codes for which the outcome of a write is unknown.
+Any other error may have \`maybeApplied\` too, when an earlier attempt of the same call got no response.
 
 `;
 

@@ -23,37 +23,37 @@ const OPTIONS = {
   listen: {
     flags: '--listen <host:port>',
     setting: ['server', 'clientListen'],
-    about: 'where clients connect (default 127.0.0.1:7400)',
+    about: 'listen address for clients (default 127.0.0.1:7400)',
   },
   peerListen: {
     flags: '--peer-listen <host:port>',
     setting: ['server', 'peerListen'],
-    about: 'where other nodes connect (default 127.0.0.1:7401); "none" where they use a NATS server',
+    about: 'listen address for peers (default 127.0.0.1:7401); "none" if peers use NATS',
   },
   etcdListen: {
     flags: '--etcd-listen <host:port>',
     setting: ['server', 'etcdListen'],
-    about: `where clients of etcd connect as well; "none" for nowhere else (default ${ETCD_LISTEN} if that is free)`,
+    about: `additional listen address for etcd clients; "none" to disable (default ${ETCD_LISTEN} if it is free)`,
   },
   advertise: {
     flags: '--advertise <host:port>',
     setting: ['server', 'clientAdvertise'],
-    about: 'the address clients are told, where it differs',
+    about: 'address advertised to clients (default: the listen address)',
   },
   peerAdvertise: {
     flags: '--peer-advertise <host:port>',
     setting: ['server', 'peerAdvertise'],
-    about: 'the address other nodes are told, where it differs',
+    about: 'address advertised to peers (default: the peer listen address)',
   },
   nats: {
     flags: '--nats <servers>',
     setting: ['nats', 'servers'],
-    about: 'NATS servers on which clients are served and other nodes reached, separated by commas',
+    about: 'comma-separated NATS servers for client and peer traffic',
   },
   certFile: {
     flags: '--cert-file <file>',
     setting: ['tls', 'certFile'],
-    about: 'certificate that clients are shown: they have to use TLS then',
+    about: 'server certificate for client connections; makes TLS required',
   },
   keyFile: {
     flags: '--key-file <file>',
@@ -63,93 +63,94 @@ const OPTIONS = {
   trustedCaFile: {
     flags: '--trusted-ca-file <file>',
     setting: ['tls', 'trustedCaFile'],
-    about: "authorities that clients' certificates must come from",
+    about: 'CA certificates for verifying client certificates',
   },
   clientCertAuth: {
     flags: '--client-cert-auth [mode]',
     setting: ['tls', 'clientCertAuth'],
-    about: 'whether clients must show a certificate: yes (default with --trusted-ca-file), optional or no',
+    about: 'require a client certificate: yes (default with --trusted-ca-file), optional or no',
   },
   clientCrlFile: {
     flags: '--client-crl-file <file>',
     setting: ['tls', 'crlFile'],
-    about: 'revoked certificates of clients',
+    about: 'revocation list for client certificates',
   },
   insecure: {
     flags: '--insecure [yes|no]',
     setting: ['server', 'insecure'],
-    about: 'no warning where clients or nodes of other machines connect without TLS',
+    about: 'suppress the warning about remote connections without TLS',
   },
   authToken: {
     flags: '--auth-token <words>',
     setting: ['auth', 'token'],
     about:
-      'tokens in the words of etcd: simple (default), or jwt,pub-key=F,priv-key=F,sign-method=ES256,ttl=5m',
+      "token type in etcd's syntax: simple (default), or jwt,pub-key=F,priv-key=F,sign-method=ES256,ttl=5m",
   },
   peerCertFile: {
     flags: '--peer-cert-file <file>',
     setting: ['peerTls', 'certFile'],
-    about: 'certificate that this node shows to other nodes, which turns on TLS between them',
+    about: 'certificate for peer connections; enables TLS between nodes',
   },
   peerKeyFile: {
     flags: '--peer-key-file <file>',
     setting: ['peerTls', 'keyFile'],
-    about: 'its private key',
+    about: 'private key of --peer-cert-file',
   },
   peerTrustedCaFile: {
     flags: '--peer-trusted-ca-file <file>',
     setting: ['peerTls', 'trustedCaFile'],
-    about: "authorities that other nodes' certificates must come from",
+    about: 'CA certificates for verifying peer certificates',
   },
   peerCrlFile: {
     flags: '--peer-crl-file <file>',
     setting: ['peerTls', 'crlFile'],
-    about: 'revoked certificates of nodes',
+    about: 'revocation list for peer certificates',
   },
   peerCertAllowedCn: {
     flags: '--peer-cert-allowed-cn <name>',
     setting: ['peerTls', 'allowedCn'],
-    about: 'common name that the certificates of other nodes must have',
+    about: 'required common name (CN) of peer certificates',
   },
   peerCertAllowedHostname: {
     flags: '--peer-cert-allowed-hostname <host>',
     setting: ['peerTls', 'allowedHostname'],
-    about: 'host that the certificates of other nodes must be for',
+    about: 'host name for which peer certificates must be valid',
   },
   durability: {
     flags: '--durability <mode>',
     setting: ['storage', 'durability'],
-    about: 'fsync (default), os or relaxed',
+    about: 'durability mode: fsync (default), os or relaxed',
   },
   tree: {
     flags: '--tree <kind>',
     setting: ['storage', 'tree'],
-    about: 'tables (default) or rocksdb',
+    about: 'storage engine: tables (default) or rocksdb',
   },
   logLevel: {
     flags: '--log-level <level>',
     setting: ['node', 'logLevel'],
-    about: 'silent, fatal, error, warn, info, debug or trace',
+    about: 'log level: silent, fatal, error, warn, info, debug or trace',
   },
   logFormat: {
     flags: '--log-format <form>',
     setting: ['log', 'format'],
-    about: 'text or json (default: text on a terminal, json elsewhere)',
+    about: 'log format: text or json (default: text on a terminal, otherwise json)',
   },
   auditDir: {
     flags: '--audit-dir <directory>',
     setting: ['audit', 'directory'],
-    about: 'record who does what in files there (docs/security/audit.md)',
+    about: 'directory for the audit log (docs/security/audit.md)',
   },
   probeListen: {
     flags: '--probe-listen <host:port>',
     setting: ['probes', 'listen'],
-    about: 'one more port, without TLS and users, for /livez, /readyz, /startupz and /metrics',
+    about:
+      'additional listen address for /livez, /readyz, /startupz and /metrics, without TLS or authentication',
   },
   listenMetricsUrls: {
     flags: '--listen-metrics-urls <url>',
     setting: ['probes', 'listen'],
-    about: 'the same as etcd writes it: http://HOST:PORT',
+    about: "listen address for probes and metrics in etcd's syntax: http://HOST:PORT",
   },
 } as const satisfies Record<string, SettingOption>;
 
@@ -163,12 +164,12 @@ export type SettingOptions = ConfigFlag & {
 
 export function withSettingOptions(command: Command): Command {
   const about =
-    'settings as JSON or YAML; variables KVORUM_... come before it, options given here before both';
+    'JSON or YAML configuration file; KVORUM_... variables override it, and options override both';
   command.addOption(new Option('--config <file>', about).env(CONFIG_VARIABLE));
   for (const { flags, about } of Object.values(OPTIONS)) command.option(flags, about);
   command.option(
     '--peer-client-cert-auth [bool]',
-    'has no effect, is here for those who come from etcd: over TLS nodes always check the certificates of other nodes',
+    'ignored, accepted for etcd compatibility: with TLS, nodes always verify peer certificates',
   );
   return command;
 }
@@ -217,7 +218,7 @@ export interface ConfigFlag {
 }
 
 export const configOption = (): Option =>
-  new Option('--config <file>', "the node's settings, for its storage and limits sections").env(
+  new Option('--config <file>', "the node's configuration file, for its storage and limits sections").env(
     CONFIG_VARIABLE,
   );
 

@@ -18,10 +18,12 @@ interface Row {
 export function addBench(program: Command): void {
   program
     .command('bench')
-    .description(`puts and gets against a running cluster, under ${PREFIX}; deletes what it wrote`)
-    .option('--operations <n>', 'how many of each', '20000')
-    .option('--concurrency <n>', 'requests in flight', '64')
-    .option('--value-size <bytes>', 'bytes of a value', '1024')
+    .description(
+      `benchmark puts and gets on a running cluster under the prefix ${PREFIX}, then delete the keys`,
+    )
+    .option('--operations <n>', 'number of operations of each kind', '20000')
+    .option('--concurrency <n>', 'number of concurrent requests', '64')
+    .option('--value-size <bytes>', 'value size in bytes', '1024')
     .addHelpText('after', '\nExample:\n  kvorum bench --operations 50000 --concurrency 256')
     .action((flags: { operations: string; concurrency: string; valueSize: string }) => {
       const globals = program.opts<GlobalOptions>();
@@ -40,7 +42,7 @@ export function addBench(program: Command): void {
             ),
           );
         } finally {
-          note('deleting what was written');
+          note('deleting the benchmark keys');
           await deletePrefix(store, PREFIX);
         }
         if (globals.json) for (const row of rows) printJson(row);

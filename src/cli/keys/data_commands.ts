@@ -41,10 +41,10 @@ export function addDataCommands(program: Command): void {
     .description('write a key (value from standard input when it is "-")')
     .argument('<key>')
     .argument('<value>')
-    .option('--ttl <time>', 'let the key expire: 5s, 10m, 2h; a bare number is milliseconds')
+    .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h; a bare number is milliseconds')
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
     .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
-    .option('--lease <id>', 'let the key go with a lease (kvorum lease grant)')
+    .option('--lease <id>', 'attach the key to a lease (see kvorum lease grant)')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum put colour blue\n  kvorum put session/42 alice --ttl 30s\n  kvorum put logo - < logo.png',
@@ -95,10 +95,10 @@ export function addDataCommands(program: Command): void {
   program
     .command('del')
     .aliases(deleteAliases('del'))
-    .description('delete a key; exit status 2 when there was none')
+    .description('delete a key; exit status 2 if it does not exist')
     .argument('[key]')
     .option('--prefix', 'delete all keys that begin with KEY')
-    .option('--all', 'delete every key there is')
+    .option('--all', 'delete all keys')
     .addHelpText('after', '\nExamples:\n  kvorum del colour\n  kvorum del user/ --prefix')
     .action((key: string | undefined, flags: DeleteFlags) =>
       withStore(globals(), (store) =>
@@ -111,13 +111,13 @@ export function addDataCommands(program: Command): void {
   program
     .command('watch')
     .description('print changes as they happen, until Ctrl-C')
-    .argument('[key]', 'the key; with --prefix, what keys begin with; left out: everything')
+    .argument('[key]', 'key to watch, or a prefix with --prefix (default: all keys)')
     .option('--prefix', 'watch all keys that begin with KEY')
-    .option('--from <revision>', 'begin with the changes of this revision')
+    .option('--from <revision>', 'revision to start watching from')
     .addHelpText('after', '\nExamples:\n  kvorum watch colour\n  kvorum watch user/ --prefix --from 1')
     .action((key: string | undefined, flags: { prefix?: boolean; from?: string }) => {
       if (flags.prefix && key === undefined) {
-        throw new KvError('INVALID_ARGUMENT', '--prefix needs a KEY; without both everything is watched');
+        throw new KvError('INVALID_ARGUMENT', '--prefix needs a KEY; omit both to watch all keys');
       }
       return withStore(globals(), async (store) => {
         const stop = new AbortController();
@@ -141,12 +141,13 @@ export function addDataCommands(program: Command): void {
 function describeWatch(key: string | undefined, prefix: boolean): string {
   if (key === undefined) return 'watching every key';
   if (prefix) return `watching all keys that begin with ${JSON.stringify(key)}`;
-  const hint = /[/:._-]$/.test(key) ? '; for all that begin so: --prefix' : '';
+  const hint = /[/:._-]$/.test(key) ? '; use --prefix to watch all keys that begin with it' : '';
   return `watching the key ${JSON.stringify(key)}${hint}`;
 }
 
 async function deleteOne(store: Store, key: string | undefined, { json }: GlobalOptions): Promise<void> {
-  if (key === undefined) throw new KvError('INVALID_ARGUMENT', 'which key? KEY, KEY --prefix, or --all');
+  if (key === undefined)
+    throw new KvError('INVALID_ARGUMENT', 'missing key: specify KEY, KEY --prefix, or --all');
   const { deleted, revision } = await store.delete(parseKeyArgument(key));
   if (!deleted) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ key, deleted, revision });
@@ -160,9 +161,12 @@ async function deleteOne(store: Store, key: string | undefined, { json }: Global
  */
 function prefixToDelete(key = '', { all, prefix }: DeleteFlags): string {
   if (all === true && (key !== '' || prefix === true))
-    throw new KvError('INVALID_ARGUMENT', '--all stands alone: it deletes every key there is');
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      '--all deletes every key and cannot be combined with KEY or --prefix',
+    );
   if (key !== '' || all === true) return key;
-  throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; --all deletes every key there is');
+  throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; use --all to delete every key');
 }
 
 async function deleteMany(store: Store, prefix: string, { json }: GlobalOptions): Promise<void> {

@@ -13,7 +13,7 @@ export function addLeaseCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const lease = program
     .command('lease')
-    .description('leases: keys that go together when their time is over')
+    .description('manage leases, which delete their keys when they expire')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum lease grant 30s\n  kvorum put session/7 alice --lease 32695410dcc0ca06\n  kvorum lease keep-alive 32695410dcc0ca06',
@@ -21,9 +21,11 @@ export function addLeaseCommands(program: Command): void {
 
   lease
     .command('grant')
-    .description('a lease with a time to live (30s, 5m; a bare number is milliseconds); prints its id')
+    .description(
+      'grant a lease with a time to live (30s, 5m; a bare number is milliseconds) and print its id',
+    )
     .argument('<ttl>')
-    .option('--id <id>', 'its id, in hexadecimal (else the store chooses)')
+    .option('--id <id>', 'lease id in hexadecimal (default: chosen by the store)')
     .addHelpText('after', '\nExample:\n  kvorum lease grant 30s')
     .action((ttl: string, flags: { id?: string }) =>
       withStore(globals(), async (store) => {
@@ -37,7 +39,7 @@ export function addLeaseCommands(program: Command): void {
 
   lease
     .command('revoke')
-    .description('end a lease and delete its keys')
+    .description('revoke a lease and delete its keys')
     .argument('<id>')
     .addHelpText('after', '\nExample:\n  kvorum lease revoke 32695410dcc0ca06')
     .action((id: string) =>
@@ -52,7 +54,7 @@ export function addLeaseCommands(program: Command): void {
     .command('keep-alive')
     .description('renew a lease until Ctrl-C; exit status 1 when it is lost')
     .argument('<id>')
-    .option('--once', 'give it its whole time once')
+    .option('--once', 'renew the lease once and exit')
     .addHelpText('after', '\nExample:\n  kvorum lease keep-alive 32695410dcc0ca06')
     .action((id: string, flags: { once?: boolean }) =>
       withStore(globals(), async (store) => {
@@ -72,9 +74,9 @@ export function addLeaseCommands(program: Command): void {
 
   lease
     .command('ttl')
-    .description('what is left of a lease; exit status 2 when there is none')
+    .description('show the remaining time of a lease; exit status 2 if it does not exist')
     .argument('<id>')
-    .option('--keys', 'with its keys')
+    .option('--keys', 'also list the attached keys')
     .addHelpText('after', '\nExample:\n  kvorum lease ttl 32695410dcc0ca06 --keys')
     .action((id: string, flags: { keys?: boolean }) =>
       withStore(globals(), async (store) => {
@@ -98,7 +100,7 @@ export function addLeaseCommands(program: Command): void {
 
   lease
     .command('list')
-    .description('the leases there are, oldest first')
+    .description('list all leases, oldest first')
     .addHelpText('after', '\nExample:\n  kvorum lease list')
     .action(() =>
       withStore(globals(), async (store) => {

@@ -34,16 +34,16 @@ export function addLockCommands(program: Command): void {
     .command('lock')
     .description('run a command while holding a lock; without a command: hold it until Ctrl-C')
     .argument('<name>')
-    .argument('[command...]', 'behind --')
+    .argument('[command...]', 'command to run, after --')
     .option(
       '--ttl <time>',
-      'how long others wait for a holder that has died (default 1m; a bare number is milliseconds)',
+      "TTL of the lock's lease, which releases the lock if its holder dies (default 1m; a bare number is milliseconds)",
     )
-    .option('--wait <time>', 'give up when it was not free for so long')
+    .option('--wait <time>', 'maximum time to wait for the lock')
     .addHelpText(
       'after',
       `
-The command finds KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in its environment. It is ended when the lock is lost.
+The command receives KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in its environment. It is terminated if the lock is lost.
 
 Examples:
   kvorum lock jobs/nightly -- ./nightly.sh
@@ -66,24 +66,29 @@ Examples:
 
   program
     .command('elect')
-    .description('lead under a name with a value until Ctrl-C; with --listen: show who leads')
+    .description(
+      'campaign in an election and hold leadership until Ctrl-C; with --listen, observe the election',
+    )
     .argument('<name>')
     .argument('[value]')
-    .option('--listen', 'only show who leads, now and after every change')
+    .option('--listen', 'print the current leader and every change, without campaigning')
     .option(
       '--ttl <time>',
-      'how long a leader that has died stays (default 1m; a bare number is milliseconds)',
+      "TTL of the leader's lease, which ends its leadership if it dies (default 1m; a bare number is milliseconds)",
     )
-    .option('--wait <time>', 'give up when another led for so long')
+    .option('--wait <time>', 'maximum time to wait for leadership')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum elect scheduler 10.0.0.7:9000\n  kvorum elect scheduler --listen',
     )
     .action((name: string, value: string | undefined, flags: AcquireFlags & { listen?: boolean }) => {
       if (flags.listen === true && value !== undefined)
-        throw new KvError('INVALID_ARGUMENT', '--listen takes no VALUE: it only shows who leads');
+        throw new KvError('INVALID_ARGUMENT', '--listen takes no VALUE: it only observes the election');
       if (flags.listen !== true && value === undefined)
-        throw new KvError('INVALID_ARGUMENT', 'a VALUE is needed to lead, or --listen to see who does');
+        throw new KvError(
+          'INVALID_ARGUMENT',
+          'missing VALUE: specify one to campaign, or use --listen to observe',
+        );
       return withStore(globals(), (store) =>
         value === undefined
           ? listen(store, name, globals().json === true)
@@ -108,7 +113,7 @@ async function releaseOrWarn(release: () => Promise<void>): Promise<void> {
     await release();
   } catch (error) {
     if (!(error instanceof KvError)) throw error;
-    note(`kvorum: not released, it ends with its lease: ${error.message}`);
+    note(`kvorum: release failed, the key will expire with its lease: ${error.message}`);
   }
 }
 
@@ -165,7 +170,7 @@ async function runWithLock(lock: Lock, [command = '', ...args]: readonly string[
   const removeHandlers = onSignals(forwardSignal);
   let killTimer: NodeJS.Timeout | undefined;
   const terminateChild = (): void => {
-    note('kvorum: the lock is lost, the command is being ended');
+    note('kvorum: lock lost, terminating the command');
     child.kill('SIGTERM');
     killTimer = setTimeout(() => child.kill('SIGKILL'), KILL_GRACE_MS);
   };

@@ -45,17 +45,17 @@ export function addRangeCommands(program: Command): void {
   withRangeFlags(program.command('scan'))
     .description('print keys and values in order')
     .option('--sort-by <what>', Object.keys(SORT_TARGETS).join(', '), 'key')
-    .option('--reverse', 'the last first')
-    .option('--limit <n>', 'at most so many')
-    .option('--keys-only', 'no values')
-    .option('--min-mod-revision <n>', 'only keys that were last changed at this revision or later')
-    .option('--max-mod-revision <n>', '... or earlier')
-    .option('--min-create-revision <n>', 'only keys that were made at this revision or later')
-    .option('--max-create-revision <n>', '... or earlier')
+    .option('--reverse', 'list in descending order')
+    .option('--limit <n>', 'maximum number of keys')
+    .option('--keys-only', 'print keys without values')
+    .option('--min-mod-revision <n>', 'minimum modification revision of the keys')
+    .option('--max-mod-revision <n>', 'maximum modification revision of the keys')
+    .option('--min-create-revision <n>', 'minimum creation revision of the keys')
+    .option('--max-create-revision <n>', 'maximum creation revision of the keys')
     .addHelpText(
       'after',
-      '\nExamples:\n  kvorum scan user/\n  kvorum scan --start a --end b --limit 10 --reverse\n' +
-        '  kvorum scan user/ --sort-by mod-revision --reverse --limit 5   what was changed last',
+      '\nExamples:\n  kvorum scan user/\n  kvorum scan --start a --end b --limit 10 --reverse\n  kvorum ' +
+        'scan user/ --sort-by mod-revision --reverse --limit 5   most recently modified',
     )
     .action((prefix: string | undefined, flags: ScanFlags) =>
       withStoreToRead(globals(), flags, (store) => showEntries(store, parseRangeFlags(prefix, flags), flags)),
@@ -63,8 +63,8 @@ export function addRangeCommands(program: Command): void {
 
   withRangeFlags(program.command('ls'))
     .description('print keys in order, without their values')
-    .option('--reverse', 'the last first')
-    .option('--limit <n>', 'at most so many')
+    .option('--reverse', 'list in descending order')
+    .option('--limit <n>', 'maximum number of keys')
     .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10')
     .action((prefix: string | undefined, flags: ScanFlags) =>
       withStoreToRead(globals(), flags, (store) =>
@@ -73,7 +73,7 @@ export function addRangeCommands(program: Command): void {
     );
 
   withRangeFlags(program.command('count'))
-    .description('print how many keys there are')
+    .description('print the number of keys')
     .addHelpText('after', '\nExamples:\n  kvorum count\n  kvorum count user/')
     .action((prefix: string | undefined, flags: RangeFlags) =>
       withStoreToRead(globals(), flags, async (store) => {
@@ -87,9 +87,9 @@ export function addRangeCommands(program: Command): void {
 function withRangeFlags(command: Command): Command {
   return withReadFlags(
     command
-      .argument('[prefix]', 'only keys that begin so')
-      .option('--start <key>', 'first key')
-      .option('--end <key>', 'first key that is left out'),
+      .argument('[prefix]', 'key prefix')
+      .option('--start <key>', 'start of the range (inclusive)')
+      .option('--end <key>', 'end of the range (exclusive)'),
   );
 }
 
@@ -123,7 +123,7 @@ async function* readEntries(
   const { entries, more } = await store.range({ ...span, ...view, sortOrder, limit, keysOnly });
   yield* entries;
   // Warn if the response size limit, not --limit, truncated the result.
-  if (more && entries.length !== limit) note('there are more: an answer holds no more than these');
+  if (more && entries.length !== limit) note('output truncated: more keys match than fit in one response');
 }
 
 function parseOptionalInteger(name: string, text: string | undefined): number | undefined {

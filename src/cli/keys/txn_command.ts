@@ -48,10 +48,10 @@ export function addTxn(program: Command): void {
   const collect = (value: string, all: string[]): string[] => [...all, value];
   program
     .command('txn')
-    .description('compare, then write, at one revision; exit status 2 when the conditions did not hold')
-    .option('--if <condition>', 'may be given several times: all must hold', collect, [])
-    .option('--then <operation>', 'done when they hold; may be given several times', collect, [])
-    .option('--else <operation>', 'done when they do not', collect, [])
+    .description('run an atomic compare-and-write transaction; exit status 2 if a condition is false')
+    .option('--if <condition>', 'condition; may be repeated, and all must be true', collect, [])
+    .option('--then <operation>', 'operation to run if all conditions are true; may be repeated', collect, [])
+    .option('--else <operation>', 'operation to run if a condition is false; may be repeated', collect, [])
     .addHelpText(
       'after',
       `
@@ -62,9 +62,9 @@ Operations   'put KEY VALUE'  'keep KEY' (a put that keeps the value); with: pre
              append-revision (the key ends in the revision of the write)
              'increment KEY'; with: by=N, ttl=MILLISECONDS, keep-ttl (the ttl applies only to a new key)
              'get KEY'  'touch KEY MILLISECONDS'  'del KEY'  'del-prefix PREFIX'  'del-range KEY END'; with: prev
-             'get-prefix PREFIX'  'get-range KEY END'; with: limit=N, keys, count, counted, descend, sort=key|version|create|mod|value,
+             'get-prefix PREFIX'  'get-range KEY END'; with: limit=N, keys, count, descend, sort=key|version|create|mod|value,
              min-mod=N, max-mod=N, min-create=N, max-create=N, revision=N
-             'txn if "CONDITION" then "OPERATION" else "OPERATION"': one within the other
+             'txn if "CONDITION" then "OPERATION" else "OPERATION"': a nested transaction
 
 Examples:
   kvorum txn --if 'missing lock' --then 'put lock me' --else 'get lock'
@@ -195,7 +195,7 @@ function parseLeaseNumber(text: string): bigint {
   if (lease !== undefined) return lease;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `the lease is ${JSON.stringify(text)}, allowed: a whole number, hexadecimal behind 0x`,
+    `the lease is ${JSON.stringify(text)}, allowed: a whole number, or hexadecimal with the prefix 0x`,
   );
 }
 
@@ -386,7 +386,7 @@ export function splitWords(text: string): string[] {
       word = undefined;
     } else word = (word ?? '') + character;
   }
-  if (quote !== '') throw new KvError('INVALID_ARGUMENT', `${JSON.stringify(text)}: a quote is not closed`);
+  if (quote !== '') throw new KvError('INVALID_ARGUMENT', `${JSON.stringify(text)}: unterminated quote`);
   if (word !== undefined) words.push(word);
   return words;
 }

@@ -23,7 +23,7 @@ export function addCheck(program: Command): void {
     .argument('<directory>', "a node's data directory, e.g. ./data/node-1")
     .option(
       '--salvage',
-      'for a store of one node: keep what can be read of a damaged log, and replay past a damaged block',
+      'single-node store only: keep the readable part of a damaged log, and replay past a damaged block',
     )
     .addOption(configOption())
     .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
@@ -66,14 +66,14 @@ async function salvageDirectory(path: string, flags: ConfigFlag): Promise<void> 
     ports: realPorts(),
     config: await offlineConfig(flags),
     onLogSalvaged: ({ lastIndex, setAside, loss }) => {
-      note(`the store goes on after entry ${lastIndex}; its damaged log is in ${setAside}`);
+      note(`the store resumes after entry ${lastIndex}; the damaged log was moved to ${setAside}`);
       if (loss === undefined) note('every entry was kept');
       else
         note(
           `${loss}. The store has a new cluster id and a raised revision, so that no revision is used twice`,
         );
     },
-    onKeyRestarted: (key) => note(`key ${keyText(key)} has its newest value, and counts versions anew`),
+    onKeyRestarted: (key) => note(`key ${keyText(key)} has its newest value, but its version count restarts`),
   });
   if (tree.state === 'damaged') note('the store can start; reads of the damaged blocks will fail');
   if (tree.state === 'unusable')

@@ -24,15 +24,15 @@ export function addRecover(program: Command): void {
   program
     .command('recover')
     .description(
-      'make a cluster of one from the data directory of a stopped member, where a majority is lost for good',
+      "rebuild a single-node cluster from a stopped member's data directory after quorum is permanently lost",
     )
     .argument(
       '<directories...>',
-      "the member's data directory; with --compare: those of all members that are left",
+      "the member's data directory; with --compare, the directories of all surviving members",
     )
-    .option('--compare', 'only show which of the directories holds the most, that one first')
-    .option('--yes', 'do not ask')
-    .option('--bump-revision <n>', 'how far the revision is raised (default 1000000000)')
+    .option('--compare', 'only list the directories, most up to date first')
+    .option('--yes', 'skip the confirmation prompt')
+    .option('--bump-revision <n>', 'amount to add to the revision (default 1000000000)')
     .addOption(configOption())
     .addHelpText(
       'after',
@@ -47,7 +47,7 @@ export function addRecover(program: Command): void {
       if (directory === undefined || directories.length > 1)
         throw new KvError(
           'INVALID_ARGUMENT',
-          'one directory can become the new cluster: find the one that holds the most with --compare',
+          'only one directory can be recovered: use --compare to find the most up-to-date one',
         );
       await recover(directory, flags, isJson);
     });
@@ -69,7 +69,7 @@ async function printSurvivorComparison(directories: readonly string[], isJson: b
   if (clusters.size > 1)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `the directories belong to ${clusters.size} clusters: compare those of one (${survivors.map(({ path, identity }) => `${path}: ${identity.clusterId}`).join(', ')})`,
+      `the directories belong to ${clusters.size} clusters: compare directories of one cluster only (${survivors.map(({ path, identity }) => `${path}: ${identity.clusterId}`).join(', ')})`,
     );
   if (survivors.length === 0) throw new KvError('NOT_FOUND', 'none of the directories can be recovered');
   const sorted = survivors.sort((a, b) => compareSurvivors(b, a));
@@ -83,7 +83,7 @@ async function printSurvivorComparison(directories: readonly string[], isJson: b
     one.damages.length === 0 ? 'sound' : 'damaged',
   ]);
   print(table([['directory', 'node', 'term', 'last entry', 'written', 'state'], ...rows]));
-  note(`${sorted[0]!.path} holds the most: kvorum recover ${sorted[0]!.path}`);
+  note(`${sorted[0]!.path} is the most up to date: kvorum recover ${sorted[0]!.path}`);
 }
 
 async function recover(directory: string, flags: RecoverFlags, isJson: boolean): Promise<void> {
@@ -93,8 +93,7 @@ async function recover(directory: string, flags: RecoverFlags, isJson: boolean):
   ]);
   const { bumpRevision } = flags;
   const ports = realPorts();
-  const progressLine = (done: number, total: number): string =>
-    `${done} of ${total} entries of the log applied`;
+  const progressLine = (done: number, total: number): string => `${done} of ${total} log entries applied`;
   let survivor: Survivor | undefined;
   const recovered = await recoverDirectory({
     disk: new NodeDisk(),
@@ -109,7 +108,7 @@ async function recover(directory: string, flags: RecoverFlags, isJson: boolean):
     confirm: async (found) => {
       survivor = found;
       if (!isJson) for (const line of warningsOf(found)) note(line);
-      return flags.yes === true || isConfirmed(`Make a new cluster of one from ${directory}?`);
+      return flags.yes === true || isConfirmed(`Create a new single-node cluster from ${directory}?`);
     },
   });
   if (recovered === undefined) {
@@ -118,8 +117,12 @@ async function recover(directory: string, flags: RecoverFlags, isJson: boolean):
     return;
   }
   if (isJson) return printJson({ ...recovered, ...(survivor && { from: asJson(survivor) }) });
-  print(`cluster ${recovered.clusterId} of node ${recovered.nodeId} alone: kvorum serve --data ${directory}`);
-  note(`the old files are in ${directory} as NAME${recovered.setAside}; remove them when all is well`);
+  print(
+    `recovered cluster ${recovered.clusterId} with node ${recovered.nodeId} as its only member; start it with: kvorum serve --data ${directory}`,
+  );
+  note(
+    `the old files are in ${directory} as NAME${recovered.setAside}; remove them once you have verified the cluster`,
+  );
 }
 
 const timeText = ({ timeMs }: Survivor): string => (timeMs === 0 ? '-' : new Date(timeMs).toISOString());
@@ -130,17 +133,17 @@ function warningsOf(survivor: Survivor): string[] {
   const lost = lostMembers(survivor);
   const lines = [
     `node ${identity.nodeId} of cluster ${identity.clusterId} holds entries up to ${lastIndex} of term ${lastTerm}, the newest written at ${timeText(survivor)}`,
-    'WRITES MAY BE LOST: what only the lost nodes had is gone, also where it was acknowledged. If others are left, compare them first (--compare).',
+    'WRITES MAY BE LOST: writes stored only on the lost nodes are gone, even if they were acknowledged. If other members survive, compare them first (--compare).',
   ];
   if (committedIndex < lastIndex)
     lines.push(
-      `The entries from ${committedIndex + 1} on are kept, though this node did not know that a majority had them: their writes may have been answered with an error, or not at all.`,
+      `The entries from ${committedIndex + 1} on are kept, although this node did not know them to be committed: their writes may have returned an error or no response.`,
     );
   for (const damage of damages) lines.push(`DAMAGED: ${damage}`);
   if (survivor.loss !== undefined) lines.push(`LOST: ${survivor.loss.message}`);
   if (lost.length > 0)
     lines.push(
-      `Never start ${lost.map(({ id, clientAddress }) => `node ${id} (${clientAddress})`).join(', ')} from the old directories again: together they could go on as the old cluster.`,
+      `Never start ${lost.map(({ id, clientAddress }) => `node ${id} (${clientAddress})`).join(', ')} from the old directories again: together they could revive the old cluster (split brain).`,
     );
   return lines;
 }

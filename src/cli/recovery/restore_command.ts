@@ -53,39 +53,51 @@ interface RestoreFlags extends PrefixFlags {
 export function addRestore(program: Command): void {
   program
     .command('restore')
-    .description('make a new cluster from a backup, or bring keys of the running cluster back')
-    .argument('[file]', 'a snapshot, as kvorum or etcdctl snapshot save stores it or as nodes keep it')
+    .description('create a new cluster from a backup, or restore keys into the running cluster')
+    .argument(
+      '[file]',
+      "snapshot file from kvorum snapshot save, etcdctl snapshot save or a node's data directory",
+    )
     .option(
       '--from <place>',
-      'instead of a file: where kvorum backup start writes to, a directory or s3://BUCKET/PREFIX',
+      'restore from an archive of kvorum backup start instead of a file: a directory or s3://BUCKET/PREFIX',
     )
-    .option('--encrypt-key-file <file>', 'the key of an encrypted archive')
-    .option('--generation <n>', 'which history of the archive, as kvorum backup list numbers them')
-    .option('--at <time>', 'the store as of then: 2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago"')
-    .option('--revision <n>', 'the store as of this revision')
+    .option('--encrypt-key-file <file>', "file with the backup's encryption key")
+    .option('--generation <n>', 'archive generation to restore, as shown by kvorum backup list')
+    .option('--at <time>', 'point in time to restore: 2026-12-18T10:00Z, "2026-12-18 10:00", 10:00, "2h ago"')
+    .option('--revision <n>', 'revision to restore')
     .addOption(configOption())
     .optionsGroup('For a new cluster:')
-    .option('--data <directory>', 'the directory to make; it must be missing or empty')
-    .option('--listen <host:port>', 'where clients will reach the node, alone', '127.0.0.1:7400')
-    .option('--peer-listen <host:port>', 'where other nodes will reach it', '127.0.0.1:7401')
-    .option('--id <n>', 'with --cluster: which of the founders this node is')
-    .option('--cluster <list>', 'several founders, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
-    .option('--tree <kind>', 'tables or rocksdb', 'tables')
-    .option('--bump-revision <n>', 'how far the revision is raised (default 1000000000)')
+    .option('--data <directory>', 'data directory to create; must not exist or be empty')
+    .option(
+      '--listen <host:port>',
+      'client address of the restored node, for a single-node cluster',
+      '127.0.0.1:7400',
+    )
+    .option('--peer-listen <host:port>', 'peer address of the restored node', '127.0.0.1:7401')
+    .option('--id <n>', 'id of this node in --cluster')
+    .option('--cluster <list>', 'initial members, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
+    .option('--tree <kind>', 'storage engine: tables or rocksdb', 'tables')
+    .option('--bump-revision <n>', 'amount to add to the revision (default 1000000000)')
     .optionsGroup('For the running cluster:')
-    .option('--into-cluster', 'bring keys back that are missing now; needs --prefix, and --at or --revision')
-    .option('--prefix <prefix>', 'only keys that begin with it are looked at; "" for all')
-    .option('--replace', 'also give keys that have changed since their old value')
-    .addOption(new Option('--exact', 'also delete keys that did not exist then').implies({ replace: true }))
-    .option('--dry-run', 'only show what has changed')
-    .option('--yes', 'do not ask')
+    .option(
+      '--into-cluster',
+      'restore deleted keys into the running cluster; requires --prefix, and --at or --revision',
+    )
+    .option('--prefix <prefix>', 'restore only keys with this prefix; "" for all keys')
+    .option('--replace', 'also revert modified keys to their old values')
+    .addOption(
+      new Option('--exact', 'also delete keys created after the restore point').implies({ replace: true }),
+    )
+    .option('--dry-run', 'show the changes without writing anything')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText(
       'after',
-      '\nIn a new cluster the revision is raised so that no client that saw more of the old store takes up something else; what lies below is compacted.\n' +
-        'Without --from, --into-cluster reads the history that the cluster itself still has.\n' +
-        '\nExamples:\n  kvorum restore backup.db --data ./restored && kvorum serve --data ./restored\n' +
-        '  kvorum restore --from ./archive --at "2h ago" --data ./restored\n' +
-        '  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
+      '\nIn a new cluster the revision is raised and earlier revisions are compacted, so that clients ' +
+        'of the old store never see a revision reused.\nWithout --from, --into-cluster reads the history ' +
+        'that the cluster itself still has.\n\nExamples:\n  kvorum restore backup.db --data ./restored && ' +
+        'kvorum serve --data ./restored\n  kvorum restore --from ./archive --at "2h ago" --data ' +
+        './restored\n  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
     )
     .action(async (file: string | undefined, flags: RestoreFlags) => {
       const globals = program.opts<GlobalOptions>();
@@ -122,23 +134,23 @@ function checkOptions(
   };
   const hasRestorePoint = (timeMs ?? revision) !== undefined;
   if (file !== undefined && from !== undefined) refuse('give either a snapshot file or --from');
-  if (flags.generation !== undefined && from === undefined) refuse('--generation goes with --from');
+  if (flags.generation !== undefined && from === undefined) refuse('--generation requires --from');
   if (file !== undefined && hasRestorePoint)
-    refuse('a snapshot file holds one moment only: --at and --revision go with --from or --into-cluster');
+    refuse('a snapshot file has a single revision: --at and --revision require --from or --into-cluster');
   if (intoCluster === true) {
     if (file !== undefined) refuse('--into-cluster takes no snapshot file');
     if (data !== undefined) refuse('give either --data, for a new cluster, or --into-cluster');
-    if (prefix === undefined) refuse('--into-cluster needs --prefix: which keys? "" stands for all');
-    if (!hasRestorePoint) refuse('--into-cluster needs --at or --revision: as of when?');
+    if (prefix === undefined) refuse('--into-cluster needs --prefix; use "" for all keys');
+    if (!hasRestorePoint) refuse('--into-cluster needs --at or --revision to select the restore point');
     return;
   }
   if (prefix !== undefined || replace === true || dryRun === true)
-    refuse('--prefix, --replace, --exact and --dry-run go with --into-cluster');
+    refuse('--prefix, --replace, --exact and --dry-run require --into-cluster');
   if (file === undefined && from === undefined)
-    refuse('restore what? Name a snapshot file, or an archive with --from');
+    refuse('nothing to restore: specify a snapshot file, or an archive with --from');
   if (file !== undefined && statSync(file, { throwIfNoEntry: false })?.isDirectory())
-    refuse(`${file} is a directory, not a snapshot file: name an archive with --from`);
-  if (data === undefined) refuse('--data is missing: the directory to make');
+    refuse(`${file} is a directory, not a snapshot file: use --from for an archive`);
+  if (data === undefined) refuse('--data is missing: specify the data directory to create');
   if (/^(\s*$|~)/.test(data!))
     refuse(`--data is ${JSON.stringify(data)}, which is empty or unexpanded: begin the path with / or ./`);
 }
@@ -152,7 +164,7 @@ async function restoreFromArchive(flags: RestoreFlags, moment: ReplayTarget, isJ
   if (isJson) return printJson({ ...restored, ...source });
   const written = new Date(restored.pastTimeMs).toISOString();
   print(
-    `cluster ${restored.clusterId}: the store of revision ${restored.pastRevision} (${written}), now at revision ${restored.revision}`,
+    `cluster ${restored.clusterId}: restored revision ${restored.pastRevision} (${written}), now at revision ${restored.revision}`,
   );
 }
 
@@ -222,7 +234,7 @@ async function restorePrefixCommand(
         if (isJson) printJson(asJson(difference));
         return;
       }
-      if (flags.yes !== true && !(await isConfirmed(`Go on (keys to write: ${count})?`))) {
+      if (flags.yes !== true && !(await isConfirmed(`Continue (keys to write: ${count})?`))) {
         note('nothing was written');
         process.exitCode = 1;
         return;
@@ -231,7 +243,7 @@ async function restorePrefixCommand(
       if (isJson) return printJson({ ...asJson(difference), ...restored });
       const { restored: back, deleted, skipped, revision } = restored;
       print(`keys restored: ${back}, deleted: ${deleted}${revision > 0 ? `, at revision ${revision}` : ''}`);
-      if (skipped > 0) note(`written by others meanwhile, and left as they are: ${skipped}`);
+      if (skipped > 0) note(`keys skipped because of concurrent writes: ${skipped}`);
     } finally {
       await past.close();
     }
@@ -268,7 +280,7 @@ async function openPastKeys(
     // Copying keys between clusters is a valid use, so this is no error.
     if (archived !== undefined && !isOwnPast(running, archived))
       note(
-        `warning: the archive holds a history of cluster ${archived.clusterId} that is neither that of this cluster (${running.clusterId}) nor its parent`,
+        `warning: the archive is from cluster ${archived.clusterId}, which is neither this cluster (${running.clusterId}) nor the cluster it was restored from`,
       );
     const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
     return {
@@ -301,19 +313,20 @@ function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {
 function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode, prefix: string): string {
   const deletion = mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them';
   const labels: Readonly<Record<ChangeKind, readonly [string, string]>> = {
-    missing: ['deleted since', 'come back'],
+    missing: ['deleted since', 'are restored'],
     changed: [
       'changed since',
-      mode === 'missing' ? 'stay; --replace gives them their old value' : 'get their old value and expiry',
+      mode === 'missing' ? 'stay; --replace reverts them' : 'revert to their old value and expiry',
     ],
     added: ['new since', deletion],
     outlived: ['rewritten since, and would have expired', deletion],
-    ended: ['deleted since', 'do not come back: their lease is gone, or their time is over'],
+    ended: ['deleted since', 'are not restored: their lease or TTL has expired'],
     contender: ['entries of locks and elections', 'are neither restored nor deleted'],
     same: ['unchanged', ''],
   };
   const kinds = (Object.keys(labels) as ChangeKind[]).filter((kind) => counts[kind] > 0);
-  if (kinds.length === 0) return `no key has the prefix ${JSON.stringify(prefix)}, then or now`;
+  if (kinds.length === 0)
+    return `no key has the prefix ${JSON.stringify(prefix)}, now or at the restore point`;
   const rows = kinds.map((kind) => {
     const exampleKeys = kind === 'same' ? [] : examples[kind].map(displayKey);
     const more = exampleKeys.length > 0 && counts[kind] > exampleKeys.length ? ', ...' : '';

@@ -9,15 +9,15 @@ import { note, print, printJson } from '../terminal/output.ts';
 import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
 
 export function addSnapshot(program: Command): void {
-  const snapshot = program.command('snapshot').description('copies of the whole store');
+  const snapshot = program.command('snapshot').description('manage snapshots of the whole store');
   snapshot
     .command('save')
-    .description('store a snapshot in a file, for kvorum restore')
-    .argument('<file>', 'replaced when it is there, once the new one is whole')
+    .description('save a snapshot to a file, for kvorum restore')
+    .argument('<file>', 'output file; an existing file is replaced once the snapshot is complete')
     .addHelpText(
       'after',
-      '\nThe leader is asked where it can be reached. Where rights are enforced it takes the action backup.\n' +
-        '\nExample:\n  kvorum snapshot save backup.snapshot',
+      '\nThe snapshot comes from the leader if it is reachable. With authentication enabled, the user ' +
+        'needs the backup action.\n\nExample:\n  kvorum snapshot save backup.snapshot',
     )
     .action((file: string) => {
       const globals = program.opts<GlobalOptions>();

@@ -23,12 +23,12 @@ const RULES: readonly Rule[] = [
   {
     reasons: ['listenFailed'],
     command: /^backup/,
-    advice: 'Stop the process that has this address, or choose another with --metrics-listen.',
+    advice: 'Stop the process that uses this address, or choose another with --metrics-listen.',
   },
   {
     reasons: ['listenFailed'],
     advice:
-      'If another process (a node that still runs?) has that address, stop it; or choose others: `kvorum serve` takes --listen and --peer-listen, `kvorum local` takes --base-port.',
+      'Stop the process that uses this address (perhaps another node), or choose other addresses: `kvorum serve` takes --listen and --peer-listen, `kvorum local` takes --base-port.',
   },
   {
     codes: ['CORRUPT'],
@@ -45,14 +45,13 @@ const RULES: readonly Rule[] = [
     codes: ['CORRUPT'],
     command: /^check/,
     advice:
-      'In a cluster, replace the node (`kvorum member remove ID`); restore a store of one node from a backup.',
+      'In a cluster, replace the node (`kvorum member remove ID`); restore a single-node store from a backup.',
   },
   { codes: ['CORRUPT'], command: /^(audit|backup (?!start)|certs)/ },
   {
     codes: ['STORAGE_FAILED'],
     when: isCausedByBadPath,
-    advice:
-      'Check the path: a part of it is a file, or a link that leads nowhere, where a directory is needed.',
+    advice: 'Check the path: one of its components is a file or a dangling symlink, not a directory.',
   },
   {
     codes: ['STORAGE_FAILED', 'NO_SPACE'],
@@ -63,7 +62,7 @@ const RULES: readonly Rule[] = [
     codes: ['TIMEOUT'],
     command: /^(lock|elect)$/,
     reasons: ['lockHeld'],
-    advice: 'Another client holds it: raise --wait, or leave it out to wait without a limit.',
+    advice: 'Another client holds it: raise --wait, or omit it to wait indefinitely.',
   },
   {
     codes: ['UNAVAILABLE'],
@@ -79,7 +78,7 @@ const RULES: readonly Rule[] = [
   {
     codes: ['UNAVAILABLE', 'TIMEOUT'],
     command: /^status/,
-    advice: 'Is a node running there? --endpoints or KVORUM_ENDPOINTS names the nodes.',
+    advice: 'Is a node running there? Set the node addresses with --endpoints or KVORUM_ENDPOINTS.',
   },
   {
     codes: ['CONFIG_INVALID'],
@@ -108,7 +107,7 @@ const RULES: readonly Rule[] = [
   {
     codes: ['COMPACTED'],
     command: /^restore/,
-    advice: 'Name a later point, or restore from a backup with --from.',
+    advice: 'Choose a later restore point, or restore from a backup with --from.',
   },
   { codes: ['LEASE_NOT_FOUND'], command: /^lease revoke/ },
 ];
@@ -124,7 +123,7 @@ function isCausedByBadPath({ cause }: Error): boolean {
 export function adviceFor(error: KvError, command: string): string | undefined {
   const { code, details, cause } = error;
   if (details['source'] === 'archive')
-    return 'Check the place of the archive (--to, --from): that it exists, has room and allows this user.';
+    return 'Check that the backup location (--to, --from) exists, has free space and is accessible to this user.';
   // A client retries until its time is over. The last attempt shows the problem.
   if (code === 'TIMEOUT' && cause instanceof KvError && cause.code !== 'NOT_LEADER')
     return adviceFor(cause, command);
@@ -148,20 +147,20 @@ interface ErrorAdvice {
 
 export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   INTERNAL: {
-    means: 'A fault in Kvorum.',
+    means: 'An internal error: a bug in Kvorum.',
     help: 'Please report it, with the message and the log of the node.',
     unsure: true,
   },
-  INVALID_ARGUMENT: { means: 'The call is wrong; the message names the argument and what is allowed.' },
+  INVALID_ARGUMENT: { means: 'An argument is invalid; the message names it and the allowed values.' },
   KEY_TOO_LARGE: { means: 'A key is longer than `limits.maxKeyBytes`.' },
   VALUE_TOO_LARGE: {
     means: 'A value is longer than `limits.maxValueBytes`.',
-    help: 'Cut it into several keys, or raise the limit if it is below 8 MiB.',
+    help: 'Split it across several keys, or raise the limit if it is below 8 MiB.',
   },
   REQUEST_TOO_LARGE: {
     means:
-      'A batch or transaction is larger than `limits.maxCommandBytes`, or an answer than `node.maxRangeBytes`.',
-    help: 'Use several calls, or `scan`, which has no bound.',
+      'A batch or transaction is larger than `limits.maxCommandBytes`, or a response is larger than `node.maxRangeBytes`.',
+    help: 'Use several calls, or `scan`, which has no size limit.',
   },
   CONDITION_FAILED: { means: 'The `ifAbsent` or `ifRevision` of a write did not hold. Nothing was written.' },
   CONFLICT: {
@@ -174,70 +173,76 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   JOB_LOST: { means: 'The job was claimed again after its visibility timeout, or is already finished.' },
   DUPLICATE_KEY: { means: 'A batch or transaction writes one key twice.' },
   COMPACTED: {
-    means: 'That revision is no longer kept.',
-    help: 'Leave --revision or --from out, or give a later one.',
+    means: 'The requested revision has been compacted.',
+    help: 'Omit --revision or --from, or specify a later revision.',
   },
-  FUTURE_REVISION: { means: 'The store has not come to that revision yet.' },
-  NOT_LEADER: { means: 'Another node leads by now.', help: 'Clients find it by themselves: try again.' },
+  FUTURE_REVISION: { means: 'The requested revision is greater than the current revision.' },
+  NOT_LEADER: {
+    means: 'This node is not the leader.',
+    help: 'Retry: clients find the new leader automatically.',
+  },
   NO_LEADER: {
-    means: 'No majority of the voters can be reached.',
+    means: 'The cluster has no leader: a majority of the voters is unreachable.',
     help: 'A cluster needs a majority of its voters: `kvorum status` shows which nodes answer.',
   },
   TIMEOUT: {
-    means: 'No answer in time.',
-    help: 'The nodes may be busy, or cut off from each other: `kvorum status` shows them; --timeout gives a call longer.',
+    means: 'The request timed out.',
+    help: 'The nodes may be overloaded or partitioned: check `kvorum status`, or raise --timeout.',
     unsure: true,
   },
-  CANCELLED: { means: 'The signal of the call was aborted.', unsure: true },
+  CANCELLED: { means: 'The call was cancelled through its AbortSignal.', unsure: true },
   UNAVAILABLE: {
-    means: 'No node could be reached, or it stopped meanwhile.',
-    help: 'Is a node running there? `kvorum status` shows the cluster; --endpoints or KVORUM_ENDPOINTS names its nodes.',
+    means: 'No node is reachable, or the node stopped during the call.',
+    help: 'Is a node running there? Check `kvorum status`, and set the node addresses with --endpoints or KVORUM_ENDPOINTS.',
     unsure: true,
   },
   OVERLOADED: {
-    means: 'More work is waiting than `node.maxPendingBytes` allows.',
-    help: 'The cluster has more work than it takes on: try again, or slower.',
+    means: 'Pending requests exceed `node.maxPendingBytes`.',
+    help: 'The cluster is overloaded: retry later, or reduce the request rate.',
   },
   NO_SPACE: {
-    means: 'The disk of the node is full. Reads and deletes go on.',
-    help: 'Make room on the disk: writes go on by themselves then.',
+    means: "The node's disk is full. Reads and deletes still work.",
+    help: 'Free disk space: writes then resume automatically.',
     unsure: true,
   },
   CORRUPT: {
-    means: 'A file does not hold what was written; the message names file and offset.',
-    help: '`kvorum check DIRECTORY` lists every damage of a stopped node. In a cluster a node that does not start is replaced: `kvorum member remove ID`, then let it join again with an empty directory. A store of one node needs a copy from before: `kvorum restore` makes a directory of a snapshot.',
+    means: 'A file is corrupt; the message names the file and offset.',
+    help: '`kvorum check DIRECTORY` lists all corruption on a stopped node. In a cluster, replace a node that does not start: run `kvorum member remove ID`, then rejoin it with an empty directory. Restore a single-node store from a snapshot with `kvorum restore`.',
   },
   LOCKED: {
     means: 'Another process has the data directory open.',
     help: 'Stop it first, or use another directory.',
   },
   CONFIG_INVALID: {
-    means: 'A setting is wrong; the message names it, its place, and what is allowed.',
+    means: 'A setting is invalid; the message names it, its source and the allowed values.',
     help: '`kvorum serve --help` shows the options, `kvorum config docs` all settings.',
   },
   PROTOCOL: {
-    means: 'What answered does not speak the protocol of Kvorum, or a message was damaged on its way.',
-    help: 'Look at the addresses: the port of clients is 7400 by default, that of other nodes 7401.',
+    means: "The other end does not speak Kvorum's protocol, or a message was corrupted in transit.",
+    help: 'Check the addresses: by default the client port is 7400 and the peer port is 7401.',
     unsure: true,
   },
   FRAME_TOO_LARGE: {
     means: 'A message is larger than `server.maxFrameBytes`.',
-    help: 'Ask for less at once.',
+    help: 'Send or request less data per call.',
     unsure: true,
   },
   UNSUPPORTED_VERSION: {
-    means: 'A file was written by a later release. Nothing of it was changed.',
+    means: 'A file was written by a later release. It was not modified.',
     help: 'Start the release that the message names.',
   },
   SESSION_EXPIRED: {
-    means: 'The nodes have forgotten this client, so they cannot tell whether a repeated write is one.',
-    help: 'Read before you write again.',
+    means: "The client's session has expired, so the cluster cannot deduplicate a retried write.",
+    help: 'Check whether the write took effect before you retry it.',
     unsure: true,
   },
-  CLOSED: { means: 'The store was closed before.', unsure: true },
+  CLOSED: { means: 'The store is closed.', unsure: true },
   MEMBER_NOT_FOUND: { means: 'The cluster has no such member.', help: '`kvorum member list` shows them.' },
-  MEMBER_EXISTS: { means: 'A member with this address is there.', help: '`kvorum member list` shows it.' },
-  MEMBERSHIP_CHANGE_IN_PROGRESS: { means: 'One change of the members at a time.', help: 'Try again.' },
+  MEMBER_EXISTS: {
+    means: 'A member with this address already exists.',
+    help: '`kvorum member list` shows it.',
+  },
+  MEMBERSHIP_CHANGE_IN_PROGRESS: { means: 'Another membership change is in progress.', help: 'Try again.' },
   LEARNER_NOT_READY: {
     means: 'The learner has not caught up, so it cannot become a voter yet.',
     help: 'Try again in a while.',
@@ -245,91 +250,93 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   CLUSTER_MISMATCH: {
     means:
       'A node belongs to another cluster, or the cluster was restored, bootstrapped again or rolled back since the client connected.',
-    help: 'Check --endpoints and the data directories. After a restore, connect again.',
+    help: 'Check --endpoints and the data directories. After a restore, reconnect.',
   },
   STORAGE_FAILED: {
-    means: 'The disk refused what the node needs; the message names the file. The node has ended.',
-    help: 'Look at the disk (dmesg, free space), then start the node again: it recovers from its log.',
+    means: 'A disk operation failed and the node has stopped; the message names the file.',
+    help: 'Check the disk (dmesg, free space), then restart the node: it recovers from its log.',
     unsure: true,
   },
   TREE_UNAVAILABLE: {
     means: '`storage.tree` is `rocksdb`, and that package is not installed.',
     help: 'npm install level-rocksdb',
   },
-  UNSUPPORTED: { means: 'That cannot be done here; the message says why.' },
-  NOT_FOUND: { means: 'What was asked for is not there.' },
+  UNSUPPORTED: { means: 'The operation is not supported; the message says why.' },
+  NOT_FOUND: { means: 'The requested resource does not exist.' },
   REMOVED: {
     means: 'This node was removed from its cluster.',
-    help: 'Let it join again with an empty directory.',
+    help: 'Rejoin it with an empty data directory.',
   },
-  LEASE_NOT_FOUND: { means: 'The lease has ended, or there never was one.', help: 'Grant another.' },
-  LEASE_EXISTS: { means: 'A lease with this id is there.' },
+  LEASE_NOT_FOUND: {
+    means: 'The lease has expired, was revoked or never existed.',
+    help: 'Grant a new lease.',
+  },
+  LEASE_EXISTS: { means: 'A lease with this id already exists.' },
   LEASE_TTL_TOO_LARGE: { means: 'The time to live is too long.' },
   LEASE_FULL: { means: 'The lease has `limits.maxLeaseKeys` keys already.' },
   LEASE_EXPIRED: {
-    means: 'The lease under a lock or an election has ended, or may have by now.',
-    help: 'Another may have it by now: what was begun under it needs its fence to be checked.',
+    means: 'The lease of a lock or an election has expired, or may have.',
+    help: 'Another client may hold it now: guard work started under it with the fencing token.',
   },
-  NOT_ELECTED: { means: 'Only who leads an election can proclaim or resign.' },
+  NOT_ELECTED: { means: 'Only the leader of an election can proclaim or resign.' },
   UNAUTHENTICATED: { means: 'The token is not valid, or has expired.', help: 'Sign in again.' },
   PERMISSION_DENIED: {
-    means: 'The user may not do that.',
-    help: '`kvorum role grant` gives rights to ranges of keys, and with --action to parts of the administration.',
+    means: 'The user lacks permission for this operation.',
+    help: 'Use `kvorum role grant` to grant access to a key range or, with --action, to admin actions.',
   },
   ROOT_USER_NOT_FOUND: {
-    means: 'Rights cannot be enforced without a user root.',
+    means: 'Authentication cannot be enabled without the user root.',
     help: 'First: kvorum user add root --password-stdin; kvorum user grant-role root root',
   },
   ROOT_ROLE_NOT_GRANTED: {
     means: 'The user root does not have the role root.',
     help: 'First: kvorum user grant-role root root',
   },
-  USER_EXISTS: { means: 'A user of this name is there.' },
+  USER_EXISTS: { means: 'A user with this name already exists.' },
   USER_EMPTY: {
-    means: 'Rights are enforced, and the call names nobody.',
-    help: 'Name yourself with --user and --password-file, or with KVORUM_USER and KVORUM_PASSWORD.',
+    means: 'Authentication is enabled, but the request has no user.',
+    help: 'Log in with --user and --password-file, or with KVORUM_USER and KVORUM_PASSWORD.',
   },
   USER_NOT_FOUND: { means: 'There is no such user.' },
-  ROLE_EXISTS: { means: 'A role of this name is there.' },
-  ROLE_EMPTY: { means: 'A role needs a name.' },
+  ROLE_EXISTS: { means: 'A role with this name already exists.' },
+  ROLE_EMPTY: { means: 'The role name is empty.' },
   ROLE_NOT_FOUND: { means: 'There is no such role.' },
   ROLE_NOT_GRANTED: { means: 'The user does not have that role.' },
-  PERMISSION_NOT_GRANTED: { means: 'The role does not have that right.' },
+  PERMISSION_NOT_GRANTED: { means: 'The role does not have that permission.' },
   AUTH_FAILED: {
     means: 'The name, the password or a certificate is wrong; the message says which.',
     help: 'Check --user and --password-file, or KVORUM_USER and KVORUM_PASSWORD; over TLS --cacert, --cert and --key.',
   },
-  AUTH_NOT_ENABLED: { means: 'Rights are not enforced here.', help: '`kvorum auth enable` begins it.' },
-  AUTH_STALE: { means: 'Users or rights have changed during the call.', help: 'Try again.' },
-  KEY_NOT_FOUND: { means: 'The key that the call needs is not there.' },
+  AUTH_NOT_ENABLED: { means: 'Authentication is not enabled.', help: 'Enable it with `kvorum auth enable`.' },
+  AUTH_STALE: { means: 'Users or permissions changed during the call.', help: 'Try again.' },
+  KEY_NOT_FOUND: { means: 'The operation requires a key that does not exist.' },
   TOO_MANY_OPERATIONS: {
-    means: 'More operations than `limits.maxTxnOperations`.',
+    means: 'A transaction has more operations than `limits.maxTxnOperations`.',
     help: 'Use several calls.',
   },
-  TXN_TOO_DEEP: { means: 'More transactions within each other than `limits.maxTxnDepth`.' },
+  TXN_TOO_DEEP: { means: 'Transactions are nested deeper than `limits.maxTxnDepth`.' },
   INVALID_AUTH_MANAGEMENT: {
-    means: 'The change would lock out those who manage rights, or a grant names a range that holds no key.',
+    means: 'The change would lock out the root user, or a grant has an empty key range.',
   },
   ALARM_NO_SPACE: {
-    means: 'The alarm NOSPACE is active. Only deletes and compaction are taken until somebody clears it.',
-    help: 'Make room, then: kvorum alarm clear nospace',
+    means: 'The NOSPACE alarm is active. Only deletes and compaction are accepted until it is cleared.',
+    help: 'Free disk space, then run: kvorum alarm clear nospace',
   },
   ALARM_CORRUPT: {
-    means:
-      'The alarm CORRUPT is active: members do not hold the same. Nothing is written until somebody clears it.',
+    means: "The CORRUPT alarm is active: the members' data differs. Writes are rejected until it is cleared.",
     help: '`kvorum hash` shows which member differs: replace it, then: kvorum alarm clear corrupt',
   },
   QUOTA_EXCEEDED: {
-    means: 'The range of keys is full by its quota.',
-    help: 'Delete something, or `kvorum quota set` a larger one.',
+    means: 'The write would exceed the quota of a key prefix.',
+    help: 'Delete keys, or raise the quota with `kvorum quota set`.',
   },
   RATE_LIMITED: {
-    means: 'More requests a second than a quota or a limit allows, or too many failed logins.',
+    means: 'The request rate exceeds a quota or a rate limit, or too many logins have failed.',
     help: 'Wait a moment, then try again.',
   },
   MEMBER_STATE_LOST: {
     means:
-      'A data directory does not hold what this member has promised: it was emptied or copied back from a backup, or it differs from the majority.',
+      'The data directory lacks state that this member acknowledged: it was wiped or restored from a copy, or it differs from the majority.',
     help: 'Remove the member (`kvorum member remove ID`), then let it join with an empty directory (`--join`).',
   },
 };

@@ -34,7 +34,7 @@ export async function askPassword(question: string): Promise<string> {
  */
 export async function isConfirmed(question: string): Promise<boolean> {
   if (!canPrompt())
-    throw new KvError('INVALID_ARGUMENT', `${question} Nobody can answer here: say so with --yes`);
+    throw new KvError('INVALID_ARGUMENT', `${question} Cannot prompt without a terminal: confirm with --yes`);
   // Imported lazily, because most commands never prompt.
   const { createInterface } = await import('node:readline/promises');
   const lines = createInterface({ input: process.stdin, output: process.stderr });

@@ -122,7 +122,7 @@ export function fail(error: unknown, json: boolean): void {
     return;
   }
   note(`kvorum: ${oneLine(withoutCredentials(message))} [${code}]`);
-  if (maybeApplied) note('The change may have taken effect all the same: check that before you repeat it.');
+  if (maybeApplied) note('The change may still have taken effect: check before you retry.');
   const advice = adviceFor(error, runningCommand);
   if (advice !== undefined) note(advice);
 }

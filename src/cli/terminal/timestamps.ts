@@ -40,7 +40,10 @@ export function parseTimestamp(name: string, text: string, nowMs: number): numbe
   if (moment === undefined) throw invalidTimeError(name, text);
   if (moment <= nowMs) return moment;
   const isoTime = `${new Date(moment).toISOString()}`;
-  throw new KvError('INVALID_ARGUMENT', `${name} is ${JSON.stringify(text)}, which lies ahead (${isoTime})`);
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `${name} is ${JSON.stringify(text)}, which is in the future (${isoTime})`,
+  );
 }
 
 function invalidTimeError(name: string, text: string): KvError {

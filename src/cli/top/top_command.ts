@@ -23,9 +23,9 @@ const MIN_INTERVAL_MS = 100;
 export function addTop(program: Command): void {
   program
     .command('top')
-    .description('watch the members: who leads, how far they are, how busy and how quick')
-    .option('--interval <time>', 'between two looks', '2s')
-    .option('--once', 'print one plain table and end; so it is where the output is no terminal')
+    .description('show a live view of the members: role, progress, request rate and latency')
+    .option('--interval <time>', 'refresh interval', '2s')
+    .option('--once', 'print one plain table and exit (the default if the output is not a terminal)')
     .addHelpText('after', '\nExamples:\n  kvorum top\n  kvorum top --once\n  kvorum top --json')
     .action(({ interval, once }: { interval: string; once?: boolean }) => {
       const globals = program.opts<GlobalOptions>();

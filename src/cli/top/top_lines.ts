@@ -77,7 +77,9 @@ export function topLines(view: TopView, window: Window, clock: string, problem =
       if (!node.isUp || node.health !== 'ok') return styled(line, RED);
       return node.role === 'leader' ? styled(line, BOLD) : line;
     }),
-    ...(isTruncated ? [cut(`and ${table.length - visibleRows.length} more: make the window higher`)] : []),
+    ...(isTruncated
+      ? [cut(`and ${table.length - visibleRows.length} more: enlarge the window to see them`)]
+      : []),
     ...notes.map((note) => styled(cut(note), RED)),
   ];
   return lines.slice(0, rows);
@@ -97,7 +99,7 @@ function summaryLines({ clusterId, leader, term, revision, nodes }: TopView, clo
   const leaderText = leader === 0 ? 'no leader' : `node ${leader} leads in term ${term}`;
   return [
     `${clock}  ${leaderText}, revision ${revision}, cluster ${oneLine(clusterId)}`,
-    `${up.length} of ${nodes.length} members answer, ${rates.join(', ')}  (q ends)`,
+    `${up.length} of ${nodes.length} members answer, ${rates.join(', ')}  (q to quit)`,
   ];
 }
 

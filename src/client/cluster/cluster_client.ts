@@ -235,7 +235,7 @@ export class ClusterClient implements CallOwner {
       call.fail(
         new KvError(
           'TIMEOUT',
-          `no answer in time; the last attempt failed with ${error.code}: ${error.message}`,
+          `request timed out; the last attempt failed with ${error.code}: ${error.message}`,
           { cause: error },
         ),
       );
@@ -298,7 +298,12 @@ export class ClusterClient implements CallOwner {
   private enqueue(call: PendingCall): void {
     const { sizeBytes } = call.request;
     if (this.waiting.length >= MAX_WAITING || this.waitingBytes + sizeBytes > MAX_WAITING_BYTES) {
-      call.fail(new KvError('OVERLOADED', `${this.waiting.length} calls wait to be sent`));
+      call.fail(
+        new KvError(
+          'OVERLOADED',
+          `client queue is full: ${this.waiting.length} calls are waiting to be sent`,
+        ),
+      );
       return;
     }
     this.waiting.push(call);
@@ -361,7 +366,7 @@ export class ClusterClient implements CallOwner {
   private deadlineError(call: PendingCall): KvError {
     const { lastError } = call;
     if (lastError === undefined) return this.unreachableError();
-    const message = `no answer in time; the last attempt failed with ${lastError.code}: ${lastError.message}`;
+    const message = `request timed out; the last attempt failed with ${lastError.code}: ${lastError.message}`;
     return new KvError('TIMEOUT', message, { cause: lastError });
   }
 
@@ -371,7 +376,8 @@ export class ClusterClient implements CallOwner {
       return this.credentials.rejection;
     // The nodes are reachable and all reject the client with the same code.
     if (code === 'AUTH_FAILED' || code === 'UNSUPPORTED') return this.endpoints.errorOf(code);
-    const problem = code === 'CLUSTER_MISMATCH' ? 'cluster mismatch' : 'no node could be asked in time';
+    const problem =
+      code === 'CLUSTER_MISMATCH' ? 'cluster mismatch' : 'timed out before a node could be reached';
     return new KvError(code, `${problem} (${this.endpoints.explain()})`);
   }
 

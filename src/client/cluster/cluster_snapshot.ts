@@ -59,7 +59,7 @@ async function snapshotOf(
     const receiver = new SnapshotReceiver(Math.max(1, deadlineMs - clock.monotonicMs()));
     const requestId = connection.open(receiver);
     const timer = timers.after(Math.max(0, deadlineMs - clock.monotonicMs()), () =>
-      receiver.ended(new KvError('TIMEOUT', 'no node has made a snapshot in time')),
+      receiver.ended(new KvError('TIMEOUT', 'timed out waiting for a node to create a snapshot')),
     );
     const stop = (): void => receiver.ended(cancelled(false));
     signal?.addEventListener('abort', stop, { once: true });
@@ -79,7 +79,7 @@ async function snapshotOf(
       return { ...head, chunks: chunksOf(receiver, head, grant, end) };
     }
     release();
-    const error = receiver.error ?? new KvError('UNAVAILABLE', 'the node gave no snapshot');
+    const error = receiver.error ?? new KvError('UNAVAILABLE', 'the node returned no snapshot');
     const shouldRetry = cluster.shouldRetry(error, connection, attempts, 'snapshot');
     if (!shouldRetry || cluster.isClosed || clock.monotonicMs() + RETRY_DELAY_MS >= deadlineMs) throw error;
     await cluster.pause(attempts, RETRY_DELAY_MS);
@@ -109,8 +109,8 @@ async function* chunksOf(
     const { error } = receiver;
     if (consumedBytes === sizeBytes && error === undefined) return;
     if (error?.code === 'CANCELLED') throw error;
-    const why = error === undefined ? 'the node ended it' : `${error.code}: ${error.message}`;
-    const message = `the snapshot broke off after ${consumedBytes} of ${sizeBytes} bytes (${why}); begin anew`;
+    const why = error === undefined ? 'the node closed the stream' : `${error.code}: ${error.message}`;
+    const message = `snapshot transfer interrupted after ${consumedBytes} of ${sizeBytes} bytes (${why}); retry from the start`;
     throw new KvError('UNAVAILABLE', message, { cause: error });
   } finally {
     release();
@@ -143,7 +143,7 @@ class SnapshotReceiver implements ConnectionStream {
       const chunk = reader.rest();
       this.receivedBytes += chunk.length;
       if (this.receivedBytes > this.head.sizeBytes)
-        throw new KvError('PROTOCOL', 'a snapshot is longer than the node has said');
+        throw new KvError('PROTOCOL', 'the snapshot exceeds the size that the node announced');
       this.buffered.push(chunk);
     }
     this.wake();

@@ -198,9 +198,9 @@ export class ClientCredentials {
 function credentialsProvider({ user, password, token }: LoginOptions): () => Promise<Credentials> {
   if (token !== undefined) {
     if (user !== undefined || password !== undefined)
-      throw new KvError('INVALID_ARGUMENT', 'token stands in place of user and password');
+      throw new KvError('INVALID_ARGUMENT', 'token cannot be combined with user and password');
     if (typeof token !== 'function' && (typeof token !== 'string' || token === ''))
-      throw new KvError('INVALID_ARGUMENT', 'token is a string, or a function that gives one');
+      throw new KvError('INVALID_ARGUMENT', 'token must be a string or a function that returns one');
     return typeof token === 'string'
       ? async () => ({ token })
       : async () => ({ token: await secretFrom(token, 'tokens') });
@@ -210,7 +210,7 @@ function credentialsProvider({ user, password, token }: LoginOptions): () => Pro
     (typeof password !== 'string' && typeof password !== 'function') ||
     user === ''
   )
-    throw new KvError('INVALID_ARGUMENT', 'user and password belong together, and are strings');
+    throw new KvError('INVALID_ARGUMENT', 'user and password must both be set, as strings');
   return async () => ({
     user,
     password: typeof password === 'string' ? password : await secretFrom(password, 'passwords'),
@@ -226,10 +226,13 @@ async function secretFrom(
   try {
     secret = await get();
   } catch (error) {
-    throw new KvError('UNAVAILABLE', `the function that gives ${what} failed`, { cause: error });
+    throw new KvError('UNAVAILABLE', `the function that provides ${what} failed`, { cause: error });
   }
   if (typeof secret !== 'string' || secret === '')
-    throw new KvError('INVALID_ARGUMENT', `the function that gives ${what} gave none`);
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `the function that provides ${what} must return a non-empty string`,
+    );
   return secret;
 }
 

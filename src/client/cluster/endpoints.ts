@@ -99,7 +99,7 @@ export class Endpoints {
     if (options.addresses.length > MAX_CONFIGURED)
       throw new KvError(
         'INVALID_ARGUMENT',
-        `${options.addresses.length} endpoints, allowed: ${MAX_CONFIGURED}`,
+        `too many endpoints: ${options.addresses.length}, allowed: at most ${MAX_CONFIGURED}`,
       );
     for (const address of options.addresses) {
       if (options.addressOf === undefined && !HOST_PORT.test(address)) {

@@ -55,12 +55,12 @@ export class KnownCluster {
   learn(claim: ClusterClaim): KvError | undefined {
     const { nodeId, clusterId, lineage = EMPTY_LINEAGE } = claim;
     if (clusterId !== this.#clusterId) {
-      const message = `the node belongs to cluster ${clusterId}, the others to ${this.#clusterId}`;
+      const message = `the node belongs to cluster ${clusterId}, but the other nodes belong to ${this.#clusterId}`;
       return new KvError('CLUSTER_MISMATCH', message);
     }
     const fork = findFork(this.#lineage, lineage);
     if (fork !== undefined) {
-      const message = `the node has another history of cluster ${clusterId}, at least from entry ${fork} on: it was bootstrapped again or rolled back to a copy; connect again to use it`;
+      const message = `the node's history of cluster ${clusterId} diverges at or before entry ${fork}: the cluster was bootstrapped again or rolled back to a copy; reconnect to use it`;
       return new KvError('CLUSTER_MISMATCH', message);
     }
     this.#lineage = mergeLineages(this.#lineage, lineage);
@@ -72,7 +72,10 @@ export class KnownCluster {
   checkCaughtUp({ lineage }: ClusterClaim): KvError | undefined {
     const [reached, known] = [newestTerm(lineage), newestTerm(this.#lineage)];
     if (lineage === undefined || reached >= known) return undefined;
-    return new KvError('UNAVAILABLE', `the node has applied term ${reached}, but the cluster term ${known}`);
+    return new KvError(
+      'UNAVAILABLE',
+      `the node is stale: it has applied term ${reached}, but the cluster has reached term ${known}`,
+    );
   }
 
   /** Whether more of `strangers` agree on another cluster than this one has shown nodes. */

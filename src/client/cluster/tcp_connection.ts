@@ -151,7 +151,7 @@ export class TcpConnection {
     this.socket = socket;
     const timer = timers.after(options.timeoutMs, () => {
       if (this.greeting === undefined) {
-        this.fail(new KvError('TIMEOUT', `no greeting within ${options.timeoutMs} ms`));
+        this.fail(new KvError('TIMEOUT', `handshake timed out after ${options.timeoutMs} ms`));
       }
     });
     socket.on('data', (chunk) => this.received(chunk));
@@ -174,7 +174,7 @@ export class TcpConnection {
 
   /** The node's welcome message. Throws until the handshake is complete. */
   get welcome(): Welcome {
-    if (this.greeting === undefined) throw new KvError('INTERNAL', 'the connection was not greeted yet');
+    if (this.greeting === undefined) throw new KvError('INTERNAL', 'the handshake has not completed');
     return this.greeting;
   }
 
@@ -256,7 +256,7 @@ export class TcpConnection {
       if (inTransit && call.deadlineMs !== undefined && call.deadlineMs > nowMs) continue;
       this.calls.delete(requestId);
       const maybeApplied = call.changes;
-      call.failed(new KvError('TIMEOUT', `no answer from ${this.address} in time`, { maybeApplied }), this);
+      call.failed(new KvError('TIMEOUT', `request to ${this.address} timed out`, { maybeApplied }), this);
     }
     this.closeIfDrained();
     const idlePingMs = Math.min(PING_IDLE_AFTER_MS, this.greeting.limits.idleTimeoutMs / 3);
@@ -266,7 +266,7 @@ export class TcpConnection {
     if (this.pingSentMs !== undefined) {
       if (nowMs - this.pingSentMs >= PING_TIMEOUT_MS) {
         this.fail(
-          new KvError('UNAVAILABLE', `nothing was heard from the node for ${Math.round(silentMs)} ms`),
+          new KvError('UNAVAILABLE', `no data received from the node for ${Math.round(silentMs)} ms`),
         );
       }
       return;
@@ -389,7 +389,9 @@ export class TcpConnection {
     if (opcode !== OPCODE.WELCOME) throw new KvError('PROTOCOL', 'handshake failed: expected WELCOME');
     const welcome = readWelcome(reader);
     if (welcome.version !== PROTOCOL_VERSION) {
-      this.fail(new KvError('UNSUPPORTED_VERSION', `the node speaks version ${welcome.version}`));
+      this.fail(
+        new KvError('UNSUPPORTED_VERSION', `the node uses unsupported protocol version ${welcome.version}`),
+      );
       return;
     }
     const { maxFrameBytes, maxRequests } = welcome.limits;
@@ -397,7 +399,7 @@ export class TcpConnection {
     if (maxFrameBytes < MIN_FRAME_BYTES || maxRequests < 1) {
       throw new KvError(
         'PROTOCOL',
-        `the node takes frames of ${maxFrameBytes} bytes and ${maxRequests} requests at once`,
+        `the node announced unusable limits: frames of ${maxFrameBytes} bytes, ${maxRequests} concurrent requests`,
       );
     }
     this.greeting = welcome;
@@ -420,7 +422,7 @@ export class TcpConnection {
       stream.ended(error);
     } else if (requestId === 0) {
       this.fail(
-        new KvError('UNAVAILABLE', `the node closes the connection: ${error.message}`, { cause: error }),
+        new KvError('UNAVAILABLE', `the node closed the connection: ${error.message}`, { cause: error }),
       );
     }
   }
@@ -503,7 +505,7 @@ export function closedError(isGreeted: boolean): KvError {
 function unreadableError(error: unknown, greeting: Uint8Array | undefined): KvError {
   const cause = asKvError(error);
   if (greeting === undefined)
-    return new KvError('UNAVAILABLE', `the node sent what cannot be read: ${cause.message}`, { cause });
+    return new KvError('UNAVAILABLE', `cannot decode the node's response: ${cause.message}`, { cause });
   const problem =
     String.fromCharCode(...greeting.subarray(0, 5)) === 'HTTP/'
       ? "the port speaks HTTP (etcd's API, probes and metrics, or a proxy)"

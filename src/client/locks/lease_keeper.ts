@@ -103,7 +103,8 @@ export class LeaseKeeper implements KeptLease {
     renew({ timeoutMs }).then(
       ({ ttlMs }) => {
         if (this.#stopped) return;
-        if (ttlMs === 0) this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has ended`));
+        if (ttlMs === 0)
+          this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has expired or was revoked`));
         else this.#onRenewed(sentAtMs);
       },
       (error: unknown) => {
@@ -116,7 +117,7 @@ export class LeaseKeeper implements KeptLease {
   }
 
   #expiredError(): KvError {
-    const message = `lease ${this.id} was not renewed in time and may have ended`;
+    const message = `lease ${this.id} was not renewed in time and may have expired`;
     return new KvError('LEASE_EXPIRED', message, { cause: this.#lastError });
   }
 

@@ -128,7 +128,7 @@ export class QueueElection<In, Out> implements Election<In, Out> {
       held.entry,
       this.#encodeValue(value),
     );
-    if (!done) throw new KvError('NOT_ELECTED', 'the office is lost');
+    if (!done) throw new KvError('NOT_ELECTED', 'leadership is lost');
   }
 
   #encodeValue(value: In): Uint8Array {

@@ -92,7 +92,7 @@ export async function enqueue(
   if (succeeded) return { place: { key, createRevision: revision, lease }, before: undefined };
   const [got] = results;
   const record = got?.type === 'range' ? got.records[0] : undefined;
-  if (record === undefined) throw new KvError('PROTOCOL', 'a key that is there was not shown');
+  if (record === undefined) throw new KvError('PROTOCOL', 'the response lacks the record of an existing key');
   if (record.lease !== lease) {
     const name = Buffer.from(userKey(key)).toString();
     const message = `key ${JSON.stringify(name)} exists and is not attached to this lease: use another lease or name`;
@@ -255,7 +255,7 @@ export function checkSignal(signal: AbortSignal): void {
 export function entryLostError(): KvError {
   return new KvError(
     'LEASE_EXPIRED',
-    'the place in the line is gone: its lease has ended, or it was deleted',
+    "the waiter's key no longer exists: its lease expired, or the key was deleted",
   );
 }
 
@@ -310,7 +310,7 @@ function getOperation(key: Uint8Array): Operation {
 }
 
 /**
- * The store interface that the recipes use. The public client implements it over its channel, the gRPC door
+ * The store interface that the recipes use. The public client implements it over its channel, the gRPC API
  * over the service.
  */
 export interface RecipeStore {

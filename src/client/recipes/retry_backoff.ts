@@ -48,7 +48,9 @@ export class WaitDeadline {
     }
     const timeoutController = new AbortController();
     const reason = (): KvError =>
-      new KvError('TIMEOUT', `others had it for ${timeoutMs} ms`, { details: { reason: 'lockHeld' } });
+      new KvError('TIMEOUT', `still held by another client after ${timeoutMs} ms`, {
+        details: { reason: 'lockHeld' },
+      });
     this.#timer = timers.after(timeoutMs, () => timeoutController.abort(reason()));
     this.signal =
       signal === undefined ? timeoutController.signal : AbortSignal.any([signal, timeoutController.signal]);

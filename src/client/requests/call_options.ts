@@ -68,7 +68,7 @@ export function withSignalAndTimeout<T>(
     };
     const onTimeout = (): void =>
       finish(() =>
-        reject(new KvError('TIMEOUT', `no answer within ${limitMs} ms`, { maybeApplied: mutates })),
+        reject(new KvError('TIMEOUT', `request timed out after ${limitMs} ms`, { maybeApplied: mutates })),
       );
     const timer = limitMs === undefined ? undefined : timers?.after(limitMs + GRACE_MS, onTimeout);
     const ignoreSignal = signal && onAbort(signal, () => finish(() => reject(cancelled(mutates))));

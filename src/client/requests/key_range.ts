@@ -84,11 +84,14 @@ function checkBound(key: Key, maxKeyBytes: number): number {
     }
     // All lone surrogates encode to the same UTF-8 bytes, so distinct keys would collide.
     if (!key.isWellFormed())
-      throw new KvError('INVALID_ARGUMENT', 'the key holds half a character, such as a cut emoji');
+      throw new KvError('INVALID_ARGUMENT', 'the key contains a lone surrogate, such as half of an emoji');
   } else if (key instanceof Uint8Array) {
     if (key.length > maxKeyBytes) throw keyTooLarge(key.length, maxKeyBytes);
   } else {
-    throw new KvError('INVALID_ARGUMENT', `a key is a string, a Uint8Array or a tuple, not ${typeof key}`);
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `a key must be a string, a Uint8Array or a tuple, not ${typeof key}`,
+    );
   }
   return key.length;
 }
@@ -185,12 +188,15 @@ export function keysOf(selection: KeySelection, scope: KeyScope): SelectedKeys |
   }
   const other = BOUNDS.find((name) => name !== 'end' && selection[name] !== undefined);
   if (other !== undefined)
-    throw new KvError('INVALID_ARGUMENT', `either a key is named, or a range: remove key or ${other}`);
+    throw new KvError('INVALID_ARGUMENT', `key cannot be combined with a range: remove key or ${other}`);
   if (end === undefined) return { key: storedKeyOf(key, scope), end: undefined };
   const range = keysOf({ start: key, end }, scope);
   if (range !== undefined) return range;
   // etcd gives an end of '' or '\0' a special meaning, which an empty answer would hide.
-  throw new KvError('INVALID_ARGUMENT', 'the range from key to end is empty; { start } has no upper bound');
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    'the range from key to end is empty; use { start } for a range without an upper bound',
+  );
 }
 
 /** Like `keysOf`, but a single key becomes a range. */
@@ -277,6 +283,6 @@ export function textKey(stored: Uint8Array): string {
   if (bytes.equals(Buffer.from(text))) return text;
   throw new KvError(
     'UNSUPPORTED',
-    `the key with the bytes ${bytes.toString('hex')} is no text: read it with a store whose keys are bytes`,
+    `the key with the bytes ${bytes.toString('hex')} is not valid UTF-8: read it with a store that returns keys as bytes`,
   );
 }

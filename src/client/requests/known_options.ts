@@ -64,7 +64,7 @@ export class KnownOptions<T extends object = object> {
   check<O extends object>(options: O, strict: boolean | undefined, extra?: unknown): O {
     if (typeof options !== 'object' || options === null) throw this.#notOptionsError(options);
     if (extra !== undefined)
-      throw invalidArgument(`${this.#call} has an argument too many: pass all options in one object`);
+      throw invalidArgument(`${this.#call} got too many arguments: pass all options in one object`);
     return this.#isPlainAndValid(options) ? options : this.#knownPart(options, strict);
   }
 
@@ -81,8 +81,8 @@ export class KnownOptions<T extends object = object> {
     const meant =
       synonyms?.words.find((word) => this.#rules.has(word)) ??
       (name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(shown, this.names));
-    const problem = `${this.#call} knows no ${shown}`;
-    if (meant !== undefined) throw invalidArgument(`${problem}: ${meant} is meant${HINTS[meant] ?? ''}`);
+    const problem = `${this.#call} has no option ${shown}`;
+    if (meant !== undefined) throw invalidArgument(`${problem}: use ${meant}${HINTS[meant] ?? ''}`);
     if (synonyms === undefined && !strict) {
       warnOnce(shown, problem);
       if (this.#ignored === undefined || this.#ignored.size >= MAX_WARNED_NAMES) this.#ignored = new Set();
@@ -133,7 +133,7 @@ export class KnownOptions<T extends object = object> {
 
   #notOptionsError(value: unknown): KvError {
     const takes = this.names.length === 0 ? 'no options' : `an object with ${this.names.join(', ')}`;
-    return invalidArgument(`${this.#call} takes ${takes}; this is ${kindOf(value)}`);
+    return invalidArgument(`${this.#call} takes ${takes}; got ${kindOf(value)}`);
   }
 }
 
@@ -203,7 +203,7 @@ function warnOnce(name: string, problem: string): void {
   warnedNames.add(name);
   const isLast = warnedNames.size === MAX_WARNED_NAMES;
   const more = isLast ? `; no more than ${MAX_WARNED_NAMES} names are reported` : '';
-  process.emitWarning(`${problem} and ignores it; strict: true refuses unknown options${more}`, {
+  process.emitWarning(`${problem} and ignores it; strict: true rejects unknown options${more}`, {
     type: 'KvorumWarning',
     code: 'KVORUM_UNKNOWN_OPTION',
   });
@@ -215,7 +215,7 @@ export interface Synonyms {
   readonly remedy: string | undefined;
 }
 
-const CONDITIONS = 'a conditional write is a put with ifAbsent or ifRevision, or a txn with compare';
+const CONDITIONS = 'for a conditional write, use txn with compare, or put with ifAbsent or ifRevision';
 
 /**
  * A call must honour or refuse each word of this vocabulary: those of Kvorum's calls and results, and those
@@ -237,7 +237,7 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   ['progressMs progress progressNotify', 'watchRevisions takes progressMs'],
   ['keepTtl keepExpiry', 'put and increment take keepTtl'],
   ['appendRevision sequential', 'put takes appendRevision'],
-  ['persist', 'a put without ttlMs ends the expiry; touch changes it alone'],
+  ['persist', 'a put without ttlMs removes the expiry; use touch to change only the expiry'],
   ['lease leaseId session sessionId'],
   ['timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking'],
   ['signal abortSignal abort'],
@@ -255,7 +255,7 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   ['gt after startAfter exclusiveStartKey exclusiveStart'],
   [
     'cursor continuationToken continue pageToken marker offset skip page',
-    'page takes a cursor, and gt continues after a key',
+    'use gt to continue after a key, or page with a cursor',
   ],
   ['lte le endAt inclusive inclusiveEnd'],
   ['is operator comparator not negate'],
@@ -277,9 +277,9 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   ['user username'],
   ['password pass'],
   ['tls ssl credentials'],
-  ['codec valueEncoding encoding json serializer', 'store.withCodec converts values'],
+  ['codec valueEncoding encoding json serializer', 'use store.withCodec to convert values'],
   ['keys keyEncoding'],
-  ['readOnly', 'a role with read permission restricts a client'],
+  ['readOnly', 'to restrict a client, give it a role with read permission only'],
   ['strict', 'strict is an option of open, connect and startServer'],
   [
     `config limits storage raft membership server peerTls auth rates probes node audit backup upgrade log tree

@@ -58,7 +58,7 @@ export function checkValue(value: unknown, maxValueBytes: number): asserts value
   } else if (value instanceof Uint8Array) {
     sizeBytes = value.length;
   } else {
-    throw new KvError('INVALID_ARGUMENT', `a value is a string or a Uint8Array, not ${typeof value}`);
+    throw new KvError('INVALID_ARGUMENT', `a value must be a string or a Uint8Array, not ${typeof value}`);
   }
   if (sizeBytes > maxValueBytes) {
     throw new KvError('VALUE_TOO_LARGE', `value of ${sizeBytes} bytes, allowed: at most ${maxValueBytes}`, {
@@ -74,7 +74,7 @@ export function checkValue(value: unknown, maxValueBytes: number): asserts value
 export function checkTtl(ttlMs: number | undefined, what = 'ttlMs'): number {
   if (ttlMs === undefined) return 0;
   if (!Number.isSafeInteger(ttlMs) || ttlMs < 0) {
-    const shown = typeof ttlMs === 'string' ? `the text ${JSON.stringify(ttlMs)}` : ttlMs;
+    const shown = typeof ttlMs === 'string' ? `the string ${JSON.stringify(ttlMs)}` : ttlMs;
     throw new KvError('INVALID_ARGUMENT', `${what} is ${shown}, allowed: whole milliseconds from 0`);
   }
   return ttlMs;
@@ -114,7 +114,7 @@ export function batchOperations<In>(
       : isTuple(input)
         ? tupleText(input)
         : Buffer.from(input).toString('hex');
-  throw new KvError('DUPLICATE_KEY', `the key ${key} stands in the batch twice`, { details: { key } });
+  throw new KvError('DUPLICATE_KEY', `duplicate key ${key} in the batch`, { details: { key } });
 }
 
 /** Returns the index of the first operation that repeats an earlier key, or -1 if there is none. */
@@ -217,7 +217,8 @@ export function incrementOperation(
  */
 export function checkedLease(id: bigint | undefined): bigint {
   if (id === undefined) return 0n;
-  if (typeof id !== 'bigint') throw new KvError('INVALID_ARGUMENT', `a lease is a bigint, not ${typeof id}`);
+  if (typeof id !== 'bigint')
+    throw new KvError('INVALID_ARGUMENT', `a lease id must be a bigint, not ${typeof id}`);
   checkLeaseId(id);
   return id;
 }

@@ -55,7 +55,8 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
       throw invalidArgument(`atTimeMs is ${atTimeMs}, allowed: whole milliseconds from 0`);
     if (atTimeMs >= 1e9 && atTimeMs < 1e10)
       throw invalidArgument(`atTimeMs is ${atTimeMs}, which looks like seconds: multiply it by 1,000`);
-    if (options.revision !== undefined) throw invalidArgument('a read names either a revision or a time');
+    if (options.revision !== undefined)
+      throw invalidArgument('a read takes either a revision or a time, not both');
   }
   return { level, minRevision: level === 'sequential' ? seenRevision : 0, revision, atTimeMs };
 }

@@ -54,7 +54,7 @@ export function txnBody<In>(
   const { compare = [], then, else: otherwise = [] } = TXN_REQUEST.check(request, limits.strict);
   for (const list of [compare, then, otherwise]) {
     if (!Array.isArray(list))
-      throw new KvError('INVALID_ARGUMENT', 'compare, then and else of a transaction are arrays');
+      throw new KvError('INVALID_ARGUMENT', 'compare, then and else of a transaction must be arrays');
     checkCount(list.length, limits);
   }
   const convert = (one: TxnOperation<In>): Operation => txnOperation(one, form, limits, depth);
@@ -81,7 +81,7 @@ function txnOperation<In>(
     }
     case 'deleteRange': {
       if (!hasSelection(operation))
-        throw new KvError('INVALID_ARGUMENT', "a deleteRange names its range; all keys are { prefix: '' }");
+        throw new KvError('INVALID_ARGUMENT', "deleteRange needs a range; use { prefix: '' } for all keys");
       const range = keysOf(operation, limits);
       if (range === undefined) throw new KvError('INVALID_ARGUMENT', 'the range to delete is empty');
       return { type: 'delete', ...range, prevKv: operation.prevKv ?? false };
@@ -111,9 +111,9 @@ function txnPut<In>(
 ): PutOp {
   const { key, prevKv = false, ignoreLease = false, ttlMs, keepTtl, appendRevision, lease } = operation;
   if (ignoreLease && lease !== undefined)
-    throw new KvError('INVALID_ARGUMENT', 'a put either has a lease or keeps the one that is there');
+    throw new KvError('INVALID_ARGUMENT', 'a put cannot combine lease with ignoreLease');
   if (operation.ignoreValue && operation.value !== undefined)
-    throw new KvError('INVALID_ARGUMENT', 'a put either has a value or keeps the one that is there');
+    throw new KvError('INVALID_ARGUMENT', 'a put cannot combine value with ignoreValue');
   if (appendRevision && (ignoreLease || operation.ignoreValue))
     throw new KvError(
       'INVALID_ARGUMENT',
@@ -151,7 +151,7 @@ function txnCompare<In>(
   if (targets.length > 1)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `a comparison is about one thing, not ${targets.join(' and ')}: write two`,
+      `a comparison takes one target, not ${targets.join(' and ')}: write separate comparisons`,
     );
   const { key, end } = comparedKeys(compare, limits);
   const defaults: Compare = {
@@ -166,9 +166,10 @@ function txnCompare<In>(
   const name = compare.is === undefined ? 'op' : 'is';
   const result = compare[name] ?? '=';
   if (result !== (compare.op ?? result))
-    throw new KvError('INVALID_ARGUMENT', 'a comparison has either op or is');
+    throw new KvError('INVALID_ARGUMENT', 'a comparison takes either op or is, not both');
   if (compare.exists !== undefined) {
-    if (typeof compare.exists !== 'boolean') throw new KvError('INVALID_ARGUMENT', 'exists is true or false');
+    if (typeof compare.exists !== 'boolean')
+      throw new KvError('INVALID_ARGUMENT', 'exists must be true or false');
     if (result !== '=') throw new KvError('INVALID_ARGUMENT', `exists takes no ${name}: use true or false`);
     return { ...defaults, target: 'version', result: compare.exists ? '>' : '=' };
   }
@@ -191,7 +192,7 @@ function txnCompare<In>(
   }
   throw new KvError(
     'INVALID_ARGUMENT',
-    'a comparison names value, version, modRevision, createRevision, lease, exists or unchangedSince',
+    'a comparison needs one of value, version, modRevision, createRevision, lease, exists or unchangedSince',
   );
 }
 
@@ -214,7 +215,10 @@ function comparedKeys(
   if (prefix === undefined && key !== undefined && end === undefined)
     return { key: storedKeyOf(key, limits), end: undefined };
   if ((prefix === undefined) === (key === undefined && end === undefined))
-    throw new KvError('INVALID_ARGUMENT', 'a comparison names a key (and an end), or a prefix');
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'a comparison needs either a key (with an optional end) or a prefix',
+    );
   const range = keysOf({ start: key, end, prefix }, limits);
   if (range === undefined) throw new KvError('INVALID_ARGUMENT', 'the compared range is empty');
   return range;
@@ -292,7 +296,7 @@ function resultOf<Out, K>(
 }
 
 function resultMismatchError(): KvError {
-  return new KvError('PROTOCOL', 'the answer is not one to this transaction', { maybeApplied: true });
+  return new KvError('PROTOCOL', 'the response does not match the transaction', { maybeApplied: true });
 }
 
 /** Holds if the key's `modRevision` is `number`. That of a missing key is 0. */

@@ -228,7 +228,7 @@ class SessionWriter {
     const command = encodeCommand({ type: 'openSession' });
     const result = await this.#channel.write(command, { timeoutMs: this.#timeoutMs });
     if (result.type !== 'session') throw unexpectedResult(result);
-    if (result.session === 0) throw new KvError('PROTOCOL', 'the node gave session 0');
+    if (result.session === 0) throw new KvError('PROTOCOL', 'the node returned the invalid session id 0');
     return result.session;
   }
 
@@ -254,10 +254,10 @@ class SessionWriter {
   }
 
   #timeoutOf(write: Write): KvError {
-    let message = 'the call waited too long for its turn';
+    let message = "the call timed out in the client's write queue";
     if (this.#isHeld(write))
       message = 'the write was not sent: no node answered the watch that was opened before it';
-    else if (this.#opening) message = 'no session for writes could be opened in time';
+    else if (this.#opening) message = 'timed out opening a write session';
     return new KvError('TIMEOUT', message);
   }
 }
@@ -336,7 +336,7 @@ export class WriteSession {
     this.#completed.clear();
   }
 
-  /** Returns an id for a new write, or undefined without room. Pass each id to `end` exactly once. */
+  /** Returns an id for a new write, or undefined if none is free. Pass each id to `end` exactly once. */
   tryBegin(): WriteId | undefined {
     if (!this.hasSpace) return undefined;
     return { session: this.id, sequence: this.#nextSequence++, acknowledgedBelow: this.#completedBelow };

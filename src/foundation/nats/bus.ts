@@ -43,7 +43,7 @@ export interface Bus {
   readonly problem: string | undefined;
   /** HOST:PORT of the server in use, if known. */
   readonly server?: string | undefined;
-  /** Maximum size of a message's data. It leaves room for headers. */
+  /** Maximum size of a message's data. It leaves space for headers. */
   readonly maxPayloadBytes: number;
   /**
    * Publishes a message, and never throws: one that exceeds `maxPayloadBytes` is lost. The bus owns `data`

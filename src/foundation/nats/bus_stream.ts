@@ -158,7 +158,8 @@ export class BusStream extends StreamEvents {
         this.#receiveData(packet.at, packet.bytes);
         return;
       case TAKEN:
-        if (packet.at > this.#sentBytes) this.fail(new KvError('PROTOCOL', 'more was taken than was sent'));
+        if (packet.at > this.#sentBytes)
+          this.fail(new KvError('PROTOCOL', 'the other end acknowledged more bytes than were sent'));
         else if (packet.at > this.#peerAckedBytes) {
           this.#peerAckedBytes = packet.at;
           this.#send();
@@ -188,7 +189,7 @@ export class BusStream extends StreamEvents {
     }
     this.#receivedBytes += bytes.length;
     if (this.#receivedBytes - this.#ackedBytes > this.#options.windowBytes)
-      this.fail(new KvError('PROTOCOL', 'the other end sent more than its window'));
+      this.fail(new KvError('PROTOCOL', 'the other end exceeded its flow control window'));
     else if (this.#paused) this.#unread.push(bytes);
     else this.#deliver(bytes);
   }
@@ -275,4 +276,4 @@ export class BusStream extends StreamEvents {
 }
 
 const dataLossError = (bytes: number): KvError =>
-  new KvError('UNAVAILABLE', `${bytes} bytes were lost on the way`);
+  new KvError('UNAVAILABLE', `${bytes} bytes were lost in transit`);

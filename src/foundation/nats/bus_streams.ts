@@ -79,7 +79,7 @@ export class BusStreams {
     if (isNoResponders(message)) {
       for (const { stream, route } of [...this.#streams.values()])
         if (route.from === message.subject)
-          stream.fail(new KvError('UNAVAILABLE', `nobody listens at ${route.to}`), false);
+          stream.fail(new KvError('UNAVAILABLE', `no subscriber on subject ${route.to}`), false);
       return;
     }
     const { data, reply } = message;
@@ -96,9 +96,12 @@ export class BusStreams {
     if (reply === undefined || packet.kind === RESET) return;
     const route = { to: reply, from, remote };
     if (packet.kind !== OPEN || accept === undefined) {
-      this.#publish(route, encodeReset(id, 'this end knows nothing of the stream'));
+      this.#publish(route, encodeReset(id, 'unknown stream'));
     } else if (packet.version !== STREAM_VERSION) {
-      this.#publish(route, encodeReset(id, `streams have version ${STREAM_VERSION}, not ${packet.version}`));
+      this.#publish(
+        route,
+        encodeReset(id, `unsupported stream version ${packet.version}, expected ${STREAM_VERSION}`),
+      );
     } else {
       const stream = this.#createStream(id, route);
       this.#publish(route, encodeOpened(id, this.#windowBytes));

@@ -30,7 +30,8 @@ export function natsDialer(bus: Bus, cluster: string, ports: Ports): NatsDialer 
   return {
     dial(address) {
       const id = address === ANY_NODE ? undefined : Number(natsNameOf(address));
-      if (Number.isNaN(id)) throw new KvError('INVALID_ARGUMENT', `${address} is no node over NATS`);
+      if (Number.isNaN(id))
+        throw new KvError('INVALID_ARGUMENT', `${address} is not the NATS address of a node`);
       return streams.dial({ to: subjects.stream(id), from: `${inbox}.${++dialed}` });
     },
     close() {

@@ -153,7 +153,7 @@ export class NatsBus implements Bus {
     // A drain that the timer interrupts never settles.
     await Promise.race([drains ? connection.drain() : connection.close(), connection.closed()]).catch(
       (error: unknown) => {
-        this.#report('the connection to the NATS server did not end in good order', { error });
+        this.#report('the connection to the NATS server did not close cleanly', { error });
         return connection.close();
       },
     );
@@ -234,7 +234,7 @@ export class NatsBus implements Bus {
   #onStatus(status: Status): void {
     switch (status.type) {
       case 'disconnect':
-        this.#problem = `${status.server} was lost`;
+        this.#problem = `lost the connection to ${status.server}`;
         this.#setConnected(false);
         return;
       case 'reconnect':
@@ -253,7 +253,7 @@ export class NatsBus implements Bus {
       this.#problem = undefined;
       this.#reported.clear();
       this.#report('connected to the NATS server', fields);
-    } else if (!this.#closed) this.#report('cut off from the NATS server; trying again', fields);
+    } else if (!this.#closed) this.#report('disconnected from the NATS server; reconnecting', fields);
     for (const listener of [...this.#listeners]) listener(connected);
   }
 
@@ -263,7 +263,7 @@ export class NatsBus implements Bus {
     if (this.#reported.has(problem)) return;
     if (this.#reported.size >= MAX_REPORTED) this.#reported.clear();
     this.#reported.add(problem);
-    this.#report(`the NATS server: ${problem}`, { error });
+    this.#report(`NATS server error: ${problem}`, { error });
   }
 
   #subscribe(entry: SubscriptionEntry): void {

@@ -116,5 +116,5 @@ function allocPacket(kind: number, stream: number, bodyBytes: number): Buffer {
 const viewOf = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 
 function malformed(packet: Uint8Array): KvError {
-  return new KvError('PROTOCOL', `${packet.length} bytes of kind ${packet[0]} are no packet of a stream`);
+  return new KvError('PROTOCOL', `invalid stream packet: kind ${packet[0]}, ${packet.length} bytes`);
 }

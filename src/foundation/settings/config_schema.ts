@@ -69,52 +69,58 @@ const addressOrNone = (description: string) =>
  * here may exceed the constants in kv/model/limits.ts.
  */
 const limits = z.strictObject({
-  maxKeyBytes: number(1, 64 * KIB, 64 * KIB, 'Longest key.'),
-  maxValueBytes: number(1, 8 * MIB, 8 * MIB, 'Longest value.'),
+  maxKeyBytes: number(1, 64 * KIB, 64 * KIB, 'Maximum key size.'),
+  maxValueBytes: number(1, 8 * MIB, 8 * MIB, 'Maximum value size.'),
   maxCommandBytes: number(
     KIB,
     64 * MIB,
     16 * MIB,
-    'One encoded command: a batch or a transaction with all its operations. At least `maxValueBytes` + `maxKeyBytes` + 1 KiB.',
+    'Maximum size of one encoded command: a batch or a transaction with all its operations. At least ' +
+      '`maxValueBytes` + `maxKeyBytes` + 1 KiB.',
   ),
   maxTxnOperations: number(
     1,
     100_000,
     10_000,
-    'Operations (or comparisons, if they are more) of a transaction, those of nested ones included.',
+    'Maximum number of operations, or of comparisons, in a transaction, including nested transactions.',
   ),
-  maxTxnDepth: number(0, 32, 8, 'Transactions within transactions within ...'),
+  maxTxnDepth: number(0, 32, 8, 'Maximum nesting depth of transactions.'),
   maxDeleteRangeKeys: number(
     1,
     1_000_000,
     100_000,
-    'Keys that one delete of a range may touch, and that a comparison, count, filter or sort over a range may look at within a transaction.',
+    'Maximum number of keys that a range delete may remove, or that a range comparison, count, filter or sort may scan in a transaction.',
   ),
-  maxSessions: number(1, 1_000_000, 10_000, 'Client sessions that are kept for exactly-once retries.'),
-  sessionIdleMs: number(SECOND, 30 * DAY, DAY, 'A session that wrote nothing for so long may be forgotten.'),
-  maxSessionResults: number(1, 100_000, 4_096, 'Unacknowledged results that are kept for each session.'),
+  maxSessions: number(
+    1,
+    1_000_000,
+    10_000,
+    'Maximum number of client sessions kept for exactly-once retries.',
+  ),
+  sessionIdleMs: number(SECOND, 30 * DAY, DAY, 'Time without writes after which a session may expire.'),
+  maxSessionResults: number(1, 100_000, 4_096, 'Maximum number of unacknowledged results kept per session.'),
   maxUsers: number(1, 1_000_000, 10_000, 'Users.'),
   maxRoles: number(1, 1_000_000, 10_000, 'Roles.'),
-  maxRolesPerUser: number(1, 10_000, 1_000, 'Roles of one user.'),
-  maxGrantsPerRole: number(1, 100_000, 1_000, 'Ranges of keys that one role may name.'),
+  maxRolesPerUser: number(1, 10_000, 1_000, 'Maximum number of roles per user.'),
+  maxGrantsPerRole: number(1, 100_000, 1_000, 'Maximum number of key ranges granted to one role.'),
   maxAuthBytes: number(
     KIB,
     256 * MIB,
     8 * MIB,
-    'Names, password hashes and keys of all users and roles together.',
+    'Maximum total size of the names, password hashes and key ranges of all users and roles.',
   ),
   maxLeases: number(1, 10_000_000, 1_000_000, 'Leases.'),
   maxLeaseKeys: number(
     1,
     1_000_000,
     10_000,
-    'Keys that may be attached to one lease: all of them go at one revision.',
+    'Maximum number of keys attached to one lease; all are deleted at one revision.',
   ),
   minLeaseTtlMs: number(
     1,
     HOUR,
     2 * SECOND,
-    'A lease that asks for a shorter time to live gets this one: it has to outlast an election, in which nobody can renew it.',
+    'Minimum lease TTL; shorter TTLs are raised to it. It must outlast an election, during which leases cannot be renewed.',
   ),
 });
 
@@ -122,172 +128,174 @@ const storage = z.strictObject({
   tree: z
     .enum(['tables', 'rocksdb'])
     .default('tables')
-    .describe('What keeps the data on disk. `rocksdb` needs the optional package `level-rocksdb`.'),
+    .describe('Storage engine. `rocksdb` needs the optional package `level-rocksdb`.'),
   durability: z
     .enum(['fsync', 'os', 'relaxed'])
     .default('fsync')
     .describe(
-      'When a write is acknowledged: `fsync` when it is on disk; `os` when the operating system has it (lost with the power, not with the process); `relaxed` up to `relaxedFlushMs` earlier.',
+      'When a write is acknowledged: `fsync` once it is on disk; `os` once the operating system has it (survives a process crash, not a power loss); `relaxed` up to `relaxedFlushMs` before that.',
     ),
   relaxedFlushMs: number(
     1,
     60 * SECOND,
     50,
-    'With `relaxed`: how long after the acknowledgement a write is handed to the operating system.',
+    'With `relaxed` durability: maximum delay before an acknowledged write is passed to the operating system.',
   ),
-  memtableSizeBytes: number(
-    MIB,
-    GIB,
-    64 * MIB,
-    'Memory for new writes; when it is full, it is flushed to disk.',
-  ),
+  memtableSizeBytes: number(MIB, GIB, 64 * MIB, 'Memtable size; a full memtable is flushed to disk.'),
   maxFrozenMemtables: number(
     1,
     16,
     3,
-    'Full memtables that may wait for their flush before writes are slowed.',
+    'Number of full memtables that may await a flush before writes are throttled.',
   ),
-  segmentSizeBytes: number(64 * KIB, GIB, 64 * MIB, 'One file of the log.'),
-  preallocateBytes: number(
-    4 * KIB,
-    256 * MIB,
-    8 * MIB,
-    'Space of the log that is written with zeros ahead of its use.',
+  segmentSizeBytes: number(64 * KIB, GIB, 64 * MIB, 'Size of one log segment file.'),
+  preallocateBytes: number(4 * KIB, 256 * MIB, 8 * MIB, 'Log space preallocated by writing zeros.'),
+  logCacheBytes: number(
+    MIB,
+    4 * GIB,
+    32 * MIB,
+    'Size of the in-memory cache of recent log entries for followers.',
   ),
-  logCacheBytes: number(MIB, 4 * GIB, 32 * MIB, 'Recent log entries that are kept in memory for followers.'),
   checkpointLogBytes: number(
     MIB,
     16 * GIB,
     256 * MIB,
-    'Memtables are flushed at the latest when the log has grown by this much since the last flush.',
+    'Log growth since the last flush that forces a memtable flush.',
   ),
   blockSizeBytes: number(
     KIB,
     64 * KIB,
     4 * KIB,
-    'Tables: a block, the smallest thing that is read and cached. Larger ones need less memory for their index.',
+    'Tables: block size, the unit of reading and caching. Larger blocks need less index memory.',
   ),
-  tableSizeBytes: number(MIB, GIB, 64 * MIB, 'Tables: files are cut near this.'),
+  tableSizeBytes: number(MIB, GIB, 64 * MIB, 'Tables: target file size.'),
   blockCacheBytes: integer(
     0,
     1536 * MIB,
-    'Tables: the most memory for cached blocks; the cache grows only as blocks are read. Without this setting: a quarter of the memory that the process may use, and no growth while memory is short. Version numbers of overwritten keys take up to an eighth more.',
+    'Tables: maximum size of the block cache, which grows only as blocks are read. Default: a quarter of the memory available to the process, with no growth under memory pressure. Version numbers of overwritten keys take up to an eighth more.',
   ).optional(),
   compression: z
     .enum(['none', 'lz4'])
     .default('none')
     .describe(
-      'Tables: whether blocks are compressed where that saves something. After a change, merges convert the old tables, and uncompress only while the disk has room.',
+      'Tables: whether to compress blocks when that saves space. After a change, compactions convert existing tables; they decompress only while there is enough disk space.',
     ),
   compactionRateBytes: integer(
     MIB,
     16 * GIB,
-    'Tables: bytes a second of compaction while nothing presses; it goes faster the more waits.',
+    'Tables: base compaction rate in bytes per second; the rate rises with the backlog.',
   ).optional(),
-  logRetainBytes: number(0, 16 * GIB, 64 * MIB, 'Flushed log that is kept for slow followers.'),
+  logRetainBytes: number(0, 16 * GIB, 64 * MIB, 'Amount of flushed log retained for slow followers.'),
 });
 
 const raft = z.strictObject({
-  tickMs: number(5, 10 * SECOND, 50, 'The unit in which the two settings below count.'),
-  heartbeatTicks: number(1, 100, 2, 'How often a leader is heard.'),
+  tickMs: number(
+    5,
+    10 * SECOND,
+    50,
+    'Duration of one Raft tick, the unit of `heartbeatTicks` and `electionTicks`.',
+  ),
+  heartbeatTicks: number(1, 100, 2, 'Heartbeat interval in ticks.'),
   electionTicks: number(
     3,
     1_000,
     16,
-    'Silence after which a follower wants another leader (up to twice as long). More than twice `heartbeatTicks`.',
+    'Election timeout in ticks, randomized up to twice this value. Must be more than twice `heartbeatTicks`.',
   ),
-  maxAppendBytes: number(4 * KIB, 64 * MIB, MIB, 'Log entries in one message to a follower.'),
+  maxAppendBytes: number(
+    4 * KIB,
+    64 * MIB,
+    MIB,
+    'Maximum size of the log entries in one message to a follower.',
+  ),
   maxInflightBytes: number(
     64 * KIB,
     GIB,
     16 * MIB,
-    'Log entries on their way to a follower that has not confirmed them.',
+    'Maximum size of unacknowledged log entries in flight to one follower.',
   ),
   maxUncommittedBytes: number(
     64 * KIB,
     GIB,
     64 * MIB,
-    'Log entries that a leader takes on before a majority has them.',
+    'Maximum size of uncommitted log entries on the leader.',
   ),
   snapshotChunkBytes: number(
     4 * KIB,
     16 * MIB,
     512 * KIB,
-    'A piece of a snapshot on its way to another node.',
+    'Chunk size for sending a snapshot to another node.',
   ),
 });
 
 const server = z.strictObject({
-  clientListen: address('Where clients connect. Loopback unless told otherwise.').default('127.0.0.1:7400'),
-  clientAdvertise: address('What clients are told to connect to, where that differs.').optional(),
+  clientListen: address('Listen address for clients. Defaults to loopback.').default('127.0.0.1:7400'),
+  clientAdvertise: address(
+    'Address advertised to clients, if it differs from the listen address.',
+  ).optional(),
   etcdListen: addressOrNone(
-    'Where clients of etcd connect as well; `none` for nowhere else. `clientListen` takes them too. Without this setting `kvorum serve` adds 127.0.0.1:2379 where that is free.',
+    'Additional listen address for etcd clients; `none` to disable. `clientListen` also serves them. By default `kvorum serve` uses 127.0.0.1:2379 if it is free.',
   ).optional(),
   insecure: z
     .enum(['no', 'yes'])
     .default('no')
     .describe(
-      'Whether it is known that clients or nodes of other machines connect without TLS: a node that listens beyond loopback without it warns.',
+      'Whether to suppress the warning that a node logs when it listens beyond loopback without TLS.',
     ),
-  peerListen: addressOrNone(
-    'Where other nodes connect; `none` for nowhere, where all of them use a NATS server.',
-  ).default('127.0.0.1:7401'),
+  peerListen: addressOrNone('Listen address for peers; `none` if all peers use NATS.').default(
+    '127.0.0.1:7401',
+  ),
   peerAdvertise: z
     .string()
     .refine(isPeerAddress, 'must be HOST:PORT or nats://NAME, several separated by commas')
     .optional()
     .describe(
-      'What other nodes are told to connect to, where that differs: `HOST:PORT`, `nats://NAME`, or several of them separated by commas, best first.',
+      'Address advertised to peers, if it differs from the listen address: `HOST:PORT`, `nats://NAME`, or a comma-separated list in order of preference.',
     ),
   allowedOrigins: z
     .string()
     .default('')
     .describe(
-      'Web pages that may use the port, such as `https://admin.example.com`, separated by commas; `*` for all. Browsers say which page a request comes from, and all others are refused.',
+      'Comma-separated origins allowed to send browser requests (CORS), such as `https://admin.example.com`; `*` for all. Other origins are rejected.',
     ),
   allowedHosts: z
     .string()
     .default('')
     .describe(
-      'Names under which browsers may reach this node, beside its addresses, `localhost` and the names of its members; separated by commas, `*` for all.',
+      "Comma-separated host names that browsers may use for this node, in addition to its addresses, `localhost` and the members' names; `*` for all.",
     ),
-  maxConnections: number(1, 1_000_000, 20_000, 'Connections of clients.'),
+  maxConnections: number(1, 1_000_000, 20_000, 'Maximum number of client connections.'),
   maxConnectionsPerAddress: number(
     1,
     1_000_000,
     10_000,
-    'Of those, from one remote address (of IPv6: from one network of 64 bits), over all doors.',
+    'Maximum number of client connections from one remote address (one /64 network for IPv6), across all APIs.',
   ),
   maxFrameBytes: number(
     KIB,
     128 * MIB,
     20 * MIB,
-    'One message of a client. At least `limits.maxCommandBytes` + 1 KiB.',
+    'Maximum size of one client message. At least `limits.maxCommandBytes` + 1 KiB.',
   ),
   maxRequestsPerConnection: number(
     1,
     1_000_000,
     4_096,
-    'Requests of one connection that are worked on at once; more wait in the socket. Over HTTP/2 a connection may have 16 times as many streams.',
+    'Maximum number of concurrent requests per connection; further requests wait in the socket. An HTTP/2 connection may have 16 times as many streams.',
   ),
   maxQueuedBytesPerConnection: number(
     64 * KIB,
     GIB,
     32 * MIB,
-    'Answers that wait for a slow client before its connection is paused.',
+    'Maximum size of responses buffered for a slow client before its connection is paused.',
   ),
   maxQueuedBytes: number(
     MIB,
     1024 * GIB,
     96 * MIB,
-    'Answers of all clients together, over all doors: being made, or waiting to be read. Past it reads wait.',
+    'Maximum memory for responses being built or waiting to be read, across all clients and APIs. Above it, reads wait.',
   ),
-  idleTimeoutMs: number(
-    SECOND,
-    DAY,
-    60 * SECOND,
-    'A connection on which nothing is heard for so long is closed.',
-  ),
+  idleTimeoutMs: number(SECOND, DAY, 60 * SECOND, 'Time after which an idle connection is closed.'),
 });
 
 const natsName = (description: string) =>
@@ -298,24 +306,24 @@ const nats = z.strictObject({
     .string()
     .default('')
     .describe(
-      'NATS servers, HOST:PORT or URL, separated by commas. With them this node serves clients over NATS and can reach other nodes there; without them it has nothing to do with NATS.',
+      'Comma-separated NATS servers, each HOST:PORT or a URL. If set, the node serves clients and can reach peers over NATS; otherwise NATS is not used.',
     )
     .meta(secret('credentials')),
   cluster: natsName(
-    'Name of this cluster in subjects: clusters that share servers need different ones.',
+    'Cluster name in NATS subjects. Clusters that share NATS servers need different names.',
   ).default('main'),
   node: natsName(
-    'Name of this node in subjects, different on every node. Without it `node-ID`, or what the cluster has on record.',
+    'Node name in NATS subjects, unique per node. Default: `node-ID`, or the name recorded in the cluster.',
   ).optional(),
-  user: optionalText('User at the NATS servers.'),
+  user: optionalText('User name for the NATS servers.'),
   password: secretText('Password of `user`.'),
-  passwordFile: optionalText('File with that password, in place of `password`.'),
-  token: secretText('Token, where the servers ask for one.'),
-  tokenFile: optionalText('File with that token, in place of `token`.'),
+  passwordFile: optionalText('File containing the password, instead of `password`.'),
+  token: secretText('Authentication token for the NATS servers.'),
+  tokenFile: optionalText('File containing the token, instead of `token`.'),
   nkeyFile: optionalText('File with the seed of an nkey.'),
   credentialsFile: optionalText("File with a user's JWT and seed, as `nsc` writes it."),
   tlsCaFile: optionalText("Certificate authorities that the servers' certificates are checked against."),
-  tlsCertFile: optionalText('Certificate that this node shows to the servers.'),
+  tlsCertFile: optionalText('Client certificate for the NATS servers.'),
   tlsKeyFile: optionalText('Key of `tlsCertFile`.'),
 });
 
@@ -324,65 +332,60 @@ const node = z.strictObject({
     10,
     600 * SECOND,
     5 * SECOND,
-    'How long a call may take that names no time of its own.',
+    'Default timeout for calls that do not set their own.',
   ),
   maxPendingBytes: number(
     64 * KIB,
     4 * GIB,
     128 * MIB,
-    'Commands that wait for the log; past it writes fail with `OVERLOADED`.',
+    'Maximum size of commands waiting for the log; above it, writes fail with `OVERLOADED`.',
   ),
   historyRevisions: number(
     0,
     Number.MAX_SAFE_INTEGER,
     100_000,
-    'Revisions kept for reads in the past and for watches; the leader compacts older ones. 0 keeps all. From 100000, the last five minutes are kept as well.',
+    'Number of revisions retained for historical reads and watches; the leader compacts older ones. 0 keeps all. At 100000 or more, the last five minutes are also kept.',
   ),
   historyHours: number(
     0,
     24 * 3_660,
     0,
-    'Hours of history kept instead, whatever the number of revisions. 0: by `historyRevisions`.',
+    'Hours of history to retain, regardless of the number of revisions. 0 uses `historyRevisions` instead.',
   ),
   historyBytes: integer(
     0,
     Number.MAX_SAFE_INTEGER,
-    'History kept at most, whatever its revisions or hours. Without it: the size of the live data, at least 128 MiB, or 1 GiB for the last five minutes, plus what the last hour deleted.',
+    'Maximum size of retained history, regardless of revisions or hours. Default: the size of the live data, at least 128 MiB (1 GiB for the last five minutes), plus the data deleted in the last hour.',
   ).optional(),
   hashIntervalMs: number(
     0,
     30 * DAY,
     0,
-    'How often the leader compares what all nodes hold (it reads the whole store everywhere). 0: never by itself.',
+    'Interval at which the leader compares the data hashes of all nodes; each node reads its whole store. 0 disables the check.',
   ),
   rangeHashIntervalMs: number(
     0,
     DAY,
     5_000,
-    'How often this node compares its next 2,000 keys with a peer. It stops if it differs from the majority. 0: never.',
+    'Interval at which this node compares its next 2,000 keys with a peer. The node stops if it differs from the majority. 0 disables the check.',
   ),
   maxRangeBytes: number(
     64 * KIB,
     GIB,
     64 * MIB,
-    'What the records of one answer may weigh: a range that holds more is read with a limit, or scanned.',
+    'Maximum size of the records in one response. Read a larger range with a limit or with `scan`.',
   ),
   maxWatchQueueBytes: number(
     64 * KIB,
     GIB,
     8 * MIB,
-    'Events that wait for one slow watcher before it is served from storage.',
+    'Maximum size of events buffered for a slow watcher before it is served from storage.',
   ),
-  tokenTtlMs: number(
-    SECOND,
-    30 * DAY,
-    HOUR,
-    'How long a client that has authenticated need not show its password again.',
-  ),
+  tokenTtlMs: number(SECOND, 30 * DAY, HOUR, 'Lifetime of an authentication token.'),
   logLevel: z
     .enum(['silent', 'fatal', 'error', 'warn', 'info', 'debug', 'trace'])
     .default('info')
-    .describe('The least important lines that are logged.'),
+    .describe('Minimum level of logged messages.'),
 });
 
 /** The minimum is long enough for a restarting node to come back. */
@@ -397,7 +400,7 @@ const membership = z.strictObject({
     .boolean()
     .default(false)
     .describe(
-      'Bootstrap a new cluster with a majority of its founders, as 0.1.0 did. Unset it afterwards: founders that lost their disks would bootstrap again.',
+      'Bootstrap a new cluster with only a majority of its initial members, as 0.1.0 did. Unset it afterwards: members that lost their disks would bootstrap again.',
     ),
   replaceAfterMs: z
     .number()
@@ -407,14 +410,19 @@ const membership = z.strictObject({
     .refine((value) => value === 0 || value >= MIN_REPLACE_AFTER_MS, 'must be 0, or 10s or more')
     .default(0)
     .describe(
-      'A voter that has not answered the leader for so long is replaced by a learner that has caught up. 0: never.',
+      'Time after which an unresponsive voter is replaced by a caught-up learner. 0 disables replacement.',
     ),
-  newLeaderWaitMs: number(0, DAY, 2 * MINUTE, 'For so long after an election the leader replaces nobody.'),
+  newLeaderWaitMs: number(
+    0,
+    DAY,
+    2 * MINUTE,
+    'Grace period after an election during which the leader replaces no member.',
+  ),
   priority: number(
     0,
     1_000,
     1,
-    'The leader hands over to a healthy voter with a higher priority. 0: leads only while nobody else can.',
+    'Leader priority: the leader transfers leadership to a healthy voter with a higher one. A node with 0 leads only if no other node can.',
   ),
 });
 
@@ -423,50 +431,50 @@ const TLS_MODES = ['off', 'both', 'require'] as const;
 
 const tls = z.strictObject({
   certFile: optionalFile(
-    'Certificate that clients are shown, in PEM, followed by those between it and its authority. Files of this section are reread when they change.',
+    'Server certificate for client connections in PEM, followed by any intermediate certificates. Files in this section are reloaded when they change.',
   ),
-  keyFile: optionalFile('Private key of `certFile`, which only the user of the node may read.'),
-  trustedCaFile: optionalFile("Authorities that clients' certificates must come from."),
+  keyFile: optionalFile('Private key of `certFile`. Only the user that runs the node may have read access.'),
+  trustedCaFile: optionalFile('CA certificates for verifying client certificates.'),
   crlFile: optionalFile(
-    "Revoked certificates of clients, as the authorities' revocation lists. Default: `revoked.pem` beside `trustedCaFile`, once it exists.",
+    'Revocation lists (CRLs) for client certificates. Default: `revoked.pem` next to `trustedCaFile`, once it exists.',
   ),
   clientCertAuth: z
     .enum(['no', 'optional', 'yes'])
     .optional()
     .describe(
-      'Whether clients must show a certificate. Its common name is the user, where the client names no other. Default: `yes` with `trustedCaFile`, as in etcd, else `no`.',
+      'Whether clients must present a certificate. Its common name is the user, unless the client logs in as another. Default: `yes` with `trustedCaFile`, as in etcd, else `no`.',
     ),
   mode: z
     .enum(TLS_MODES)
     .optional()
     .describe(
-      'Whether clients use TLS: `off`, `both` (plain connections are taken, too, while clients are switched), `require`. Default: `require` with a certificate, else `off`.',
+      'Whether clients use TLS: `off`, `both` (also accepts plaintext, for migration), `require`. Default: `require` with a certificate, else `off`.',
     ),
 });
 
 const peerTls = z.strictObject({
   certFile: optionalFile(
-    'Certificate that this node shows to other nodes, for both ends of a connection. Files of this section are reread when they change.',
+    'Certificate for incoming and outgoing peer connections. Files in this section are reloaded when they change.',
   ),
-  keyFile: optionalFile('Private key of `certFile`, which only the user of the node may read.'),
-  trustedCaFile: optionalFile("Authorities that other nodes' certificates must come from."),
+  keyFile: optionalFile('Private key of `certFile`. Only the user that runs the node may have read access.'),
+  trustedCaFile: optionalFile('CA certificates for verifying peer certificates.'),
   crlFile: optionalFile(
-    "Revoked certificates of nodes, as the authorities' revocation lists. Default: `revoked.pem` beside `trustedCaFile`, once it exists.",
+    'Revocation lists (CRLs) for peer certificates. Default: `revoked.pem` next to `trustedCaFile`, once it exists.',
   ),
   cluster: z
     .string()
     .refine(isNatsName, 'must be up to 64 letters, digits, - and _')
     .default('main')
     .describe(
-      "Name of this cluster in its nodes' certificates (`kvorum://CLUSTER/ID`): nodes of clusters with other names are refused, even with the same authority.",
+      'Cluster name in node certificates (`kvorum://CLUSTER/ID`). Nodes with another cluster name are rejected, even if they share the CA.',
     ),
-  allowedCn: optionalFile('Common name that the certificates of other nodes must have, as in etcd.'),
-  allowedHostname: optionalFile('Host that the certificates of other nodes must be for, as in etcd.'),
+  allowedCn: optionalFile('Required common name (CN) of peer certificates, as in etcd.'),
+  allowedHostname: optionalFile('Host name for which peer certificates must be valid, as in etcd.'),
   mode: z
     .enum(TLS_MODES)
     .optional()
     .describe(
-      'Whether nodes use TLS between them: `off`, `both` (plain connections are taken, and made to nodes that have no TLS yet), `require`. Default: `require` with a certificate, else `off`.',
+      'Whether nodes use TLS between them: `off`, `both` (also accepts plaintext, and uses it for peers without TLS), `require`. Default: `require` with a certificate, else `off`.',
     ),
 });
 
@@ -490,38 +498,40 @@ const auth = z
       .superRefine((value, context) => addIssueOnError(context, () => parseTokenSetting(value)))
       .default('simple')
       .describe(
-        'Tokens that a node issues, in the words of etcd: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone it verifies and issues none.',
+        "Type of token that the node issues, in etcd's syntax: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone the node verifies tokens but issues none.",
       ),
     jwks: optionalText(
-      'Public keys of an outside issuer whose tokens are accepted, too: the URL or the file of a JSON Web Key Set. Needs `issuer` and `audience`.',
+      'URL or file of a JSON Web Key Set for accepting tokens from an external issuer. Requires `issuer` and `audience`.',
     )
       .refine((value) => value === undefined || !isUrl(value) || isFetchable(value), {
         error: 'must be a file, an https URL, or an http URL of this machine, without a password',
       })
       .meta(secret('credentials')),
-    issuer: optionalText('What these tokens must name as their issuer (`iss`).'),
-    audience: optionalText('What they must be for (`aud`): one of these, separated by commas.'),
+    issuer: optionalText('Required issuer (`iss`) of external tokens.'),
+    audience: optionalText('Comma-separated accepted audiences (`aud`) of external tokens.'),
     algorithms: z
       .string()
       .refine((value) => arePublicKeyMethods(splitCommaList(value)), {
         error: `must be some of ${PUBLIC_KEY_METHODS.join(', ')}, separated by commas`,
       })
       .default('RS256,ES256')
-      .describe('How they may be signed, separated by commas.'),
+      .describe('Comma-separated accepted signature algorithms of external tokens.'),
     userClaim: z.string().min(1).default('sub').describe('The claim that names the user.'),
     userPrefix: z
       .string()
       .default('')
-      .describe('Stands before that name in the store, so that the issuer can name no other users.'),
+      .describe(
+        'Prefix added to user names from external tokens, so that the issuer cannot impersonate other users.',
+      ),
     rolesClaim: optionalText(
-      'The claim that lists roles. With it users without a password are made when they first come, and have the roles of their token that exist in the store, never `root`.',
+      "The claim that lists roles. If set, passwordless users are created on first login and get those of the token's roles that exist in the store, except `root`.",
     ),
   })
   .superRefine(({ jwks, issuer, audience }, context) => {
     if (jwks === undefined) return;
     for (const [name, value] of Object.entries({ issuer, audience }))
       if (value === undefined || splitCommaList(value).length === 0)
-        context.addIssue({ code: 'custom', path: [name], message: 'must be set where auth.jwks is' });
+        context.addIssue({ code: 'custom', path: [name], message: 'must be set if auth.jwks is set' });
   });
 
 export type AuthSettings = z.infer<typeof auth>;
@@ -552,24 +562,29 @@ const MAX_RATE = 10_000_000;
  * service/limits/failed_logins.ts). Each node enforces them independently.
  */
 const rates = z.strictObject({
-  userRequestsPerSecond: number(0, MAX_RATE, 0, 'Requests a second of one user at this node. 0: any number.'),
+  userRequestsPerSecond: number(
+    0,
+    MAX_RATE,
+    0,
+    'Maximum requests per second per user on this node. 0: unlimited.',
+  ),
   addressRequestsPerSecond: number(
     0,
     MAX_RATE,
     0,
-    'Requests a second from one remote address (of IPv6: from one network of 64 bits) at this node. 0: any number.',
+    'Maximum requests per second per remote address (per /64 network for IPv6) on this node. 0: unlimited.',
   ),
   failedLoginsPerMinute: number(
     0,
     MAX_RATE,
     10,
-    'Failed logins a minute of one user name from one address. Past it each failure doubles the wait, up to 5 minutes; a success ends it. 0: any number.',
+    'Maximum failed logins per minute for one user name from one address. Above it, each failure doubles the delay, up to 5 minutes; a successful login resets it. 0: unlimited.',
   ),
   addressFailedLoginsPerMinute: number(
     0,
     MAX_RATE,
     100,
-    'Failed logins a minute of all user names from one address. Users who have logged in from there before are not held up. 0: any number.',
+    'Maximum failed logins per minute from one address, across all user names. Users who have logged in from that address before are exempt. 0: unlimited.',
   ),
 });
 
@@ -593,16 +608,16 @@ function isProbeListen(listen: string): boolean {
 const probes = z.strictObject({
   listen: z
     .string()
-    .refine(isProbeListen, 'must be HOST:PORT, perhaps after http://, or none')
+    .refine(isProbeListen, 'must be HOST:PORT, http://HOST:PORT or none')
     .default('none')
     .describe(
-      'One more port, without TLS and users, that answers from the first moment of a start: `/livez`, `/readyz`, `/startupz`, `/health`, `/version` and `/metrics`, and nothing else.',
+      'Additional listen address, without TLS or authentication, available from the beginning of startup. Serves only `/livez`, `/readyz`, `/startupz`, `/health`, `/version` and `/metrics`.',
     ),
   drainMs: number(
     0,
     600 * SECOND,
     0,
-    'How long a node that was told to stop still takes clients while `/readyz` fails: load balancers need a while to send them elsewhere.',
+    'How long a stopping node keeps serving clients while `/readyz` fails, so that load balancers can drain it.',
   ),
 });
 
@@ -618,34 +633,41 @@ const audit = z.strictObject({
     .string()
     .min(1)
     .optional()
-    .describe('Folder of the audit log, of this node alone. Without it there is no audit log.'),
+    .describe(
+      "Directory of this node's audit log; do not share it between nodes. If unset, audit logging is disabled.",
+    ),
   reads: yesNoSetting(
     'Whether reads and watches are recorded as well. Writes, logins, administration and denials always are.',
   ),
   required: yesNoSetting(
-    'Whether calls fail with `UNAVAILABLE` while the audit log cannot be written. With `no` they go on, and the log says later how many it lacks.',
+    'Whether calls fail with `UNAVAILABLE` while the audit log cannot be written. With `no`, calls proceed and the log later records how many records were dropped.',
   ),
   signKeyFile: z
     .string()
     .min(1)
     .optional()
     .describe(
-      'Private key in PEM, EC or Ed25519, that signs the log now and then: whoever does not have it cannot make the log anew.',
+      'EC or Ed25519 private key in PEM that periodically signs the audit log, so that the log cannot be forged without it.',
     ),
-  bufferBytes: number(64 * KIB, GIB, 16 * MIB, 'Records that wait in memory for a slow or full disk.'),
+  bufferBytes: number(
+    64 * KIB,
+    GIB,
+    16 * MIB,
+    'Maximum size of audit records buffered in memory while the disk is slow or full.',
+  ),
   fileSizeBytes: number(
     64 * KIB,
     16 * GIB,
     64 * MIB,
-    'A file that has grown to this size is followed by another; each day (UTC) begins one, too.',
+    'Size at which an audit file is rotated. Files also rotate daily (UTC).',
   ),
-  maxFiles: number(0, 1_000_000, 0, 'Files that are kept; older ones are removed. 0: any number.'),
-  maxDays: number(0, 36_600, 0, 'Days after which a file is removed. 0: never.'),
+  maxFiles: number(0, 1_000_000, 0, 'Maximum number of audit files; the oldest are deleted. 0: unlimited.'),
+  maxDays: number(0, 36_600, 0, 'Days after which an audit file is deleted. 0: never.'),
   maxTotalBytes: number(
     0,
     Number.MAX_SAFE_INTEGER,
     16 * GIB,
-    'Size of all files together, past which the oldest are removed. 0: any size.',
+    'Maximum total size of audit files; the oldest are deleted. 0: unlimited.',
   ),
 });
 
@@ -657,7 +679,7 @@ const backup = z.strictObject({
     0,
     1024 * GIB,
     4 * GIB,
-    'Log that is kept for `kvorum backup` until it is archived, while its store is slow or away. A longer log is cut all the same, as it is on a disk that is nearly full: the archive has a gap then.',
+    'Maximum size of unarchived log retained for `kvorum backup` while the backup location is slow or unreachable. Above it, or on a nearly full disk, the log is truncated and the archive has a gap.',
   ),
 });
 
@@ -667,7 +689,7 @@ const upgrade = z.strictObject({
     .enum(['automatic', 'manual'])
     .default('automatic')
     .describe(
-      'When a node that is alone, or a cluster that began with this release, uses what earlier releases cannot handle: `automatic` as soon as somebody does, `manual` after `kvorum upgrade finish`. Clusters that were upgraded always wait for that.',
+      'When a single node, or a cluster bootstrapped with this release, enables features that earlier releases lack: `automatic` on first use, `manual` after `kvorum upgrade finish`. Upgraded clusters always wait for that command.',
     ),
 });
 
@@ -676,12 +698,12 @@ const log = z.strictObject({
   format: z
     .enum(['auto', 'text', 'json'])
     .default('auto')
-    .describe('`text` for people, `json` for programs; `auto`: text on a terminal, JSON elsewhere.'),
+    .describe('Log format: `text`, `json`, or `auto` (text on a terminal, otherwise JSON).'),
   slowCallMs: number(
     0,
     HOUR,
     1_000,
-    'A call that takes longer is logged, with where its time went. 0: none is.',
+    'Calls slower than this are logged with a timing breakdown. 0 disables the slow call log.',
   ),
 });
 

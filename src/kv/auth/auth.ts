@@ -183,17 +183,18 @@ export class AuthTable {
     if (root === undefined) return refusal('ROOT_USER_NOT_FOUND', 'the user root does not exist');
     if (!root.roles.includes(ROOT))
       return refusal('ROOT_ROLE_NOT_GRANTED', 'the user root does not have the role root');
-    if (secret.length !== SECRET_BYTES) return refusal('INVALID_ARGUMENT', 'the secret has another length');
+    if (secret.length !== SECRET_BYTES)
+      return refusal('INVALID_ARGUMENT', 'the token signing secret has the wrong length');
     this.isEnabled = true;
     this.signingSecret = new Uint8Array(secret);
     return 'changed';
   }
 
   private userAdd({ user: name, passwordHash }: ChangeOf<'userAdd'>, limits: AuthLimits): Outcome {
-    if (name === '') return refusal('USER_EMPTY', 'the name of the user is empty');
+    if (name === '') return refusal('USER_EMPTY', 'the user name is empty');
     const badName = validateName(name) ?? validateHash(passwordHash);
     if (badName !== undefined) return badName;
-    if (this.users.has(name)) return refusal('USER_EXISTS', `the user ${name} exists already`);
+    if (this.users.has(name)) return refusal('USER_EXISTS', `the user ${name} already exists`);
     if (this.users.size >= limits.maxUsers) return limitExceeded(limits.maxUsers, 'users');
     const generation = this.lastGeneration + 1;
     const user = { name, passwordHash: copyOf(passwordHash), generation, roles: [] };
@@ -232,12 +233,13 @@ export class AuthTable {
     if (role !== ROOT && !this.roles.has(role)) return roleNotFound(role);
     if (user.roles.includes(role)) return 'idle';
     if (user.roles.length >= limits.maxRolesPerUser)
-      return limitExceeded(limits.maxRolesPerUser, 'roles of one user');
+      return limitExceeded(limits.maxRolesPerUser, 'roles per user');
     return this.setUser({ ...user, roles: [...user.roles, role].sort(byText) }, limits);
   }
 
   private userRevokeRole({ user: name, role }: ChangeOf<'userRevokeRole'>, limits: AuthLimits): Outcome {
-    if (this.isEnabled && name === ROOT && role === ROOT) return notWhileEnabled('the role root of root');
+    if (this.isEnabled && name === ROOT && role === ROOT)
+      return notWhileEnabled('the root role of the user root');
     const user = this.users.get(name);
     if (user === undefined) return userNotFound(name);
     if (!user.roles.includes(role))
@@ -246,10 +248,10 @@ export class AuthTable {
   }
 
   private roleAdd(name: string, limits: AuthLimits): Outcome {
-    if (name === '') return refusal('ROLE_EMPTY', 'the name of the role is empty');
+    if (name === '') return refusal('ROLE_EMPTY', 'the role name is empty');
     const badName = validateName(name);
     if (badName !== undefined) return badName;
-    if (this.roles.has(name)) return refusal('ROLE_EXISTS', `the role ${name} exists already`);
+    if (this.roles.has(name)) return refusal('ROLE_EXISTS', `the role ${name} already exists`);
     if (this.roles.size >= limits.maxRoles) return limitExceeded(limits.maxRoles, 'roles');
     return this.setRole({ name, grants: [] }, limits);
   }
@@ -273,10 +275,10 @@ export class AuthTable {
     if (role === undefined) return roleNotFound(name);
     const { kind, key, end } = grant;
     if (end !== undefined && compareKeys(key, end) >= 0)
-      return refusal('INVALID_AUTH_MANAGEMENT', 'the range of the grant holds no key');
+      return refusal('INVALID_AUTH_MANAGEMENT', 'the key range of the grant is empty');
     const others = role.grants.filter((other) => !sameKeys(other, key, end));
     if (others.length >= limits.maxGrantsPerRole)
-      return limitExceeded(limits.maxGrantsPerRole, 'grants of one role');
+      return limitExceeded(limits.maxGrantsPerRole, 'grants per role');
     const added: Grant = { kind, key: new Uint8Array(key), end: copyOf(end) };
     return this.setRole({ name, grants: [...others, added].sort(byKeys) }, limits);
   }
@@ -319,19 +321,19 @@ const userNotFound = (name: string): Refusal =>
 const roleNotFound = (name: string): Refusal =>
   refusal('ROLE_NOT_FOUND', `there is no role ${truncateName(name)}`);
 const notWhileEnabled = (what: string): Refusal =>
-  refusal('INVALID_AUTH_MANAGEMENT', `${what} stays as long as rights are enforced`);
+  refusal('INVALID_AUTH_MANAGEMENT', `${what} cannot be removed while authentication is enabled`);
 const limitExceeded = (limit: number, of: string): Refusal =>
-  refusal('REQUEST_TOO_LARGE', `a store has at most ${limit} ${of}`);
+  refusal('REQUEST_TOO_LARGE', `limit exceeded: at most ${limit} ${of}`);
 
 function validateName(name: string): Refusal | undefined {
   // Fast path: a UTF-16 code unit takes at most three bytes in UTF-8.
   if (name.length * 3 <= MAX_NAME_BYTES || utf8Bytes(name) <= MAX_NAME_BYTES) return undefined;
-  return refusal('INVALID_ARGUMENT', `a name may have ${MAX_NAME_BYTES} bytes`);
+  return refusal('INVALID_ARGUMENT', `name exceeds ${MAX_NAME_BYTES} bytes`);
 }
 
 function validateHash(hash: Uint8Array | undefined): Refusal | undefined {
   if (hash === undefined || (hash.length > 0 && hash.length <= MAX_HASH_BYTES)) return undefined;
-  return refusal('INVALID_ARGUMENT', `a hash of ${hash.length} bytes`);
+  return refusal('INVALID_ARGUMENT', `invalid password hash length: ${hash.length} bytes`);
 }
 
 function truncateName(name: string): string {

@@ -24,7 +24,7 @@ export type LeaseKeys = (lease: bigint) => Iterable<Uint8Array>;
 const DENIED: Refusal = { code: 'PERMISSION_DENIED', message: 'permission denied' };
 const SESSION_NOT_OWNED: Refusal = {
   code: 'SESSION_EXPIRED',
-  message: 'the session is not one of this user',
+  message: 'the session belongs to another user',
 };
 
 /**

@@ -29,12 +29,15 @@ export function addToCounter(
   if (count === undefined) {
     const name = quoted(userKey(key), MAX_SHOWN_BYTES);
     const shown = quoted(value!, MAX_SHOWN_VALUE_BYTES);
-    return { code: 'INVALID_ARGUMENT', message: `the value of ${name} is no whole number: ${shown}` };
+    return { code: 'INVALID_ARGUMENT', message: `the value of ${name} is not an integer: ${shown}` };
   }
   // Adding 0 turns -0 into 0.
   const sum = count + by + 0;
   if (Number.isSafeInteger(sum)) return sum;
-  return { code: 'INVALID_ARGUMENT', message: `${count} and ${by} are more than a number can hold exactly` };
+  return {
+    code: 'INVALID_ARGUMENT',
+    message: `increment overflow: ${count} + ${by} is outside the safe integer range`,
+  };
 }
 
 export function counterBytes(count: number): Uint8Array {

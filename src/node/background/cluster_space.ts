@@ -101,7 +101,7 @@ export class ClusterSpace {
     )[0];
     if (next === undefined || !raft.transferLeadership(next.id)) return;
     this.#lastTransferMs = nowMs;
-    info('the disk is full: handing leadership over to a node that has room', { node: next.id });
+    info('disk full: transferring leadership to a node with free disk space', { node: next.id });
     schedule();
   }
 

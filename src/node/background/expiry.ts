@@ -86,7 +86,7 @@ export class KeyExpiry implements ExpiryBacklog {
   }
 
   readonly #warn = (error: unknown): void =>
-    this.#options.warn('keys could not be expired; trying again', error);
+    this.#options.warn('failed to delete expired keys; retrying', error);
 
   async #expireKeys(keys: readonly Uint8Array[]): Promise<void> {
     const { engine, stateMachine, storeClock, propose } = this.#options;
@@ -116,7 +116,7 @@ export class KeyExpiry implements ExpiryBacklog {
         readable.push(key);
       } catch (error) {
         if (!isCorruptionError(error)) throw error;
-        warn('a key whose time has come is damaged, and stays', error);
+        warn('cannot delete an expired key: its record is corrupt', error);
       }
     }
     return readable;
@@ -195,7 +195,7 @@ export class LeaseExpiry {
     }
     if (this.#round === undefined && nowMs - this.#leaderSinceMs < graceMs) return Promise.resolve();
     this.#round ??= this.#expire()
-      .catch((error: unknown) => warn('leases could not be ended; trying again', error))
+      .catch((error: unknown) => warn('failed to revoke expired leases; retrying', error))
       .finally(() => {
         this.#round = undefined;
       });
@@ -242,7 +242,7 @@ export class LeaseExpiry {
     } catch (error) {
       if (!isCorruptionError(error)) throw error;
       this.#damaged.add(lease.id);
-      warn('a lease whose time has come has a damaged key, and stays', error);
+      warn('cannot revoke an expired lease: one of its keys is corrupt', error);
       return false;
     }
   }

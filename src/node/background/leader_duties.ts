@@ -64,7 +64,7 @@ export class LeaderDuties {
         },
         (error) => {
           this.#compacting = false;
-          this.#options.warn('history could not be compacted; trying again', error);
+          this.#options.warn('history compaction failed; retrying', error);
         },
       );
     }

@@ -61,7 +61,7 @@ export class LeaderPlacement {
     this.#lastAttemptMs = nowMs;
     this.#waitMs = Math.min(2 * this.#waitMs, MAX_WAIT_MS);
     const priorities = { priority, itsPriority: priorityOf(next) };
-    info('handing leadership over to a node of higher priority', { node: next.id, ...priorities });
+    info('transferring leadership to a node with a higher priority', { node: next.id, ...priorities });
     schedule();
   }
 

@@ -72,7 +72,7 @@ export class MaintenanceDuties {
     this.#alarmChangePending = true;
     const change = stale === undefined ? changeAlarm('raise', ownAlarm) : changeAlarm('clear', stale);
     change
-      .catch((error: unknown) => warn('an alarm could not be changed; trying again', { error }))
+      .catch((error: unknown) => warn('failed to raise or clear an alarm; retrying', { error }))
       .finally(() => {
         this.#alarmChangePending = false;
       });
@@ -83,10 +83,12 @@ export class MaintenanceDuties {
     try {
       const { revision, differing, members } = await compare();
       const silent = members.filter(({ hash }) => hash === undefined).map(({ id }) => id);
-      if (differing.length > 0) warn('nodes hold different data', { revision, nodes: differing.join() });
-      if (silent.length > 0) warn('nodes gave no hash', { revision, nodes: silent.join() });
+      if (differing.length > 0)
+        warn('data inconsistency: key hashes differ between nodes', { revision, nodes: differing.join() });
+      if (silent.length > 0)
+        warn('corruption check incomplete: some nodes returned no hash', { revision, nodes: silent.join() });
     } catch (error) {
-      warn('the nodes could not be compared; trying again', { error });
+      warn('corruption check failed to compare the hashes of the nodes; retrying', { error });
     }
   }
 }

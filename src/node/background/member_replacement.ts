@@ -100,7 +100,8 @@ export class MemberReplacement {
     if (nowMs - this.#lastAttemptMs < RETRY_MS) return;
     const [spareId] = this.#spares(status);
     const spare = status.configuration.members.find(({ id }) => id === spareId);
-    const obstacle = this.#quorumObstacle(status) ?? (spare === undefined ? 'no learner has caught up' : '');
+    const obstacle =
+      this.#quorumObstacle(status) ?? (spare === undefined ? 'no learner has caught up with the leader' : '');
     this.#warnBlocked(dead, obstacle);
     if (spare === undefined || obstacle !== '') return;
     this.#lastAttemptMs = nowMs;
@@ -143,13 +144,13 @@ export class MemberReplacement {
   /** Returns the reason why a membership change is unsafe now, or undefined if it is safe. */
   #quorumObstacle(status: RaftStatus): string | undefined {
     const { voters, votersOutgoing } = status.configuration;
-    if (votersOutgoing.length > 0) return 'another change of the members is under way';
+    if (votersOutgoing.length > 0) return 'another membership change is in progress';
     const healthy = voters.filter((id) => {
       const peer = status.progress.find((one) => one.id === id);
       return id === status.id || (peer !== undefined && !this.#isSilent(id) && isCaughtUp(status, peer));
     });
     if (healthy.length > voters.length / 2) return undefined;
-    return `only ${healthy.length} of ${voters.length} voters answer and have caught up`;
+    return `only ${healthy.length} of ${voters.length} voters are reachable and caught up`;
   }
 
   /** Logs a rate-limited warning, because an operator may need to intervene. */
@@ -160,7 +161,7 @@ export class MemberReplacement {
     this.#obstacle = obstacle;
     this.#lastWarnedMs = nowMs;
     const fields = { node: id, address: peerAddress, reason: obstacle };
-    this.#options.logger.warn('a member that does not answer is due to be replaced, and cannot be', fields);
+    this.#options.logger.warn('cannot replace an unresponsive member', fields);
   }
 
   async #replace(member: Member, by: Member): Promise<void> {
@@ -173,16 +174,16 @@ export class MemberReplacement {
       byAddress: by.peerAddress,
       silentSeconds: Math.round(silentMs / 1_000),
     };
-    logger.warn('replacing a member that has not answered for too long', fields);
+    logger.warn('replacing an unresponsive member with a learner', fields);
     let error: KvError | undefined;
     try {
       await replace(member.id, by.id);
-      logger.info('the member was replaced', fields);
+      logger.info('replaced the unresponsive member', fields);
     } catch (thrown) {
       error =
         thrown instanceof KvError ? thrown : new KvError('INTERNAL', messageOf(thrown), { cause: thrown });
-      const outcome = error.maybeApplied ? 'may have been replaced all the same' : 'was not replaced';
-      logger.warn(`the member ${outcome}; looking again`, { ...fields, error });
+      const outcome = error.maybeApplied ? 'may or may not have been replaced' : 'was not replaced';
+      logger.warn(`the unresponsive member ${outcome}; retrying if needed`, { ...fields, error });
     }
     onReplaced({ member, by, silentMs, error });
   }

@@ -112,8 +112,8 @@ export class Repair {
     this.#replica.health.setDamaged(true);
     logger.error(
       isSingleNode
-        ? 'a file of the store is damaged: reads that need the damaged part fail, all others go on; there is no other node to repair it from'
-        : 'a file of the store is damaged: all of the store is fetched from another node',
+        ? 'corrupt data file: reads of the corrupt part fail, other reads continue; there is no peer to repair it from'
+        : 'corrupt data file: repairing the store with a snapshot from a peer',
       { error },
     );
     void this.#run();
@@ -139,7 +139,7 @@ export class Repair {
     if (operation === PEER_SNAPSHOT_READ) {
       const { index, offset } = parsePeerJson(chunkRequestSchema, body);
       const bytes = snapshots.read(index, offset, CHUNK_BYTES);
-      if (bytes === undefined) throw new KvError('NOT_FOUND', `there is no snapshot at index ${index} here`);
+      if (bytes === undefined) throw new KvError('NOT_FOUND', `no snapshot at index ${index} on this node`);
       return bytes;
     }
     const { minIndex } = parsePeerJson(snapshotRequestSchema, body);
@@ -148,9 +148,16 @@ export class Repair {
       const { index, term, sizeBytes } = latest;
       return encodeJson({ made: { index, term, sizeBytes } });
     }
-    if (this.#running) throw new KvError('UNAVAILABLE', 'the store of this node is damaged, too');
+    if (this.#running)
+      throw new KvError(
+        'UNAVAILABLE',
+        'cannot serve a snapshot for repair: the store of this node is also corrupt',
+      );
     if (applier.appliedIndex < minIndex)
-      throw new KvError('UNAVAILABLE', 'this node has not come so far yet');
+      throw new KvError(
+        'UNAVAILABLE',
+        `cannot serve a snapshot for repair: this node has not applied index ${minIndex} yet`,
+      );
     snapshots.createInBackground(applier);
     return encodeJson({});
   }
@@ -168,7 +175,7 @@ export class Repair {
           return;
         }
       } catch (error) {
-        logger.warn('the store could not be repaired yet; trying again', { error });
+        logger.warn('failed to repair the corrupt store; retrying', { error });
       }
       await this.#pause(delayMs);
     }
@@ -204,7 +211,7 @@ export class Repair {
     try {
       await transferLeadership();
     } catch (error) {
-      logger.warn('cannot hand leadership over before the repair', { error });
+      logger.warn('failed to transfer leadership before repairing the store', { error });
     }
   }
 
@@ -217,7 +224,7 @@ export class Repair {
         if (file !== undefined) return await this.#replaceWith(file);
       } catch (error) {
         if (this.#closed) return false;
-        logger.warn('another node could not help with the repair', { peer, error });
+        logger.warn("failed to repair the store from a peer's snapshot", { peer, error });
       }
       if (this.#shouldAbort(wasLeader)) return false;
     }
@@ -239,9 +246,14 @@ export class Repair {
       if (this.#shouldAbort(wasLeader)) return undefined;
       const body = encodeJson({ index: made.index, offset });
       const bytes = await rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
-      if (bytes.length === 0) throw new KvError('PROTOCOL', 'a snapshot ended before its end');
+      if (bytes.length === 0)
+        throw new KvError(
+          'PROTOCOL',
+          `snapshot download truncated: the peer sent an empty chunk at offset ${offset}`,
+        );
       const next = store.receive(made, offset, bytes);
-      if (next < offset) throw new KvError('UNAVAILABLE', 'the leader sends a snapshot of its own');
+      if (next < offset)
+        throw new KvError('UNAVAILABLE', 'snapshot download aborted: the leader is sending another snapshot');
       // Backpressure: wait for disk writes to catch up.
       if (next === offset) await this.#pause(POLL_MS);
       offset = next;

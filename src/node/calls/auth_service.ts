@@ -107,7 +107,8 @@ export class NodeAuthService implements AuthService {
     if (!gate.auth.enabled) return undefined;
     if (this.#jwtIdentities !== undefined && isJwt(token)) return this.#jwtIdentities.identify(token);
     const identity = this.#tokens.identify(gate.auth.secret, token, clock.wallMs());
-    if (identity === undefined) throw new KvError('UNAUTHENTICATED', 'the token is not valid here');
+    if (identity === undefined)
+      throw new KvError('UNAUTHENTICATED', 'invalid auth token: authenticate again');
     gate.userOf(identity);
     return identity;
   }
@@ -163,7 +164,7 @@ export class NodeAuthService implements AuthService {
     if (gate.auth.enabled && gate.userOf(options?.identity) !== name)
       gate.checkCall(options?.identity, 'auth.user');
     const found = gate.auth.user(name);
-    if (found === undefined) throw new KvError('USER_NOT_FOUND', 'there is no such user');
+    if (found === undefined) throw new KvError('USER_NOT_FOUND', 'user not found');
     return { name, roles: found.roles };
   }
 
@@ -181,7 +182,7 @@ export class NodeAuthService implements AuthService {
     const hasRole = gate.auth.user(caller)?.roles.includes(name) === true;
     if (!hasRole) gate.checkCall(options?.identity, 'auth.role');
     const found = gate.auth.role(name);
-    if (found === undefined) throw new KvError('ROLE_NOT_FOUND', 'there is no such role');
+    if (found === undefined) throw new KvError('ROLE_NOT_FOUND', 'role not found');
     return { name, grants: found.grants };
   }
 

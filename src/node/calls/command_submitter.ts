@@ -113,7 +113,7 @@ export class CommandSubmitter {
     if (await features.allows('atomicWrites')) return;
     throw new KvError(
       'UNSUPPORTED',
-      `${FEATURES.atomicWrites.what} needs a finished upgrade: see "kvorum upgrade status"`,
+      `${FEATURES.atomicWrites.what} requires a finished cluster upgrade: see "kvorum upgrade status"`,
     );
   }
 
@@ -191,7 +191,7 @@ export class CommandSubmitter {
     if (waitingBytes > 0 && waitingBytes + bytes.length > config.node.maxPendingBytes)
       throw new KvError(
         'OVERLOADED',
-        `${waitingBytes} bytes of writes wait for disk space already; try again`,
+        `too many writes are waiting for disk space (${waitingBytes} bytes, node.maxPendingBytes is ${config.node.maxPendingBytes}); try again`,
       );
     const copy = new Uint8Array(bytes);
     const timeoutError = (): KvError =>

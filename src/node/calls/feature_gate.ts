@@ -106,7 +106,7 @@ export class FeatureGate {
         throw error;
       reason = error.message;
     }
-    if (this.#refusedUntilMs === 0) logger.warn(`${what} is off: ${reason}`);
+    if (this.#refusedUntilMs === 0) logger.warn(`${what} is disabled: ${reason}`);
     this.#refusedUntilMs = clock.monotonicMs() + REFUSAL_MS;
     return false;
   }
@@ -147,7 +147,7 @@ export class FeatureGate {
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { success, data } = querySchema.safeParse(decodeJson(body));
-    if (!success) throw new KvError('PROTOCOL', 'a node asks about an upgrade what no release asks');
+    if (!success) throw new KvError('PROTOCOL', 'malformed upgrade request from a peer');
     const { raise, firstUse } = data.upgrade;
     if (raise === undefined) return encodeJson({ upgrade: this.#own });
     return encodeJson({ upgrade: { inForce: await this.#raise(raise, firstUse) } });
@@ -169,7 +169,7 @@ export class FeatureGate {
       this.#queriedPeers.add(id);
       this.#checkPeer(id).catch((error: unknown) => {
         this.#queriedPeers.delete(id);
-        logger.debug('a peer has not told its release', { peer: id, error });
+        logger.debug('failed to query the release version of a peer', { peer: id, error });
       });
     }
   }
@@ -179,11 +179,11 @@ export class FeatureGate {
     const { release, level } = await this.#releases.query(peer);
     const inForce = await this.#activeLevel();
     if (level >= inForce) return transport.admit(peer);
-    const message = `this cluster uses what release ${release} does not know (level ${inForce}): its upgrade is finished, and node ${peer} needs a newer release`;
+    const message = `release ${release} does not support the cluster's feature level ${inForce}: upgrade node ${peer} to a newer release`;
     // Query the peer again next time: it may be upgraded at any moment.
     this.#queriedPeers.delete(peer);
     if (transport.refuse(peer, { code: 'UNSUPPORTED_VERSION', message }))
-      logger.warn(`node ${peer} is kept out: ${message}`, { peer, release });
+      logger.warn(`rejected node ${peer}: ${message}`, { peer, release });
   }
 
   async #activeLevel(): Promise<number> {
@@ -228,19 +228,19 @@ export class FeatureGate {
 
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
     const { raft, readyLoop, deadline, logger } = this.#replica;
-    if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node does not lead');
+    if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = await this.#releases.queryAll();
     checkMemberLevels(members, level, firstUse, firstUse === undefined);
     if (firstUse !== undefined && !this.#isAutomatic(members, level))
       throw new KvError(
         'UNSUPPORTED',
-        `${firstUse} can be used when the upgrade of this cluster is finished: ${FINISH_HINT}, after which earlier releases cannot take part any more`,
+        `${firstUse} requires a finished cluster upgrade: ${FINISH_HINT}, after which older releases cannot join the cluster`,
       );
     const result = await readyLoop.propose(this.#replica.encodeAsCluster(levelCommand(level)), deadline());
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     this.#level = Math.max(this.#level, level);
-    logger.info('the cluster uses what this release knows; earlier ones cannot take part any more', {
+    logger.info('raised the feature level of the cluster; older releases can no longer join', {
       level,
     });
     return this.#level;
@@ -266,7 +266,7 @@ export class FeatureGate {
     }
     return this.#isAutomatic(members, SUPPORTED_LEVEL)
       ? ''
-      : `every member knows level ${SUPPORTED_LEVEL}: ${FINISH_HINT}`;
+      : `every member supports feature level ${SUPPORTED_LEVEL}: ${FINISH_HINT}`;
   }
 }
 
@@ -288,7 +288,7 @@ function checkMemberLevels(
     );
     throw new KvError(
       'UNSUPPORTED',
-      `${what} needs every member to know level ${level}, and ${names.join(', ')}: upgrade it, then ${FINISH_HINT}`,
+      `${what} requires feature level ${level} on every member, but ${names.join(', ')}: upgrade it, then ${FINISH_HINT}`,
       { details: { members: tooOld.map(({ id }) => id).join(',') } },
     );
   }
@@ -299,7 +299,7 @@ function checkMemberLevels(
   const names = unreachable.map(({ id, peerAddress }) => `node ${id} (${peerAddress})`).join(', ');
   throw new KvError(
     'UNAVAILABLE',
-    `${what} needs every member to know level ${level}, and ${names} does not say: start it, or remove it with "kvorum member remove ID"`,
+    `${what} requires feature level ${level} on every member, but ${names} did not report its level: start it, or remove it with "kvorum member remove ID"`,
   );
 }
 

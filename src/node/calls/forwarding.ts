@@ -171,7 +171,7 @@ export class Forwarding {
     const { waiters, clock, stateMachine } = this.#replica;
     const deadlineMs = clock.monotonicMs() + LOCAL_APPLY_WAIT_MS;
     const timeoutError = (): KvError =>
-      new KvError('TIMEOUT', `revision ${revision} did not come here in time`);
+      new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${revision}`);
     await waiters
       .until(() => stateMachine.revision >= revision, deadlineMs, timeoutError)
       .catch((error: unknown) => {
@@ -188,7 +188,10 @@ export class Forwarding {
     for (let left = reader.count(1); left > 0; left--) ttlsMs.push(reader.varint());
     reader.expectEnd();
     if (ttlsMs.length !== leases.length)
-      throw new KvError('PROTOCOL', `${ttlsMs.length} answers to ${leases.length} keep-alives`);
+      throw new KvError(
+        'PROTOCOL',
+        `the leader returned ${ttlsMs.length} TTLs for ${leases.length} lease keep-alives`,
+      );
     return ttlsMs;
   }
 

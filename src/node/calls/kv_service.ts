@@ -309,6 +309,10 @@ export class KvService implements LocalService {
     if (leader === undefined)
       return new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
     const details = { leader: leader.id, leaderAddress: leader.clientAddress };
-    return new KvError('NOT_LEADER', `node ${leader.id} at ${leader.clientAddress} leads`, { details });
+    return new KvError(
+      'NOT_LEADER',
+      `this node is not the leader; the leader is node ${leader.id} at ${leader.clientAddress}`,
+      { details },
+    );
   }
 }

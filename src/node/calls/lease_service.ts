@@ -116,7 +116,7 @@ export class NodeLeaseService implements LeaseService {
       if (bytes > maxResponseBytes) {
         throw new KvError(
           'REQUEST_TOO_LARGE',
-          `the keys of the lease take more than ${maxResponseBytes} bytes`,
+          `the keys attached to the lease exceed the response limit of ${maxResponseBytes} bytes`,
         );
       }
       if (!page.more) return keys;
@@ -188,7 +188,11 @@ export class LeaseRenewals {
   /** Like `renew`, for a batch forwarded by a peer. */
   async renewAll(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
     if (leases.length === 0) return [];
-    if (leases.length > MAX_BATCH) throw new KvError('REQUEST_TOO_LARGE', `${leases.length} keep-alives`);
+    if (leases.length > MAX_BATCH)
+      throw new KvError(
+        'REQUEST_TOO_LARGE',
+        `too many lease keep-alives in one batch: ${leases.length}, the limit is ${MAX_BATCH}`,
+      );
     const batch = this.#reserve(leases.length, deadlineMs);
     const from = batch.leases.length;
     for (const lease of leases) batch.leases.push(lease);
@@ -198,7 +202,10 @@ export class LeaseRenewals {
 
   #reserve(count: number, deadlineMs: number): Batch {
     if (this.#waiting + count > MAX_WAITING) {
-      throw new KvError('OVERLOADED', `${this.#waiting} keep-alives are waiting already; try again`);
+      throw new KvError(
+        'OVERLOADED',
+        `too many pending lease keep-alives (${this.#waiting}, the limit is ${MAX_WAITING}); try again`,
+      );
     }
     this.#waiting += count;
     if (this.#batch !== undefined && this.#batch.leases.length + count > MAX_BATCH) this.#send(this.#batch);

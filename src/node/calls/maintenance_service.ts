@@ -78,7 +78,7 @@ export class MaintenanceService {
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
     const { stateMachine } = this.#replica;
     if (request.revision > stateMachine.revision) {
-      const message = `revision ${request.revision} does not exist yet; the store is at ${stateMachine.revision}`;
+      const message = `revision ${request.revision} does not exist yet; the current revision is ${stateMachine.revision}`;
       throw new KvError('FUTURE_REVISION', message);
     }
     return this.#hash(request, options);
@@ -106,17 +106,24 @@ export class MaintenanceService {
       (request.compactRevision > 0 && compactRevision > request.compactRevision)
     ) {
       const details = { compactRevision };
-      throw new KvError('COMPACTED', `revision ${compactRevision} is the oldest here`, { details });
+      throw new KvError(
+        'COMPACTED',
+        `the requested revision has been compacted; the oldest revision on this node is ${compactRevision}`,
+        { details },
+      );
     }
     if (this.#activeHashes >= MAX_HASHES)
-      throw new KvError('OVERLOADED', `${MAX_HASHES} hashes are being computed here already`);
+      throw new KvError(
+        'OVERLOADED',
+        `too many concurrent hash requests (the limit is ${MAX_HASHES}); try again`,
+      );
     this.#activeHashes++;
     const deadlineMs = this.#replica.clock.monotonicMs() + (options?.timeoutMs ?? HASH_TIMEOUT_MS);
     const check = (): void => {
       checkOpen();
       this.#replica.pinnedRevisions.touch(compactRevision);
       if (this.#replica.clock.monotonicMs() >= deadlineMs)
-        throw new KvError('TIMEOUT', 'the hash could not be computed in time');
+        throw new KvError('TIMEOUT', 'timed out computing the hash of the keys');
     };
     try {
       const range = { start: USER_SPACE_START, end: USER_SPACE_END, revision, compactRevision };
@@ -154,7 +161,7 @@ export class MaintenanceService {
         if (chunk === undefined || chunk.length === 0)
           throw new KvError(
             'UNAVAILABLE',
-            'this snapshot is gone: newer ones have replaced it, or it was not read for a minute; begin anew',
+            'the snapshot is no longer available: a newer one replaced it, or it was not read for a minute; restart the download',
           );
         at += chunk.length;
         yield chunk;
@@ -230,14 +237,16 @@ export class MaintenanceService {
 
   #until(test: (store: StateMachine) => boolean, options: CallOptions | undefined): Promise<void> {
     const { waiters, stateMachine, deadline } = this.#replica;
-    const timeoutError = (): KvError => new KvError('TIMEOUT', 'this node has not come so far in time');
+    const timeoutError = (): KvError =>
+      new KvError('TIMEOUT', 'timed out waiting for this node to apply the requested revision');
     return waiters.until(() => test(stateMachine), deadline(options), timeoutError);
   }
 }
 
 function alarmsOf(result: CommandResult): AlarmsResponse {
   const { type, revision } = throwIfFailed(result);
-  if (result.type !== 'alarms') throw new KvError('INTERNAL', `an alarm was answered with ${type}`);
+  if (result.type !== 'alarms')
+    throw new KvError('INTERNAL', `unexpected result type for an alarm command: ${type}`);
   return { revision, alarms: result.alarms };
 }
 

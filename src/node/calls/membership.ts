@@ -135,7 +135,8 @@ export class Membership {
   async update(id: NodeId, addresses: MemberAddresses, deadlineMs: number): Promise<MembersResponse> {
     const { members } = this.#replica.applier.appliedConfiguration;
     const member = members.find((one) => one.id === id);
-    if (member === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
+    if (member === undefined)
+      throw new KvError('MEMBER_NOT_FOUND', `node ${id} is not a member of the cluster`);
     const peerAddress = addresses.peerAddress ?? member.peerAddress;
     // A member added by an etcd client uses its peer address as a placeholder client address until it joins.
     const fallback = member.clientAddress === member.peerAddress ? peerAddress : member.clientAddress;
@@ -175,14 +176,14 @@ export class Membership {
     const target = to === 0 ? this.#bestSuccessor() : to;
     if (target === raft.id) return raft.id;
     const moved = (): boolean => raft.leader !== raft.id && raft.leader !== 0;
-    const timeoutError = new KvError('TIMEOUT', `node ${target} did not take over in time`, {
+    const timeoutError = new KvError('TIMEOUT', `leadership transfer to node ${target} timed out`, {
       maybeApplied: true,
     });
     while (!moved()) {
       if (!raft.transferLeadership(target)) {
         throw new KvError(
           'MEMBER_NOT_FOUND',
-          `node ${target} is not a voter of this cluster that could lead`,
+          `cannot transfer leadership: node ${target} is not a voter of this cluster`,
         );
       }
       this.#replica.readyLoop.schedule();
@@ -206,7 +207,8 @@ export class Membership {
     const voters = progress.filter((peer) => configuration.voters.includes(peer.id) && peer.recentlyActive);
     const rank = this.rankSuccessor;
     const best = voters.toSorted((a, b) => rank(b.id) - rank(a.id) || b.match - a.match)[0];
-    if (best === undefined) throw new KvError('UNAVAILABLE', 'no other voter is there to take over');
+    if (best === undefined)
+      throw new KvError('UNAVAILABLE', 'cannot transfer leadership: no other voter is reachable');
     return best.id;
   }
 
@@ -235,7 +237,10 @@ export class Membership {
     await waiters.until(
       () => applier.appliedIndex >= index && applier.appliedConfiguration.votersOutgoing.length === 0,
       deadlineMs,
-      () => new KvError('TIMEOUT', 'the change was not committed in time', { maybeApplied: true }),
+      () =>
+        new KvError('TIMEOUT', 'timed out waiting for the membership change to commit', {
+          maybeApplied: true,
+        }),
     );
     if (!isChangeApplied(change, applier)) {
       throw new KvError('UNAVAILABLE', 'the leader changed and the membership change was lost');
@@ -245,20 +250,23 @@ export class Membership {
 
 function checkClientAddress(address: string): void {
   if (isAddress(address)) return;
-  throw new KvError('INVALID_ARGUMENT', `clientAddress is ${JSON.stringify(address)}, allowed: HOST:PORT`);
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `invalid clientAddress ${JSON.stringify(address)}: expected HOST:PORT`,
+  );
 }
 
 function checkPeerAddress(address: string): void {
   if (isPeerAddress(address)) return;
-  const allowed = 'allowed: HOST:PORT or nats://NAME, several separated by commas';
-  throw new KvError('INVALID_ARGUMENT', `peerAddress is ${JSON.stringify(address)}, ${allowed}`);
+  const allowed = 'expected HOST:PORT or nats://NAME, or a comma-separated list of them';
+  throw new KvError('INVALID_ARGUMENT', `invalid peerAddress ${JSON.stringify(address)}: ${allowed}`);
 }
 
 /** Builds the error for an advertised address that other nodes cannot connect to. */
 function wildcardAddressError(address: string, owner: string): KvError {
   return new KvError(
     'INVALID_ARGUMENT',
-    `others cannot connect to ${address}, the address of ${owner}: start that node with --peer-advertise HOST:PORT and --advertise HOST:PORT, which name its machine`,
+    `${owner} advertises the wildcard address ${address}, which others cannot connect to: start that node with --peer-advertise HOST:PORT and --advertise HOST:PORT set to a reachable host`,
   );
 }
 
@@ -285,20 +293,23 @@ function changeRefusal(result: Extract<ProposeResult, { ok: false }>): KvError {
   const message = result.message ?? '';
   switch (result.reason) {
     case 'notLeader':
-      return new KvError('NOT_LEADER', 'this node does not lead');
+      return new KvError('NOT_LEADER', 'this node is not the leader');
     case 'changeInProgress':
       return new KvError(
         'MEMBERSHIP_CHANGE_IN_PROGRESS',
-        message || 'another membership change is under way, or the leader is new; try again',
+        message || 'another membership change is in progress, or the leader was just elected; try again',
       );
     case 'learnerNotReady':
       return new KvError('LEARNER_NOT_READY', message || 'the learner has not caught up yet; try again');
     case 'addressInUse':
       return new KvError('MEMBER_EXISTS', message);
     case 'invalidChange':
-      return new KvError('MEMBER_NOT_FOUND', message || 'no such member');
+      return new KvError('MEMBER_NOT_FOUND', message || 'member not found');
     default:
-      return new KvError('OVERLOADED', message || 'the leader takes no changes now; try again');
+      return new KvError(
+        'OVERLOADED',
+        message || 'the leader is not accepting membership changes at the moment; try again',
+      );
   }
 }
 
@@ -389,7 +400,8 @@ export class MembershipCalls {
     // This node may not have heard of a new member yet.
     const { members } = id > local.lastId ? await forwarding.members(deadlineMs) : local;
     const known = members.find((member) => member.id === id);
-    if (known === undefined) throw new KvError('MEMBER_NOT_FOUND', `${id} is not a member`);
+    if (known === undefined)
+      throw new KvError('MEMBER_NOT_FOUND', `node ${id} is not a member of the cluster`);
     // A leader on an older release requires the peer address and ignores the client address.
     const addresses = { peerAddress: peerAddress ?? known.peerAddress, clientAddress };
     const response = await forwarding.memberUpdate(id, addresses, deadlineMs, identity);
@@ -397,7 +409,7 @@ export class MembershipCalls {
     if (clientAddress !== undefined && updated?.clientAddress !== clientAddress)
       throw new KvError(
         'UNSUPPORTED',
-        'the leader runs a release that cannot change the address for clients: upgrade it, or move leadership first',
+        'the leader runs a release that cannot update a client address: upgrade it, or transfer leadership first',
       );
     return response;
   }

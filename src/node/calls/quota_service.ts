@@ -116,7 +116,7 @@ export class QuotaCounter {
     this.#counting = true;
     this.#count(quota.prefix, quota.countingFrom)
       .catch((error: unknown) =>
-        this.#options.warn('what a quota holds could not be counted; trying again', { error }),
+        this.#options.warn('failed to count the usage of a quota; retrying', { error }),
       )
       .finally(() => {
         this.#counting = false;

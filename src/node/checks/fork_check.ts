@@ -31,7 +31,7 @@ const querySchema = z.object({ lineage: claimSchema });
 type Claim = z.infer<typeof claimSchema>;
 
 const replacement = (id: NodeId): string =>
-  `To replace the member, remove it on a node that runs ("kvorum member remove ${id}"), then start it with an empty data directory and --join HOST:PORT`;
+  `To replace the member, remove it through a running node ("kvorum member remove ${id}"), then start it with an empty data directory and --join HOST:PORT`;
 
 interface ForkCheckOptions {
   readonly record: LineageRecord;
@@ -90,7 +90,7 @@ export class ForkCheck {
       // Only a sole voter can add members, so it knows every id.
       if (!this.#isSoleVoter || to <= lastId) return;
       return stop(
-        `this node knows no other voter, but node ${from} (${remote}) expects the later member ${to} at this address: the directory was copied back from before the cluster grew`,
+        `stale data directory: this node is the only voter in its configuration, but node ${from} (${remote}) expects the newer member ${to} at this address; the directory was restored from a copy made before the cluster grew`,
         replacement(to),
       );
     }
@@ -99,7 +99,7 @@ export class ForkCheck {
       record.bootstrappedMs > 0 && Math.abs(clock.wallMs() - record.bootstrappedMs) < NEW_STORE_MS;
     if (!neverHadPeers || !isNew) return;
     stop(
-      `this store began empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
+      `this store was bootstrapped empty at ${new Date(record.bootstrappedMs).toISOString()}, but node ${from} of cluster ${clusterId} (${remote}) expects its node ${to} at this address: that member lost its data directory. Writes that this store accepted are not in that cluster`,
       `${replacement(to)}. To keep this store instead, stop the other cluster or choose another --peer-listen, and delete epochs.json`,
     );
   }
@@ -131,7 +131,9 @@ export class ForkCheck {
         else this.#judge(response.lineage);
         if (!this.#forked.has(peer)) this.#compared.set(peer, occasion);
       })
-      .catch((error) => logger.debug('a peer has not sent its lineage', { peer, error }));
+      .catch((error) =>
+        logger.debug('failed to fetch the log history of a peer for the divergence check', { peer, error }),
+      );
   }
 
   #judge({ id: peer, isVoter: peerVotes, history }: Claim): void {
@@ -143,7 +145,7 @@ export class ForkCheck {
     if (this.#isSoleVoter && peerVotes && (fork !== undefined || isAhead)) {
       this.#forked.add(peer);
       return stop(
-        `this node knows no other voter, but node ${peer} is a voter and has entries that are missing here: the directory was copied back from before the cluster grew`,
+        `stale data directory: this node is the only voter in its configuration, but node ${peer} is a voter and has entries that are missing here; the directory was restored from a copy made before the cluster grew`,
       );
     }
     if (fork === undefined) {
@@ -152,13 +154,16 @@ export class ForkCheck {
       return;
     }
     if (!this.#forked.has(peer))
-      logger.error(`node ${peer} has another history; its Raft messages are ignored`, { peer, index: fork });
+      logger.error(`the log of node ${peer} has diverged from this node's; ignoring its Raft messages`, {
+        peer,
+        index: fork,
+      });
     this.#forked.add(peer);
     this.#compared.delete(peer);
     const others = configuration.voters.filter((id) => this.#forked.has(id));
     if (others.length > configuration.voters.length / 2) {
       stop(
-        `a majority of the voters (${others.join(', ')}) has another history, at least from entry ${fork} on: they or this node were bootstrapped again, restored or rolled back. If this directory has the data that you need, make it a cluster of its own with "kvorum recover"`,
+        `this node's log has diverged from a majority of the voters (${others.join(', ')}), at entry ${fork} or earlier: they or this node were bootstrapped again, restored or rolled back. If this directory has the data that you need, start a new cluster from it with "kvorum recover"`,
       );
     }
   }

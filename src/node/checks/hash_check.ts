@@ -76,7 +76,9 @@ export class HashCheck {
     if (peers.length === 0) return;
     this.#dueMs = Number.POSITIVE_INFINITY;
     void this.#round(peers)
-      .catch((error) => logger.debug('a key range was not compared', { error }))
+      .catch((error) =>
+        logger.debug('corruption check failed to compare a key range with the peers', { error }),
+      )
       .finally(() => {
         this.#dueMs = clock.monotonicMs() + intervalMs;
       });
@@ -89,7 +91,7 @@ export class HashCheck {
     await waiters.until(
       () => applier.appliedIndex >= index,
       clock.monotonicMs() + TIMEOUT_MS / 2,
-      () => new KvError('TIMEOUT', `entry ${index} is not applied yet`),
+      () => new KvError('TIMEOUT', `timed out waiting for this node to apply entry ${index}`),
     );
     await this.#options.pendingInstall();
     if (stateMachine.revision < revision) return encodeJson({ rangeHash: REVISION_MISSING });
@@ -130,12 +132,15 @@ export class HashCheck {
     const { revision } = request.rangeHash;
     if (majority !== undefined && majority !== own) {
       stop(
-        `the keys at revision ${revision} differ from those of a majority of the voters (${holders(majority).join(', ')})`,
+        `data inconsistency: the keys at revision ${revision} differ from those of a majority of the voters (${holders(majority).join(', ')})`,
       );
       return false;
     }
     const differing = peers.filter((_, i) => hashes[i] !== undefined && hashes[i] !== own);
-    warnings.warn('nodes hold different data', { revision, nodes: differing.join() });
+    warnings.warn('data inconsistency: key hashes differ between nodes', {
+      revision,
+      nodes: differing.join(),
+    });
     // All voters have responded and none can be called right, so writes stop until an operator decides.
     if (majority === undefined && !hashes.includes(undefined) && !stateMachine.alarms.has('corrupt'))
       await raiseAlarm({ type: 'corrupt', member: raft.id, byNode: true });
@@ -147,7 +152,7 @@ export class HashCheck {
     try {
       return (await askPeer(rpc, peer, request, responseSchema, TIMEOUT_MS))?.rangeHash;
     } catch (error) {
-      logger.debug('a peer has not sent the hash of a key range', { peer, error });
+      logger.debug('failed to fetch the hash of a key range from a peer', { peer, error });
       return undefined;
     }
   }

@@ -8,9 +8,9 @@
  * it acknowledged since the peer started. The node neither accepts Raft messages nor campaigns until enough
  * peers accept.
  *
- * Normally a majority including this node is enough. A founding member's first start needs more, because new
+ * Normally a majority including this node is enough. An initial member's first start needs more, because new
  * peers have no history: the responders must intersect every majority that it could have belonged to. With
- * three founders, that is both peers. See docs/internals/decisions/0020_a_member_that_has_forgotten.md.
+ * three members, that is both peers. See docs/internals/decisions/0020_a_member_that_has_forgotten.md.
  *
  * Invariants:
  * - A response is compared with this node's state when it arrives, so a late one causes no false alarm.
@@ -52,7 +52,7 @@ const epochResponseSchema = z.object({
   epoch: z
     .object({
       accepted: z.boolean(),
-      /** False for a founding member on its first start, which has no history to compare with. */
+      /** False for an initial member on its first start, which has no history to compare with. */
       remembers: z.boolean(),
       /**
        * Number of peers that the requester needs for a majority, according to the responder's configuration.
@@ -82,7 +82,7 @@ interface StartCheckOptions {
    * lose its newest entries, and the leader resends them.
    */
   readonly keepsAcknowledged: boolean;
-  /** Whether a majority of the founders is enough to bootstrap (`membership.bootstrapWithMajority`). */
+  /** Whether a majority of the initial members can bootstrap (`membership.bootstrapWithMajority`). */
   readonly bootstrapsWithMajority: boolean;
   /** Whether the peer has shown another history (fork_check.ts). */
   readonly isForked: (peer: NodeId) => boolean;
@@ -149,7 +149,9 @@ export class StartCheck {
     rpc
       .call(peer, PEER_STATUS, encodeJson({ epoch: request }), ROUND_MS)
       .then((body) => this.#onResponse(peer, epoch, epochResponseSchema.parse(decodeJson(body)).epoch))
-      .catch((error) => logger.debug('a peer has not said whether it accepts this epoch', { peer, error }));
+      .catch((error) =>
+        logger.debug('startup check: no valid response from a peer to the epoch request', { peer, error }),
+      );
   }
 
   /**
@@ -170,11 +172,12 @@ export class StartCheck {
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { success, data } = epochRequestSchema.safeParse(decodeJson(body));
-    if (!success) throw new KvError('PROTOCOL', 'a node wants its epoch accepted and does not name it');
+    if (!success) throw new KvError('PROTOCOL', 'malformed epoch request from a peer');
     const { raft, record, isForked, onLogEnd } = this.#options;
     const { id, lastIndex, ...epoch } = data.epoch;
     // Another history can give the id of a member to another node, whose epochs say nothing about the member.
-    if (isForked(id)) throw new KvError('CLUSTER_MISMATCH', `node ${id} has another history`);
+    if (isForked(id))
+      throw new KvError('CLUSTER_MISMATCH', `the log of node ${id} has diverged from this node's`);
     if (lastIndex !== undefined) onLogEnd(id, lastIndex);
     const { configuration } = raft.status();
     this.observe();
@@ -208,8 +211,8 @@ export class StartCheck {
       .map(({ id, peerAddress }) => `${id} (${peerAddress})`)
       .join(', ');
     return record.founding
-      ? `a new cluster begins when its founders have found each other, and there is no answer yet from node ${missing}: start it, or found the cluster with the nodes that are there and let the others join later (--join). If none of the founders has ever run, membership.bootstrapWithMajority lets a majority of them begin`
-      : `this node takes part again when a majority is there, and there is no answer yet from node ${missing}`;
+      ? `cluster bootstrap is waiting for the initial members, with no response yet from node ${missing}: start it, or bootstrap with the available nodes and add the others later (--join). If no initial member has ever run, membership.bootstrapWithMajority lets a majority of them bootstrap`
+      : `this node needs a majority to rejoin the cluster, with no response yet from node ${missing}`;
   }
 
   /** Stops the check. Resolves when pending writes of the epoch record have finished. */
@@ -269,14 +272,14 @@ export class StartCheck {
     const { id, term, lastIndex } = raft.status();
     if (answer?.accepted === false) {
       return this.stopForGood(
-        `this is not the data directory that node ${id} last ran with, as node ${peer} remembers: it was emptied, or copied back from a backup`,
+        `node ${peer} reports that node ${id} last ran with a different data directory: this one was emptied, or restored from a backup`,
       );
     }
     const held = answer?.held ?? { term: 0, index: 0 };
     const isBehind = term < held.term || (term === held.term && lastIndex < held.index);
     if (isBehind && keepsAcknowledged) {
       return this.stopForGood(
-        `the log ends at entry ${lastIndex} in term ${term}, but node ${peer} knows that node ${id} was at entry ${held.index} in term ${held.term}: the directory was copied back from a backup, or the end of its log is damaged`,
+        `the log ends at entry ${lastIndex} in term ${term}, but node ${peer} reports that node ${id} had reached entry ${held.index} in term ${held.term}: the directory was restored from a backup, or the end of its log is damaged`,
       );
     }
     this.#accepted.set(peer, answer ?? { accepted: true, remembers: true, others: this.#othersNeeded() });
@@ -310,14 +313,14 @@ export class StartCheck {
   stopForGood(problem: string, remedy?: string): void {
     const { record, raft, path, logger, onFailure } = this.#options;
     if (this.#closed || record.lost !== '') return;
-    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it on a node that runs ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster. If no majority is left, run "kvorum recover" on a member that has its data`;
+    const replace = `This member must not serve or vote, or acknowledged writes could be lost. Remove it through a running node ("kvorum member remove ${raft.id}"), then start it with an empty data directory and --join HOST:PORT instead of --id and --cluster. If no majority is left, run "kvorum recover" on a member that has its data`;
     const message = `${path}: ${problem}. ${remedy ?? replace}`;
     this.#epoch = undefined;
     this.#passed = false;
     this.#timer?.cancel();
     record
       .markUnusable(message)
-      .catch((error) => logger.warn('could not note that this directory must not be used', { error }))
+      .catch((error) => logger.warn('failed to mark the data directory as unusable', { error }))
       .finally(() => {
         if (!this.#closed) onFailure(new KvError('MEMBER_STATE_LOST', message));
       });

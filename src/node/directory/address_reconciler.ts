@@ -80,10 +80,10 @@ export class AddressReconciler {
     } catch (error) {
       if (this.#stopped) return;
       if (!(error instanceof KvError && error.retryable)) {
-        logger.warn('the addresses on record for this node could not be compared with its own', { error });
+        logger.warn("failed to compare this node's addresses with those in the member list", { error });
         return;
       }
-      logger.debug('the addresses on record for this node are not settled yet', { error });
+      logger.debug("cannot check this node's addresses in the member list yet; retrying", { error });
       ports.timers.after(RETRY_MS, () => (this.#stopped ? undefined : this.#reconcile()));
     }
   }
@@ -101,7 +101,7 @@ export class AddressReconciler {
     const now = isSingleNode ? addresses : advertisedAddresses(addresses, recorded);
     if (isSingleNode ? isEqual(recorded, now) : await this.#isSame(recorded, now)) {
       if (!hasLeader) this.#warnNoLeader(recorded);
-      else this.#options.logger.debug('this node is where the cluster has it on record', { ...now });
+      else this.#options.logger.debug("this node's addresses match the member list", { ...now });
       return;
     }
     const voters = response?.members.filter(({ role }) => role === 'voter') ?? [];
@@ -111,7 +111,7 @@ export class AddressReconciler {
       return this.#warnDifferent(recorded, now, hasLeader);
     await service.memberUpdate(this.#id, now, { identity: INTERNAL_IDENTITY, timeoutMs: UPDATE_TIMEOUT_MS });
     const { peerAddress, clientAddress } = recorded;
-    this.#options.logger.info('this node has new addresses, and has put them on record', {
+    this.#options.logger.info("updated this node's addresses in the member list", {
       ...now,
       before: { peerAddress, clientAddress },
     });
@@ -159,10 +159,10 @@ export class AddressReconciler {
 
   #warnDifferent(recorded: MemberAddRequest, now: MemberAddRequest, hasLeader: boolean): void {
     const command = `kvorum member update ${this.#id} --peer-advertise ${withHostPlaceholder(now.peerAddress)} --advertise ${withHostPlaceholder(now.clientAddress)}`;
-    const where = `the cluster has this node on record at ${recorded.peerAddress} (for clients: ${recorded.clientAddress}), and it is at ${now.peerAddress} (${now.clientAddress})`;
+    const where = `address mismatch: the member list has this node at ${recorded.peerAddress} (for clients: ${recorded.clientAddress}), but it is at ${now.peerAddress} (${now.clientAddress})`;
     const remedy = hasLeader
       ? `run \`${command}\``
-      : `no leader has reached it: run \`${command}\` with --endpoints of another member, or start it at the old address again`;
+      : `no leader has contacted it: run \`${command}\` with --endpoints of another member, or restart it at the old address`;
     const { peerAddress, clientAddress } = recorded;
     this.#options.logger.warn(`${where}; ${remedy}`, {
       recorded: { peerAddress, clientAddress },
@@ -173,7 +173,7 @@ export class AddressReconciler {
 
   #warnNoLeader({ peerAddress }: MemberAddRequest): void {
     this.#options.logger.warn(
-      `no leader has reached this node since its start; the other members connect to it at ${peerAddress}`,
+      `no leader has contacted this node since it started; check that the other members can reach it at ${peerAddress}`,
       { peerAddress },
     );
   }

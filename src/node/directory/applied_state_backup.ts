@@ -120,7 +120,7 @@ function decode(bytes: Uint8Array): AppliedState | undefined {
   if (version !== VERSION)
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `${FILE_NAME} has version ${version}, this program reads ${VERSION}`,
+      `${FILE_NAME} has unsupported format version ${version}, expected ${VERSION}`,
     );
   const index = Number(view.getBigUint64(16, true));
   const term = Number(view.getBigUint64(24, true));

@@ -23,7 +23,7 @@ export function singleNodeIdentity(
 
 /**
  * Creates the identity of an initial member. Several members derive the same cluster ID from their list. A
- * sole founder draws one, so that after losing its disk it cannot pass for the member that it was.
+ * sole initial member draws one, so that after losing its disk it cannot pass for the member that it was.
  */
 export function initialMemberIdentity(
   random: Random,
@@ -55,7 +55,7 @@ export function restoredIdentity(
 ): Identity {
   const sorted = members.toSorted((a, b) => a.id - b.id);
   if (!sorted.some(({ id }) => id === nodeId))
-    throw new KvError('INVALID_ARGUMENT', `node ${nodeId} is none of the members`);
+    throw new KvError('INVALID_ARGUMENT', `node ${nodeId} is not in the list of initial members`);
   return {
     clusterId: clusterIdFrom(seed),
     nodeId,

@@ -29,7 +29,7 @@ const checksummedSchema = z.looseObject({ checksum: checksumSchema });
  */
 export function verifyChecksummed<T>(parsed: unknown, schema: z.ZodType<T>): T {
   const { checksum, ...document } = checksummedSchema.parse(parsed);
-  if (checksum !== checksumOf(document)) throw new Error('the checksum is wrong');
+  if (checksum !== checksumOf(document)) throw new Error('checksum mismatch');
   return schema.parse(document);
 }
 

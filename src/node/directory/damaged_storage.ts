@@ -77,7 +77,7 @@ export async function setTreeAside({ disk, path }: TreeRecoveryContext): Promise
 
 /** Returns a copy of the tree's open error that also says where the tree was moved. */
 export function withTreeSetAside(error: KvError, newPath: string): KvError {
-  return new KvError(error.code, `${error.message}; the tree was set aside as ${newPath}`, {
+  return new KvError(error.code, `${error.message}; the LSM tree was moved to ${newPath}`, {
     cause: error,
     details: { ...error.details, setAside: newPath },
   });
@@ -177,7 +177,7 @@ export async function hasPeers(
 
 export function memberAdvice({ nodeId }: Identity): string {
   return (
-    'the node no longer has all that it promised to its cluster, so it does not start. Put the file back as it was, or remove the node ' +
+    'the node has lost data that it acknowledged to its cluster and cannot start. Restore the original file, or remove the node ' +
     `(kvorum member remove ${nodeId}) and let it join again with an empty directory. If no other member is left, use kvorum recover`
   );
 }
@@ -186,7 +186,7 @@ export function memberAdvice({ nodeId }: Identity): string {
 export async function logRecoveryAdvice(disk: Disk, path: string, identity: Identity): Promise<string> {
   if (await hasPeers(disk, path, identity)) return memberAdvice(identity);
   return (
-    'nobody else has what is missing. Put the file back as it was, or restore a snapshot into a new directory (kvorum restore), or go on with what can still be read ' +
+    'no other node has the missing data. Restore the original file, restore a snapshot into a new directory (kvorum restore), or salvage the readable data ' +
     `(kvorum check --salvage ${path})`
   );
 }

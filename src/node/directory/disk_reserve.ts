@@ -138,7 +138,7 @@ export class DiskReserve {
   /** Starts a round unless one is running. Called about once a second, and every tick while reclaiming. */
   run(): void {
     this.#currentRound ??= this.#round()
-      .catch((error: unknown) => this.#options.warn('the reserve for a full disk could not be kept', error))
+      .catch((error: unknown) => this.#options.warn('failed to maintain the disk space reserve', error))
       .finally(() => {
         this.#currentRound = undefined;
       });
@@ -306,7 +306,7 @@ export function assertCannotGrowStore(command: Command): void {
   if (cannotGrowStore(command)) return;
   throw new KvError(
     'NO_SPACE',
-    'the disk is full: until there is room, only deletes and compaction are taken; reads go on',
+    'the disk is full: only reads, deletes and compaction are accepted until space is freed',
   );
 }
 

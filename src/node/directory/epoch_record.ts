@@ -67,7 +67,7 @@ export async function writeFirstRecord(disk: Disk, path: string, identity: Initi
   } satisfies Document);
 }
 
-/** Returns the default record for a directory that predates this file: every founding voter is at epoch 1. */
+/** Returns the default record for a directory that predates this file: every initial voter is at epoch 1. */
 function legacyRecord({ nodeId, configuration }: InitialIdentity): Document {
   const first = { number: 1, mark: '' };
   const others = configuration.voters.filter((id) => id !== nodeId);
@@ -125,7 +125,7 @@ export class EpochRecord {
   }
 
   /**
-   * True until a founding member's first epoch is confirmed. Until then it has never voted from this
+   * True until an initial member's first epoch is confirmed. Until then it has never voted from this
    * directory.
    */
   get founding(): boolean {
@@ -149,7 +149,7 @@ export class EpochRecord {
     this.#document = { ...this.#document, own: next, confirmed: false };
     if (await this.#save()) this.#own = next;
     else if (founding)
-      throw new DiskError('NO_SPACE', this.#path, `${this.#path}: no room to found a cluster`);
+      throw new DiskError('NO_SPACE', this.#path, `${this.#path}: no disk space to bootstrap the cluster`);
     else this.#document = { ...this.#document, own: this.#own };
   }
 

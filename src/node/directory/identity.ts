@@ -3,7 +3,7 @@
  *
  *     node.json := { formatVersion, clusterId, nodeId, tree, configuration, promote, checksum }
  *
- * - `configuration` is the membership before the first log entry. It lists the founding members, or is empty
+ * - `configuration` is the membership before the first log entry. It lists the initial members, or is empty
  *   for a joining node, which learns the members from the log.
  * - `promote` makes the node request promotion to voter once it has caught up.
  * - `checksum` (checksummed_json.ts) is missing in files from early releases.
@@ -52,8 +52,8 @@ function rejectRemovedTree(file: string, path: string, document: unknown): void 
   if (data === undefined || !REMOVED_TREE_BACKENDS.includes(data.tree)) return;
   throw new KvError(
     'TREE_UNAVAILABLE',
-    `${path} was made with the tree "${data.tree}", which this version does not have any more; its data was not touched. In a cluster, remove this node and let it ` +
-      'join again with an empty directory. A store of one node: copy its keys to a new directory with the version that made it',
+    `${path} was created with the storage backend "${data.tree}", which this release no longer supports; its data was not touched. In a cluster, remove this node and let it ` +
+      'join again with an empty directory. For a single node, copy its keys to a new directory with the release that created it',
     { details: { file, tree: data.tree } },
   );
 }
@@ -79,7 +79,7 @@ export async function readIdentity(disk: Disk, path: string): Promise<Identity |
     rejectNewerFormat(file, parsed, FORMAT_VERSION);
     rejectRemovedTree(file, path, parsed);
     const { checksum, ...document } = schema.parse(parsed);
-    if (checksum !== undefined && checksum !== checksumOf(document)) throw new Error('the checksum is wrong');
+    if (checksum !== undefined && checksum !== checksumOf(document)) throw new Error('checksum mismatch');
     const { clusterId, nodeId, tree, configuration, promote } = document;
     const bytes = new TextEncoder().encode(JSON.stringify(configuration));
     return { clusterId, nodeId, tree, promote, configuration: decodeConfiguration(bytes) };

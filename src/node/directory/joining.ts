@@ -37,12 +37,13 @@ export function startAutoPromotion(node: KvorumNode, ports: Ports, logger: Logge
     node.service.memberPromote(nodeId, { identity: INTERNAL_IDENTITY }).then(
       () => {
         inFlight = false;
-        logger.info('caught up: now a voter');
+        logger.info('this learner has caught up and was promoted to voter');
       },
       (error) => {
         inFlight = false;
-        if (error instanceof KvError && error.retryable) logger.debug('not a voter yet', { error });
-        else logger.warn('asking to become a voter failed; trying again', { error });
+        if (error instanceof KvError && error.retryable)
+          logger.debug('this learner cannot be promoted to voter yet; retrying', { error });
+        else logger.warn('failed to promote this learner to voter; retrying', { error });
       },
     );
   });

@@ -66,7 +66,7 @@ export async function withReleaseHint(error: unknown, disk: Disk, path: string):
   if (!(error instanceof KvError && error.code === 'UNSUPPORTED_VERSION')) return error;
   const { release } = (await readReleaseFile(disk, path)) ?? {};
   if (release === undefined || !isLater(release, VERSION)) return error;
-  return new KvError(error.code, `${error.message}. Kvorum ${release} opens it`, {
+  return new KvError(error.code, `${error.message}. Open it with Kvorum ${release}`, {
     cause: error,
     details: { ...error.details, release },
   });

@@ -203,7 +203,7 @@ export class LineageRecord {
       })
       .catch((error) => {
         if (!(error instanceof DiskError && error.code === 'NO_SPACE')) return this.onFailure(error);
-        logger?.warn(`no space to write ${LINEAGE_FILE}; the next term retries`);
+        logger?.warn(`no disk space to write ${LINEAGE_FILE}; retrying in the next Raft term`);
       });
   }
 }

@@ -136,7 +136,7 @@ async function openLocked(
   if (identity.tree !== config.storage.tree) {
     throw new KvError(
       'CONFIG_INVALID',
-      `storage.tree is "${config.storage.tree}", but ${path} was made with "${identity.tree}", and a directory keeps its tree: set storage.tree (--tree) to "${identity.tree}", or use an empty directory`,
+      `storage.tree is "${config.storage.tree}", but ${path} was created with "${identity.tree}", and the backend of a data directory cannot be changed: set storage.tree (--tree) to "${identity.tree}", or use an empty directory`,
     );
   }
   await checkTreeVersion(disk, path, identity);
@@ -197,7 +197,7 @@ async function openLocked(
 async function refuseInterruptedRecovery(disk: Disk, path: string): Promise<void> {
   const file = `${path}/${RECOVERY_DIRECTORY}/node.json`;
   if (!(await disk.exists(file))) return;
-  const problem = `a recovery was cut off: end it with "kvorum recover ${path}"`;
+  const problem = `a recovery was interrupted: finish it with "kvorum recover ${path}"`;
   throw new KvError('CORRUPT', `${path}: ${problem}`, { details: { file, problem, reason: 'interrupted' } });
 }
 
@@ -256,7 +256,7 @@ async function openLog(
 export async function detectMissingLog(disk: Disk, path: string): Promise<string | undefined> {
   const [log, tree] = await Promise.all([namesIn(disk, `${path}/log`), namesIn(disk, `${path}/tree`)]);
   if (tree.length === 0 || log.some((name) => parseSegmentName(name) !== undefined)) return undefined;
-  return 'the log is gone, and with it what was written last, but the tree is there';
+  return 'the log is missing although the LSM tree exists: the most recent writes are lost';
 }
 
 async function namesIn(disk: Disk, directory: string): Promise<string[]> {
@@ -305,7 +305,7 @@ async function startupState(
     return { known: { index, term: durable?.term ?? 0, state }, lost: undefined };
   }
   const file = `${path}/log`;
-  const problem = `the log begins at entry ${log.firstIndex()}, but the tree holds entries only up to ${index}`;
+  const problem = `entries are missing: the log begins at entry ${log.firstIndex()}, but the LSM tree holds entries only up to ${index}`;
   const gap = new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
   const known = identity.tree === 'tables' ? await findRecoveryState(context) : undefined;
   if (known === undefined) throw damage ?? gap;

@@ -22,7 +22,7 @@ import { decodeNodeState } from '../node_state.ts';
 import { lockDirectory, nodeNotFoundError } from './locked_directory.ts';
 import { LOSS_FILE, readLoss } from './survivor.ts';
 
-const SET_ASIDE_NOTE = 'it was set aside: nothing uses it any more';
+const SET_ASIDE_NOTE = 'left over from a repair or recovery, and no longer used';
 const OLD_LOG_PATTERN = /^log\.before-recovery-\d+$/;
 
 export interface Damage {
@@ -59,7 +59,7 @@ export async function checkDirectory(
   const lock = await lockDirectory(disk, path);
   try {
     const identity = await readIdentity(disk, path);
-    if (identity === undefined) throw new KvError('NOT_FOUND', `${path} holds no node`);
+    if (identity === undefined) throw new KvError('NOT_FOUND', `${path} is not a Kvorum data directory`);
     const { nodeId, clusterId, tree } = identity;
     const snapshots = await filesIn(disk, `${path}/snapshots`);
     const segments = await filesIn(disk, `${path}/log`);
@@ -75,8 +75,7 @@ export async function checkDirectory(
     }
     await checkEpochs(disk, path, identity, damages, notes);
     if (tree === 'rocksdb') {
-      const problem =
-        'not looked into: RocksDB and its rows carry checksums that are checked when they are read';
+      const problem = 'not checked: RocksDB data is verified by checksum when it is read';
       notes.push({ file: `${path}/tree`, offset: undefined, problem });
     }
     let done = segments.length;
@@ -129,7 +128,7 @@ async function checkEpochs(
 async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Damage[]): Promise<number> {
   const lost =
     (await detectMissingLog(disk, path)) ??
-    ((await disk.exists(`${path}/log`)) ? undefined : 'the log is gone');
+    ((await disk.exists(`${path}/log`)) ? undefined : 'the log is missing');
   if (lost !== undefined) {
     damages.push({ file: `${path}/log`, offset: undefined, problem: lost });
     return 0;
@@ -144,7 +143,7 @@ async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Dama
       notes.push({
         file,
         offset,
-        problem: `${problem}: an unfinished write, which the next start cuts off`,
+        problem: `${problem}: a torn write, which the next start truncates`,
       });
   }
   return start;
@@ -164,7 +163,7 @@ async function checkTables(
   const manifest = `${path}/${MANIFEST_NAME}`;
   const appliedIndex = report.applied?.index ?? 0;
   if (appliedIndex < logStart && !report.damages.some(({ file }) => file === manifest)) {
-    const problem = `the tree is gone, or not this node's: it holds entries up to ${appliedIndex} only, and the log begins after entry ${logStart}`;
+    const problem = `the LSM tree is missing or belongs to another node: it holds entries up to ${appliedIndex} only, and the log begins after entry ${logStart}`;
     damages.push({ file: path, offset: undefined, problem });
   }
   if (report.applied === undefined) return;

@@ -8,7 +8,7 @@ export const STORE_ENTRY =
   /^(log|loss|tree|snapshots|recovery|log\.durable|(node|epochs|lineage|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
 
 export const nodeNotFoundError = (path: string): KvError =>
-  new KvError('NOT_FOUND', `${path} holds no node: there is no node.json in it`);
+  new KvError('NOT_FOUND', `${path} is not a Kvorum data directory: node.json is missing`);
 
 /**
  * Runs `use` while the directory is locked, and converts its disk errors. What root creates goes to the
@@ -32,7 +32,7 @@ export async function lockDirectory(disk: Disk, path: string): Promise<{ release
     return await disk.lock(path, true);
   } catch (error) {
     if (error instanceof DiskError && error.code === 'LOCKED') {
-      throw new KvError('LOCKED', `${error.message}: stop it first`, {
+      throw new KvError('LOCKED', `${error.message}: stop that process first`, {
         cause: error,
       });
     }

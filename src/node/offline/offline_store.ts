@@ -132,7 +132,7 @@ export class OfflineStore {
   async apply(entry: Entry, lastRevision = Number.POSITIVE_INFINITY): Promise<void> {
     const { index, term, kind, data } = entry;
     if (index !== this.#index + 1)
-      throw new KvError('CORRUPT', `entry ${index} follows entry ${this.#index}: those between are missing`);
+      throw new KvError('CORRUPT', `log entries are missing: entry ${index} follows entry ${this.#index}`);
     if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
     if (kind === ENTRY_COMMAND) {
       const loading = this.#load(entry);
@@ -221,7 +221,7 @@ export class OfflineStore {
     const full = new Promise<never>((_resolve, reject) => {
       timer = ports.timers.every(SPACE_CHECK_MS, () => {
         if (this.#engine.noSpace)
-          reject(new KvError('NO_SPACE', `${path}: the disk has no room for the new directory`));
+          reject(new KvError('NO_SPACE', `${path}: not enough disk space for the new data directory`));
       });
     });
     // On a full disk, `work` rejects only when the engine closes. Avoid an unhandled rejection.

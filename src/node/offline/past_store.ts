@@ -98,12 +98,12 @@ async function replayUntil(
   if (store.revision > revision)
     throw new KvError(
       'COMPACTED',
-      `revision ${revision} lies before the oldest that is here, ${store.revision}`,
+      `revision ${revision} is older than the oldest available revision, ${store.revision}`,
     );
   if (store.timeMs > timeMs)
     throw new KvError(
       'COMPACTED',
-      `${new Date(timeMs).toISOString()} lies before the oldest moment that is here, ${new Date(store.timeMs).toISOString()}`,
+      `${new Date(timeMs).toISOString()} is before the earliest available time, ${new Date(store.timeMs).toISOString()}`,
     );
   const report = (count: number): void =>
     onProgress({ entries: count, revision: store.revision, timeMs: store.timeMs });
@@ -121,7 +121,7 @@ async function replayUntil(
   if (revision !== Number.POSITIVE_INFINITY && store.revision < revision)
     throw new KvError(
       'FUTURE_REVISION',
-      `revision ${revision} lies after the newest that is here, ${store.revision}`,
+      `revision ${revision} is newer than the latest available revision, ${store.revision}`,
     );
 }
 

@@ -14,7 +14,7 @@ const MAX_REVISION = 2 ** 52;
 
 /**
  * Returns the bump that takes `revision` beyond `knownRevision`, by at least half of `bumpRevision`. It is a
- * multiple of `bumpRevision`, so that founders agree on it although the archive grows between their restores.
+ * multiple of `bumpRevision`, so that members agree on it although the archive grows between their restores.
  */
 export function bumpBeyond(knownRevision: number, revision: number, bumpRevision: number): number {
   const behind = Math.max(0, knownRevision - revision);
@@ -28,7 +28,7 @@ export function bumpBeyond(knownRevision: number, revision: number, bumpRevision
 export function withRaisedRevision(kv: KvState, bumpRevision: number): KvState {
   const revision = kv.revision + bumpRevision;
   if (!Number.isSafeInteger(bumpRevision) || bumpRevision < 0 || revision > MAX_REVISION) {
-    const message = `the revision is raised by ${bumpRevision}, allowed: 0 to ${MAX_REVISION - kv.revision}`;
+    const message = `invalid revision bump ${bumpRevision}, allowed: 0 to ${MAX_REVISION - kv.revision}`;
     throw new KvError('INVALID_ARGUMENT', message);
   }
   const { alarms: _alarms, times: _times, auth, quotas, ...rest } = kv;

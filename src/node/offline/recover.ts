@@ -93,7 +93,7 @@ async function refuseSingleNode(disk: Disk, survivor: Survivor): Promise<void> {
   if (damages.length > 0 && (await hasPeers(disk, path, identity))) return;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `${path} belongs to a cluster of one node, which needs no other: start it (kvorum serve --data ${path}), or see what is damaged (kvorum check ${path})`,
+    `${path} belongs to a single-node cluster, which has no quorum to recover: start it (kvorum serve --data ${path}), or check it for damage (kvorum check ${path})`,
   );
 }
 
@@ -144,7 +144,8 @@ export async function buildRecoveredFiles(
 /** Moves the old files aside and the recovered files into place. Each step is synced before the next. */
 export async function swapInRecoveredFiles(disk: Disk, path: string): Promise<RecoverResult> {
   const recovered = await readIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`);
-  if (recovered === undefined) throw new KvError('INTERNAL', 'the recovered node has no identity');
+  if (recovered === undefined)
+    throw new KvError('INTERNAL', 'node.json is missing from the recovered data directory');
   const move = async (from: string, to: string): Promise<void> => {
     if (!(await disk.exists(`${path}/${from}`))) return;
     await disk.rename(`${path}/${from}`, `${path}/${to}`);

@@ -62,7 +62,7 @@ interface RestoreResult {
 export async function restoreDirectory(options: RestoreOptions): Promise<RestoreResult> {
   const { disk, file } = options;
   return buildDirectoryAtomically(options, async (tempPath) => {
-    if (!(await disk.exists(file))) throw new KvError('NOT_FOUND', `there is no file ${file}`);
+    if (!(await disk.exists(file))) throw new KvError('NOT_FOUND', `snapshot file not found: ${file}`);
     const reader = await openPortable(disk, file);
     try {
       return await buildDataDirectory(options, tempPath, reader);
@@ -100,8 +100,8 @@ async function buildDataDirectory(
 }
 
 /**
- * Returns the seed of the new cluster id. It is deterministic, so that founding members agree without
- * communicating, and founders that restored different states do not. A single node draws its seed.
+ * Returns the seed of the new cluster id. It is deterministic, so that initial members agree without
+ * communicating, and those that restored different states do not. A single node draws its seed.
  */
 function clusterIdSeed(
   { members, ports, bumpRevision }: NewDirectoryOptions,
@@ -118,7 +118,7 @@ export interface PointInTimeRestoreResult {
   /** The revision of the restored store. Equals its compaction revision. */
   readonly revision: number;
   /**
-   * The old store's revision at the restore point. All founding members of one cluster must restore to it.
+   * The old store's revision at the restore point. All initial members of one cluster must restore to it.
    */
   readonly pastRevision: number;
   /** The timestamp of the last restored entry, by the old store's clock. */

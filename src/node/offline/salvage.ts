@@ -77,7 +77,7 @@ export async function salvage(options: SalvageOptions): Promise<TreeOutcome> {
     if ((await findLogDamage(disk, path)).length > 0) return salvageDamagedLog(options, identity);
     const tree = await salvageTree(options, identity);
     if (tree.state === 'sound')
-      throw new KvError('INVALID_ARGUMENT', `the log of ${path} is sound: there is nothing to salvage`);
+      throw new KvError('INVALID_ARGUMENT', `the log of ${path} is intact: there is nothing to salvage`);
     return tree;
   });
 }
@@ -121,7 +121,10 @@ async function salvageableIdentity(disk: Disk, path: string): Promise<Identity> 
   if (identity === undefined) throw nodeNotFoundError(path);
   if (await hasPeers(disk, path, identity)) throw memberError(path, identity);
   if (identity.tree !== 'tables')
-    throw new KvError('UNSUPPORTED', `a log beside a tree of the kind "${identity.tree}" cannot be salvaged`);
+    throw new KvError(
+      'UNSUPPORTED',
+      `salvage does not support the storage backend "${identity.tree}", only "tables"`,
+    );
   return identity;
 }
 
@@ -209,7 +212,7 @@ async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
 async function append(log: SegmentedLog, entries: readonly Entry[]): Promise<void> {
   const bytes = entries.reduce((sum, { data }) => sum + data.byteLength, 0);
   while (!log.hasSpace(bytes, entries.length)) {
-    if (log.diskFull) throw new KvError('NO_SPACE', 'the disk has no room for a second copy of the log');
+    if (log.diskFull) throw new KvError('NO_SPACE', 'not enough disk space for a second copy of the log');
     await log.waitForSpace();
   }
   await log.append(undefined, entries, true);

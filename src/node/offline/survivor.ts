@@ -85,7 +85,7 @@ export async function inspectSurvivor(disk: Disk, path: string): Promise<Survivo
   if (identity.tree !== 'tables') {
     throw new KvError(
       'UNSUPPORTED',
-      `${path} has a tree of the kind "${identity.tree}", which cannot be recovered in place: start the node, save its data (kvorum snapshot save), and restore that (kvorum restore)`,
+      `${path} uses the storage backend "${identity.tree}", which cannot be recovered in place: start the node, save a snapshot (kvorum snapshot save), and restore it (kvorum restore)`,
     );
   }
   const applied = (await readManifest(disk, `${path}/tree`))?.applied;
@@ -101,7 +101,7 @@ export async function inspectSurvivor(disk: Disk, path: string): Promise<Survivo
   if (log.startIndex > flushed.index) {
     throw new KvError(
       'CORRUPT',
-      `${path}/tree holds entries up to ${flushed.index} only, and the log begins after entry ${log.startIndex}: the tree is lost, or this node was waiting for it from another one. Take another survivor, or restore a backup`,
+      `${path}/tree holds entries up to ${flushed.index} only, and the log begins after entry ${log.startIndex}: the LSM tree is lost, or this node was waiting for a snapshot from a peer. Recover from another member, or restore a backup`,
     );
   }
   // Without damage, what follows a gap is a torn tail, which was never acknowledged.

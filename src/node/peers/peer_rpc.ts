@@ -90,13 +90,14 @@ export class PeerRpc {
    */
   call(peer: NodeId, operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (!this.#breaker.allowsCall(peer))
-      return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} does not answer at the moment`));
+      return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is not responding; try again later`));
     const id = ++this.#lastId;
     const sent = this.#transport.send(
       peer,
       encodeRequest({ id, operation, timeoutMs: Math.ceil(timeoutMs), body }),
     );
-    if (!sent) return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} can't be reached from here`));
+    if (!sent)
+      return Promise.reject(new KvError('UNAVAILABLE', `node ${peer} is unreachable from this node`));
     return new Promise((resolve, reject) => {
       this.#pending.set(id, { peer, operation, deadlineMs: this.#nowMs() + timeoutMs, resolve, reject });
     });
@@ -162,7 +163,7 @@ export class PeerRpc {
     for (const [id, pending] of this.#pending) {
       if (pending.deadlineMs > nowMs) continue;
       this.#breaker.recordTimeout(pending.peer);
-      this.#fail(id, pending, 'TIMEOUT', `node ${pending.peer} did not answer in time`);
+      this.#fail(id, pending, 'TIMEOUT', `the request to node ${pending.peer} timed out`);
     }
   }
 

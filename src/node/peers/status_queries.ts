@@ -48,6 +48,6 @@ export async function dispatchStatusQuery(
   const { success, data } = querySchema.safeParse(decodeJson(body));
   const name = success ? Object.keys(responders).find((known) => Object.hasOwn(data, known)) : undefined;
   if (name === undefined)
-    throw new KvError('PROTOCOL', 'a node asks something that this release does not know');
+    throw new KvError('PROTOCOL', 'unknown status query from a peer, which may run a newer release');
   return responders[name]!(body);
 }

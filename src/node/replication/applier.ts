@@ -308,7 +308,8 @@ export class Applier {
   }
 
   #checkIsNext({ index }: Entry): void {
-    if (index !== this.#index + 1) throw new Error(`entry ${index} follows applied index ${this.#index}`);
+    if (index !== this.#index + 1)
+      throw new Error(`cannot apply entry ${index} after applied index ${this.#index}: out of sequence`);
   }
 
   #advanceTo({ index, term, data }: Entry): void {

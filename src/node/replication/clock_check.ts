@@ -99,7 +99,7 @@ export class ClockCheck {
     throw new KvError(
       'INVALID_ARGUMENT',
       `cannot map the time to a revision: ${problem}. It is ${revisionAt(atTimeMs)} if the store clock was ` +
-        `right then${shifted}; check the data there, and name a revision instead of the time`,
+        `correct at that time${shifted}; check the data at that revision, and specify a revision instead of the time`,
       { details: { atTimeMs, clockOffsetMs: offsetMs } },
     );
   }
@@ -112,7 +112,9 @@ export class ClockCheck {
     if (Math.abs(offsetMs) > MAX_CLOCK_OFFSET_MS) {
       if (!this.#state.isOff || this.#offAtMs === undefined) {
         const problem = offsetText(offsetMs, "this node's wall clock");
-        logger.warn(`${problem}: reads and restores at a time are rejected; check the clocks`, { offsetMs });
+        logger.warn(`${problem}: point-in-time reads and restores are rejected; check the clocks`, {
+          offsetMs,
+        });
         this.#state = { isOff: true, reliableFromMs };
       }
       this.#offAtMs = nowMs;

@@ -131,7 +131,10 @@ export class Proposals {
     if (this.pendingBytes + command.length > this.#options.maxPendingBytes && this.pendingBytes > 0) {
       this.failed++;
       return Promise.reject(
-        new KvError('OVERLOADED', `${this.pendingBytes} bytes of writes are waiting already; try again`),
+        new KvError(
+          'OVERLOADED',
+          `too many pending writes (${this.pendingBytes} bytes, node.maxPendingBytes is ${this.#options.maxPendingBytes}); try again`,
+        ),
       );
     }
     this.#queuedBytes += command.length;
@@ -220,7 +223,7 @@ export class Proposals {
     if (!health.hasSpace(entry.length)) {
       this.#rejectAll(
         waiters,
-        new KvError('NO_SPACE', 'the disk is full: no writes until there is room; reads go on'),
+        new KvError('NO_SPACE', 'the disk is full: writes are rejected until space is freed; reads continue'),
       );
       return to;
     }
@@ -335,7 +338,11 @@ export class Proposals {
       this.#removeBatch(at, batch);
       this.#rejectAll(
         batch.waiters,
-        new KvError('UNAVAILABLE', 'the outcome of the write is not known', { maybeApplied: true }),
+        new KvError(
+          'UNAVAILABLE',
+          'the outcome of the write is unknown: it may or may not have been committed',
+          { maybeApplied: true },
+        ),
       );
     }
   }
@@ -350,7 +357,9 @@ export class Proposals {
         this.#queuedBytes -= waiter.command.length;
         this.failed++;
         this.#reportTimings(waiter, nowMs, 0, undefined, 0);
-        waiter.reject(new KvError('TIMEOUT', 'the write waited too long and was not proposed'));
+        waiter.reject(
+          new KvError('TIMEOUT', 'the write timed out before it was proposed; it did not take effect'),
+        );
       } else remaining?.push(waiter);
     }
     if (remaining !== undefined) this.#queue = remaining;
@@ -396,7 +405,12 @@ export class Proposals {
     const batch = this.#inFlight.get(index);
     if (batch === undefined) return;
     this.#removeBatch(index, batch);
-    this.#rejectAll(batch.waiters, new KvError('UNAVAILABLE', 'the leader changed', { maybeApplied: true }));
+    this.#rejectAll(
+      batch.waiters,
+      new KvError('UNAVAILABLE', 'the leader changed; the write may or may not have been committed', {
+        maybeApplied: true,
+      }),
+    );
   }
 
   #rejectAll(waiters: readonly Waiter[], error: KvError): void {
@@ -418,9 +432,9 @@ function proposeError(result: Extract<ProposeResult, { ok: false }>): KvError {
     case 'overloaded':
       return new KvError('OVERLOADED', 'too many uncommitted writes; try again');
     case 'transferring':
-      return new KvError('NO_LEADER', 'leadership is being handed over; try again');
+      return new KvError('NO_LEADER', 'a leadership transfer is in progress; try again');
     default:
-      return new KvError('NOT_LEADER', 'this node does not lead');
+      return new KvError('NOT_LEADER', 'this node is not the leader');
   }
 }
 
@@ -428,7 +442,7 @@ function proposeError(result: Extract<ProposeResult, { ok: false }>): KvError {
  * Reports per-stage timings of slow or traced writes. Every write records its timestamps as plain numbers.
  * A `WriteStages` object is allocated only if the write is slow or traced.
  *
- * Invariant: a slow write that arrived through a door is logged by that door (server/call_observers.ts).
+ * Invariant: a slow write that arrived through an API is logged by that API (server/call_observers.ts).
  * Forwarded, embedded and internal writes are logged here.
  */
 export class SlowWrites {
@@ -450,7 +464,7 @@ export class SlowWrites {
     // Options without a caller or request context may be shared by many calls, so do not mutate them.
     if (call?.caller !== undefined || call?.request !== undefined) call.stages = stages;
     if (call?.caller !== undefined || endedMs - stages.queuedMs < this.#slowMs) return;
-    this.#warnings.warn('a write was slow', {
+    this.#warnings.warn('slow write', {
       tookMs: Math.round(endedMs - stages.queuedMs),
       ...stageTimes(stages, endedMs),
     });

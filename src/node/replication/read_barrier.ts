@@ -100,9 +100,10 @@ export class ReadBarrier {
   sweep(): void {
     const nowMs = this.#options.nowMs();
     // Create the error lazily: most sweeps find no expired round.
-    const timeoutError = (): KvError => new KvError('TIMEOUT', 'no quorum confirmed the read in time');
+    const timeoutError = (): KvError =>
+      new KvError('TIMEOUT', 'linearizable read timed out waiting for a quorum');
     if (this.#nextRound !== undefined && this.#nextRound.deadlineMs <= nowMs) {
-      this.#nextRound.reject(new KvError('NO_LEADER', 'no leader was found in time to confirm the read'));
+      this.#nextRound.reject(new KvError('NO_LEADER', 'linearizable read timed out waiting for a leader'));
       this.#nextRound = undefined;
     }
     for (const [context, round] of this.#inFlight) {

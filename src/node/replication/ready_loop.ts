@@ -198,7 +198,10 @@ export class ReadyLoop {
   onMessage(from: NodeId, payload: Uint8Array): void {
     const message = decodeMessage(payload);
     if (message.from !== from)
-      throw new KvError('PROTOCOL', `node ${from} sent a message in the name of ${message.from}`);
+      throw new KvError(
+        'PROTOCOL',
+        `sender mismatch: node ${from} sent a Raft message as node ${message.from}`,
+      );
     if (this.#mustDrop(message)) return;
     if (message.type === 'appendResponse' && !message.rejected)
       this.#options.proposals.acknowledged(from, message.index);

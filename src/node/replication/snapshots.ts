@@ -62,7 +62,7 @@ export class Snapshots implements SnapshotSource {
   constructor(options: SnapshotsOptions) {
     this.#options = options;
     options.store.onDiscarded = (error) =>
-      options.warn('a snapshot to be sent is damaged and was thrown away; another one is made', error);
+      options.warn('discarded a corrupt outgoing snapshot; creating a new one', error);
   }
 
   /** True while a snapshot is being installed: appends must be dropped. */
@@ -134,7 +134,10 @@ export class Snapshots implements SnapshotSource {
     const { store, isIntact, onDamage } = this.#options;
     if (this.#creating === undefined) {
       if (this.#installing || !isIntact())
-        throw new KvError('UNAVAILABLE', 'this node is being given a snapshot itself; ask another one');
+        throw new KvError(
+          'UNAVAILABLE',
+          'cannot create a snapshot while this node is installing or waiting for one; use another node',
+        );
       const creating = this.#createFile(applier);
       const over = (): void => {
         this.#creating = undefined;
@@ -146,7 +149,7 @@ export class Snapshots implements SnapshotSource {
       });
     } else await this.#creating;
     const file = store.latest();
-    if (file === undefined) throw new KvError('UNAVAILABLE', 'no snapshot could be made; try again');
+    if (file === undefined) throw new KvError('UNAVAILABLE', 'failed to create a snapshot; try again');
     return file;
   }
 
@@ -156,7 +159,7 @@ export class Snapshots implements SnapshotSource {
     const view = await engine.snapshot();
     try {
       const file = await store.create(view);
-      info('made a snapshot', { index: file.index, sizeBytes: file.sizeBytes });
+      info('created a snapshot', { index: file.index, sizeBytes: file.sizeBytes });
     } finally {
       view.release();
     }
@@ -288,7 +291,10 @@ export class Snapshots implements SnapshotSource {
     const { log, onFailure, info } = this.#options;
     const covered = raft.commitIndex >= file.index;
     if (this.#installing || (!covered && log.lastIndex() >= file.index))
-      throw new KvError('UNAVAILABLE', 'the log is not where the repair needs it; it is tried again');
+      throw new KvError(
+        'UNAVAILABLE',
+        'cannot repair from the snapshot yet: its index is not committed, or another snapshot is being installed; retrying',
+      );
     this.#installing = true;
     try {
       await applier.pause();
@@ -320,7 +326,7 @@ export class Snapshots implements SnapshotSource {
         return await log.reset(index, term);
       } catch (error) {
         if (this.#closed || !(error instanceof KvError && error.code === 'NO_SPACE')) throw error;
-        warn('the log has no room to go on after a snapshot; it is tried again', error);
+        warn('no disk space to reset the log after installing a snapshot; retrying', error);
       }
       await new Promise<void>((resolve) => {
         const timer = timers.after(RETRY_MS, resolve);
@@ -370,6 +376,6 @@ function isRetryable(error: unknown): boolean {
 /** The engine installed the snapshot, but resetting the log failed. */
 class PartialInstallError extends Error {
   constructor(cause: unknown) {
-    super('the log could not be begun anew after a snapshot', { cause });
+    super('failed to reset the log after installing a snapshot', { cause });
   }
 }

@@ -29,16 +29,16 @@ interface FeatureSpec {
 }
 
 export const FEATURES = {
-  actionRights: { since: 1, what: 'a role that grants an action of administration', isStored: true },
+  actionRights: { since: 1, what: 'a role that grants an admin action', isStored: true },
   peerPlaces: {
     since: 1,
-    what: 'a member that others reach over NATS, or at several addresses',
+    what: 'a member with a NATS address or several peer addresses',
     isStored: true,
   },
-  writeFingerprints: { since: 2, what: 'the check of an Idempotency-Key for reuse', isStored: true },
+  writeFingerprints: { since: 2, what: 'detection of Idempotency-Key reuse', isStored: true },
   atomicWrites: {
     since: 2,
-    what: 'an increment in one write, keepTtl, appendRevision, or a transaction that reads a range',
+    what: 'an atomic increment, keepTtl, appendRevision, or a transaction that reads a range',
     isStored: true,
   },
 } as const satisfies Record<string, FeatureSpec>;

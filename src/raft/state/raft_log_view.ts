@@ -154,7 +154,9 @@ export class RaftLogView {
   commitSingleNode(entry: Entry): void {
     const { index, term } = entry;
     if (index !== this.lastIndex + 1 || !this.isQuiescent)
-      throw new Error(`entry ${index} was not decided alone`);
+      throw new Error(
+        `single-node commit of entry ${index}: out of sequence, or earlier entries are pending`,
+      );
     this.lastIndex = index;
     this.lastTerm = term;
     this.#submittedIndex = index;

@@ -71,7 +71,7 @@ export class AuditLog implements RecordSink {
       clock: ports.clock,
       queue: this.#queue,
       signer: options.signer,
-      onRemoveFailed: (name, error) => logger.warn(`the audit log could not remove ${name}`, { error }),
+      onRemoveFailed: (name, error) => logger.warn(`failed to remove audit log file ${name}`, { error }),
       onFileLost: (name) =>
         logger.error(`another program removed or changed ${name}; the audit log continues in a new file`),
     });
@@ -128,7 +128,7 @@ export class AuditLog implements RecordSink {
       limit = ports.timers.after(CLOSE_TIMEOUT_MS, () => resolve(true));
     });
     const finished = this.#finish().then(() => false);
-    if (await Promise.race([finished, timedOut])) this.#logLostRecords('the disk does not answer');
+    if (await Promise.race([finished, timedOut])) this.#logLostRecords('timed out waiting for the disk');
     limit?.cancel();
     logger.debug('the audit log is closed');
   }
@@ -147,7 +147,7 @@ export class AuditLog implements RecordSink {
     }
     await this.#writer
       .close()
-      .catch((error) => this.#options.logger.warn('the audit log was not closed', { error }));
+      .catch((error) => this.#options.logger.warn('failed to close the audit log', { error }));
   }
 
   #logLostRecords(why: string): void {
@@ -198,7 +198,7 @@ export class AuditLog implements RecordSink {
 
   #onWriteError(error: unknown): void {
     if (!this.#isFailing)
-      this.#options.logger.error('the audit log cannot be written; its records wait', { error });
+      this.#options.logger.error('cannot write the audit log; records are queued', { error });
     this.#isFailing = true;
     this.#scheduleWrite();
   }
@@ -206,7 +206,9 @@ export class AuditLog implements RecordSink {
   #logHead(): void {
     this.#headLoggedMs = monotonicNow(this.#options);
     if (this.#writer.head.sequence === 0) return;
-    this.#options.logger.info('head of the audit log', { head: headText(this.#writer.head) });
+    this.#options.logger.info('current head of the audit log hash chain', {
+      head: headText(this.#writer.head),
+    });
   }
 }
 

@@ -1,6 +1,7 @@
 /**
- * Records calls that arrive through a door: user, origin, operation and result. Also records two events that
- * the middleware pipeline does not see: the end of a watch, and a client certificate that matches no user.
+ * Records calls that arrive through a listener: user, origin, operation and result. Also records two events
+ * that the middleware pipeline does not see: the end of a watch, and a client certificate that matches no
+ * user.
  *
  * Writes, logins, administration and all denied calls are always recorded. Recording reads is optional. Lease
  * keep-alives are only counted, and the count is recorded once a minute. A continuous copy of the log
@@ -102,7 +103,7 @@ export class AuditMiddleware implements Middleware {
     this.#log.refused(auditNameOf(operation));
     throw new KvError(
       'UNAVAILABLE',
-      'the audit log of this node cannot be written, and audit.required rejects what cannot be recorded',
+      'request rejected: this node cannot write its audit log, and audit.required is set',
       { details: { reason: 'auditRequired' } },
     );
   }
@@ -121,7 +122,8 @@ export class AuditMiddleware implements Middleware {
     }
     const result = outcomeCode(error, answer);
     if (!isWanted && !isDenial(result)) return;
-    // Skip the door's internal reads: health checks, and the scan of the keys that a large delete removes.
+    // Skip the listener's internal reads: health checks, and the scan of the keys that a large delete
+    // removes.
     if (importance === 'read' && call.identity?.user === '') return;
     if (operation === 'archiveLog' && error === undefined && this.#continuesCopy(call, answer as LogPage))
       return;

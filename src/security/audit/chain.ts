@@ -122,7 +122,7 @@ function keyFrom(
     // Drop OpenSSL's error: it is unhelpful and may leak part of the file.
   }
   if (key !== undefined && KEY_TYPES.includes(key.asymmetricKeyType)) return key;
-  throw new KvError(code, `${source} does not hold ${wanted} in PEM, EC or Ed25519, without a passphrase`);
+  throw new KvError(code, `${source} must contain ${wanted} (EC or Ed25519) in unencrypted PEM`);
 }
 
 const keyNameOf = (key: KeyObject): string =>

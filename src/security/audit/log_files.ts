@@ -86,9 +86,13 @@ export async function readTail(disk: Disk, path: string): Promise<LogTail> {
         return { record: end.record, endBytes: from + end.at, torn: bytes.subarray(end.at) };
       if (from === 0) return { record: undefined, endBytes: 0, torn: bytes };
       if (length > MAX_TORN_BYTES)
-        throw new KvError('CORRUPT', `${path} does not end like an audit log: move its folder elsewhere`, {
-          details: { reason: 'foreignAuditLog' },
-        });
+        throw new KvError(
+          'CORRUPT',
+          `${path} does not end with a valid audit record: move its directory elsewhere`,
+          {
+            details: { reason: 'foreignAuditLog' },
+          },
+        );
     }
   } finally {
     await file.close();

@@ -128,9 +128,13 @@ export class LogWriter {
     const { disk } = this.#options;
     const { record, endBytes, torn } = await readTail(disk, this.#path(last.number));
     if (record === undefined)
-      throw new KvError('CORRUPT', `${this.#path(last.number)} is no audit log: move its folder elsewhere`, {
-        details: { reason: 'foreignAuditLog' },
-      });
+      throw new KvError(
+        'CORRUPT',
+        `${this.#path(last.number)} is not an audit log: move its directory elsewhere`,
+        {
+          details: { reason: 'foreignAuditLog' },
+        },
+      );
     this.#head = record;
     this.#writtenHead = record;
     if (last.number < this.#number) {

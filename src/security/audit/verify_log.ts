@@ -108,12 +108,12 @@ class LogVerifier {
     const record = line.isComplete ? parseRecord(line.bytes) : undefined;
     if (record === undefined) {
       const after = this.#last === undefined ? '' : ` after record ${this.#last.sequence}`;
-      if (line.isComplete) this.#reportProblem('unreadable', line, `the line${after} is no record`);
+      if (line.isComplete) this.#reportProblem('unreadable', line, `the line${after} is not a valid record`);
       else
         this.#reportProblem(
           'cut off',
           line,
-          `the line${after} has no end: the node has crashed, or somebody cut it`,
+          `the line${after} is truncated: the node crashed or the file was modified`,
         );
       this.#lastLine = line;
       return;
@@ -131,7 +131,7 @@ class LogVerifier {
     const trustedUpTo = keys.length > 0 ? (this.#signedUpTo?.sequence ?? 0) : Number.MAX_SAFE_INTEGER;
     const removedAt = this.#removals.get(this.#baseSequence) ?? Number.POSITIVE_INFINITY;
     if (this.#baseSequence > 0 && removedAt > trustedUpTo && this.#firstLine !== undefined) {
-      const message = `records 1 to ${this.#baseSequence} are missing, and the log does not say that it removed them`;
+      const message = `records 1 to ${this.#baseSequence} are missing, and the log has no record of their removal`;
       this.#reportProblem('missing', this.#firstLine, message);
     }
     if (keys.length > 0) this.#checkUnsignedEnd();
@@ -153,11 +153,11 @@ class LogVerifier {
     this.#baseSequence = record.sequence - 1;
     this.#firstLine = line;
     if (previous === undefined)
-      this.#reportProblem('missing', line, 'the log does not begin with the record of a file');
+      this.#reportProblem('missing', line, 'the log does not begin with a file header record');
     else if (expectedLineHash(previous, line.bytes) !== record.hash)
       this.#reportProblem('changed', line, `record ${record.sequence} was changed`);
     else if (record.sequence === 1 && previous !== FIRST_HASH)
-      this.#reportProblem('changed', line, 'record 1 follows another one');
+      this.#reportProblem('changed', line, 'record 1 does not start the hash chain');
   }
 
   #checkChainLink(
@@ -172,12 +172,16 @@ class LogVerifier {
       const what = sequence === next + 1 ? `record ${next} is` : `records ${next} to ${sequence - 1} are`;
       this.#reportProblem('missing', line, `${what} missing before record ${sequence}`);
     } else if (sequence < next)
-      this.#reportProblem('misplaced', line, `record ${sequence} stands after record ${last.sequence}`);
+      this.#reportProblem(
+        'misplaced',
+        line,
+        `record ${sequence} follows record ${last.sequence}: out of sequence`,
+      );
     else if (expectedLineHash(last.hash, line.bytes) !== record.hash || (previous ?? last.hash) !== last.hash)
       this.#reportProblem(
         'changed',
         line,
-        `record ${sequence} was changed, or record ${last.sequence} together with its hash`,
+        `hash chain mismatch: record ${sequence} was changed, or record ${last.sequence} and its hash were`,
       );
   }
 
@@ -218,7 +222,7 @@ class LogVerifier {
         this.#reportProblem(
           'not signed',
           line,
-          `record ${position.sequence} is signed with key ${name}, which was not given`,
+          `record ${position.sequence} is signed with key ${name}, which was not provided`,
         );
       if (this.#unknownKeys.size < MAX_PROBLEMS) this.#unknownKeys.add(name);
       return false;
@@ -230,11 +234,7 @@ class LogVerifier {
       stringField(line.bytes, 'head') !== headText(last) ||
       !key.verifySignature(last, signature)
     ) {
-      this.#reportProblem(
-        'not signed',
-        line,
-        `the signature in record ${position.sequence} is not that of the log`,
-      );
+      this.#reportProblem('not signed', line, `invalid signature in record ${position.sequence}`);
       return false;
     }
     this.#checkUnsignedRun(line);
@@ -253,7 +253,7 @@ class LogVerifier {
     if (since === undefined || last === undefined) return;
     const lastedMs = Date.parse(last.time) - Date.parse(since.time);
     if (this.#unsigned <= 2 * MAX_UNSIGNED_RECORDS && lastedMs <= 2 * MAX_UNSIGNED_MS) return;
-    const message = `records ${since.sequence} to ${last.sequence} (since ${since.time}) were not signed in time: whoever can write the files may have made them`;
+    const message = `records ${since.sequence} to ${last.sequence} (since ${since.time}) were not signed in time and may be forged`;
     this.#reportProblem('not signed', line, message);
   }
 
@@ -264,7 +264,7 @@ class LogVerifier {
     if (this.#signedUpTo === undefined)
       this.#reportProblem('not signed', this.#lastLine, 'the log is not signed');
     else if (this.#lastEvent === 'stop' && this.#unsigned > 0)
-      this.#reportProblem('not signed', this.#lastLine, 'the log ends with a stop that is not signed');
+      this.#reportProblem('not signed', this.#lastLine, 'the log ends with an unsigned stop record');
     else this.#checkUnsignedRun(this.#lastLine);
   }
 
@@ -275,19 +275,19 @@ class LogVerifier {
       this.#reportProblem(
         'cut off',
         this.#lastLine,
-        `the log ends at record ${last}, but once had record ${head.sequence}`,
+        `the log is truncated: it ends at record ${last}, but the saved head is record ${head.sequence}`,
       );
     else if (head.sequence <= this.#baseSequence)
       this.#reportProblem(
         'wrong head',
         this.#lastLine,
-        `record ${head.sequence} is no longer kept: use a newer head`,
+        `record ${head.sequence} is no longer retained: use a newer head`,
       );
     else
       this.#reportProblem(
         'wrong head',
         this.#lastLine,
-        `record ${head.sequence} is not the one whose head was noted`,
+        `record ${head.sequence} does not match the saved head hash`,
       );
   }
 

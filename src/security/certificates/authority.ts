@@ -127,7 +127,7 @@ export function issueCertificate(
   if (issuer.untilMs <= nowMs)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `the authority has expired at ${new Date(issuer.untilMs).toISOString()}`,
+      `the CA certificate expired at ${new Date(issuer.untilMs).toISOString()}`,
     );
   const subject = distinguishedName(commonName);
   const names = alternativeNames(hosts, uris);
@@ -168,17 +168,11 @@ export function issuerOf({ certificatePem, keyPem }: CertificateAndKey): Issuer 
   const certificate = parseOrThrow('certificate', () => new X509Certificate(certificatePem));
   const key = parseOrThrow('key', () => createPrivateKey(keyPem));
   if (!certificate.ca)
-    throw new KvError(
-      'INVALID_ARGUMENT',
-      "the authority's certificate is of no authority: it may not sign others",
-    );
+    throw new KvError('INVALID_ARGUMENT', 'the certificate is not a CA certificate and cannot sign others');
   if (!certificate.checkPrivateKey(key))
-    throw new KvError('INVALID_ARGUMENT', "the authority's key does not belong to its certificate");
+    throw new KvError('INVALID_ARGUMENT', 'the CA key does not match the CA certificate');
   if (key.asymmetricKeyType !== 'ec')
-    throw new KvError(
-      'INVALID_ARGUMENT',
-      `the authority's key is of the type ${key.asymmetricKeyType}, allowed: EC`,
-    );
+    throw new KvError('INVALID_ARGUMENT', `unsupported CA key type ${key.asymmetricKeyType}, allowed: EC`);
   const identifier = extensionOf(certificate.raw, OID.subjectKeyIdentifier);
   return {
     certificate,
@@ -194,7 +188,7 @@ function parseOrThrow<T>(what: string, parse: () => T): T {
   try {
     return parse();
   } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', `the authority's ${what} cannot be read: ${messageOf(cause)}`, {
+    throw new KvError('INVALID_ARGUMENT', `cannot read the CA ${what}: ${messageOf(cause)}`, {
       cause,
     });
   }

@@ -59,12 +59,12 @@ export function issueRevocationList(
     if (certificate.raw.equals(issuer.certificate.raw))
       throw new KvError(
         'INVALID_ARGUMENT',
-        'an authority cannot revoke itself: make another one, and take this one out of the trusted file',
+        'a CA cannot revoke itself: create a new CA and remove this one from the trusted CA file',
       );
     if (!certificate.checkIssued(issuer.certificate) || !certificate.verify(issuer.certificate.publicKey))
       throw new KvError(
         'INVALID_ARGUMENT',
-        `the certificate of ${JSON.stringify(certificate.subject)} is not of this authority, which can revoke only its own`,
+        `cannot revoke the certificate of ${JSON.stringify(certificate.subject)}: it was not issued by this CA`,
       );
     const serial = fieldsOf(certificate.raw).serial.whole;
     const key = serial.toString('hex');
@@ -98,7 +98,7 @@ function entriesOf(pem: string, authority: X509Certificate): Map<string, Buffer>
   const [content, , signature] = childElements(block.der);
   if (content === undefined || signature === undefined) throw corruptDerError();
   if (!verify('sha256', content.whole, authority.publicKey, signature.content.subarray(1)))
-    throw new KvError('INVALID_ARGUMENT', 'the earlier revocation list is not of this authority');
+    throw new KvError('INVALID_ARGUMENT', 'the existing revocation list was not signed by this CA');
   return new Map(
     parseCrlFields(block.der).entries.map(({ content, whole }) => [
       elementsOf(content)[0]!.whole.toString('hex'),

@@ -66,7 +66,7 @@ export class ClusterTokens {
   async issue(username: string, generation: number, revision: number): Promise<IssuedToken> {
     const { method, ttlMs } = this.#settings;
     const { signing } = this.#keys;
-    if (signing === undefined) throw new Error('a node without a private key issues no tokens');
+    if (signing === undefined) throw new Error('cannot issue tokens: this node has no private key');
     const exp = Math.ceil((this.#clock.wallMs() + ttlMs) / 1_000);
     const token = await new SignJWT({ username, revision, generation })
       .setProtectedHeader({ alg: method, typ: 'JWT' })
@@ -80,7 +80,7 @@ export class ClusterTokens {
   async check(token: string): Promise<CheckedToken> {
     const { payload, key } = await this.#verify(token).catch(throwTokenError);
     const { username, generation, exp = 0 } = payload;
-    if (typeof username !== 'string' || username === '') throw invalidTokenError('it has no claim username');
+    if (typeof username !== 'string' || username === '') throw invalidTokenError('missing "username" claim');
     return {
       user: username,
       generation: typeof generation === 'number' ? generation : undefined,
@@ -131,7 +131,7 @@ function parseKeys({ method, privateKey, publicKey }: JwtSettings, contents: rea
   if (publicKey === undefined) return { signing, verifying: [ownPublicKey] };
   const verifying = parsePublicKeys(publicKey, last, method);
   if (!verifying.some((key) => key.equals(ownPublicKey)))
-    throw configError(`${publicKey} does not hold the public key of ${privateKey}`);
+    throw configError(`the public key in ${publicKey} does not match the private key in ${privateKey}`);
   return { signing, verifying };
 }
 
@@ -150,10 +150,10 @@ const CURVES: Readonly<Record<string, string>> = {
 function parsePublicKeys(path: string, bytes: Buffer, method: string): KeyObject[] {
   const blocks = blocksOf(bytes);
   if (blocks.some(({ label }) => label.endsWith('PRIVATE KEY')))
-    throw configError(`${path} holds a private key, where only public ones belong`);
+    throw configError(`${path} contains a private key, expected only public keys`);
   const keys = blocks.map(({ pem }) => parseKey(path, () => createPublicKey(pem)));
   if (keys.length === 0 || keys.length > MAX_KEYS)
-    throw configError(`${path} holds ${keys.length} public keys in PEM, allowed: 1 to ${MAX_KEYS}`);
+    throw configError(`${path} contains ${keys.length} PEM public keys, allowed: 1 to ${MAX_KEYS}`);
   for (const key of keys) checkKeyType(path, key, method);
   return keys;
 }
@@ -162,7 +162,8 @@ function parsePublicKeys(path: string, bytes: Buffer, method: string): KeyObject
 function parsePrivateKey(path: string, bytes: Buffer, method: string): KeyObject {
   // Skip other blocks: some tools write EC PARAMETERS before the key.
   const [block, ...more] = blocksOf(bytes).filter(({ label }) => label.endsWith('PRIVATE KEY'));
-  if (block === undefined || more.length > 0) throw configError(`${path} must hold one private key in PEM`);
+  if (block === undefined || more.length > 0)
+    throw configError(`${path} must contain exactly one PEM private key`);
   const key = parseKey(path, () => createPrivateKey(block.pem));
   checkKeyType(path, key, method);
   return key;
@@ -177,7 +178,7 @@ function parseHmacSecret(path: string, bytes: Buffer, method: string): Uint8Arra
   if (bytes.length < minBytes)
     throw configError(`${path} is too short for ${method}, which needs ${minBytes} bytes`);
   if (blocksOf(bytes).some(({ label }) => !label.endsWith('PRIVATE KEY')))
-    throw configError(`${path} holds a public key: no secret for ${method}`);
+    throw configError(`${path} contains a public key, but ${method} requires a shared secret`);
   return new Uint8Array(bytes);
 }
 
@@ -188,7 +189,7 @@ function parseKey(path: string, parse: () => KeyObject): KeyObject {
     return parse();
   } catch {
     // Discard the OpenSSL error: it is unhelpful and might leak part of the key.
-    throw configError(`${path} holds a key that cannot be read: it is damaged, or has a passphrase`);
+    throw configError(`cannot parse the key in ${path}: it is malformed or encrypted`);
   }
 }
 
@@ -198,9 +199,9 @@ function checkKeyType(path: string, key: KeyObject, method: string): void {
   const expected = method === 'EdDSA' ? 'ed25519' : (CURVES[method] ?? 'rsa');
   const actual = type === 'ec' ? namedCurve : type;
   if (isHmacMethod(method) || actual !== expected)
-    throw configError(
-      `${path} holds a key of the kind ${actual}, which does not fit ${method} (${expected})`,
-    );
+    throw configError(`${path} contains a key of type ${actual}, but ${method} requires ${expected}`);
   if (type === 'rsa' && modulusLength < MIN_RSA_BITS)
-    throw configError(`${path} holds an RSA key of ${modulusLength} bits, allowed: at least ${MIN_RSA_BITS}`);
+    throw configError(
+      `${path} contains an RSA key of ${modulusLength} bits, allowed: at least ${MIN_RSA_BITS}`,
+    );
 }

@@ -79,9 +79,10 @@ export class IssuerTokens {
     const { userClaim, userPrefix, rolesClaim } = this.#settings;
     const user = claimOf(payload, userClaim);
     if (typeof user !== 'string' || user === '')
-      throw invalidTokenError(`it has no text in the claim ${userClaim}`);
+      throw invalidTokenError(`claim "${userClaim}" must be a non-empty string`);
     // Never map a token to root: many identity providers let users choose their own names.
-    if (userPrefix + user === ROOT) throw invalidTokenError('only a password makes somebody the user root');
+    if (userPrefix + user === ROOT)
+      throw invalidTokenError("an external token cannot authenticate as root; use root's password");
     return {
       user: userPrefix + user,
       generation: undefined,
@@ -193,7 +194,7 @@ class IssuerKeys {
     const { jwks: path } = options;
     if (!isUrl(path)) {
       const take = ([bytes]: readonly Buffer[]): void =>
-        keys.#setKeys(decodeTextFile(bytes!), () => configError(`${path} is no JSON Web Key Set`));
+        keys.#setKeys(decodeTextFile(bytes!), () => configError(`${path} is not a JSON Web Key Set`));
       keys.#files = await KeyFiles.open({ ...options, paths: [path], take });
     } else keys.#timer = options.ports.timers.every(AGE_CHECK_MS, () => keys.#refreshIfOld());
     return keys;
@@ -266,15 +267,15 @@ class IssuerKeys {
     this.#lastFetchMs = this.#nowMs;
     try {
       const text = await this.#load(url);
-      this.#setKeys(text, () => new Error('the answer is no JSON Web Key Set'));
+      this.#setKeys(text, () => new Error('the response is not a JSON Web Key Set'));
       if (this.#failure !== undefined)
-        logger.info('the keys of the token issuer were fetched again', { url });
+        logger.info("fetching the token issuer's keys succeeded again", { url });
       this.#failure = undefined;
     } catch (error) {
       const why = reasonOf(error);
       if (this.#failure === undefined && !this.#closed.signal.aborted)
-        logger.warn('the keys of the token issuer cannot be fetched', { url, why });
-      this.#failure = new KvError('UNAVAILABLE', `the keys of the token issuer cannot be fetched: ${why}`);
+        logger.warn("cannot fetch the token issuer's keys", { url, why });
+      this.#failure = new KvError('UNAVAILABLE', `cannot fetch the token issuer's keys: ${why}`);
       throw this.#failure;
     }
   }
@@ -297,7 +298,7 @@ class IssuerKeys {
   async #load(url: string): Promise<string> {
     const timeoutController = new AbortController();
     const timer = this.#options.ports.timers.after(FETCH_TIMEOUT_MS, () =>
-      timeoutController.abort(new Error(`no answer within ${FETCH_TIMEOUT_MS} ms`)),
+      timeoutController.abort(new Error(`no response within ${FETCH_TIMEOUT_MS} ms`)),
     );
     try {
       const signal = AbortSignal.any([timeoutController.signal, this.#closed.signal]);
@@ -309,7 +310,7 @@ class IssuerKeys {
       let sizeBytes = 0;
       for await (const chunk of response.body ?? []) {
         sizeBytes += chunk.length;
-        if (sizeBytes > MAX_BYTES) throw new Error(`the answer is longer than ${MAX_BYTES} bytes`);
+        if (sizeBytes > MAX_BYTES) throw new Error(`the response exceeds ${MAX_BYTES} bytes`);
         chunks.push(chunk);
       }
       return Buffer.concat(chunks).toString();

@@ -41,14 +41,14 @@ export async function openJwtTokens(
       return keysVersion;
     },
     async issue(user, generation, revision): Promise<IssuedToken> {
-      if (own === undefined) throw new Error('simple tokens are issued here');
+      if (own === undefined) throw new Error('cannot issue a JWT: this node is configured for simple tokens');
       return own.issue(user, generation, revision);
     },
     async check(token): Promise<CheckedToken> {
       // Tokens in etcd's format have no `iss` claim.
       const tokens =
         external !== undefined && (own === undefined || issuerOf(token) === issuer) ? external : own;
-      if (tokens === undefined) throw invalidTokenError('it is of a kind that is not configured');
+      if (tokens === undefined) throw invalidTokenError('this token type is not configured');
       return tokens.check(token);
     },
     close() {

@@ -63,12 +63,12 @@ export class KeyFiles {
       digest = digestOf(contents);
       if (digest === this.#lastDigest) return;
       take(contents);
-      logger.info('the keys of tokens were replaced', { files: paths });
+      logger.info('reloaded the token keys', { files: paths });
     } catch (error) {
       const why = asError(error).message;
       if (digest === '') digest = why;
       if (digest !== this.#lastDigest)
-        logger.warn('the keys of tokens stay as they are: a file does not fit', { files: paths, why });
+        logger.warn('failed to reload the token keys; the previous keys stay in use', { files: paths, why });
     } finally {
       this.#lastDigest = digest;
       this.#reading = false;
@@ -88,7 +88,7 @@ async function readKeyFiles({ paths, privatePath }: KeyFilesOptions): Promise<Bu
         const { code = 'unknown error' } = asError(error) as NodeJS.ErrnoException;
         throw configError(`the key file ${path} cannot be read: ${code}`);
       }
-      if (bytes.length > MAX_BYTES) throw configError(`${path} is longer than any file of keys`);
+      if (bytes.length > MAX_BYTES) throw configError(`key file ${path} exceeds ${MAX_BYTES} bytes`);
       return bytes;
     }),
   );

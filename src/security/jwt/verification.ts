@@ -13,22 +13,22 @@ export const CLOCK_TOLERANCE_SECONDS = 5;
 /** Rethrows a `KvError` unchanged. Converts errors from jose and the crypto layer to UNAUTHENTICATED. */
 export function throwTokenError(error: unknown): never {
   if (error instanceof KvError) throw error;
-  throw invalidTokenError(error instanceof errors.JOSEError ? reasonOf(error) : 'its key cannot be used');
+  throw invalidTokenError(error instanceof errors.JOSEError ? reasonOf(error) : 'unusable verification key');
 }
 
 export const invalidTokenError = (why: string): KvError =>
-  new KvError('UNAUTHENTICATED', `the token is not valid here: ${why}`);
+  new KvError('UNAUTHENTICATED', `invalid token: ${why}`);
 
 function reasonOf(error: errors.JOSEError): string {
   if (error instanceof errors.JWTExpired) return 'it has expired';
   if (error instanceof errors.JWTClaimValidationFailed) {
     const { claim, reason } = error;
     if (claim === 'nbf') return 'it is not valid yet';
-    return reason === 'missing' ? `it has no claim ${claim}` : `its claim ${claim} is another`;
+    return reason === 'missing' ? `missing "${claim}" claim` : `unexpected value in "${claim}" claim`;
   }
-  if (error instanceof errors.JOSEAlgNotAllowed) return 'it is signed with a method that is not allowed';
+  if (error instanceof errors.JOSEAlgNotAllowed) return 'its signing algorithm is not allowed';
   if (error instanceof errors.JWKSNoMatchingKey) return 'it is signed with an unknown key';
-  if (error instanceof errors.JWSSignatureVerificationFailed) return 'its signature is wrong';
+  if (error instanceof errors.JWSSignatureVerificationFailed) return 'signature verification failed';
   return 'it is malformed';
 }
 

@@ -83,7 +83,10 @@ export class TlsAcceptor {
       if (head[0] === HANDSHAKE && head[1] === MAJOR_VERSION) this.#startHandshake(stream);
       else if (this.#options.acceptsPlain) this.#options.accept(stream, stream);
       else {
-        this.#options.onRejected('a connection without TLS', stream.remoteAddress);
+        this.#options.onRejected(
+          'plaintext connection rejected: this listener requires TLS',
+          stream.remoteAddress,
+        );
         stream.destroy();
       }
     });
@@ -159,7 +162,7 @@ export function checkClientCertificate(
       policy === 'yes'
         ? new KvError(
             'AUTH_FAILED',
-            'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
+            'the node requires a client certificate: set cert and key, or --cert and --key',
             { details: { reason: 'certificate' } },
           )
         : undefined;
@@ -177,7 +180,7 @@ export function checkClientCertificate(
   const subject = name === undefined ? 'this client' : JSON.stringify(name.slice(0, MAX_DISPLAY_NAME_LENGTH));
   return {
     name,
-    refusal: new KvError('AUTH_FAILED', `the node refuses the certificate of ${subject}: ${problem}`, {
+    refusal: new KvError('AUTH_FAILED', `the node rejected the certificate of ${subject}: ${problem}`, {
       details: { reason: REFUSAL_REASONS.get(problem) ?? 'certificate' },
     }),
   };

@@ -85,7 +85,7 @@ export class TlsCredentials {
       // A certificate and its key are not replaced atomically, so wait until the files stop changing.
       const isDue = last?.version === version && !isLogged;
       this.#failure = { version, reason, isLogged: isLogged || isDue };
-      if (isDue) logger.error('changed certificates do not fit: the earlier ones stay in use', { reason });
+      if (isDue) logger.error('failed to reload TLS certificates; the previous ones stay in use', { reason });
       return;
     }
     const isChanged =
@@ -93,7 +93,7 @@ export class TlsCredentials {
     this.#version = version;
     this.#failure = undefined;
     const { certificate, crlFile, revocations } = this.#material;
-    logger.info('certificates were reread', {
+    logger.info('reloaded TLS certificates', {
       certificate: files.certFile,
       validTo: certificate?.validTo,
       fingerprint: certificate?.fingerprint256,

@@ -178,7 +178,7 @@ class TlsStream implements ByteStream {
   #fail(error: Error): void {
     const { code, message } = error instanceof KvError ? error : new KvError('UNAVAILABLE', error.message);
     const suffix =
-      this.#reloadError === undefined ? '' : `; changed files are not in use: ${this.#reloadError}`;
+      this.#reloadError === undefined ? '' : `; failed to reload the changed TLS files: ${this.#reloadError}`;
     const reported = new KvError(code, message + suffix, { cause: error });
     this.#onError?.(reported);
   }
@@ -188,11 +188,11 @@ class TlsStream implements ByteStream {
 function checkOptions(options: TlsOptions): void {
   for (const name of ['ca', 'cert', 'key'] as const) {
     if (options[name] !== undefined && options[`${name}File`] !== undefined)
-      throw new KvError('INVALID_ARGUMENT', `tls takes ${name} or ${name}File, not both`);
+      throw new KvError('INVALID_ARGUMENT', `tls: set either ${name} or ${name}File, not both`);
   }
   const has = (name: 'cert' | 'key'): boolean => (options[name] ?? options[`${name}File`]) !== undefined;
   if (has('cert') !== has('key'))
-    throw new KvError('INVALID_ARGUMENT', 'tls: a certificate and its key go together');
+    throw new KvError('INVALID_ARGUMENT', 'tls: a certificate and its key must be set together');
 }
 
 /** @throws KvError INVALID_ARGUMENT, or CONFIG_INVALID for invalid files. */
@@ -210,7 +210,7 @@ function contextOf(
     });
     return { material, secureContext };
   } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', `tls: the certificates can't be used: ${messageOf(cause)}`);
+    throw new KvError('INVALID_ARGUMENT', `tls: cannot load the certificates: ${messageOf(cause)}`);
   }
 }
 
@@ -247,33 +247,33 @@ function tlsFailure(cause: Error, isSecured: boolean): KvError {
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return new KvError(
       'AUTH_FAILED',
-      `the node's certificate is not for the host that was dialed: ${cause.message}; tls.serverName names another`,
+      `the node's certificate does not match the host name: ${cause.message}; set tls.serverName to verify a different name`,
       { cause, details: { reason: 'certificate' } },
     );
   if (NOT_TRUSTED.test(code))
     return new KvError(
       'AUTH_FAILED',
-      `the node's certificate is not trusted (${code}): name the authority that has issued it, as ca or caFile, or --cacert`,
+      `the node's certificate is not trusted (${code}): pass its CA certificate as ca, caFile or --cacert`,
       { cause, details: { reason: 'certificate' } },
     );
   if (reason.includes('CERTIFICATE_REQUIRED'))
     return new KvError(
       'AUTH_FAILED',
-      'the node wants a certificate of its clients: give one with its key, as cert and key, or --cert and --key',
+      'the node requires a client certificate: set cert and key, or --cert and --key',
       { cause, details: { reason: 'certificate' } },
     );
   if (reason.includes('ALERT_PROTOCOL_VERSION'))
-    return new KvError('UNSUPPORTED', 'the other side does not speak TLS 1.3', { cause });
+    return new KvError('UNSUPPORTED', 'the server does not support TLS 1.3', { cause });
   const [alert] = /ALERT_[A-Z_]+/.exec(reason) ?? [];
   if (alert !== undefined)
-    return new KvError('AUTH_FAILED', `the node refuses the certificate of this client (${alert})`, {
+    return new KvError('AUTH_FAILED', `the node rejected the client certificate (${alert})`, {
       cause,
       details: { reason: 'certificate' },
     });
   if (NO_TLS.test(reason))
     return new KvError(
       'UNSUPPORTED',
-      'the other side does not speak TLS: connect without tls, --cacert and https://',
+      'the server does not use TLS: connect without tls, --cacert or https://',
       { cause },
     );
   return isSecured ? closedAfterHandshake(cause) : new KvError('UNAVAILABLE', cause.message, { cause });
@@ -283,7 +283,7 @@ function tlsFailure(cause: Error, isSecured: boolean): KvError {
 function closedAfterHandshake(cause?: Error): KvError {
   return new KvError(
     'UNAVAILABLE',
-    "the node closed the connection right after the TLS handshake: it may refuse this client's certificate, its log says why",
+    "the node closed the connection right after the TLS handshake: it may have rejected the client certificate; check the node's log",
     { cause },
   );
 }

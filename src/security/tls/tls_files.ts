@@ -67,12 +67,12 @@ export function readTlsFiles(files: TlsFiles, earlier?: TlsMaterial): TlsMateria
   const crlFile = files.crlFile ?? earlier?.crlFile ?? findRevocationList(files);
   const isReload = earlier !== undefined;
   if ((certFile === undefined) !== (keyFile === undefined))
-    throw new KvError('CONFIG_INVALID', 'a certificate and its key go together: one of the files is not set');
+    throw new KvError('CONFIG_INVALID', 'a certificate file and its key file must be set together');
   const cert = certFile === undefined ? undefined : readCertificates(certFile, isReload);
   const [certificate] = cert ?? [];
   const key = keyFile === undefined ? undefined : readPrivateKey(keyFile);
   if (key !== undefined && certificate?.checkPrivateKey(key) === false)
-    throw fileError(keyFile!, `is not the key of the certificate in ${certFile}`);
+    throw fileError(keyFile!, `does not match the certificate in ${certFile}`);
   const trusted = caFile === undefined ? [] : readCertificates(caFile, isReload);
   const anchors = intermediateAnchors(trusted);
   const lists = crlFile === undefined ? [] : readRevocationLists(crlFile, isReload);
@@ -92,7 +92,11 @@ export function readTlsFiles(files: TlsFiles, earlier?: TlsMaterial): TlsMateria
     createSecureContext(options);
   } catch (cause) {
     const names = [certFile, keyFile, caFile, crlFile].filter((name) => name !== undefined);
-    throw new KvError('CONFIG_INVALID', `TLS refuses ${names.join(', ')}: ${messageOf(cause)}`, { cause });
+    throw new KvError(
+      'CONFIG_INVALID',
+      `cannot load the TLS files ${names.join(', ')}: ${messageOf(cause)}`,
+      { cause },
+    );
   }
   const expiries: Expiry[] = [
     ...(cert ?? []).map((one, i) =>
@@ -147,7 +151,7 @@ function readCertificates(path: string, isReload: boolean): X509Certificate[] {
   const bytes = readTlsFile(path);
   if (bytes[0] === DER_SEQUENCE) return [parseCertificate(path, bytes)];
   const blocks = blocksOf(path, bytes, 'CERTIFICATE', isReload);
-  if (blocks.length === 0) throw fileError(path, 'holds no certificate');
+  if (blocks.length === 0) throw fileError(path, 'contains no certificate');
   return blocks.map(({ der }) => parseCertificate(path, der));
 }
 
@@ -155,7 +159,7 @@ function parseCertificate(path: string, certificate: string | Buffer): X509Certi
   try {
     return new X509Certificate(certificate);
   } catch (cause) {
-    throw fileError(path, 'holds a certificate that is damaged', cause);
+    throw fileError(path, 'contains a malformed certificate', cause);
   }
 }
 
@@ -163,27 +167,24 @@ function readPrivateKey(path: string): KeyObject {
   checkPrivateFile(path);
   const text = decodeTextFile(readTlsFile(path));
   if (/ENCRYPTED/.test(text))
-    throw fileError(
-      path,
-      'is encrypted: `openssl pkey -in FILE -out PLAIN` writes a key that a server can read',
-    );
+    throw fileError(path, 'is encrypted: decrypt it with `openssl pkey -in FILE -out PLAIN`');
   const block = pemBlocks(text).find(({ label }) => label.endsWith('PRIVATE KEY'));
-  if (block === undefined) throw fileError(path, 'holds no private key in PEM');
+  if (block === undefined) throw fileError(path, 'contains no PEM private key');
   try {
     return createPrivateKey(block.pem);
   } catch {
     // Omit the cause, which may contain key material.
-    throw fileError(path, 'holds a private key that is damaged');
+    throw fileError(path, 'contains a malformed private key');
   }
 }
 
 function readRevocationLists(path: string, isReload: boolean): (RevocationList & PemBlock)[] {
   const blocks = blocksOf(path, readTlsFile(path), CRL_PEM_LABEL, isReload);
-  if (blocks.length === 0) throw fileError(path, 'holds no revocation list in PEM');
+  if (blocks.length === 0) throw fileError(path, 'contains no PEM revocation list');
   try {
     return blocks.map((block) => ({ ...block, ...readRevocationList(block.der) }));
   } catch (cause) {
-    throw fileError(path, 'holds a revocation list that is damaged', cause);
+    throw fileError(path, 'contains a malformed revocation list', cause);
   }
 }
 
@@ -191,7 +192,7 @@ function blocksOf(path: string, bytes: Buffer, label: string, mustBeComplete: bo
   const text = decodeTextFile(bytes);
   const lastBegin = text.lastIndexOf('-----BEGIN ');
   if (mustBeComplete && lastBegin >= 0 && pemBlocks(text.slice(lastBegin)).length === 0)
-    throw fileError(path, 'is truncated: its last PEM block has no end');
+    throw fileError(path, 'is truncated: its last PEM block has no END line');
   return pemBlocks(text).filter((block) => block.label === label);
 }
 

@@ -70,6 +70,6 @@ function check(limit: Limit | undefined, name: string | undefined, nowMs: number
   if (limit === undefined || name === undefined) return;
   const retryAfterMs = limit.buckets.waitMs(name, nowMs);
   if (retryAfterMs === 0) return;
-  const message = `${limit.subject} may make ${limit.perSecond} requests a second at each node`;
+  const message = `rate limit exceeded: ${limit.subject} is limited to ${limit.perSecond} requests per second on each node`;
   throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
 }

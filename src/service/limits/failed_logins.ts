@@ -139,6 +139,6 @@ function loginOf(call: Attempt): Login | undefined {
 
 function rateLimitedError(leftMs: number): KvError {
   const retryAfterMs = Math.ceil(leftMs);
-  const message = `too many logins have failed; try again in ${Math.ceil(retryAfterMs / 1_000)} s`;
+  const message = `too many failed logins; try again in ${Math.ceil(retryAfterMs / 1_000)} s`;
   return new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
 }

@@ -70,7 +70,7 @@ export class QuotaRateLimiter {
     for (const { prefix, bucket } of matched) {
       const retryAfterMs = Math.ceil(bucket.waitMs(1, nowMs));
       if (retryAfterMs === 0) continue;
-      const message = `the quota of ${formatPrefix(prefix)} allows ${bucket.rate} requests a second at each node`;
+      const message = `rate limit exceeded: the quota of ${formatPrefix(prefix)} allows ${bucket.rate} requests per second on each node`;
       throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
     }
     for (const { bucket } of matched) bucket.tokens--;

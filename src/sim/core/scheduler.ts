@@ -121,7 +121,7 @@ export class Scheduler {
     const uncaught = (error: unknown): void => {
       const cause = asError(error);
       this.trace?.add('violation', 'world', 'unhandled rejection', 0, undefined, 0, cause.message);
-      this.fail(new SimulationError(`nobody handled a rejection: ${cause.message}`, { cause }));
+      this.fail(new SimulationError(`unhandled rejection: ${cause.message}`, { cause }));
     };
     process.on('unhandledRejection', uncaught);
     try {
@@ -178,7 +178,7 @@ export class Scheduler {
     for (;;) {
       const event = this.#next();
       if (event === undefined) {
-        return new SimulationError('nothing is left to happen, but something is still awaited');
+        return new SimulationError('deadlock: no events remain, but a promise is still pending');
       }
       const { run, owner } = event;
       if (run === undefined || (owner !== undefined && !owner.alive)) continue;
@@ -194,7 +194,9 @@ export class Scheduler {
         this.nowMs = event.atMs;
         this.#eventsAtCurrentTime = 0;
       } else if (++this.#eventsAtCurrentTime > LIVELOCK_EVENTS) {
-        return new SimulationError(`time stands still at ${this.nowMs} ms: ${LIVELOCK_EVENTS} events there`);
+        return new SimulationError(
+          `livelock at ${this.nowMs} ms: ${LIVELOCK_EVENTS} events without time advancing`,
+        );
       }
       this.events++;
       this.trace?.mixNumber(event.atMs + event.seq);

@@ -34,7 +34,7 @@ const common = {
 };
 const node = { ...common, node: target };
 /** Overrides for the run's settings. */
-const settings = z.custom<ConfigInput>(isSimConfig, 'settings that no node accepts');
+const settings = z.custom<ConfigInput>(isSimConfig, 'invalid node settings');
 
 const stepSchema = z.discriminatedUnion('kind', [
   // Faults on links between nodes.
@@ -145,7 +145,7 @@ const stepSchema = z.discriminatedUnion('kind', [
 
 const planSchema = z
   .strictObject({ version: z.literal(1), steps: z.array(stepSchema).max(MAX_STEPS) })
-  .refine(({ steps }) => new Set(steps.map(({ id }) => id)).size === steps.length, 'two steps have one id');
+  .refine(({ steps }) => new Set(steps.map(({ id }) => id)).size === steps.length, 'duplicate step id');
 
 export type FaultStep = z.infer<typeof stepSchema>;
 export type FaultKind = FaultStep['kind'];
@@ -168,11 +168,11 @@ export function parseFaultPlan(text: string): FaultPlan {
   try {
     document = JSON.parse(text);
   } catch (cause) {
-    throw new KvError('INVALID_ARGUMENT', 'the fault plan is no JSON', { cause });
+    throw new KvError('INVALID_ARGUMENT', 'the fault plan is not valid JSON', { cause });
   }
   const result = planSchema.safeParse(document);
   if (result.success) return result.data;
-  throw new KvError('INVALID_ARGUMENT', `the fault plan is wrong: ${z.prettifyError(result.error)}`);
+  throw new KvError('INVALID_ARGUMENT', `invalid fault plan: ${z.prettifyError(result.error)}`);
 }
 
 /** Formats a plan as JSON with one step per line. */

@@ -214,7 +214,7 @@ export class Faults {
       const node = this.#resolve(target);
       if (node !== undefined) minority.add(node.id);
     }
-    if (minority.size === 0) return this.#skip(step, 'nobody to cut off');
+    if (minority.size === 0) return this.#skip(step, 'no node to isolate');
     this.#traceStep(step, 'faults', `partition: ${[...minority].join(', ')} apart from the others`);
     return this.#beginLinkEffect(step, (from, to) =>
       minority.has(from) === minority.has(to) ? undefined : { blocked: true },
@@ -389,7 +389,7 @@ export class Faults {
   async #changeCluster(step: Extract<FaultStep, { kind: 'addMember' | 'moveLeader' }>): Promise<false> {
     const leader = this.#world.leader();
     const { members } = this.#members();
-    if (leader === undefined || members === 0) return this.#skip(step, 'nobody leads');
+    if (leader === undefined || members === 0) return this.#skip(step, 'there is no leader');
     if (step.kind === 'addMember' && members >= MAX_MEMBERS)
       return this.#skip(step, 'the cluster is large enough');
     this.#traceStep(step, leader.lane);
@@ -514,7 +514,8 @@ class Restarts {
 
   async #wipeDisk(step: Extract<FaultStep, { kind: 'emptyDisk' }>, node: SimNode): Promise<Outcome> {
     const { id, lane, path } = node;
-    if (!this.#world.isFounder(id)) return `${lane} is no founder: its command would join anew`;
+    if (!this.#world.isFounder(id))
+      return `${lane} is not an initial member: a restart would join it as a new member`;
     const refusal = this.refusal(id);
     if (refusal !== undefined) return refusal;
     this.#budget.damage(id, 'forgotten');
@@ -593,7 +594,7 @@ class Restarts {
         stopped = true;
       } catch (error) {
         if (!(error instanceof KvError)) throw error;
-        const text = `did not stop well: ${error.message}`;
+        const text = `did not stop cleanly: ${error.message}`;
         this.#world.trace.add('note', lane, error.code, 0, undefined, 0, text);
       }
     };

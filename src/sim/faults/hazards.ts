@@ -275,10 +275,10 @@ async function checkConvergence(options: LivenessOptions): Promise<void> {
   const { forgotten } = options.budget;
   const [invariant, what] =
     forgotten.length === 0
-      ? ['liveness', 'the members have not come to the same entry']
+      ? ['liveness', 'the members have not converged on the same entry']
       : [
           'damage is not noticed',
-          `node ${forgotten.join(', ')} has not ended, although its disk has lost what it promised`,
+          `node ${forgotten.join(', ')} is still running, although its disk lost acknowledged state`,
         ];
   const message = `${Math.round(world.nowMs - beganMs)} ms after all is healed, ${what}. ${statusOf(world)}`;
   checks.report(invariant, undefined, message);
@@ -291,7 +291,7 @@ function checkCommitted({ world, checks }: LivenessOptions, id: NodeId): void {
   checks.report(
     'durability',
     id,
-    `all members have applied entries up to ${appliedIndex}, but entry ${checks.log.lastIndex} was decided once`,
+    `all members have applied entries up to ${appliedIndex}, but entry ${checks.log.lastIndex} was committed earlier`,
     { appliedIndex, decided: checks.log.lastIndex },
   );
 }

@@ -136,7 +136,7 @@ export class Keeper {
       this.#checks.report(
         'a node ends without a cause',
         id,
-        `node ${id} ended by itself, and no fault explains it: ${describeError(endedBy)}`,
+        `node ${id} stopped without an injected fault: ${describeError(endedBy)}`,
         { code: codeOf(endedBy) },
       );
     }
@@ -183,7 +183,7 @@ export class Keeper {
       this.#checks.report(
         'directory after a crash',
         id,
-        `the directory of node ${id} is damaged, and nothing but crashes has happened to it: ${describeDamages(damages)}`,
+        `the directory of node ${id} is damaged, although only crashes were injected: ${describeDamages(damages)}`,
         { damages },
       );
       return;
@@ -217,7 +217,7 @@ export class Keeper {
     // The truncation removed nothing that the node was required to keep.
     if (lost === undefined) this.#budget.restored(id);
     else {
-      const message = `the end of a log is missing, and its node starts: ${lost}`;
+      const message = `a node started with a truncated log: ${lost}`;
       this.#checks.report('damage is not noticed', id, message);
     }
   }

@@ -34,7 +34,7 @@ export function pictureHtml(scene: Scene): string {
 ${scene.sentences.map((sentence) => `<p>${escapeHtml(sentence)}</p>`).join('\n')}
 <div class="wide">${renderSvg(scene)}</div>
 <p class="legend">A bar runs from the beginning of an operation to its end; only the order of beginnings and ends counts, not the distance. An open bar has no known
-outcome. Numbers are an order that explains the most. Red can't be explained.</p>
+outcome. Numbers show the longest valid linearization. Red operations cannot be linearized.</p>
 ${table(scene)}
 </body>
 </html>

@@ -17,7 +17,7 @@ export function sceneOfResult(result: CheckResult, model?: Model): Scene | undef
     const { key, operations, operationsInAll, stuck, order, before, shortest } = violation;
     const where = key === undefined ? '' : ` Key ${JSON.stringify(key)}:`;
     const countText = `${operations.length} of its ${operationsInAll} operations`;
-    const suffix = shortest ? 'show it' : 'show it (the search for fewer was cut off)';
+    const suffix = shortest ? 'show it' : 'show it (minimization stopped early)';
     return sceneOf({
       title: `Not linearizable.${where} ${violation.reason}`,
       sentences: [
@@ -81,4 +81,4 @@ export function resultText(result: CheckResult, model?: Model): string {
 }
 
 const ADVICE =
-  'Undecided counts as a failure. What makes a search long is operations of unknown outcome on one key: use more keys, or a longer --time-limit.';
+  'Undecided counts as a failure. Many operations of unknown outcome on one key slow the search: use more keys, or a longer --time-limit.';

@@ -84,7 +84,7 @@ export class Checks {
       },
       receiving: heard,
       unexpected: (to, from, payload) => {
-        const message = `node ${to} gets a frame of ${payload.length} bytes from node ${from} that was not sent, or came before, or is too late`;
+        const message = `node ${to} received a frame of ${payload.length} bytes from node ${from} that was never sent, is a duplicate or is out of order`;
         this.report('frame order', to, message, { from });
       },
     };
@@ -185,7 +185,7 @@ export class Checks {
         this.report(
           'vote',
           from,
-          `node ${from} votes in term ${term}, and has forgotten what it promised: ${lost}`,
+          `node ${from} votes in term ${term}, but has lost acknowledged state: ${lost}`,
           {
             term,
           },

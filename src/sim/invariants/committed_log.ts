@@ -63,7 +63,7 @@ export class CommittedLog {
     this.#report(
       'state-machine safety',
       id,
-      `node ${id} takes entry ${index} of term ${term} (checksum ${checksum}) for decided, node ${this.#firstSeenBy[at]} had the entry of term ${known} (checksum ${this.#checksums[at]}) at this index`,
+      `node ${id} takes entry ${index} of term ${term} (checksum ${checksum}) as committed, node ${this.#firstSeenBy[at]} had the entry of term ${known} (checksum ${this.#checksums[at]}) at this index`,
       {
         index,
         terms: [known, term],
@@ -82,7 +82,7 @@ export class CommittedLog {
       this.#report(
         'leader completeness',
         id,
-        `node ${id} leads in term ${term}, but ${localTerm === undefined ? 'its log lacks entry' : `its log has an entry of term ${localTerm} at index`} ${index}, which was decided in term ${this.#terms[index - 1]} (node ${this.#firstSeenBy[index - 1]} knew)`,
+        `node ${id} leads in term ${term}, but ${localTerm === undefined ? 'its log lacks entry' : `its log has an entry of term ${localTerm} at index`} ${index}, which was committed in term ${this.#terms[index - 1]} (node ${this.#firstSeenBy[index - 1]} knew)`,
         { index, term, own: localTerm, decided: this.#terms[index - 1] },
       );
       return;

@@ -90,14 +90,14 @@ export class Elections {
     if (term < promised.term) {
       return {
         invariant: 'term goes back',
-        message: `node ${id} starts in term ${term}, but it has told others that it is in term ${promised.term}: that was not on its disk`,
+        message: `node ${id} starts in term ${term}, but it had announced term ${promised.term}: the term was not persisted`,
         details: { term, promised: promised.term },
       };
     }
     if (term > promised.term || promised.vote === 0 || vote === promised.vote) return undefined;
     return {
       invariant: 'vote is lost',
-      message: `node ${id} starts in term ${term} with ${vote === 0 ? 'no vote' : `a vote for node ${vote}`}, but it has given its vote to node ${promised.vote}: that was not on its disk`,
+      message: `node ${id} starts in term ${term} with ${vote === 0 ? 'no vote' : `a vote for node ${vote}`}, but it had voted for node ${promised.vote}: the vote was not persisted`,
       details: { term, vote, promised: promised.vote },
     };
   }

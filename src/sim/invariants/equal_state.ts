@@ -159,7 +159,9 @@ async function firstDifference(a: Engine, b: Engine, revision: number): Promise<
     }
     at++;
   });
-  return difference ?? (at < rows.length ? `it lacks ${rows[at]}` : 'a second look showed no difference');
+  return (
+    difference ?? (at < rows.length ? `it lacks ${rows[at]}` : 'a second comparison showed no difference')
+  );
 }
 
 /** Visits every record at `revision`. The callback must copy a record to keep it after returning. */
@@ -218,7 +220,7 @@ const PAUSE_MS = 250;
  * REQUIRES: all faults are healed.
  */
 export async function compareHashes(world: World, report: Report): Promise<void> {
-  let lastProblem = 'nobody answered';
+  let lastProblem = 'no member answered';
   for (let tries = 0; tries < TRIES; tries++) {
     const response = await fetchHashes(world);
     if (response instanceof KvError) lastProblem = `${response.code} ${response.message}`;

@@ -116,7 +116,7 @@ export class QuorumContact {
     this.#report(
       'contact with a quorum',
       this.#id,
-      `node ${this.#id} ${what}, for ${this.#limitTicks} ticks: two election timeouts and a little`,
+      `node ${this.#id} ${what}, for ${this.#limitTicks} ticks: more than two election timeouts`,
       details,
     );
   }

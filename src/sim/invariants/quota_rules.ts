@@ -57,9 +57,14 @@ export class QuotaLimitCheck {
 
   #reportExceeded({ prefix }: QuotaState, growth: string): void {
     const name = nameOf(prefix);
-    this.#report('quota', this.#id, `the quota of "${name}" was passed on node ${this.#id}: from ${growth}`, {
-      prefix: name,
-    });
+    this.#report(
+      'quota',
+      this.#id,
+      `the quota of "${name}" was exceeded on node ${this.#id}: from ${growth}`,
+      {
+        prefix: name,
+      },
+    );
   }
 }
 

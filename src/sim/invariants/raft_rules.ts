@@ -39,7 +39,7 @@ export function checkCommit(
   report(
     'commit rule',
     id,
-    `node ${id} leads in term ${term} and takes entry ${index} of term ${entryTerm} for decided: one that is not of its own term may still be replaced by a later leader`,
+    `node ${id}, the leader of term ${term}, commits entry ${index} of term ${entryTerm}: an entry of an earlier term may still be replaced by a later leader`,
     { index, own: entryTerm, term },
   );
 }
@@ -95,7 +95,7 @@ export class MonotonicityCheck {
       this.#report(
         'applied before it was decided',
         this.#id,
-        `node ${this.#id} has applied entry ${now.appliedIndex}, but knows entries to be decided up to ${now.commitIndex} only`,
+        `node ${this.#id} has applied entry ${now.appliedIndex}, but its commit index is only ${now.commitIndex}`,
         { ...now },
       );
     }

@@ -283,7 +283,7 @@ function stepAnswerOf(result: OperationResult): ModelStepResult {
       return { type: 'txn', ...answerOf(result) };
     case 'touch':
     case 'increment':
-      throw new Error(`nobody asked for a ${result.type}`);
+      throw new Error(`unexpected result of type ${result.type}`);
   }
 }
 

@@ -368,7 +368,7 @@ export class ClientRecorder implements ChannelObserver {
     operation.succeeded = succeeded;
     return results.map((result) => {
       if (result.type === 'range' || result.type === 'txn' || result.type === 'increment')
-        throw new Error(`nobody asked for a ${result.type}`);
+        throw new Error(`unexpected result of type ${result.type}`);
       if (result.type !== 'get') return result;
       return { type: 'get', entry: result.entry === undefined ? undefined : entrySeen(result.entry) };
     });

@@ -208,7 +208,7 @@ async function claimSocketOrWarn(
   try {
     return await claimSocket(path);
   } catch (error) {
-    const problem = `${path} can neither be locked by a file (${why}) nor by a socket (${messageOf(error)})`;
+    const problem = `cannot lock ${path} with a lock file (${why}) or a socket (${messageOf(error)})`;
     if (socketName === undefined) throw new DiskError('IO', path, problem, error);
     process.emitWarning(`${problem}: never open it from two containers or hosts at once`, 'KvorumWarning');
     return 'impossible';
@@ -234,8 +234,8 @@ async function assertHolderIsStale(
   const isOwn = socketName !== undefined && holder.pid === process.pid;
   if (life === 'alive' && !isOwn) throw lockedError(path, holder);
   if (life === 'unknown' && holder.lock === 'file' && lock !== 'file') {
-    const problem = 'and nothing here can tell whether it has ended: install the command flock';
-    throw lockedError(path, holder, `, ${problem}, or remove ${lockFile} if it has`);
+    const problem = 'which may have exited: install the flock command to detect this';
+    throw lockedError(path, holder, `, ${problem}, or remove ${lockFile} if the process has exited`);
   }
 }
 
@@ -361,7 +361,7 @@ async function lockByCommand(path: string, flags: number): Promise<FileLock> {
     const { status, complaint } = await runFlock(fd);
     if (status === 0) return { state: 'locked', fd };
     if (status === 1 && complaint === '') return { state: 'held', fd };
-    return { state: 'unlocked', fd, why: complaint || `flock ended with ${status}` };
+    return { state: 'unlocked', fd, why: complaint || `flock exited with status ${status}` };
   } catch (error) {
     fs.closeSync(fd);
     throw error;
@@ -393,7 +393,7 @@ function runFlock(fd: number): Promise<{ readonly status: number | string; reado
     const failed = (error: unknown): void => {
       const missing = ['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED'].includes(errnoOf(error));
       if (missing)
-        resolve({ status: 'missing', complaint: `the command flock cannot be run (${errnoOf(error)})` });
+        resolve({ status: 'missing', complaint: `cannot run the flock command (${errnoOf(error)})` });
       else reject(error);
     };
     try {

@@ -128,7 +128,7 @@ function remainingParts(parts: readonly Uint8Array[], written: number): Uint8Arr
 }
 
 function noProgress(): Error {
-  return new Error('a write took no bytes and gave no error');
+  return new Error('short write: 0 bytes written and no error reported');
 }
 
 /**

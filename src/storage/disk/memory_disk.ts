@@ -260,7 +260,7 @@ export class MemoryDisk implements Disk, FileHost {
   }
 
   checkUp(path: string): void {
-    if (this.#down) throw new DiskError('IO', path, `${path}: the disk is down`);
+    if (this.#down) throw new DiskError('IO', path, `${path}: the simulated disk is offline`);
   }
 
   isAt(path: string, node: FileNode): boolean {
@@ -295,7 +295,7 @@ export class MemoryDisk implements Disk, FileHost {
     const generation = this.generation;
     await this.delay(operation, path);
     if (generation !== this.generation)
-      throw new DiskError('IO', path, `${path}: the disk crashed meanwhile`);
+      throw new DiskError('IO', path, `${path}: the simulated disk crashed during the operation`);
   }
 
   async open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile> {
@@ -305,7 +305,7 @@ export class MemoryDisk implements Disk, FileHost {
     const parent = this.#directory(parentPath);
     const existing = parent.entries.get(name);
     if (existing !== undefined) {
-      if (mode === 'create') throw new DiskError('EXISTS', path, `${path}: exists`);
+      if (mode === 'create') throw new DiskError('EXISTS', path, `${path}: already exists`);
       return new MemoryFile(this, path, this.#file(path), mode === 'read');
     }
     if (mode === 'read') throw notFound(path);
@@ -344,7 +344,8 @@ export class MemoryDisk implements Disk, FileHost {
         child = new DirectoryNode();
         node.set(name, child);
       }
-      if (!(child instanceof DirectoryNode)) throw new DiskError('EXISTS', path, `${path}: is a file`);
+      if (!(child instanceof DirectoryNode))
+        throw new DiskError('EXISTS', path, `${path}: is a file, not a directory`);
       node = child;
     }
   }
@@ -375,7 +376,7 @@ export class MemoryDisk implements Disk, FileHost {
     if (!(node instanceof FileNode)) throw new DiskError('PERMISSION', from, `${from}: is a directory`);
     const [parentPath, name] = parentOf(to);
     const parent = this.#directory(parentPath);
-    if (parent.entries.has(name)) throw new DiskError('EXISTS', to, `${to}: exists`);
+    if (parent.entries.has(name)) throw new DiskError('EXISTS', to, `${to}: already exists`);
     parent.set(name, node);
   }
 
@@ -479,13 +480,18 @@ class MemoryFile implements DiskFile {
   #assertOpen(): void {
     if (this.#closed) throw new DiskError('IO', this.path, `${this.path}: the file is closed`);
     if (this.#generation !== this.#disk.generation) {
-      throw new DiskError('IO', this.path, `${this.path}: the file was open when the disk crashed`);
+      throw new DiskError(
+        'IO',
+        this.path,
+        `${this.path}: stale file handle, opened before the simulated disk crashed`,
+      );
     }
   }
 
   #begin(operation: DiskOperation): void {
     this.#assertOpen();
-    if (this.#readOnly) throw new DiskError('PERMISSION', this.path, `${this.path}: opened for reading only`);
+    if (this.#readOnly)
+      throw new DiskError('PERMISSION', this.path, `${this.path}: cannot write to a file opened read-only`);
     this.#disk.begin(operation, this.path);
   }
 

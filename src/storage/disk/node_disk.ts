@@ -412,7 +412,7 @@ export async function retryOnShortage<T>(
       if (!isShortage(error) || waitedMs >= RETRY_TIMEOUT_MS) throw error;
       if (waitedMs === 0) {
         const problem = messageOf(error);
-        warn(`the process is short of file descriptors or memory, the store waits for some: ${problem}`);
+        warn(`out of file descriptors or memory; retrying: ${problem}`);
       }
     }
     await wait(waitMs);
@@ -466,7 +466,7 @@ class WriteGuard {
     const problem = this.#failure === undefined ? this.#findProblem(fd) : undefined;
     if (problem !== undefined) {
       const remedy =
-        'Make sure that only one process uses it, and that its files are in place; then start again';
+        'Make sure that only one process uses the directory and that its files are in place, then restart';
       this.#failure = new DirectoryLostError(
         'IO',
         this.path,
@@ -478,11 +478,11 @@ class WriteGuard {
 
   #findProblem(fd: number | undefined): string | undefined {
     const state = this.#lockState();
-    if (state === 'lost') return 'the directory or its LOCK was replaced, moved or removed';
+    if (state === 'lost') return 'the directory or its LOCK file was replaced, moved or removed';
     if (fd !== undefined && this.files.has(fd) && fs.fstatSync(fd).nlink === 0)
       return 'a file of the directory was moved or removed';
     if (state === 'removed' && !(this.#isUntouched() && this.#lock.renew()))
-      return 'LOCK was removed, and the files were changed or could not be locked again';
+      return 'the LOCK file was removed, and the data files were changed or could not be locked again';
     this.#heldAtMs = Date.now();
     return undefined;
   }

@@ -162,7 +162,7 @@ export class StorageEngine implements Engine {
   page(request: ScanRequest): ScanPage {
     const page = this.#scan(new ScanMerge(request, this.#dead), (round) => this.#prefetch.scan(round));
     if (page instanceof Promise)
-      throw new KvError('INTERNAL', 'the tree did not answer at once, as it had promised');
+      throw new KvError('INTERNAL', 'a synchronous scan of the LSM tree returned a promise');
     return page;
   }
 
@@ -312,7 +312,7 @@ export class StorageEngine implements Engine {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    this.#queue.fail(new KvError('CLOSED', 'the engine is closed'));
+    this.#queue.fail(new KvError('CLOSED', 'the storage engine is closed'));
     await this.#queue.suspend();
     await this.#tree.close();
   }
@@ -331,7 +331,7 @@ export class StorageEngine implements Engine {
   }
 
   #assertUsable(): void {
-    if (this.#closed) throw new KvError('CLOSED', 'the engine is closed');
+    if (this.#closed) throw new KvError('CLOSED', 'the storage engine is closed');
   }
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
@@ -362,11 +362,9 @@ export class StorageEngine implements Engine {
     if (isNoSpace(error)) {
       return error instanceof KvError
         ? error
-        : new KvError(
-            'NO_SPACE',
-            'no space left to flush memtables into the tree; what they hold is in the log',
-            { cause: error },
-          );
+        : new KvError('NO_SPACE', 'no disk space to flush memtables; their data is still in the log', {
+            cause: error,
+          });
     }
     const failure = asError(error);
     if (!(failure instanceof KvError && (failure.code === 'CLOSED' || failure.code === 'CORRUPT')))

@@ -147,7 +147,7 @@ export interface Engine extends KvEngine {
    */
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void;
   /**
-   * Point read for the doors: omits tombstones. Without `copiesValue` the value is valid for this turn only.
+   * Point read for the APIs: omits tombstones. Without `copiesValue` the value is valid for this turn only.
    */
   get(key: Uint8Array, revision: number, copiesValue?: boolean): MaybePromise<StoredRecord | undefined>;
   /** Records may be views, valid for this turn only. */

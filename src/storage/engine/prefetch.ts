@@ -80,7 +80,7 @@ export class Prefetch {
     return this.#loaded !== undefined;
   }
 
-  /** Always returns a promise if the request has ranges, also if the limit leaves no room for them. */
+  /** Always returns a promise if the request has ranges, also if the limit leaves no capacity for them. */
   load(request: LoadRequest): Reading {
     this.#loaded ??= new LoadedRecords(this.#limitBytes);
     const reading = this.#read(request, this.#loaded);
@@ -458,5 +458,5 @@ function lowerBound(records: readonly StoredRecord[], key: Uint8Array): number {
 }
 
 function notLoaded(): KvError {
-  return new KvError('INTERNAL', 'a read of something that was not loaded before the entry');
+  return new KvError('INTERNAL', 'a log entry read a key or range that was not prefetched');
 }

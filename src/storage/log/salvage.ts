@@ -248,7 +248,7 @@ async function readPages(
     if (found.type !== 'record')
       throw new KvError(
         'CORRUPT',
-        `${segment.path} at offset ${offset}: entry ${index} changed while reading`,
+        `${segment.path} at offset ${offset}: entry ${index} changed on disk during the salvage`,
       );
     page.push({ index, term, kind: (found.header.kind - KIND_FIRST_ENTRY) as EntryKind, data: found.data });
     pageBytes += found.sizeBytes;

@@ -152,7 +152,7 @@ export class SegmentedLog implements RaftLog {
     if (from <= this.#start.index || from >= to || to > this.#lastIndex + 1) {
       throw new KvError(
         'INTERNAL',
-        `entries [${from}, ${to}) asked of a log that holds [${this.firstIndex()}, ${this.#lastIndex + 1})`,
+        `requested entries [${from}, ${to}) are outside the log's range [${this.firstIndex()}, ${this.#lastIndex + 1})`,
       );
     }
     const result: Entry[] = [];
@@ -189,7 +189,7 @@ export class SegmentedLog implements RaftLog {
   append(hardState: HardState | undefined, entries: readonly Entry[], mustSync: boolean): MaybePromise<void> {
     const writer = this.#writer;
     if (writer.failure !== undefined) return Promise.reject(writer.failure);
-    if (this.#closed) return Promise.reject(new KvError('CLOSED', 'the log is closed'));
+    if (this.#closed) return Promise.reject(new KvError('CLOSED', 'the Raft log is closed'));
     this.#validateAppend(hardState, entries);
     let newTermOrVote = false;
     if (hardState !== undefined) {
@@ -221,7 +221,10 @@ export class SegmentedLog implements RaftLog {
     if (this.#durability === 'fsync' || this.#closed || this.#pendingResets > 0) return false;
     const { index, term } = entry;
     if (index !== this.#lastIndex + 1 || term < this.#lastTerm) {
-      throw new KvError('INTERNAL', `entry ${index} of term ${term} does not follow ${this.#lastIndex}`);
+      throw new KvError(
+        'INTERNAL',
+        `cannot append entry ${index} of term ${term} after entry ${this.#lastIndex}: out of sequence`,
+      );
     }
     if (this.#durability === 'relaxed') return this.#appendCopy(entry);
     if (!writer.tryWriteSync(entry)) return false;
@@ -258,17 +261,17 @@ export class SegmentedLog implements RaftLog {
     if (hardState !== undefined && hardState.term < this.#state.hardState.term) {
       throw new KvError(
         'INTERNAL',
-        `the term goes back from ${this.#state.hardState.term} to ${hardState.term}`,
+        `the hard state term must not decrease: from ${this.#state.hardState.term} to ${hardState.term}`,
       );
     }
     if (entries.length === 0) return;
     if (this.#pendingResets > 0)
-      throw new KvError('INTERNAL', 'entries were appended while the log is being reset');
+      throw new KvError('INTERNAL', 'cannot append entries while the log is being reset');
     const first = entries[0]!.index;
     if (first <= this.#start.index || first > this.#lastIndex + 1) {
       throw new KvError(
         'INTERNAL',
-        `entry ${first} does not fit a log of [${this.firstIndex()}, ${this.#lastIndex}]`,
+        `cannot append entry ${first} to a log with range [${this.firstIndex()}, ${this.#lastIndex}]: out of sequence`,
       );
     }
     let term = this.term(first - 1) ?? 0;
@@ -367,7 +370,7 @@ export class SegmentedLog implements RaftLog {
   async #cut(index: number): Promise<void> {
     const { segments, failure } = this.#writer;
     if (failure !== undefined) throw failure;
-    if (this.#closed) throw new KvError('CLOSED', 'the log is closed');
+    if (this.#closed) throw new KvError('CLOSED', 'the Raft log is closed');
     const { positions } = this.#state;
     let count = 0;
     let startIndex = this.#start.index;
@@ -404,7 +407,7 @@ export class SegmentedLog implements RaftLog {
 
   async #reset(index: number, term: number): Promise<void> {
     if (this.#writer.failure !== undefined) throw this.#writer.failure;
-    if (this.#closed) throw new KvError('CLOSED', 'the log is closed');
+    if (this.#closed) throw new KvError('CLOSED', 'the Raft log is closed');
     try {
       await this.#writer.reset({ index, term }, (start) => {
         Object.assign(this.#start, start);
@@ -577,7 +580,7 @@ function readEntries(
   const offset = start - segment.position;
   const count = segment.file.readSync(span, offset);
   if (count < span.byteLength) {
-    throw corruptLogError(segment.file.path, offset + count, 'the file ends within an entry');
+    throw corruptLogError(segment.file.path, offset + count, 'unexpected end of file in a log entry');
   }
   for (let index = from; index < next; index++) {
     const position = positions.position(index);
@@ -600,7 +603,11 @@ function decode(
   const header = readRecordHeader(new DataView(span.buffer, span.byteOffset), at);
   const kind = header === undefined ? undefined : KINDS[header.kind];
   if (header === undefined || kind === undefined || header.index !== index || header.length !== length) {
-    throw corruptLogError(segment.file.path, offset, `entry ${index} is not where it was written`);
+    throw corruptLogError(
+      segment.file.path,
+      offset,
+      `the record header does not match the expected entry ${index}`,
+    );
   }
   if (!recordIsValid(bytes, segment.seed)) {
     throw corruptLogError(segment.file.path, offset, `checksum mismatch in entry ${index}`);

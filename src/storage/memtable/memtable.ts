@@ -59,7 +59,10 @@ export class Memtable extends MemtableReads implements Run {
   constructor(options: MemtableOptions) {
     const { sizeBytes, readers = 0, maximumBytes } = options;
     if (!Number.isSafeInteger(sizeBytes) || sizeBytes < MIN_MEMTABLE_BYTES || sizeBytes > 2 ** 30) {
-      throw new KvError('CONFIG_INVALID', `a memtable of ${sizeBytes} bytes, allowed: 256 KiB to 1 GiB`);
+      throw new KvError(
+        'CONFIG_INVALID',
+        `invalid memtable size of ${sizeBytes} bytes, allowed: 256 KiB to 1 GiB`,
+      );
     }
     const fullBytes = sizeBytes + readers * SLOT_BYTES;
     const initialBytes = Math.min(fullBytes + HEADROOM_BYTES, maximumBytes ?? Number.POSITIVE_INFINITY);
@@ -90,7 +93,7 @@ export class Memtable extends MemtableReads implements Run {
   reset(): void {
     const slotsLog2 = Math.max(6, Math.floor(Math.log2(this.sizeBytes / BYTES_PER_SLOT)));
     if (this.mem.wasm.reset(slotsLog2, this.hashSeed, this.readers + 1) === 0) {
-      throw new KvError('CONFIG_INVALID', 'the maximum of the memtable is too small for an empty one');
+      throw new KvError('CONFIG_INVALID', 'the memory limit of the memtable is too small to initialize it');
     }
   }
 
@@ -136,9 +139,13 @@ export class Memtable extends MemtableReads implements Run {
     }
     const valueWord = this.mem.copyIn(key, value);
     if (valueWord < 0) {
-      throw new KvError('REQUEST_TOO_LARGE', 'the memtable cannot grow any further', {
-        details: { usedBytes: this.usedBytes, memoryBytes: this.memoryBytes },
-      });
+      throw new KvError(
+        'REQUEST_TOO_LARGE',
+        `the write does not fit in the memtable: memory limit reached with ${this.usedBytes} bytes in use; write less data per request`,
+        {
+          details: { usedBytes: this.usedBytes, memoryBytes: this.memoryBytes },
+        },
+      );
     }
     const status = this.mem.wasm.commit(
       keyLength,
@@ -152,20 +159,31 @@ export class Memtable extends MemtableReads implements Run {
       expiresAtMs,
     );
     if (status === PUT_DONE) return;
-    throw new KvError('INTERNAL', `revision ${modRevision} is not above the newest one of its key`);
+    throw new KvError(
+      'INTERNAL',
+      `memtable write out of order: revision ${modRevision} is not greater than the key's latest revision`,
+    );
   }
 }
 
 function sizeError(keyLength: number, valueLength: number): KvError {
-  if (keyLength === 0) return new KvError('INVALID_ARGUMENT', 'a key has at least one byte');
+  if (keyLength === 0) return new KvError('INVALID_ARGUMENT', 'the key must not be empty');
   if (keyLength > MAX_STORED_KEY_BYTES) {
-    return new KvError('KEY_TOO_LARGE', `a stored key has ${keyLength} bytes`, {
-      details: { limit: MAX_STORED_KEY_BYTES, actual: keyLength },
-    });
+    return new KvError(
+      'KEY_TOO_LARGE',
+      `key too large: ${keyLength} bytes, the storage limit is ${MAX_STORED_KEY_BYTES}`,
+      {
+        details: { limit: MAX_STORED_KEY_BYTES, actual: keyLength },
+      },
+    );
   }
-  return new KvError('VALUE_TOO_LARGE', `a value has ${valueLength} bytes`, {
-    details: { limit: MAX_STORED_VALUE_BYTES, actual: valueLength },
-  });
+  return new KvError(
+    'VALUE_TOO_LARGE',
+    `value too large: ${valueLength} bytes, the storage limit is ${MAX_STORED_VALUE_BYTES}`,
+    {
+      details: { limit: MAX_STORED_VALUE_BYTES, actual: valueLength },
+    },
+  );
 }
 
 /** A memtable that outgrew its soft size by both this factor and this margin is not pooled. */
@@ -231,7 +249,7 @@ export class MemtablePool {
    */
   release(memtable: Memtable): void {
     if (!this.inUse.delete(memtable)) {
-      throw new KvError('INTERNAL', 'a memtable was released that is not lent by this pool');
+      throw new KvError('INTERNAL', 'cannot release a memtable that was not acquired from this pool');
     }
     const maxPooledBytes = Math.max(
       memtable.fullBytes * MAX_POOLED_GROWTH,

@@ -258,9 +258,13 @@ export class MemtableMemory {
   /** Stages a range bound and returns its length. Throws KEY_TOO_LARGE if it is too long. */
   stageBound(bound: Uint8Array): number {
     if (this.stage(bound)) return bound.length;
-    throw new KvError('KEY_TOO_LARGE', `a range bound has ${bound.length} bytes`, {
-      details: { limit: MAX_STAGED_BYTES, actual: bound.length },
-    });
+    throw new KvError(
+      'KEY_TOO_LARGE',
+      `range start or end key too large: ${bound.length} bytes, the limit is ${MAX_STAGED_BYTES}`,
+      {
+        details: { limit: MAX_STAGED_BYTES, actual: bound.length },
+      },
+    );
   }
 
   /** Returns the (node, version) address pairs of the last collect call. Valid until the next one. */

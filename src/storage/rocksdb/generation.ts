@@ -87,7 +87,7 @@ export class GenerationFiles {
     const current = await this.#readCurrent();
     if (current === undefined) return this.#openFirst(numbers);
     if (!numbers.includes(current))
-      throw new KvError('CORRUPT', `${this.#path}/CURRENT names rocksdb-${current}, which is missing`);
+      throw new KvError('CORRUPT', `${this.#path}/CURRENT points to rocksdb-${current}, which is missing`);
     const generation = await this.#openDatabase(current, false);
     for (const number of numbers) if (number !== current) await this.remove(number);
     return generation;
@@ -126,7 +126,10 @@ export class GenerationFiles {
    * Handles a missing CURRENT. That file is written before first use, so any flushed data means corruption.
    */
   async #openFirst(numbers: readonly number[]): Promise<Generation> {
-    const missing = new KvError('CORRUPT', `${this.#path} holds a database, and CURRENT is missing`);
+    const missing = new KvError(
+      'CORRUPT',
+      `${this.#path} contains a RocksDB database, but the CURRENT file is missing`,
+    );
     if (numbers.some((number) => number !== 1)) throw missing;
     const generation = await this.#openDatabase(1, true);
     if ((await generation.readState()) !== undefined) {
@@ -142,7 +145,8 @@ export class GenerationFiles {
     if (!(await this.#disk.exists(path))) return undefined;
     const text = Buffer.from(await this.#disk.readFile(path)).toString('latin1');
     const match = DIRECTORY.exec(text.endsWith('\n') ? text.slice(0, -1) : '');
-    if (match === null) throw new KvError('CORRUPT', `${path} does not name a database`);
+    if (match === null)
+      throw new KvError('CORRUPT', `${path} does not contain a valid RocksDB directory name`);
     return Number(match[1]);
   }
 

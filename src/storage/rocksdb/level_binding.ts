@@ -61,13 +61,13 @@ const OPTIONS = {
  */
 export function levelOpen(module: unknown): LevelOpen {
   const factory = isObject(module) ? module['default'] : undefined;
-  if (typeof factory !== 'function') throw wrongVersionError('its export is not a function');
+  if (typeof factory !== 'function') throw wrongVersionError('its default export is not a function');
   return (directory, createIfMissing) =>
     new Promise((resolve, reject) => {
       factory(directory, { ...OPTIONS, createIfMissing }, (error: unknown, database: unknown) => {
         if (error) reject(rocksDbError(error, `cannot open ${directory}`));
         else if (isDatabase(database)) resolve(database);
-        else reject(wrongVersionError('its database lacks methods'));
+        else reject(wrongVersionError('its database object lacks required methods'));
       });
     });
 }
@@ -87,7 +87,7 @@ export function rocksDbError(error: unknown, context: string): KvError {
 }
 
 function wrongVersionError(what: string): KvError {
-  return new KvError('TREE_UNAVAILABLE', `level-rocksdb is not the version 5 that is expected: ${what}`);
+  return new KvError('TREE_UNAVAILABLE', `incompatible level-rocksdb package, expected version 5: ${what}`);
 }
 
 function isObject(value: unknown): value is Readonly<Record<string, unknown>> {

@@ -76,7 +76,7 @@ function loadInChild(path: string, timers: Timers, limitMs: number): Promise<str
     };
     child.on('error', (error) => end(error.message));
     child.on('close', (code, signal) => {
-      if (timedOut) end(`no answer within ${limitMs} ms`);
+      if (timedOut) end(`timed out after ${limitMs} ms`);
       else if (code === 0 && stdout.includes('loaded')) end(undefined);
       else end([signal ?? `exit code ${code}`, errorLine(stderr)].filter(Boolean).join(': '));
     });
@@ -92,7 +92,7 @@ function errorLine(stderr: string): string {
 function treeUnavailableError(what: string, remedy: string, cause?: unknown): KvError {
   return new KvError(
     'TREE_UNAVAILABLE',
-    `the RocksDB tree is not available: ${what}. Either use storage.tree "tables" (in a new directory), or ${remedy}.`,
+    `the RocksDB backend is not available: ${what}. Either use storage.tree "tables" (in a new directory), or ${remedy}.`,
     { cause },
   );
 }

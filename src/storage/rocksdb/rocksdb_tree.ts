@@ -160,11 +160,11 @@ export class RocksDbTree implements Tree {
   async snapshot(): Promise<TreeSnapshot> {
     this.#assertOpen();
     if (this.#durable === undefined)
-      throw new KvError('NOT_FOUND', 'there is no snapshot of a tree into which nothing was flushed');
+      throw new KvError('NOT_FOUND', 'cannot snapshot the LSM tree: nothing has been flushed yet');
     const generation = this.#generation;
     const snapshot = new RowsSnapshot(generation, this.#lastFlush, this.#durable, (failure) => {
       this.#snapshots.delete(snapshot);
-      if (failure !== undefined) this.#failure ??= rocksDbError(failure, 'cannot end a snapshot');
+      if (failure !== undefined) this.#failure ??= rocksDbError(failure, 'cannot release a snapshot');
     });
     this.#snapshots.add(snapshot);
     return snapshot;
@@ -196,15 +196,19 @@ export class RocksDbTree implements Tree {
   }
 
   #assertOpen(): void {
-    if (this.#closed) throw new KvError('CLOSED', 'the tree is closed');
+    if (this.#closed) throw new KvError('CLOSED', 'cannot read or write: the LSM tree is closed');
   }
 
   #assertUsable(): void {
     this.#assertOpen();
     if (this.#failure !== undefined) {
-      throw new KvError('STORAGE_FAILED', `the RocksDB tree failed before: ${this.#failure.message}`, {
-        cause: this.#failure,
-      });
+      throw new KvError(
+        'STORAGE_FAILED',
+        `the RocksDB backend is unusable after an earlier failure: ${this.#failure.message}`,
+        {
+          cause: this.#failure,
+        },
+      );
     }
   }
 
@@ -362,7 +366,7 @@ export class RocksDbTree implements Tree {
     const { database } = this.#generation;
     this.#sizeBytes = await new Promise<number>((resolve, reject) => {
       database.approximateSize(STATE_KEY, RECORDS_END, (error, size) =>
-        error ? reject(rocksDbError(error, 'cannot measure')) : resolve(size ?? 0),
+        error ? reject(rocksDbError(error, 'cannot estimate the database size')) : resolve(size ?? 0),
       );
     });
   }

@@ -102,7 +102,7 @@ export class Row {
   parse(bytes: Buffer): void {
     const suffix = bytes.length - SUFFIX_BYTES;
     if (suffix < 1 || bytes[0] !== RECORD_PREFIX || bytes[suffix] !== 0 || bytes[suffix + 1] !== 1)
-      throw corruptTreeError('a row key has a wrong form');
+      throw corruptTreeError('malformed row key');
     this.bytes = bytes;
     this.escapedEnd = suffix;
     this.modRevision = readInverted(bytes, suffix + TERMINATOR_BYTES);
@@ -131,7 +131,7 @@ export class Row {
     let length = 0;
     let from = 1;
     while (zero < escapedEnd) {
-      if (bytes[zero + 1] !== 0xff) throw corruptTreeError('a row key holds a wrong escape');
+      if (bytes[zero + 1] !== 0xff) throw corruptTreeError('invalid escape sequence in a row key');
       length += bytes.copy(key, length, from, zero + 1);
       from = zero + 2;
       zero = bytes.indexOf(0, from);
@@ -146,7 +146,7 @@ export class Row {
    */
   record(value: Buffer, keysOnly = false): StoredRecord {
     if (value.length < FIXED_VALUE_BYTES || value.readUInt32LE(0) !== rowCrc(this.bytes, value))
-      throw corruptTreeError('a record does not fit its checksum');
+      throw corruptTreeError('record checksum mismatch');
     const shape = value[4]!;
     const hasLease = (shape & SHAPE_LEASE) !== 0;
     const expires = (shape & SHAPE_EXPIRES) !== 0;
@@ -188,9 +188,12 @@ export function encodeState(state: TreeState): Buffer {
 export function decodeState(value: Buffer): TreeState {
   const end = value.length - 4;
   if (end < STATE_HEADER_BYTES || value.readUInt32LE(end) !== crc32(value.subarray(0, end)))
-    throw corruptTreeError('the applied state does not fit its checksum');
+    throw corruptTreeError('applied state checksum mismatch');
   if (value[0] !== FORMAT)
-    throw new KvError('UNSUPPORTED_VERSION', `a RocksDB tree of format ${value[0]}, known: ${FORMAT}`);
+    throw new KvError(
+      'UNSUPPORTED_VERSION',
+      `unsupported format version ${value[0]} of the RocksDB data, expected ${FORMAT}`,
+    );
   return {
     flushId: readU64(value, 1),
     applied: {
@@ -202,7 +205,7 @@ export function decodeState(value: Buffer): TreeState {
 }
 
 function corruptTreeError(what: string): KvError {
-  return new KvError('CORRUPT', `the RocksDB tree is damaged: ${what}`);
+  return new KvError('CORRUPT', `the RocksDB data is damaged: ${what}`);
 }
 
 function rowCrc(rowKey: Buffer, value: Buffer): number {
@@ -247,7 +250,7 @@ function putInverted(target: Buffer, at: number, value: number): number {
 
 function readInverted(bytes: Buffer, at: number): number {
   const value = Number.MAX_SAFE_INTEGER - (bytes.readUInt32BE(at) * TWO_32 + bytes.readUInt32BE(at + 4));
-  if (value < 0) throw corruptTreeError('a row key holds an impossible number');
+  if (value < 0) throw corruptTreeError('the revision in a row key is out of range');
   return value;
 }
 
@@ -258,6 +261,6 @@ function putU64(target: Buffer, at: number, value: number): number {
 
 function readU64(bytes: Buffer, at: number): number {
   const value = bytes.readUInt32LE(at + 4) * TWO_32 + bytes.readUInt32LE(at);
-  if (value > Number.MAX_SAFE_INTEGER) throw corruptTreeError('a number is out of range');
+  if (value > Number.MAX_SAFE_INTEGER) throw corruptTreeError('integer out of range: above 2^53 - 1');
   return value;
 }

@@ -98,7 +98,9 @@ class RowPass {
 
   end(): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#iterator.end((error) => (error ? reject(rocksDbError(error, 'cannot end a read')) : resolve()));
+      this.#iterator.end((error) =>
+        error ? reject(rocksDbError(error, 'cannot close an iterator')) : resolve(),
+      );
     });
   }
 
@@ -300,7 +302,8 @@ export class RowsSnapshot implements TreeSnapshot {
   }
 
   async #read(maxBytes: number): Promise<StoredRecord[]> {
-    if (this.#ended !== undefined) throw new KvError('CLOSED', 'the snapshot was released');
+    if (this.#ended !== undefined)
+      throw new KvError('CLOSED', 'cannot read from a snapshot that was released');
     const records: StoredRecord[] = [];
     if (this.#atEnd) return records;
     let bytes = 0;

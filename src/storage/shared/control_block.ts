@@ -120,7 +120,10 @@ export class ControlReader {
 
   constructor(buffer: SharedArrayBuffer) {
     if (buffer.byteLength < (EPOCHS + epochWords(1)) * 4) {
-      throw new KvError('INVALID_ARGUMENT', `a control block of ${buffer.byteLength} bytes`);
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        `the shared buffer of ${buffer.byteLength} bytes is too small for the control block of the reader threads`,
+      );
     }
     this.#words = new Int32Array(buffer);
   }

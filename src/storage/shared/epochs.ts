@@ -49,7 +49,10 @@ export class Epochs {
    */
   constructor(words: Int32Array, readers: number, expected = readers) {
     if (words.length < epochWords(readers)) {
-      throw new KvError('INTERNAL', `${words.length} words for the epochs of ${readers} readers`);
+      throw new KvError(
+        'INTERNAL',
+        `the epoch array of ${words.length} words is too small for ${readers} reader threads`,
+      );
     }
     this.#words = words;
     this.#readers = expected;

@@ -50,7 +50,10 @@ export class SharedReads {
   /** @throws KvError CONFIG_INVALID if the number of readers is out of range. */
   constructor(readers: number) {
     if (!Number.isSafeInteger(readers) || readers < 1 || readers > MAX_READERS) {
-      throw new KvError('CONFIG_INVALID', `${readers} readers, allowed: 1 to ${MAX_READERS}`);
+      throw new KvError(
+        'CONFIG_INVALID',
+        `invalid number of reader threads: ${readers}, allowed: 1 to ${MAX_READERS}`,
+      );
     }
     this.readers = readers;
     this.#control = new ControlWriter(readers);
@@ -96,7 +99,10 @@ export class SharedReads {
    */
   attach(reader: number, send: (message: MemoryMessage) => void): SharedAttachment {
     if (this.#senders.has(reader) || reader < 0 || reader >= this.readers) {
-      throw new KvError('INTERNAL', `reader ${reader} is attached already or none of ${this.readers}`);
+      throw new KvError(
+        'INTERNAL',
+        `cannot attach reader thread ${reader}: already attached, or out of range for ${this.readers} readers`,
+      );
     }
     const tree = this.tree?.addReader();
     if (tree !== undefined) this.#treeSlots.set(reader, tree);

@@ -76,7 +76,11 @@ export class SharedView {
       this.applyMessage(message);
     this.#list = this.#ids.map((id) => {
       const memtable = this.#memtables.get(id);
-      if (memtable === undefined) throw new KvError('INTERNAL', `the memory of memtable ${id} never came`);
+      if (memtable === undefined)
+        throw new KvError(
+          'INTERNAL',
+          `the reader thread did not receive the shared memory of memtable ${id}`,
+        );
       return memtable;
     });
     this.#version = version;

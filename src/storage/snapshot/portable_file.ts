@@ -66,26 +66,30 @@ async function contentBytes(file: DiskFile): Promise<number> {
   for (;;) {
     const header = await readBytes(file, at, BLOCK_HEADER_BYTES);
     if (header.length < BLOCK_HEADER_BYTES)
-      throw corruptFile(file.path, Math.min(at, total), 'the file ends without a footer');
+      throw corruptFile(file.path, Math.min(at, total), 'truncated snapshot: the footer is missing');
     const { payloadLength } = decodeBlockHeader(header);
     if (payloadLength === 0) break;
     at += BLOCK_HEADER_BYTES + payloadLength;
   }
-  if (at + FOOTER_BYTES > total) throw corruptFile(file.path, at, 'the file ends within its footer');
+  if (at + FOOTER_BYTES > total) throw corruptFile(file.path, at, 'truncated snapshot footer');
   return at + FOOTER_BYTES;
 }
 
 async function checkTrailer(file: DiskFile, sizeBytes: number): Promise<void> {
   const total = file.sizeBytes();
   if (total !== sizeWithTrailer(sizeBytes))
-    throw corruptFile(file.path, sizeBytes, `${total - sizeBytes} B follow the snapshot that are none of it`);
+    throw corruptFile(
+      file.path,
+      sizeBytes,
+      `invalid trailer: ${total - sizeBytes} unexpected bytes after the snapshot`,
+    );
   const hash = createHash('sha256');
   const end = total - DIGEST_BYTES;
   for (let at = 0; at < end; at += READ_BYTES)
     hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
   const found = await readBytes(file, end, DIGEST_BYTES);
   if (Buffer.compare(hash.digest(), found) !== 0)
-    throw corruptFile(file.path, end, 'the SHA-256 at the end is wrong');
+    throw corruptFile(file.path, end, 'snapshot SHA-256 checksum mismatch');
 }
 
 interface SavedSnapshot {

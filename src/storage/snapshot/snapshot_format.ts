@@ -62,7 +62,7 @@ export function encodeHeader(applied: AppliedState): Uint8Array {
   if (state.length > MAX_STATE_BYTES)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `the state of ${state.length} B is larger than a snapshot may hold`,
+      `the applied state of ${state.length} bytes exceeds the snapshot limit of ${MAX_STATE_BYTES}`,
     );
   const bytes = new Uint8Array(HEADER_FIXED_BYTES + state.length + CRC_BYTES);
   const view = viewOf(bytes);
@@ -86,16 +86,16 @@ function decodeFailure(problem: string): { ok: false; problem: string } {
 
 /** Validates the fixed part of a header and returns the length of the state. */
 export function decodeStateLength(fixed: Uint8Array, fileBytes: number): Decoded<number> {
-  if (fixed.length < HEADER_FIXED_BYTES) return decodeFailure('the header is cut off');
+  if (fixed.length < HEADER_FIXED_BYTES) return decodeFailure('truncated snapshot header');
   for (let i = 0; i < MAGIC.length; i++)
-    if (fixed[i] !== MAGIC[i]) return decodeFailure('this is not a snapshot file');
+    if (fixed[i] !== MAGIC[i]) return decodeFailure('not a snapshot file: bad magic number');
   const view = viewOf(fixed);
   const version = view.getUint16(8, true);
-  if (version !== VERSION) return decodeFailure(`format version ${version} is unknown (known: ${VERSION})`);
+  if (version !== VERSION) return decodeFailure(`unsupported format version ${version}, expected ${VERSION}`);
   if (view.getUint16(10, true) !== 0) return decodeFailure('a reserved field is not zero');
   const length = view.getUint32(12, true);
   if (length > MAX_STATE_BYTES || HEADER_FIXED_BYTES + length + CRC_BYTES + FOOTER_BYTES > fileBytes)
-    return decodeFailure('the header names more bytes than the file has');
+    return decodeFailure('the state length in the header exceeds the file size or the limit');
   return { ok: true, value: length };
 }
 
@@ -120,10 +120,11 @@ export function decodeHeader(bytes: Uint8Array): Decoded<AppliedState> {
   const view = viewOf(bytes);
   const end = bytes.length - CRC_BYTES;
   if (crc32(bytes.subarray(0, end)) !== view.getUint32(end, true))
-    return decodeFailure('the checksum of the header is wrong');
+    return decodeFailure('header checksum mismatch');
   const index = getU64(view, 16);
   const term = getU64(view, 24);
-  if (index === undefined || term === undefined) return decodeFailure('index or term is out of range');
+  if (index === undefined || term === undefined)
+    return decodeFailure('the Raft index or term in the header is out of range');
   return { ok: true, value: { index, term, state: bytes.subarray(HEADER_FIXED_BYTES, end) } };
 }
 
@@ -181,10 +182,10 @@ export function encodeFooter(footer: Footer): Uint8Array {
 }
 
 export function decodeFooter(bytes: Uint8Array): Decoded<Footer> {
-  if (bytes.length < FOOTER_BYTES) return decodeFailure('the footer is cut off');
+  if (bytes.length < FOOTER_BYTES) return decodeFailure('truncated footer');
   const view = viewOf(bytes);
   if (crc32(bytes.subarray(0, 24)) !== view.getUint32(24, true))
-    return decodeFailure('the checksum of the footer is wrong');
+    return decodeFailure('footer checksum mismatch');
   const recordCount = getU64(view, 4);
   const sizeBytes = getU64(view, 12);
   if (view.getUint32(0, true) !== 0 || recordCount === undefined || sizeBytes === undefined)
@@ -231,7 +232,10 @@ export function encodeRecord(target: Uint8Array, at: number, record: StoredRecor
     value.length > MAX_RECORD_VALUE_BYTES ||
     record.flags > FLAG_MASK
   ) {
-    throw new KvError('INVALID_ARGUMENT', 'a record is larger than any limit allows, or has unknown flags');
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'cannot write a record to the snapshot: key or value too large, or unknown flags',
+    );
   }
   let shape = record.flags;
   if (record.lease !== 0n) shape |= LEASE;
@@ -292,11 +296,11 @@ export class RecordReader {
     let factor = 128;
     while (byte >= 0x80) {
       // Bound the length. A long run of zero groups would pass the range check and eventually produce NaN.
-      if (factor > MAX_FACTOR) throw new RangeError('a number is longer than allowed');
+      if (factor > MAX_FACTOR) throw new RangeError('varint too long');
       byte = bytes[offset++];
       if (byte === undefined) throw truncatedRecordError();
       value += (byte & 0x7f) * factor;
-      if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number is out of range');
+      if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('integer out of range: above 2^53 - 1');
       factor *= 128;
     }
     this.#offset = offset;
@@ -327,7 +331,7 @@ export class RecordReader {
     this.expiresAtMs = (shape & EXPIRES) !== 0 ? this.#varint() : 0;
     this.keyStart = this.#offset;
     if (this.keyLength > MAX_RECORD_KEY_BYTES || this.valueLength > MAX_RECORD_VALUE_BYTES) {
-      throw new RangeError('a key or value is longer than allowed');
+      throw new RangeError('the key or value length of a record exceeds the limit');
     }
     this.end = this.#offset + this.keyLength + this.valueLength;
     if (this.end > this.bytes.length) throw truncatedRecordError();
@@ -357,5 +361,5 @@ export class RecordReader {
 }
 
 function truncatedRecordError(): RangeError {
-  return new RangeError('a record ends too early');
+  return new RangeError('truncated record');
 }

@@ -72,7 +72,8 @@ export class SnapshotReader {
   async nextBlock(): Promise<{ payload: Uint8Array; recordCount: number } | undefined> {
     const at = this.#offset;
     const header = await readBytes(this.#file, at, BLOCK_HEADER_BYTES);
-    if (header.length < BLOCK_HEADER_BYTES) throw this.#corrupt(at, 'the file ends without a footer');
+    if (header.length < BLOCK_HEADER_BYTES)
+      throw this.#corrupt(at, 'truncated snapshot: the footer is missing');
     const { payloadLength, recordCount, crc } = decodeBlockHeader(header);
     if (payloadLength === 0) {
       await this.#checkFooter(at);
@@ -80,10 +81,10 @@ export class SnapshotReader {
     }
     const blockBytes = BLOCK_HEADER_BYTES + payloadLength;
     if (payloadLength > MAX_PAYLOAD_BYTES || at + blockBytes + FOOTER_BYTES > this.sizeBytes)
-      throw this.#corrupt(at, 'a block is longer than it can be');
+      throw this.#corrupt(at, 'the block length exceeds the file size or the limit');
     const block = await readBytes(this.#file, at, blockBytes);
     if (block.length < blockBytes || blockCrc(block) !== crc)
-      throw this.#corrupt(at, 'the checksum of a block is wrong');
+      throw this.#corrupt(at, 'block checksum mismatch');
     this.#blocksCrc = extendBlocksCrc(this.#blocksCrc, crc);
     const payload = block.subarray(BLOCK_HEADER_BYTES);
     this.#checkRecords(payload, recordCount, at);
@@ -136,7 +137,10 @@ export class SnapshotReader {
       count++;
     }
     if (count !== recordCount)
-      throw this.#corrupt(blockAt, 'a block has another number of records than it says');
+      throw this.#corrupt(
+        blockAt,
+        `record count mismatch: the block has ${count} records, its header says ${recordCount}`,
+      );
   }
 
   async #checkFooter(at: number): Promise<void> {
@@ -144,9 +148,9 @@ export class SnapshotReader {
     if (!footer.ok) throw this.#corrupt(at, footer.problem);
     const { recordCount, sizeBytes, blocksCrc } = footer.value;
     if (sizeBytes !== this.sizeBytes || at + FOOTER_BYTES !== this.sizeBytes)
-      throw this.#corrupt(at, `the file has ${this.sizeBytes} B, its footer says ${sizeBytes} B`);
+      throw this.#corrupt(at, `file size mismatch: ${this.sizeBytes} bytes, the footer says ${sizeBytes}`);
     if (recordCount !== this.recordCount || blocksCrc !== this.#blocksCrc)
-      throw this.#corrupt(at, 'blocks are missing or were changed');
+      throw this.#corrupt(at, 'the record count or checksum in the footer does not match the blocks');
   }
 
   #corrupt(offset: number, problem: string): KvError {

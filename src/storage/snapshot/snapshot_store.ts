@@ -452,7 +452,7 @@ class IncomingSnapshot {
       throw failure;
     }
     if (key === undefined || this.#nextOffset !== key.sizeBytes || this.#file === undefined)
-      throw new KvError('INVALID_ARGUMENT', 'no incoming snapshot is complete');
+      throw new KvError('INVALID_ARGUMENT', 'cannot finish receiving a snapshot: the transfer is incomplete');
     const path = this.#pathOf(key);
     try {
       await this.#file.sync();
@@ -492,7 +492,7 @@ class IncomingSnapshot {
     )
       throw new KvError(
         'PROTOCOL',
-        `a chunk of ${data.length} B at ${offset} lies outside its snapshot of ${key.sizeBytes} B`,
+        `a snapshot chunk of ${data.length} bytes at offset ${offset} is outside the snapshot of ${key.sizeBytes} bytes`,
       );
   }
 
@@ -532,7 +532,7 @@ class IncomingSnapshot {
       if (applied.index !== key.index || applied.term !== key.term || sizeBytes !== key.sizeBytes)
         throw new KvError(
           'CORRUPT',
-          `${path}: it is the snapshot at index ${applied.index}, not the one announced`,
+          `${path}: the received snapshot (index ${applied.index}) does not match the announced index, term or size`,
           {
             details: { file: path, offset: 0 },
           },

@@ -86,7 +86,7 @@ class BlockPacker {
   #checkOrder(record: StoredRecord): void {
     const order = this.recordCount === 0 ? -1 : compareKeys(this.#lastKey, record.key);
     if (order > 0 || (order === 0 && record.modRevision >= this.#lastRevision))
-      throw new KvError('INTERNAL', 'records for a snapshot are out of order');
+      throw new KvError('INTERNAL', 'cannot write the snapshot: records are out of order');
     if (order !== 0) this.#lastKey = new Uint8Array(record.key);
     this.#lastRevision = record.modRevision;
   }

@@ -230,7 +230,7 @@ export class Compactor {
       );
       this.bytesRead += inputBytes;
       this.bytesWritten += totalFileBytes(outputs);
-      if (control.cancelled) throw new KvError('CANCELLED', 'the compaction was given up');
+      if (control.cancelled) throw new KvError('CANCELLED', 'the compaction was cancelled');
       await this.#commitMerge(merge, inputs, outputs, compactRevision);
     } catch (error) {
       await this.#discard(numbers);
@@ -435,7 +435,8 @@ function checkOutputs(
   const before = inputs.reduce((sum, table) => sum + table.info.recordCount, 0);
   const after = outputs.reduce((sum, info) => sum + info.recordCount, 0);
   const isValid = compactRevision === 0 ? after === before : after <= before;
-  if (!isValid) throw new KvError('INTERNAL', `a merge of ${before} records gave ${after}`);
+  if (!isValid)
+    throw new KvError('INTERNAL', `record count mismatch in compaction: ${before} records in, ${after} out`);
 }
 
 /** Bucket capacity, in milliseconds at the current rate. */

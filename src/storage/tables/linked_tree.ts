@@ -44,7 +44,8 @@ async function copy(disk: Disk, from: string, to: string): Promise<void> {
       const chunk = new Uint8Array(CHUNK_BYTES);
       for (let at = 0; at < source.sizeBytes(); ) {
         const count = await source.read(chunk, at);
-        if (count === 0) throw new DiskError('IO', from, `${from}: ends at byte ${at}`);
+        if (count === 0)
+          throw new DiskError('IO', from, `${from}: unexpected end of file at byte ${at} while copying`);
         await target.write([chunk.subarray(0, count)], at);
         at += count;
       }

@@ -154,9 +154,13 @@ export class TableStore {
   /** @throws KvError STORAGE_FAILED after a fatal failure. */
   assertUsable(): void {
     if (this.#failure === undefined) return;
-    throw new KvError('STORAGE_FAILED', `no table is written after a failure: ${this.#failure.message}`, {
-      cause: this.#failure,
-    });
+    throw new KvError(
+      'STORAGE_FAILED',
+      `cannot write SSTables after an earlier failure: ${this.#failure.message}`,
+      {
+        cause: this.#failure,
+      },
+    );
   }
 
   /** Reserves `count` file numbers that no manifest has ever referenced. */
@@ -186,7 +190,7 @@ export class TableStore {
     const { added } = change;
     if (added.length > 0) {
       await this.#disk.syncDirectory(this.directory).catch((error) => {
-        throw fatalError('cannot sync the directory of the tables', error);
+        throw fatalError('cannot sync the SSTable directory', error);
       });
     }
     const levels = change.levels(this.levels);
@@ -232,7 +236,7 @@ export class TableStore {
     } catch (error) {
       for (const fileNumber of opened) this.set.discard(fileNumber);
       if (error instanceof KvError && error.code === 'CORRUPT')
-        throw fatalError('a table that was just written does not read back', error);
+        throw fatalError('a newly written SSTable failed verification', error);
       throw error;
     }
     return opened;
@@ -244,7 +248,7 @@ export class TableStore {
    */
   classifyFailure(error: unknown): unknown {
     if (error instanceof DiskError && error.code === 'NO_SPACE') return error;
-    const failure = error instanceof KvError ? error : fatalError('the tables cannot be written', error);
+    const failure = error instanceof KvError ? error : fatalError('cannot write SSTables', error);
     if (failure.code === 'STORAGE_FAILED' || failure.code === 'INTERNAL') this.#failure ??= failure;
     return failure;
   }
@@ -307,7 +311,7 @@ async function createManifest(disk: Disk, path: string): Promise<Manifest> {
   const table = names.find((name) => name.endsWith('.kvt'));
   if (table !== undefined) {
     const file = `${path}/${MANIFEST_NAME}`;
-    const problem = `the manifest is missing, but there are tables (${table}): which of them count is not known`;
+    const problem = `the manifest is missing, but table files exist (${table}): cannot determine which are live`;
     throw new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
   }
   const manifest: Manifest = {
@@ -339,7 +343,7 @@ async function openAll(set: TableSet, directory: string, tables: readonly TableI
 /** Converts NOT_FOUND for a table listed in the manifest to CORRUPT. */
 function missingAsCorrupt(error: unknown, file: string): unknown {
   if (!(error instanceof DiskError && error.code === 'NOT_FOUND')) return error;
-  const problem = 'the manifest names this table, and the file is missing';
+  const problem = 'the table file is listed in the manifest but missing';
   return new KvError('CORRUPT', `${file}: ${problem}`, {
     cause: error,
     details: { file, offset: 0, problem },

@@ -261,7 +261,7 @@ export class TablesTree implements Tree {
     this.#assertOpen();
     const { applied, compactRevision } = this.#store;
     if (applied === undefined)
-      throw new KvError('NOT_FOUND', 'there is no snapshot of a tree into which nothing was flushed');
+      throw new KvError('NOT_FOUND', 'cannot snapshot the LSM tree: nothing has been flushed yet');
     const { runs, release } = this.#runs.pinRuns();
     let snapshot: TablesSnapshot | undefined;
     const unpin = (): void => {
@@ -349,7 +349,7 @@ export class TablesTree implements Tree {
   }
 
   #assertOpen(): void {
-    if (this.#closed) throw new KvError('CLOSED', 'the tree is closed');
+    if (this.#closed) throw new KvError('CLOSED', 'cannot read or write: the LSM tree is closed');
   }
 
   #assertUsable(): void {
@@ -442,7 +442,7 @@ export class TablesTree implements Tree {
 /** Wraps an error from an install's record stream, so it is not treated as a disk failure. */
 class StreamFailure extends Error {
   constructor(cause: unknown) {
-    super('the source of an install failed', { cause });
+    super('failed to read the snapshot being installed', { cause });
   }
 }
 

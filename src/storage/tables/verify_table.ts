@@ -133,7 +133,8 @@ class TableVerifier {
         sectionCrc(indexSection),
         sectionCrc(propertiesSection),
       );
-      if (crc !== footer.sectionsCrc) this.report(footerAt, 'the sections do not belong together');
+      if (crc !== footer.sectionsCrc)
+        this.report(footerAt, 'the combined checksum of the sections does not match the footer');
     }
     if (properties) this.#compareInfo(properties, footer, propertiesOffset);
     if (!index) return;
@@ -152,7 +153,7 @@ class TableVerifier {
   async #fill(file: DiskFile, target: Uint8Array, offset: number, keyRange?: KeyRange): Promise<boolean> {
     try {
       if ((await file.read(target, offset)) === target.length) return true;
-      this.report(offset, 'the file ends too early', keyRange);
+      this.report(offset, 'unexpected end of file', keyRange);
     } catch (error) {
       this.report(offset, `cannot be read: ${diskErrorMessage(error)}`, keyRange);
     }
@@ -170,7 +171,10 @@ class TableVerifier {
     const parsed = parseTableName(this.#path.slice(this.#path.lastIndexOf('/') + 1));
     const expected = this.#info?.fileNumber ?? parsed?.fileNumber ?? fileNumber;
     if (fileNumber !== expected)
-      this.report(footerAt, `the file is table ${fileNumber}, expected: ${expected}`);
+      this.report(
+        footerAt,
+        `file number mismatch: the footer says table ${fileNumber}, expected ${expected}`,
+      );
   }
 
   #compareInfo(properties: TableProperties, footer: TableFooter, offset: number): void {
@@ -189,10 +193,13 @@ class TableVerifier {
       if (info[name] !== properties[name])
         this.report(offset, `${name} is ${properties[name]}, the manifest says ${info[name]}`);
     if (info.fileBytes !== footer.fileBytes)
-      this.report(offset, `the file has ${footer.fileBytes} B, the manifest says ${info.fileBytes} B`);
+      this.report(
+        offset,
+        `file size mismatch: ${footer.fileBytes} bytes, the manifest says ${info.fileBytes}`,
+      );
     for (const name of ['smallestKey', 'largestKey'] as const)
       if (compareKeys(info[name], properties[name]) !== 0)
-        this.report(offset, `${name} is another one than the manifest says`);
+        this.report(offset, `${name} does not match the manifest`);
   }
 
   /** Verifies all blocks. Returns whether every block could be decoded. */
@@ -304,14 +311,14 @@ class BlockTotals {
     this.#lastKey = new Uint8Array(block.lastKey);
     this.#lastRevision = block.lastRevision;
     if (order > 0 || (order === 0 && block.firstRevision >= before))
-      return 'its records come before those of the block before';
+      return 'its records are out of order with the previous block';
     if (compareKeys(block.lastKey, index.separator(number)) > 0)
-      return 'its last key lies behind its separator';
+      return 'its last key is greater than its separator key in the index';
     if (number > 0) {
       const separator = compareKeys(index.separator(number - 1), block.firstKey);
       // The previous separator may equal the first key only if that key's versions span both blocks.
       if (separator > 0 || (separator === 0 && lastKey !== undefined && order !== 0))
-        return 'its first key does not lie behind the separator before it';
+        return 'its first key is not greater than the separator key of the previous block';
     }
     if (block.largestRevision !== index.largestRevision(number))
       return `its largest revision is ${block.largestRevision}, the index says ${index.largestRevision(number)}`;
@@ -336,9 +343,9 @@ class BlockTotals {
       if (found[name] !== properties[name])
         return `${name} is ${found[name]}, the properties say ${properties[name]}`;
     if (compareKeys(this.#smallestKey, properties.smallestKey) !== 0)
-      return 'the smallest key is another one than the properties say';
+      return 'the smallest key does not match the table properties';
     if (compareKeys(this.#lastKey ?? new Uint8Array(0), properties.largestKey) !== 0)
-      return 'the largest key is another one than the properties say';
+      return 'the largest key does not match the table properties';
     return undefined;
   }
 }
@@ -351,8 +358,8 @@ const WINDOW_BYTES = 1024 * 1024;
 const ENTRY_PROBLEMS = [
   '',
   'its records are out of order',
-  'a search does not find its records',
-  'the filter does not know one of its keys',
+  'a key lookup does not find one of its records',
+  'one of its keys is missing from the Bloom filter',
 ];
 
 /** Counts and bounds of a block's records. */
@@ -443,8 +450,8 @@ class BlockChecker {
     const end = at + length - TRAILER_BYTES;
     const view = new DataView(this.window.buffer, this.window.byteOffset, this.window.byteLength);
     const found = crc32(this.window.subarray(at, end + 1));
-    if (found !== view.getUint32(end + 1, true)) return { problem: 'its checksum is wrong' };
-    if (found !== crc) return { problem: 'it has another checksum than the index says' };
+    if (found !== view.getUint32(end + 1, true)) return { problem: 'checksum mismatch' };
+    if (found !== crc) return { problem: 'its checksum does not match the index' };
     const payload = this.#unpack(at, end - at, this.window[end]!, rawLength);
     if (typeof payload === 'string') return { problem: payload };
     return this.#checkEntries(payload, rawLength);
@@ -453,11 +460,11 @@ class BlockChecker {
   /** Returns the address of the uncompressed payload, or a description of the problem. */
   #unpack(at: number, length: number, compression: number, rawLength: number): number | string {
     if (compression === STORED_PLAIN)
-      return length === rawLength ? this.#window + at : 'it has another length than the index says';
-    if (compression !== STORED_LZ4) return `its compression ${compression} is unknown`;
+      return length === rawLength ? this.#window + at : 'its length does not match the index';
+    if (compression !== STORED_LZ4) return `unknown compression type ${compression}`;
     const view = new DataView(this.window.buffer, this.window.byteOffset, this.window.byteLength);
     if (length <= RAW_LENGTH_BYTES || view.getUint32(at, true) !== rawLength)
-      return 'it has another length than the index says';
+      return 'its length does not match the index';
     const source = this.#window + at + RAW_LENGTH_BYTES;
     const unpacked = this.#wasm.lz4Decompress(
       source,
@@ -465,12 +472,12 @@ class BlockChecker {
       this.#payload,
       this.#payloadBytes,
     );
-    return unpacked === rawLength ? this.#payload : 'it cannot be decompressed';
+    return unpacked === rawLength ? this.#payload : 'decompression failed';
   }
 
   #checkEntries(payload: number, length: number): CheckedBlock {
     const entries = this.#wasm.decodeBlock(payload, length, this.#descriptors, this.#keys, this.#keysBytes);
-    if (entries < 0) return { problem: 'it is malformed' };
+    if (entries < 0) return { problem: 'malformed contents' };
     this.#wasm.checkEntries(
       payload,
       length,

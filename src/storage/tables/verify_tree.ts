@@ -73,8 +73,8 @@ export async function verifyTree(
 
 function strayFileNote(file: string, isTreeFile: boolean): TreeFinding {
   const problem = isTreeFile
-    ? 'no manifest names this file: the next start removes it'
-    : 'this is no file of the tree';
+    ? 'obsolete file, not listed in the manifest: the next start removes it'
+    : 'unknown file in the LSM tree directory';
   return { file, offset: undefined, problem };
 }
 
@@ -89,7 +89,7 @@ async function readManifestOrReport(
     const manifest = await readManifest(disk, path);
     const table = tableNames.find((name) => parseTableName(name)?.finished === true);
     if (manifest === undefined && table !== undefined)
-      damages.push({ file, offset: 0, problem: `the manifest is missing, but there are tables (${table})` });
+      damages.push({ file, offset: 0, problem: `the manifest is missing, but table files exist (${table})` });
     return manifest;
   } catch (error) {
     const { offset, problem } = problemOf(error);

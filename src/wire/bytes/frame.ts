@@ -82,12 +82,12 @@ export class FrameDecoder {
     if (this.#stopped || this.atBoundary) return;
     const receivedBytes = this.#splitter.unreadBytes;
     this.stop();
-    throw new KvError('PROTOCOL', `the stream ended inside a frame, after ${receivedBytes} bytes of it`);
+    throw new KvError('PROTOCOL', `the stream ended mid-frame, after ${receivedBytes} bytes of the frame`);
   }
 }
 
 function frameTooLarge(length: number, limit: number): KvError {
-  return new KvError('FRAME_TOO_LARGE', `a frame of ${length} bytes is above the limit of ${limit} bytes`, {
+  return new KvError('FRAME_TOO_LARGE', `frame too large: ${length} bytes, the limit is ${limit}`, {
     details: { sizeBytes: length, limitBytes: limit },
   });
 }

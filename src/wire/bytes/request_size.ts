@@ -59,7 +59,7 @@ export function measureJson(bytes: Uint8Array, maxValues: number): boolean {
     } else if ((byte | BRACE_BIT) === CLOSING) depth = Math.max(0, depth - 1);
     else if ((byte | BRACE_BIT) === OPENING) {
       if (++depth > MAX_JSON_DEPTH)
-        throw new KvError('INVALID_ARGUMENT', `the body has more than ${MAX_JSON_DEPTH} levels`);
+        throw new KvError('INVALID_ARGUMENT', `JSON body nesting exceeds ${MAX_JSON_DEPTH} levels`);
       fieldCounts[depth] = 0;
     } else if (byte === COLON && depth > 0 && ++fieldCounts[depth]! > MAX_OBJECT_FIELDS)
       throw new KvError(

@@ -73,7 +73,7 @@ export class ByteReader {
     this.bytes = bytes;
     this.offset = offset;
     this.end = end;
-    if (offset < 0 || offset > end || end > bytes.length) throw malformed('range outside of the bytes');
+    if (offset < 0 || offset > end || end > bytes.length) throw malformed('byte range out of bounds');
   }
 
   /** Points the reader at new input, so that a hot path can reuse it. */
@@ -90,14 +90,14 @@ export class ByteReader {
   }
 
   u8(): number {
-    if (this.offset >= this.end) throw malformed('cut off');
+    if (this.offset >= this.end) throw malformed('unexpected end of input');
     return this.bytes[this.offset++] as number;
   }
 
   /** Reads a byte that must be 0 or 1. */
   bool(): boolean {
     const value = this.u8();
-    if (value > 1) throw malformed(`${value} is not a truth value`);
+    if (value > 1) throw malformed(`invalid boolean value ${value}`);
     return value === 1;
   }
 
@@ -114,7 +114,7 @@ export class ByteReader {
   u64(): number {
     const at = this.take(8);
     const value = this.u32At(at + 4) * TWO_32 + this.u32At(at);
-    if (value > Number.MAX_SAFE_INTEGER) throw malformed('number above 2^53 - 1');
+    if (value > Number.MAX_SAFE_INTEGER) throw malformed('integer exceeds 2^53 - 1');
     return value;
   }
 
@@ -137,8 +137,8 @@ export class ByteReader {
       const byte = this.u8();
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) {
-        if (byte === 0) throw malformed('varint in a longer form than needed');
-        if (value > Number.MAX_SAFE_INTEGER) throw malformed('number above 2^53 - 1');
+        if (byte === 0) throw malformed('non-canonical varint encoding');
+        if (value > Number.MAX_SAFE_INTEGER) throw malformed('integer exceeds 2^53 - 1');
         // `| 0` lets V8 keep a small number unboxed.
         return size <= 4 ? value | 0 : value;
       }
@@ -157,7 +157,8 @@ export class ByteReader {
   /** Reads an item count. Throws if that many items of `minItemBytes` (>= 1) exceed the remaining input. */
   count(minItemBytes: number): number {
     const value = this.varint();
-    if (value * minItemBytes > this.end - this.offset) throw malformed(`${value} items announced, cut off`);
+    if (value * minItemBytes > this.end - this.offset)
+      throw malformed(`item count ${value} exceeds the remaining input`);
     if (this.itemsLeft === undefined) return value;
     this.itemsLeft -= value;
     if (this.itemsLeft < 0) throw tooManyValues();
@@ -186,7 +187,7 @@ export class ByteReader {
     try {
       return strictUtf8.decode(view);
     } catch (cause) {
-      throw new KvError('PROTOCOL', 'malformed bytes: text that is not UTF-8', { cause });
+      throw new KvError('PROTOCOL', 'malformed bytes: invalid UTF-8', { cause });
     }
   }
 
@@ -214,13 +215,13 @@ export class ByteReader {
 
   /** Throws if any input is left unread. */
   expectEnd(): void {
-    if (this.offset !== this.end) throw malformed(`${this.end - this.offset} bytes too many`);
+    if (this.offset !== this.end) throw malformed(`${this.end - this.offset} unexpected trailing bytes`);
   }
 
   /** Consumes `length` bytes and returns their start offset. */
   private take(length: number): number {
     const at = this.offset;
-    if (length > this.end - at) throw malformed('cut off');
+    if (length > this.end - at) throw malformed('unexpected end of input');
     this.offset = at + length;
     return at;
   }
@@ -312,7 +313,7 @@ export class ByteWriter {
   }
 
   bigU64(value: bigint): this {
-    if (value < 0n || value > MAX_U64) throw new RangeError(`not a 64-bit number: ${value}`);
+    if (value < 0n || value > MAX_U64) throw new RangeError(`not an unsigned 64-bit integer: ${value}`);
     const at = this.grow(8);
     this.buffer.writeBigUInt64LE(value, at);
     return this;
@@ -358,13 +359,13 @@ export class ByteWriter {
 
   /** Overwrites a u32 written earlier, such as a length placeholder. */
   patchU32(at: number, value: number): void {
-    if (at + 4 > this.length) throw new RangeError('patch outside of what was written');
+    if (at + 4 > this.length) throw new RangeError(`patch offset ${at} is out of bounds`);
     this.buffer.writeUInt32LE(value, at);
   }
 
   /** Discards everything after the first `sizeBytes` bytes. */
   truncate(sizeBytes: number): void {
-    if (sizeBytes > this.length) throw new RangeError('cannot truncate to more than was written');
+    if (sizeBytes > this.length) throw new RangeError(`cannot truncate ${this.length} bytes to ${sizeBytes}`);
     this.length = sizeBytes;
   }
 
@@ -425,6 +426,6 @@ export class ByteWriter {
 
 function checkSafe(value: number): void {
   if (!Number.isSafeInteger(value) || value < 0) {
-    throw new RangeError(`not a safe integer from 0: ${value}`);
+    throw new RangeError(`not a non-negative safe integer: ${value}`);
   }
 }

@@ -37,7 +37,7 @@ export function writeCredentials(writer: ByteWriter, credentials: Credentials): 
 export function readCredentials(reader: ByteReader): Credentials {
   const kind = reader.u8();
   if (kind === WITH_TOKEN) return { token: reader.string() };
-  if (kind !== WITH_PASSWORD) throw malformed(`credentials of kind ${kind}`);
+  if (kind !== WITH_PASSWORD) throw malformed(`unknown credentials kind ${kind}`);
   return { user: reader.string(), password: reader.string() };
 }
 
@@ -70,7 +70,7 @@ export function readAuthRequest(reader: ByteReader): AuthRequest {
   reader.offset = from;
   const change = readAuthChange(reader);
   if (change.type === 'enable' || change.type === 'userAdd' || change.type === 'userChangePassword')
-    throw malformed(`change ${kind} of users and rights`);
+    throw malformed(`auth change kind ${kind} is not allowed in this request`);
   return change;
 }
 

@@ -148,14 +148,14 @@ export class FrameReader {
     if (length > this.maxFrameBytes) {
       throw new KvError(
         'FRAME_TOO_LARGE',
-        `frame of ${length} bytes, allowed: at most ${this.maxFrameBytes}`,
+        `frame too large: ${length} bytes, the limit is ${this.maxFrameBytes}`,
         {
           details: { sizeBytes: length, limitBytes: this.maxFrameBytes },
         },
       );
     }
     if (length < FRAME_HEADER_BYTES - LENGTH_BYTES) {
-      throw new KvError('PROTOCOL', `malformed frame: ${length} bytes are too few`);
+      throw new KvError('PROTOCOL', `frame too short: ${length} bytes`);
     }
   }
 }

@@ -64,7 +64,8 @@ export function readKeyHash(reader: ByteReader): KeyHash {
   const compactRevision = reader.varint();
   const versions = reader.varint();
   const hash = reader.byteString();
-  if (hash.length !== HASH_BYTES) throw malformed(`a hash of ${hash.length} bytes`);
+  if (hash.length !== HASH_BYTES)
+    throw malformed(`invalid hash length: ${hash.length} bytes, expected ${HASH_BYTES}`);
   return { revision, compactRevision, versions, hash: Buffer.from(hash).toString('hex') };
 }
 

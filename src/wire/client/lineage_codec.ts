@@ -39,7 +39,7 @@ export function readLineage(reader: ByteReader): Lineage {
     const [term, mark, first] = [reader.varint(), readMark(reader), reader.varint()];
     terms.push({ term, mark, first, last: first + reader.varint() });
   }
-  if (!areValidTerms(terms)) throw malformed('lineage with too many terms, or terms out of order');
+  if (!areValidTerms(terms)) throw malformed('term history has too many terms or is out of order');
   return { ...(parent !== undefined && { parent }), terms };
 }
 
@@ -56,6 +56,7 @@ function readParent(reader: ByteReader): LineageParent {
 
 function readMark(reader: ByteReader): string {
   const bytes = reader.byteString();
-  if (bytes.length !== 0 && bytes.length !== MARK_BYTES) throw malformed(`mark of ${bytes.length} bytes`);
+  if (bytes.length !== 0 && bytes.length !== MARK_BYTES)
+    throw malformed(`invalid term mark length: ${bytes.length} bytes, expected ${MARK_BYTES}`);
   return Buffer.from(bytes).toString('hex');
 }

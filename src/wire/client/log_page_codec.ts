@@ -99,7 +99,7 @@ export function readLogPage(reader: ByteReader, from: number): LogPage {
   for (let index = from; index < from + count; index++) {
     const term = reader.varint();
     const kind = reader.u8();
-    if (kind > ENTRY_CONFIGURATION) throw malformed(`no entry has the kind ${kind}`);
+    if (kind > ENTRY_CONFIGURATION) throw malformed(`unknown log entry kind ${kind}`);
     entries.push({ index, term, kind: kind as EntryKind, data: reader.byteString() });
   }
   return { ...head, entries, ...(reader.remaining > 0 && { lineage: readLineage(reader) }) };

@@ -69,6 +69,6 @@ export function parseAction(name: unknown): AdminAction {
   const hint = suggestion === undefined ? '' : ` (did you mean ${suggestion}?)`;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `there is no action ${JSON.stringify(name)}${hint}; the actions are ${ACTIONS.join(', ')}`,
+    `unknown action ${JSON.stringify(name)}${hint}; the actions are ${ACTIONS.join(', ')}`,
   );
 }

@@ -118,7 +118,7 @@ export function readAuthChange(reader: ByteReader): AuthChange {
     case 'roleRevoke':
       return { type, role: reader.string(), ...readKeys(reader) };
     default:
-      throw malformed(`change ${number} of users and rights`);
+      throw malformed(`unknown auth change kind ${number}`);
   }
 }
 
@@ -148,11 +148,11 @@ export function decodeAuthState(bytes: Uint8Array): AuthState {
   const reader = new ByteReader(bytes);
   const enabled = reader.bool();
   const revision = reader.varint();
-  if (revision < 1) throw malformed('revision 0 of users and rights');
+  if (revision < 1) throw malformed('invalid auth revision 0');
   const lastGeneration = reader.varint();
   const secret = reader.byteString();
   if (secret.length !== SECRET_BYTES && (enabled || secret.length > 0))
-    throw malformed(`a secret of ${secret.length} bytes`);
+    throw malformed(`invalid auth secret length: ${secret.length} bytes, expected ${SECRET_BYTES}`);
   const users = readSortedByName(reader, MIN_USER_BYTES, (one) => readUser(one, lastGeneration));
   const roles = readSortedByName(reader, MIN_ROLE_BYTES, readRole);
   const sessions: { session: number; user: string }[] = [];
@@ -176,7 +176,7 @@ function readSortedByName<T extends { readonly name: string }>(
   let previous = '';
   for (let left = reader.count(minBytes); left > 0; left--) {
     const item = read(reader);
-    if (item.name <= previous) throw malformed('a name out of order');
+    if (item.name <= previous) throw malformed('user or role names out of order');
     previous = item.name;
     items.push(item);
   }
@@ -186,13 +186,14 @@ function readSortedByName<T extends { readonly name: string }>(
 function readUser(reader: ByteReader, lastGeneration: number): UserState {
   const name = readName(reader);
   const passwordHash = readHash(reader);
-  if (passwordHash !== undefined && passwordHash.length > MAX_HASH_BYTES) throw malformed('a long hash');
+  if (passwordHash !== undefined && passwordHash.length > MAX_HASH_BYTES)
+    throw malformed(`password hash exceeds ${MAX_HASH_BYTES} bytes`);
   const generation = reader.varintUpTo(lastGeneration, 'the generation');
   const roles: string[] = [];
   let previous = '';
   for (let left = reader.count(1); left > 0; left--) {
     const role = readName(reader);
-    if (role <= previous) throw malformed('a role out of order');
+    if (role <= previous) throw malformed('roles out of order');
     previous = role;
     roles.push(role);
   }
@@ -205,7 +206,7 @@ function readRole(reader: ByteReader): RoleState {
   for (let left = reader.count(MIN_GRANT_BYTES); left > 0; left--) {
     const grant = readGrant(reader);
     const previous = grants.at(-1);
-    if (previous !== undefined && !inOrder(previous, grant)) throw malformed('a grant out of order');
+    if (previous !== undefined && !inOrder(previous, grant)) throw malformed('permissions out of order');
     grants.push(grant);
   }
   return { name, grants };
@@ -220,7 +221,8 @@ function readName(reader: ByteReader): string {
   const from = reader.offset;
   const name = reader.string();
   // Allow two bytes for the varint length prefix.
-  if (name === '' || reader.offset - from > MAX_NAME_BYTES + 2) throw malformed('a name of a wrong length');
+  if (name === '' || reader.offset - from > MAX_NAME_BYTES + 2)
+    throw malformed(`user or role name is empty or exceeds ${MAX_NAME_BYTES} bytes`);
   return name;
 }
 
@@ -238,7 +240,7 @@ export function writeGrant(writer: ByteWriter, grant: Grant): void {
 export function readGrant(reader: ByteReader): Grant {
   const number = reader.u8();
   const kind = KINDS[number];
-  if (kind === undefined) throw malformed(`kind ${number} of a grant`);
+  if (kind === undefined) throw malformed(`unknown permission kind ${number}`);
   return { kind, ...readKeys(reader) };
 }
 

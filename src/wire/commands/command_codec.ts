@@ -141,7 +141,7 @@ export function decodeCommand(bytes: Uint8Array, offset = 0, end = bytes.length,
   if (version !== COMMAND_VERSION) {
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `command of version ${version}; this node reads ${COMMAND_VERSION}`,
+      `unsupported command version ${version}; this node supports version ${COMMAND_VERSION}`,
     );
   }
   const kind = reader.u8();
@@ -150,7 +150,7 @@ export function decodeCommand(bytes: Uint8Array, offset = 0, end = bytes.length,
     const operation = readOperation(reader);
     reader.expectEnd();
     if (operation.type === 'range' || operation.type === 'txn') {
-      throw malformed(`a ${operation.type} is no write`);
+      throw malformed(`expected a write operation, got ${operation.type}`);
     }
     return { type: 'write', id, operation } satisfies WriteCommand;
   }
@@ -169,9 +169,9 @@ function readAsUser(reader: ByteReader): Command {
   const generation = reader.varint();
   const { bytes, offset, end } = reader;
   // Check before recursing, so that deeply nested input cannot overflow the stack.
-  if (end - offset >= 2 && bytes[offset + 1] === KIND_AS_USER) throw malformed('a user within a user');
+  if (end - offset >= 2 && bytes[offset + 1] === KIND_AS_USER) throw malformed('nested asUser command');
   const command = decodeCommand(bytes, offset, end, reader.itemsLeft);
-  if (command.type === 'asUser') throw malformed('a user within a user');
+  if (command.type === 'asUser') throw malformed('nested asUser command');
   return { type: 'asUser', user, generation, command };
 }
 
@@ -326,7 +326,11 @@ export interface ClientCommandLimits {
 export function checkClientCommand(command: Command, limits: ClientCommandLimits, sizeBytes = 0): void {
   if (sizeBytes > limits.maxCommandBytes) {
     const details = { limit: limits.maxCommandBytes, sizeBytes };
-    throw new KvError('REQUEST_TOO_LARGE', `a request may have ${limits.maxCommandBytes} bytes`, { details });
+    throw new KvError(
+      'REQUEST_TOO_LARGE',
+      `request too large: ${sizeBytes} bytes, the limit is ${limits.maxCommandBytes}`,
+      { details },
+    );
   }
   switch (command.type) {
     case 'write':
@@ -353,7 +357,7 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
       checkBound(command.prefix, limits);
       return;
     default:
-      throw new KvError('INVALID_ARGUMENT', `clients may not send '${command.type}'`);
+      throw new KvError('INVALID_ARGUMENT', `clients are not allowed to send '${command.type}' commands`);
   }
 }
 
@@ -364,7 +368,11 @@ function checkSessionWindow(
 ): void {
   if (sequence - acknowledgedBelow < maxSessionResults) return;
   const details = { limit: maxSessionResults };
-  throw new KvError('OVERLOADED', `more than ${maxSessionResults} unacknowledged writes`, { details });
+  throw new KvError(
+    'OVERLOADED',
+    `too many unacknowledged writes in this session: the limit is ${maxSessionResults}`,
+    { details },
+  );
 }
 
 /** Validates a non-empty stored user key. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */
@@ -387,7 +395,7 @@ function checkRange(
 export function checkEnd(end: Uint8Array, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): void {
   if (end.length > limits.maxKeyBytes + 2) throw keyTooLarge(end, limits);
   if (end.length === 0 || compareKeys(end, USER_SPACE_END) > 0) {
-    throw new KvError('INVALID_ARGUMENT', 'the range leaves the keys of users');
+    throw new KvError('INVALID_ARGUMENT', 'the range extends outside the user key space');
   }
 }
 
@@ -403,7 +411,7 @@ function checkTxn(
     const details = { limit: limits.maxTxnOperations };
     throw new KvError(
       'TOO_MANY_OPERATIONS',
-      `a transaction may have ${limits.maxTxnOperations} operations, all nested ones included`,
+      `transaction exceeds ${limits.maxTxnOperations} operations, including nested ones`,
       { details },
     );
   }
@@ -419,7 +427,9 @@ function checkTxn(
       }
       if (depthLeft === 0) {
         const details = { limit: limits.maxTxnDepth };
-        throw new KvError('TXN_TOO_DEEP', `transactions may nest ${limits.maxTxnDepth} deep`, { details });
+        throw new KvError('TXN_TOO_DEEP', `transaction nesting exceeds ${limits.maxTxnDepth} levels`, {
+          details,
+        });
       }
       checkTxn(operation, limits, left, depthLeft - 1);
     }
@@ -438,7 +448,11 @@ function checkOperation(
   checkKey(appends ? keyWithRevision(operation.key, 0) : operation.key, limits);
   if (operation.type === 'put' && operation.value.length > limits.maxValueBytes) {
     const details = { limit: limits.maxValueBytes, sizeBytes: operation.value.length };
-    throw new KvError('VALUE_TOO_LARGE', `a value may have ${limits.maxValueBytes} bytes`, { details });
+    throw new KvError(
+      'VALUE_TOO_LARGE',
+      `value too large: ${details.sizeBytes} bytes, the limit is ${limits.maxValueBytes}`,
+      { details },
+    );
   }
 }
 
@@ -450,7 +464,11 @@ export function checkBound(key: Uint8Array, limits: Pick<ClientCommandLimits, 'm
 
 function keyTooLarge(key: Uint8Array, limits: Pick<ClientCommandLimits, 'maxKeyBytes'>): KvError {
   const details = { limit: limits.maxKeyBytes, sizeBytes: key.length - 1 };
-  return new KvError('KEY_TOO_LARGE', `a key may have ${limits.maxKeyBytes} bytes`, { details });
+  return new KvError(
+    'KEY_TOO_LARGE',
+    `key too large: ${details.sizeBytes} bytes, the limit is ${limits.maxKeyBytes}`,
+    { details },
+  );
 }
 
 /** The id follows the version byte and the kind byte. */

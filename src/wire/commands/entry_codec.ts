@@ -162,14 +162,15 @@ export class EntryReader {
     if (version !== ENTRY_VERSION) {
       throw new KvError(
         'UNSUPPORTED_VERSION',
-        `log entry of version ${version}; this node reads ${ENTRY_VERSION}`,
+        `unsupported log entry version ${version}; this node supports version ${ENTRY_VERSION}`,
       );
     }
     this.bytes = data;
     this.timeMs = reader.u64();
     const count = reader.u32();
     // A command takes at least three bytes: length, version and kind.
-    if (count === 0 || count * 3 > reader.remaining) throw malformed(`entry of ${count} commands`);
+    if (count === 0 || count * 3 > reader.remaining)
+      throw malformed(`invalid command count ${count} in log entry`);
     this.reader = reader;
     this.left = count;
   }
@@ -269,7 +270,7 @@ export function decodeLimits(bytes: Uint8Array, start: number, end: number): Sta
     maxAuthBytes: reader.varint(),
   };
   if (reader.remaining > 0)
-    throw new KvError('UNSUPPORTED', 'a log entry names limits that this node does not know');
+    throw new KvError('UNSUPPORTED', 'log entry contains limits that this node does not support');
   return limits;
 }
 

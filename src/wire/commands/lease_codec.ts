@@ -109,12 +109,12 @@ export function decodeLeases(bytes: Uint8Array | undefined): LeasesState | undef
   const reader = new ByteReader(bytes);
   const given = reader.varint();
   const count = reader.count(LEASE_ROW_BYTES);
-  if (given === 0 && count === 0) throw malformed('no leases written out');
+  if (given === 0 && count === 0) throw malformed('lease section is present but empty');
   const start = reader.offset;
   const seen = new Set<bigint>();
   for (let at = 0; at < count; at++) {
     const id = readLease(reader);
-    if (id === 0n || seen.has(id)) throw malformed(`lease ${id} in the state a second time, or 0`);
+    if (id === 0n || seen.has(id)) throw malformed(`duplicate or zero lease ID ${id} in the state`);
     seen.add(id);
     reader.u64();
     reader.u64();
@@ -131,7 +131,7 @@ export function decodeLeases(bytes: Uint8Array | undefined): LeasesState | undef
  */
 export function checkLeaseId(lease: bigint): void {
   if (lease === 0n || BigInt.asIntN(64, lease) !== lease) {
-    throw new KvError('INVALID_ARGUMENT', `${lease} is no id of a lease`);
+    throw new KvError('INVALID_ARGUMENT', `invalid lease ID ${lease}: expected a non-zero 64-bit integer`);
   }
 }
 

@@ -69,7 +69,8 @@ export function readAlarms(reader: ByteReader): Alarm[] {
     if (previous !== undefined && compareAlarms(previous, alarm) >= 0) throw malformed('alarms out of order');
     alarms.push(alarm);
   }
-  if (alarms.length > MAX_ALARMS) throw malformed(`${alarms.length} alarms`);
+  if (alarms.length > MAX_ALARMS)
+    throw malformed(`too many alarms: ${alarms.length}, the limit is ${MAX_ALARMS}`);
   return alarms;
 }
 
@@ -83,7 +84,7 @@ export function writeAlarm(writer: ByteWriter, alarm: Alarm): void {
 /** @throws KvError PROTOCOL */
 export function readAlarm(reader: ByteReader): Alarm {
   const type = ALARM_TYPES[reader.u8()];
-  if (type === undefined) throw malformed('unknown type of alarm');
+  if (type === undefined) throw malformed('unknown alarm type');
   const byNode = reader.bool();
   return { type, member: reader.varint(), byNode };
 }
@@ -99,7 +100,7 @@ export function decodeAlarmsSection(body: Uint8Array): Alarm[] {
   const reader = new ByteReader(body);
   const alarms = readAlarms(reader);
   reader.expectEnd();
-  if (alarms.length === 0) throw malformed('no alarms');
+  if (alarms.length === 0) throw malformed('alarm section is present but empty');
   return alarms;
 }
 
@@ -132,15 +133,16 @@ export function decodeTimesSection(body: Uint8Array, latestRevision: number, tim
   for (let left = reader.count(MIN_TIME_BYTES); left > 0; left--) {
     atMs += reader.varint();
     const step = reader.varint();
-    if (step === 0) throw malformed('two times of one revision');
+    if (step === 0) throw malformed('duplicate revision in the time index');
     revision += step;
     ms.push(atMs);
     revisions.push(revision);
   }
   reader.expectEnd();
   if (revision !== latestRevision || atMs > timeMs)
-    throw malformed('times that do not end at the newest revision');
-  if (ms.length > MAX_TIME_ROWS || (ms.length === 1 && revision === 1)) throw malformed(`${ms.length} times`);
+    throw malformed('the time index does not end at the latest revision');
+  if (ms.length > MAX_TIME_ROWS || (ms.length === 1 && revision === 1))
+    throw malformed(`invalid row count ${ms.length} in the time index`);
   return { ms, revisions };
 }
 
@@ -195,7 +197,7 @@ function readQuotaCommand(reader: ByteReader, kind: number): QuotaCommand | Quot
   if (kind !== KIND_QUOTA_COUNTED) return undefined;
   const prefix = reader.byteString();
   const revision = reader.varint();
-  if (revision === 0) throw malformed('a count at no revision');
+  if (revision === 0) throw malformed('quota usage count has invalid revision 0');
   return { type: 'quotaCounted', prefix, revision, bytes: reader.varint(), keys: reader.varint() };
 }
 
@@ -236,17 +238,18 @@ export function decodeQuotasSection(
     const prefix = new Uint8Array(reader.byteString());
     const previous = quotas.at(-1);
     if (prefix[0] !== SPACE_USER || (previous !== undefined && compareKeys(previous.prefix, prefix) >= 0))
-      throw malformed('prefixes of quotas out of order');
+      throw malformed('quota prefixes are invalid or out of order');
     const limits = readQuotaLimits(reader);
-    const countingFrom = reader.varintUpTo(revision, 'the revision that is counted');
+    const countingFrom = reader.varintUpTo(revision, 'the revision of a quota usage count');
     if (countingFrom !== 0 && countingFrom < compactRevision)
-      throw malformed('a quota is counted at a revision that is compacted');
+      throw malformed('quota usage is counted at a compacted revision');
     const decode = countingFrom === 0 ? (value: number) => value : decodeZigzag;
     const bytes = decode(reader.varint());
     quotas.push({ prefix, ...limits, countingFrom, bytes, keys: decode(reader.varint()) });
   }
   reader.expectEnd();
-  if (quotas.length === 0 || quotas.length > MAX_QUOTAS) throw malformed(`${quotas.length} quotas`);
+  if (quotas.length === 0 || quotas.length > MAX_QUOTAS)
+    throw malformed(`invalid number of quotas: ${quotas.length}, allowed: 1 to ${MAX_QUOTAS}`);
   return quotas;
 }
 
@@ -255,6 +258,6 @@ function encodeZigzag(value: number): number {
 }
 
 function decodeZigzag(encoded: number): number {
-  if (encoded > 2 * MAX_DIFFERENCE) throw malformed('a difference that is too large');
+  if (encoded > 2 * MAX_DIFFERENCE) throw malformed('quota usage delta out of range');
   return encoded % 2 === 0 ? encoded / 2 : -(encoded + 1) / 2;
 }

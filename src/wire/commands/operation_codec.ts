@@ -118,10 +118,10 @@ export function readOperation(reader: ByteReader, depth = 0): Operation {
     case OP_RANGE:
       return readRange(reader, flags);
     case OP_TOUCH:
-      if (flags !== 0) throw malformed(`flags ${flags} of a touch`);
+      if (flags !== 0) throw malformed(`invalid touch flags ${flags}`);
       return { type: 'touch', key: reader.byteString(), ttlMs: reader.varint() };
     case OP_TXN: {
-      if (flags !== 0) throw malformed(`flags ${flags} of a transaction`);
+      if (flags !== 0) throw malformed(`invalid transaction flags ${flags}`);
       const { compares, success, failure } = readTxnBody(reader, depth + 1);
       return { type: 'txn', compares, success, failure };
     }
@@ -181,7 +181,7 @@ function readOperations(reader: ByteReader, depth: number): Operation[] {
  */
 export function checkDepth(depth: number): void {
   if (depth > MAX_TXN_DEPTH) {
-    throw new KvError('TXN_TOO_DEEP', `transactions may nest ${MAX_TXN_DEPTH} deep`);
+    throw new KvError('TXN_TOO_DEEP', `transaction nesting exceeds ${MAX_TXN_DEPTH} levels`);
   }
 }
 
@@ -224,14 +224,14 @@ function writePut(writer: ByteWriter, operation: PutOp): void {
 }
 
 function readPut(reader: ByteReader, flags: number): PutOp {
-  if (flags > PUT_FLAGS) throw malformed(`flags ${flags} of a put`);
+  if (flags > PUT_FLAGS) throw malformed(`invalid put flags ${flags}`);
   const ignoreValue = (flags & PUT_IGNORE_VALUE) !== 0;
   const ignoreLease = (flags & PUT_IGNORE_LEASE) !== 0;
-  if (ignoreLease && (flags & PUT_LEASE) !== 0) throw malformed('a put with a lease that ignores it');
+  if (ignoreLease && (flags & PUT_LEASE) !== 0) throw malformed('put sets both lease and ignoreLease');
   const key = reader.byteString();
   const ttlMs = (flags & PUT_TTL) === 0 ? 0 : requireNonZero(reader.varint());
   const lease = (flags & PUT_LEASE) === 0 ? 0n : BigInt.asIntN(64, reader.bigU64());
-  if ((flags & PUT_LEASE) !== 0 && lease === 0n) throw malformed('lease 0 written out');
+  if ((flags & PUT_LEASE) !== 0 && lease === 0n) throw malformed('put has the lease flag set but lease ID 0');
   const value = ignoreValue ? NO_VALUE : reader.byteString();
   const prevKv = (flags & PUT_PREV_KV) !== 0;
   return { type: 'put', key, value, ttlMs, lease, prevKv, ignoreValue, ignoreLease };
@@ -245,7 +245,7 @@ function writeIncrement(writer: ByteWriter, { key, by, ttlMs, keepTtl }: Increme
 }
 
 function readIncrement(reader: ByteReader, flags: number): IncrementOp {
-  if (flags > INCREMENT_FLAGS) throw malformed(`flags ${flags} of an increment`);
+  if (flags > INCREMENT_FLAGS) throw malformed(`invalid increment flags ${flags}`);
   const key = reader.byteString();
   const by = (flags & INCREMENT_NEGATIVE) === 0 ? reader.varint() : -requireNonZero(reader.varint());
   return { type: 'increment', key, by, ttlMs: reader.varint(), keepTtl: (flags & INCREMENT_KEEP_TTL) !== 0 };
@@ -259,7 +259,7 @@ function writeDelete(writer: ByteWriter, operation: DeleteOp): void {
 }
 
 function readDelete(reader: ByteReader, flags: number): DeleteOp {
-  if (flags > DELETE_FLAGS) throw malformed(`flags ${flags} of a delete`);
+  if (flags > DELETE_FLAGS) throw malformed(`invalid delete flags ${flags}`);
   const key = reader.byteString();
   const end = (flags & DELETE_END) === 0 ? undefined : reader.byteString();
   return { type: 'delete', key, end, prevKv: (flags & DELETE_PREV_KV) !== 0 };
@@ -282,7 +282,7 @@ function writeRange(writer: ByteWriter, operation: RangeOp): void {
   if (plain && limit !== 0) writer.varint(limit);
 }
 function readRange(reader: ByteReader, flags: number): RangeOp {
-  if (flags > RANGE_FLAGS) throw malformed(`flags ${flags} of a range`);
+  if (flags > RANGE_FLAGS) throw malformed(`invalid range flags ${flags}`);
   const key = reader.byteString();
   const end = (flags & RANGE_END) === 0 ? undefined : reader.byteString();
   const revision = (flags & RANGE_REVISION) === 0 ? 0 : requireNonZero(reader.varint());
@@ -293,9 +293,9 @@ function readRange(reader: ByteReader, flags: number): RangeOp {
 }
 
 function readSelect(reader: ByteReader, flags: number): RangeOp {
-  if ((flags & ~SELECT_FLAGS) !== 0) throw malformed(`flags ${flags} of a select`);
+  if ((flags & ~SELECT_FLAGS) !== 0) throw malformed(`invalid select flags ${flags}`);
   const selection = readSelection(reader);
-  if (isPlainSelection(selection)) throw malformed('a range written as a select');
+  if (isPlainSelection(selection)) throw malformed('non-canonical encoding: plain range encoded as a select');
   const key = reader.byteString();
   const end = (flags & RANGE_END) === 0 ? undefined : reader.byteString();
   const revision = (flags & RANGE_REVISION) === 0 ? 0 : requireNonZero(reader.varint());
@@ -303,7 +303,7 @@ function readSelect(reader: ByteReader, flags: number): RangeOp {
 }
 
 function requireNonZero(number: number): number {
-  if (number === 0) throw malformed('a 0 written out');
+  if (number === 0) throw malformed('non-canonical encoding: optional field is present but 0');
   return number;
 }
 
@@ -341,7 +341,7 @@ function readCompare(reader: ByteReader): Compare {
   const target = TARGETS[head & TARGET_BITS];
   const result = RELATIONS[head >> 4];
   if (target === undefined || result === undefined || (target === 'unchangedSince' && result !== '='))
-    throw malformed(`comparison ${head}`);
+    throw malformed(`invalid comparison type ${head}`);
   const key = reader.byteString();
   const end = (head & END) === 0 ? undefined : reader.byteString();
   const value = target === 'value' ? reader.byteString() : NO_VALUE;
@@ -373,7 +373,9 @@ export function writeWriteId(writer: ByteWriter, id: WriteId): void {
   writer.varint(id.session);
   if (id.session === 0) return;
   if (id.sequence < 1 || id.acknowledgedBelow > id.sequence) {
-    throw new RangeError(`sequence ${id.sequence} with acknowledgedBelow ${id.acknowledgedBelow}`);
+    throw new RangeError(
+      `invalid write ID: sequence ${id.sequence} must be at least 1 and at least acknowledgedBelow (${id.acknowledgedBelow})`,
+    );
   }
   if (id.fingerprint !== undefined) writer.varint(0).varint(id.fingerprint);
   writer.varint(id.sequence).varint(id.sequence - id.acknowledgedBelow);
@@ -388,7 +390,7 @@ export function readWriteId(reader: ByteReader): WriteId {
   if (sequence === 0) {
     fingerprint = reader.varint();
     sequence = reader.varint();
-    if (fingerprint === 0 || sequence === 0) throw malformed('fingerprint or sequence 0');
+    if (fingerprint === 0 || sequence === 0) throw malformed('write fingerprint and sequence must not be 0');
   }
   const acknowledgedBelow = sequence - reader.varintUpTo(sequence, 'the number of unacknowledged writes');
   if (fingerprint === undefined) return { session, sequence, acknowledgedBelow };

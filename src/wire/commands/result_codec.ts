@@ -156,18 +156,18 @@ function decodeOperationResult(
 function decodeSigned(reader: ByteReader): number {
   const isNegative = reader.bool();
   const magnitude = reader.varint();
-  if (isNegative && magnitude === 0) throw malformed('a negative 0');
+  if (isNegative && magnitude === 0) throw malformed('non-canonical encoding: negative zero');
   return isNegative ? -magnitude : magnitude;
 }
 
 function decodeTxn(reader: ByteReader, revision: number, depth: number): TxnResult {
-  if (depth > MAX_TXN_DEPTH) throw malformed('results nest too deep');
+  if (depth > MAX_TXN_DEPTH) throw malformed(`transaction result nesting exceeds ${MAX_TXN_DEPTH} levels`);
   const succeeded = reader.bool();
   const results: OperationResult[] = [];
   for (let left = reader.count(MIN_RESULT_BYTES); left > 0; left--) {
     const kind = reader.u8();
     const result = decodeOperationResult(reader, kind, reader.varint(), depth + 1);
-    if (result === undefined) throw malformed(`result kind ${kind} within a transaction`);
+    if (result === undefined) throw malformed(`invalid result kind ${kind} in a transaction`);
     results.push(result);
   }
   return { type: 'txn', revision, succeeded, results };
@@ -184,7 +184,7 @@ function decodeRange(reader: ByteReader, revision: number, counted: boolean): Ra
   const count = counted ? reader.varint() : 0;
   const more = reader.bool();
   const records = decodeRecords(reader);
-  if (counted && count === records.length) throw malformed('a count written out that need not be');
+  if (counted && count === records.length) throw malformed('non-canonical encoding: redundant record count');
   return { type: 'range', revision, records, more, count: counted ? count : records.length };
 }
 
@@ -225,7 +225,7 @@ export function encodeRecord(record: StoredRecord, writer: ByteWriter): void {
  */
 export function decodeRecord(reader: ByteReader): StoredRecord {
   const present = reader.u8();
-  if (present > 3) throw malformed(`record with fields ${present}`);
+  if (present > 3) throw malformed(`invalid record flags ${present}`);
   const flags = reader.u8();
   const key = reader.byteString();
   const value = reader.byteString();
@@ -236,7 +236,7 @@ export function decodeRecord(reader: ByteReader): StoredRecord {
   const lease = (present & HAS_LEASE) === 0 ? 0n : readLease(reader);
   const expiresAtMs = (present & HAS_EXPIRY) === 0 ? 0 : reader.varint();
   if (((present & HAS_LEASE) !== 0 && lease === 0n) || ((present & HAS_EXPIRY) !== 0 && expiresAtMs === 0)) {
-    throw malformed('a 0 written out');
+    throw malformed('non-canonical encoding: optional field is present but 0');
   }
   return { key, value, modRevision, createRevision, version, subRevision, flags, lease, expiresAtMs };
 }
@@ -254,7 +254,7 @@ export function encodeEvent(event: KvEvent, writer: ByteWriter): void {
  */
 export function decodeEvent(reader: ByteReader): KvEvent {
   const kind = reader.u8();
-  if (kind > 3) throw malformed(`event kind ${kind}`);
+  if (kind > 3) throw malformed(`unknown event kind ${kind}`);
   const record = decodeRecord(reader);
   const previous = (kind & EVENT_PREVIOUS) === 0 ? undefined : decodeRecord(reader);
   return { type: (kind & EVENT_DELETE) === 0 ? 'put' : 'delete', record, previous };

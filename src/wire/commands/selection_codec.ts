@@ -78,7 +78,7 @@ export function readSelection(reader: ByteReader): RangeSelection {
   const sort = reader.u8();
   const sortTarget = TARGETS[sort & 0xf];
   const sortOrder = ORDERS[sort >> 4];
-  if (sortTarget === undefined || sortOrder === undefined) throw malformed(`sort ${sort}`);
+  if (sortTarget === undefined || sortOrder === undefined) throw malformed(`invalid sort option ${sort}`);
   return {
     limit: readOptionalNumber(reader, flags, 0),
     sortTarget,
@@ -96,7 +96,7 @@ export function readSelection(reader: ByteReader): RangeSelection {
 function readOptionalNumber(reader: ByteReader, flags: number, at: number): number {
   if ((flags & (FIRST_PRESENCE_BIT << at)) === 0) return 0;
   const number = reader.varint();
-  if (number === 0) throw malformed('a 0 written out');
+  if (number === 0) throw malformed('non-canonical encoding: optional field is present but 0');
   return number;
 }
 

@@ -1,6 +1,7 @@
 /**
- * Request and response types exchanged between clients and doors. client_codec.ts encodes them. Writes are
- * not listed here, because they are passed along as encoded commands (kv/model/command.ts, command_codec.ts).
+ * Request and response types exchanged between clients and listeners. client_codec.ts encodes them. Writes
+ * are not listed here, because they are passed along as encoded commands (kv/model/command.ts,
+ * command_codec.ts).
  *
  * All keys use the stored encoding (kv/model/keyspace.ts).
  *

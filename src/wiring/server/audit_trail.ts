@@ -24,14 +24,14 @@ import type { OnRefusedCertificate } from './security/client_tls.ts';
 export interface AuditTrail {
   /** Must come before any middleware that can reject a call, so that rejections are recorded too. */
   readonly middleware: readonly Middleware[];
-  /** Wraps the service for the doors, so that the end of each watch is recorded. */
+  /** Wraps the service for the APIs, so that the end of each watch is recorded. */
   wrapService(service: Service): Service;
   addMetrics(metrics: Metrics): void;
   /** Records an automatic member replacement, which has no client call to audit. */
   recordReplacement(change: MemberReplaced): void;
-  /** Records a certificate that is refused before its client reaches a door. */
+  /** Records a certificate that is refused before its client reaches an API. */
   readonly recordRefusedCertificate: OnRefusedCertificate;
-  /** Call after the doors are closed. Never throws. */
+  /** Call after the listeners are closed. Never throws. */
   close(): Promise<void>;
 }
 
@@ -135,10 +135,14 @@ function loadSigner(file: string): HeadSigner {
 }
 
 function addAuditMetrics(metrics: Metrics, log: AuditLog): void {
-  metrics.counter('kvorum_audit_records_total', 'Records taken for the audit log.', () => log.stats.recorded);
+  metrics.counter(
+    'kvorum_audit_records_total',
+    'Records accepted for the audit log.',
+    () => log.stats.recorded,
+  );
   metrics.counter(
     'kvorum_audit_omitted_total',
-    'Records that the audit log lacks because it had no room for them.',
+    'Audit records dropped because the buffer was full.',
     () => log.stats.omitted,
   );
   metrics.counter(

@@ -32,7 +32,7 @@ export class SlowCalls implements Middleware {
   end(call: ServiceCall, tookMs: number, error: unknown): void {
     if (tookMs < this.#slowMs) return;
     const { operation, caller, context, identity } = call;
-    this.#warnings.warn('a call was slow', {
+    this.#warnings.warn('slow call', {
       operation,
       tookMs: Math.round(tookMs),
       ...this.#timeBreakdown(call, tookMs),

@@ -1,4 +1,4 @@
-/** Validates the list of founding members and finds this node in it. */
+/** Validates the list of initial members and finds this node in it. */
 
 import {
   isPeerAddress,
@@ -15,7 +15,7 @@ import type { Member } from '../../raft/types.ts';
 const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';
 
 /**
- * Checks that the founding members can connect to each listed address.
+ * Checks that the initial members can connect to each listed address.
  * @throws KvError CONFIG_INVALID if an address is malformed or unusable for peers
  */
 export function checkFounders(members: readonly Member[]): void {
@@ -28,7 +28,7 @@ export function checkFounders(members: readonly Member[]): void {
       if (members.length > 1 && isWildcard(address))
         throw new KvError(
           'CONFIG_INVALID',
-          `node ${id} is listed at ${address}, where others cannot connect to it: name its machine in the list, and let it listen there with --listen and --peer-listen`,
+          `node ${id} is listed at ${address}, which peers cannot connect to: list its machine's address, and listen on it with --listen and --peer-listen`,
         );
     }
   }
@@ -61,11 +61,11 @@ export function requireOwnId({ id, members }: Founders): number {
   if (id === undefined) {
     throw new KvError(
       'CONFIG_INVALID',
-      'this node is none of the founders: --cluster needs --id, or an address of the list as --peer-advertise; a node that is to join a running cluster needs --join',
+      'this node is not an initial member: --cluster needs --id, or a --peer-advertise address from the list; use --join to join a running cluster',
     );
   }
   if (!members.some((member) => member.id === id))
-    throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of founding members`);
+    throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of initial members`);
   return id;
 }
 
@@ -77,14 +77,20 @@ export function warnIfAlone(
 ): void {
   if (members.length !== 1) return;
   if (join !== undefined)
-    logger.warn('this node is alone, and its data is not replicated: --join takes only an empty directory', {
-      correctWith: 'start it with an empty directory to join, or without --join to keep this store',
-    });
+    logger.warn(
+      'this node is standalone, and its data is not replicated: --join requires an empty directory',
+      {
+        correctWith: 'start it with an empty directory to join, or without --join to keep this store',
+      },
+    );
   if (founders === undefined || founders.members.length === 1) return;
-  logger.warn('this node is alone, and its data is not replicated: --cluster founds only new clusters', {
-    listed: founders.members.length,
-    correctWith: 'start the other nodes with --join and empty directories, without --id and --cluster',
-  });
+  logger.warn(
+    'this node is standalone, and its data is not replicated: --cluster only bootstraps new clusters',
+    {
+      listed: founders.members.length,
+      correctWith: 'start the other nodes with --join and empty directories, without --id and --cluster',
+    },
+  );
 }
 
 function invalidAddressError(id: number, address: string, allowed: string): KvError {

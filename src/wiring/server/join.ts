@@ -92,8 +92,9 @@ function leaderUnreachableError(leader: MemberInfo | undefined, cause: unknown):
   const why = messageOf(cause);
   return new KvError(
     'UNAVAILABLE',
-    `node ${id}, which leads, is on record at ${peerAddress} for other nodes, and cannot be reached there from here (${why}). ` +
-      `If it has another address, start it with --peer-advertise HOST:PORT, or run \`kvorum member update ${id} --peer-advertise HOST:PORT\``,
+    `cannot reach the leader, node ${id}, at its advertised peer address ${peerAddress} (${why}). If it ` +
+      `has another address, start it with --peer-advertise HOST:PORT, or run \`kvorum member update ${id} ` +
+      '--peer-advertise HOST:PORT`',
     { cause },
   );
 }
@@ -121,7 +122,7 @@ export function advertisedAddresses(
   }
   if (remoteRoute !== undefined && isLoopback(clientAddress))
     logger.warn(
-      `clients are told to find this node at ${clientAddress}, where only those on this machine do: --listen or --advertise gives another address`,
+      `the advertised client address ${clientAddress} is reachable only from this machine: set another with --listen or --advertise`,
     );
   return { peerAddress, clientAddress };
 }

@@ -1,4 +1,4 @@
-/** Opens a server's doors: the shared client port, the dedicated etcd port, and the NATS subjects. */
+/** Opens a server's listeners: the shared client port, the dedicated etcd port, and the NATS subjects. */
 import { ClientTraffic } from '../../api/client_traffic.ts';
 import { ConnectionCounts, type RejectionLog } from '../../api/connection_limits.ts';
 import { EtcdApi } from '../../api/grpc/etcd_api.ts';
@@ -34,7 +34,7 @@ export interface ApiOptions {
 
 export interface ListenerParts {
   readonly service: Service;
-  /** The registry served at `/metrics`. The doors add their own families to it. */
+  /** The registry served at `/metrics`. The APIs add their own families to it. */
   readonly metrics: MetricsRegistry;
   readonly tls: ClientTls;
   readonly lifecycle: NodeLifecycle;
@@ -49,7 +49,7 @@ export interface Listeners {
   close(): Promise<void>;
 }
 
-/** @throws KvError UNAVAILABLE if an address is in use; no door is left open */
+/** @throws KvError UNAVAILABLE if an address is in use; no listener is left open */
 export async function openListeners(
   options: ApiOptions,
   { config, addresses, bus, ports }: NetworkOptions,
@@ -148,7 +148,7 @@ async function listenForEtcd(
     return await etcd.listen(etcdListenIfFree);
   } catch (error) {
     if (!(error instanceof KvError && error.code === 'UNAVAILABLE')) throw error;
-    logger.info('clients of etcd are served on the port of other clients only', { why: error.message });
+    logger.info('etcd clients are served only on the main client port', { why: error.message });
     return undefined;
   }
 }
@@ -164,36 +164,34 @@ function addClientMetrics(
   const protocols = Object.entries(traffic.protocols);
   const byProtocol = (read: (one: (typeof protocols)[number][1]) => number): Sample<number>[] =>
     protocols.map(([protocol, one]) => ({ labels: { protocol }, value: read(one) }));
-  metrics.gauge('kvorum_connections', 'Connections of clients, by protocol.', () =>
+  metrics.gauge('kvorum_connections', 'Open client connections, by protocol.', () =>
     byProtocol(({ open }) => open.size),
   );
   metrics.counter('kvorum_connections_accepted_total', 'Connections that clients have opened.', () =>
     byProtocol(({ accepted }) => accepted),
   );
-  metrics.counter('kvorum_client_received_bytes_total', 'Bytes from clients.', () =>
+  metrics.counter('kvorum_client_received_bytes_total', 'Bytes received from clients.', () =>
     byProtocol(({ receivedBytes }) => receivedBytes),
   );
-  metrics.counter('kvorum_client_sent_bytes_total', 'Bytes to clients.', () =>
+  metrics.counter('kvorum_client_sent_bytes_total', 'Bytes sent to clients.', () =>
     byProtocol(({ sentBytes }) => sentBytes),
   );
-  metrics.counter(
-    'kvorum_client_refusals_total',
-    'How often a connection or a stream of a client was refused, by what refused it.',
-    () => Object.entries(bounds.counts).map(([limit, value]) => ({ labels: { limit }, value })),
+  metrics.counter('kvorum_client_refusals_total', 'Rejected client connections and streams, by reason.', () =>
+    Object.entries(bounds.counts).map(([limit, value]) => ({ labels: { limit }, value })),
   );
   metrics.gauge(
     'kvorum_requests_held_bytes',
-    'Memory of requests that are arriving, and of large ones that are running.',
+    'Memory used by incoming requests and by large requests in progress.',
     () => requests.heldBytes,
   );
   metrics.gauge(
     'kvorum_answers_held_bytes',
-    'Memory of answers that are being made or that clients have not read yet.',
+    'Memory used by responses being built or not yet read by clients.',
     () => responseBudget.heldBytes,
   );
   metrics.gauge(
     'kvorum_reads_waiting_for_memory',
-    'Reads that wait for memory for their answers.',
+    'Reads waiting for response memory.',
     () => responseBudget.waitingReads,
   );
 }

@@ -58,7 +58,7 @@ export class PeerEventLogger {
         return this.#logRejection(`from ${hostOf(event.remote)} ${event.reason}`, event);
       case 'incomingClosed':
         if (event.peer >= FIRST_PROBE_ID)
-          this.#logger.debug('a node that is to join has tried this address', { ...event });
+          this.#logger.debug('a joining node probed this address', { ...event });
         // A rejection has already been logged through its own event.
         else if (event.reason === REPLACED || event.reason in ERROR_CODES)
           this.#logger.debug(event.type, { ...event });
@@ -92,9 +92,9 @@ export class PeerEventLogger {
     const address = stripPlainScheme(dialedAddress);
     if (isPlainEndpoint(dialedAddress) && !this.#plaintextPeers.has(peer)) {
       this.#plaintextPeers.add(peer);
-      this.#logger.warn(`node ${peer} has no TLS yet: it is reached without`, { peer, address });
+      this.#logger.warn(`node ${peer} has no TLS yet: connecting in plaintext`, { peer, address });
     } else if (!isPlainEndpoint(dialedAddress) && this.#plaintextPeers.delete(peer))
-      this.#logger.info(`node ${peer} is reached over TLS now`, { peer, address });
+      this.#logger.info(`connected to node ${peer} over TLS`, { peer, address });
     for (const dedupeKey of [...this.#loggedRejections.keys()])
       if (dedupeKey.startsWith(`${peer} `)) this.#loggedRejections.delete(dedupeKey);
     let reported = false;
@@ -103,7 +103,7 @@ export class PeerEventLogger {
       reported ||= outage.reported;
       this.#outages.delete(key);
     }
-    if (reported) this.#logger.info(`node ${peer} is reached at ${address}`, { peer, address });
+    if (reported) this.#logger.info(`connected to node ${peer} at ${address}`, { peer, address });
   }
 
   #onConnectFailed(event: PeerEvent & { readonly type: 'connectFailed' }): void {
@@ -120,7 +120,7 @@ export class PeerEventLogger {
     }
     if (outage.reported || nowMs - outage.sinceMs < REPORT_AFTER_MS) return;
     outage.reported = true;
-    const message = `node ${peer} cannot be reached at ${address}; trying again`;
+    const message = `node ${peer} cannot be reached at ${address}; retrying`;
     this.#logger.warn(message, { peer, address, error });
   }
 }

@@ -33,7 +33,7 @@ const LEADER_WAIT_MS = 10_000;
 const POLL_MS = 100;
 const READ_TIMEOUT_MS = 5_000;
 const TRANSFER_TIMEOUT_MS = 3_000;
-/** The doors' non-sensitive endpoints, which the probe port also serves. */
+/** The APIs' non-sensitive endpoints, which the probe port also serves. */
 const PUBLIC_PAGES = new Set(['/health', '/version', '/metrics']);
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 
@@ -41,7 +41,7 @@ export interface Probes {
   readonly lifecycle: NodeLifecycle;
   /** Called once the node is running. It may still have to catch up. */
   opened(node: KvorumNode): void;
-  /** Called once the doors are open, to serve their public endpoints on the probe port too. */
+  /** Called once the listeners are open, to serve their public endpoints on the probe port too. */
   serve(pages: HttpHandler): void;
   /**
    * Reports the node as stopping, gives clients `probes.drainMs` to move away, then transfers leadership
@@ -118,8 +118,8 @@ async function canServeReads(service: Service): Promise<boolean> {
 }
 
 /**
- * Transfers leadership before the doors close, so that calls during shutdown find a leader. If the node is
- * re-elected, it transfers again when it stops.
+ * Transfers leadership before the listeners close, so that calls during shutdown find a leader. If the node
+ * is re-elected, it transfers again when it stops.
  */
 async function transferLeadership({ service }: KvorumNode, logger: Logger): Promise<void> {
   const { nodeId, leader } = service.summary();
@@ -127,7 +127,7 @@ async function transferLeadership({ service }: KvorumNode, logger: Logger): Prom
   try {
     await service.moveLeader(0, { identity: INTERNAL_IDENTITY, timeoutMs: TRANSFER_TIMEOUT_MS });
   } catch (error) {
-    logger.warn('leadership was not handed over before the doors closed', { error });
+    logger.warn('leadership was not transferred before the listeners closed', { error });
   }
 }
 
@@ -170,9 +170,9 @@ async function openPort(
     stream.on('close', () => open.delete(stream));
     http.accept(stream);
   };
-  const failed = (error: unknown): void => logger.warn('the port for probes failed', { error });
+  const failed = (error: unknown): void => logger.warn('the probe listener failed', { error });
   const listener = await listenTcp(address, { accept, failed });
-  logger.info('listens for probes', { address: listener.address });
+  logger.info('listening for probes', { address: listener.address });
   return {
     async close() {
       const closed = listener.close();

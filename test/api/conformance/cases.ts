@@ -48,50 +48,76 @@ function rangeCase(name: string, view: RangeView, expected: string, keys: KeySel
 }
 
 const RANGES: readonly Case[] = [
-  rangeCase('all of it, in order', {}, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
-  rangeCase('from one key to before another', {}, `[${B}, ${C}] of 2`, { start: 'b', end: 'd' }),
-  rangeCase('a range of one key', {}, `[${C}] of 1`, { start: 'c', end: 'd' }),
-  rangeCase('an empty range', {}, '[] of 0', { start: 'x', end: 'y' }),
-  rangeCase('a range whose end lies before its start', {}, '[] of 0', { start: 'd', end: 'b' }),
-  rangeCase('a limit, and how many there are', { limit: 2 }, `[${A}, ${B}] of 5 more`),
-  rangeCase('a limit that is just enough', { limit: 5 }, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
-  rangeCase('downwards', { sortOrder: 'descend' }, `[${E}, ${D}, ${C}, ${B}, ${A}] of 5`),
-  rangeCase('downwards with a limit', { sortOrder: 'descend', limit: 1 }, `[${E}] of 5 more`),
-  rangeCase('by value', { sortTarget: 'value' }, `[${E}, ${D}, ${C}, ${A}, ${B}] of 5`),
+  rangeCase('returns all keys in order', {}, `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`),
+  rangeCase('includes the start key and excludes the end key', {}, `[${B}, ${C}] of 2`, {
+    start: 'b',
+    end: 'd',
+  }),
+  rangeCase('returns one key when the bounds cover only that key', {}, `[${C}] of 1`, {
+    start: 'c',
+    end: 'd',
+  }),
+  rangeCase('returns nothing when no key is within the bounds', {}, '[] of 0', { start: 'x', end: 'y' }),
+  rangeCase('returns nothing when the end is before the start', {}, '[] of 0', { start: 'd', end: 'b' }),
+  rangeCase('applies the limit and reports the total count', { limit: 2 }, `[${A}, ${B}] of 5 more`),
   rangeCase(
-    'by value downwards',
+    'reports no more keys when the limit equals the count',
+    { limit: 5 },
+    `[${A}, ${B}, ${C}, ${D}, ${E}] of 5`,
+  ),
+  rangeCase(
+    'returns keys in descending order',
+    { sortOrder: 'descend' },
+    `[${E}, ${D}, ${C}, ${B}, ${A}] of 5`,
+  ),
+  rangeCase('applies the limit in descending order', { sortOrder: 'descend', limit: 1 }, `[${E}] of 5 more`),
+  rangeCase('sorts by value', { sortTarget: 'value' }, `[${E}, ${D}, ${C}, ${A}, ${B}] of 5`),
+  rangeCase(
+    'sorts by value in descending order',
     { sortTarget: 'value', sortOrder: 'descend', limit: 2 },
     `[${B}, ${A}] of 5 more`,
   ),
-  rangeCase('by version, ties by key', { sortTarget: 'version' }, `[${A}, ${C}, ${D}, ${E}, ${B}] of 5`),
-  rangeCase('by createRevision', { sortTarget: 'createRevision' }, `[${B}, ${D}, ${E}, ${C}, ${A}] of 5`),
   rangeCase(
-    'by modRevision downwards',
+    'sorts by version and breaks ties by key',
+    { sortTarget: 'version' },
+    `[${A}, ${C}, ${D}, ${E}, ${B}] of 5`,
+  ),
+  rangeCase(
+    'sorts by createRevision',
+    { sortTarget: 'createRevision' },
+    `[${B}, ${D}, ${E}, ${C}, ${A}] of 5`,
+  ),
+  rangeCase(
+    'sorts by modRevision in descending order',
     { sortTarget: 'modRevision', sortOrder: 'descend' },
     `[${A}, ${C}, ${E}, ${B}, ${D}] of 5`,
   ),
-  rangeCase('keys only', { keysOnly: true, limit: 2 }, `[${'a= c6m6v1'}, ${'b= c1m3v2'}] of 5 more`),
   rangeCase(
-    'keys only, by value',
+    'omits values when keysOnly is set',
+    { keysOnly: true, limit: 2 },
+    `[${'a= c6m6v1'}, ${'b= c1m3v2'}] of 5 more`,
+  ),
+  rangeCase(
+    'sorts by value even when keysOnly is set',
     { keysOnly: true, sortTarget: 'value', limit: 2 },
     `[${'e= c4m4v1'}, ${'d= c2m2v1'}] of 5 more`,
   ),
-  rangeCase('only a count', { countOnly: true }, '[] of 5'),
-  rangeCase('a filter by modRevision', { minModRevision: 3, maxModRevision: 4 }, `[${B}, ${E}] of 5`),
+  rangeCase('returns only the count when countOnly is set', { countOnly: true }, '[] of 5'),
+  rangeCase('filters by modRevision', { minModRevision: 3, maxModRevision: 4 }, `[${B}, ${E}] of 5`),
   rangeCase(
-    'a filter by createRevision',
+    'filters by createRevision',
     { minCreateRevision: 2, maxCreateRevision: 5 },
     `[${C}, ${D}, ${E}] of 5`,
   ),
-  rangeCase('a filter before the limit', { minModRevision: 4, limit: 1 }, `[${A}] of 5 more`),
+  rangeCase('applies filters before the limit', { minModRevision: 4, limit: 1 }, `[${A}] of 5 more`),
   rangeCase(
-    'a filter, a sort and a limit',
+    'combines a filter, a sort and a limit',
     { maxModRevision: 5, sortTarget: 'modRevision', sortOrder: 'descend', limit: 2 },
     `[${C}, ${E}] of 5 more`,
   ),
-  rangeCase('a filter that nothing passes', { minModRevision: 100 }, '[] of 5'),
+  rangeCase('returns only the total count when no key passes the filter', { minModRevision: 100 }, '[] of 5'),
   {
-    name: 'range: as of a revision',
+    name: 'range: reads at a past revision',
     steps: [
       ...PUT_FIVE_KEYS,
       [get(ALL_KEYS, {}, { revision: 2 }), '[b=4 c1m1v1, d=2 c2m2v1] of 2 @6'],
@@ -100,18 +126,18 @@ const RANGES: readonly Case[] = [
     ],
   },
   {
-    name: 'range: sequential reads see what was written through the same api',
+    name: 'range: a sequential read sees earlier writes made through the same API',
     steps: [...PUT_FIVE_KEYS, [get('a', {}, { level: 'sequential' }), `[${A}] of 1 @6`]],
   },
   {
-    name: 'range: a revision that has not come',
+    name: 'range: rejects a future revision',
     steps: [[get('a', {}, { revision: 1_000 }), '! FUTURE_REVISION']],
   },
 ];
 
 const WRITES: readonly Case[] = [
   {
-    name: 'put: a new key, then another value',
+    name: 'put: creates a key, then overwrites its value',
     steps: [
       [put('a', '1'), 'put @1'],
       [get('a'), '[a=1 c1m1v1] of 1 @1'],
@@ -120,21 +146,21 @@ const WRITES: readonly Case[] = [
     ],
   },
   {
-    name: 'put: tells what it replaces',
+    name: 'put: returns the previous value with prevKv',
     steps: [
       [put('a', '1', { prevKv: true }), 'put @1'],
       [put('a', '2', { prevKv: true }), 'put was a=1 c1m1v1 @2'],
     ],
   },
   {
-    name: 'put: an empty value',
+    name: 'put: stores an empty value',
     steps: [
       [put('a', ''), 'put @1'],
       [get('a'), '[a= c1m1v1] of 1 @1'],
     ],
   },
   {
-    name: 'put: keeps the value',
+    name: 'put: keeps the current value when asked to ignore the value',
     steps: [
       [put('a', '1'), 'put @1'],
       [put('a', undefined, { prevKv: true }), 'put was a=1 c1m1v1 @2'],
@@ -142,30 +168,30 @@ const WRITES: readonly Case[] = [
     ],
   },
   {
-    name: 'put: keeps the value of a key that is not there',
+    name: 'put: fails when asked to keep the value of a missing key',
     steps: [
       [put('a'), '! KEY_NOT_FOUND'],
       [get('a'), '[] of 0 @0'],
     ],
   },
-  { name: 'put: the empty key', steps: [[put('', '1'), '! INVALID_ARGUMENT']] },
+  { name: 'put: rejects an empty key', steps: [[put('', '1'), '! INVALID_ARGUMENT']] },
   {
-    name: 'put: a key that is too long',
+    name: 'put: rejects a key that is too long',
     steps: [
       [put('k'.repeat(2_000), '1'), '! KEY_TOO_LARGE'],
       [get(ALL_KEYS), '[] of 0 @0'],
     ],
   },
-  { name: 'put: a value that is too long', steps: [[put('a', 'v'.repeat(70_000)), '! VALUE_TOO_LARGE']] },
+  { name: 'put: rejects an oversized value', steps: [[put('a', 'v'.repeat(70_000)), '! VALUE_TOO_LARGE']] },
   {
-    name: 'put: text beyond ASCII',
+    name: 'put: stores non-ASCII text',
     steps: [
       [put('grün', '✓'), 'put @1'],
       [get(ALL_KEYS), '[grün=✓ c1m1v1] of 1 @1'],
     ],
   },
   {
-    name: 'delete: a key, and a key that is not there',
+    name: 'delete: removes an existing key and ignores a missing one',
     steps: [
       [put('a', '1'), 'put @1'],
       [del('a'), 'deleted 1 @2'],
@@ -175,7 +201,7 @@ const WRITES: readonly Case[] = [
     ],
   },
   {
-    name: 'delete: a key that comes back is new',
+    name: 'delete: a recreated key starts with a new version and createRevision',
     steps: [
       [put('a', '1'), 'put @1'],
       [del('a'), 'deleted 1 @2'],
@@ -184,7 +210,7 @@ const WRITES: readonly Case[] = [
     ],
   },
   {
-    name: 'delete: tells what it removes',
+    name: 'delete: returns the deleted entries with prevKv',
     steps: [
       [put('a', '1'), 'put @1'],
       [del('a', { prevKv: true }), 'deleted 1 was a=1 c1m1v1 @2'],
@@ -192,7 +218,7 @@ const WRITES: readonly Case[] = [
     ],
   },
   {
-    name: 'delete: a range, at one revision',
+    name: 'delete: removes a range in one revision',
     steps: [
       ...PUT_FIVE_KEYS,
       [del({ start: 'b', end: 'e' }, { prevKv: true }), `deleted 3 was ${B}, ${C}, ${D} @7`],
@@ -200,7 +226,7 @@ const WRITES: readonly Case[] = [
     ],
   },
   {
-    name: 'delete: a prefix',
+    name: 'delete: removes all keys with a prefix',
     steps: [...PUT_FIVE_KEYS, [del(ALL_KEYS), 'deleted 5 @7'], [del(ALL_KEYS), 'deleted 0 @7']],
   },
 ];
@@ -211,30 +237,50 @@ function compareCase(name: string, compare: ApiCompare, holds: boolean): Case {
 }
 
 const COMPARES: readonly Case[] = [
-  compareCase('a value', { key: 'a', value: '5' }, true),
-  compareCase('another value', { key: 'a', value: '6' }, false),
-  compareCase('a greater value', { key: 'a', value: '4', is: '>' }, true),
-  compareCase('a lesser value', { key: 'a', value: '4', is: '<' }, false),
-  compareCase('a value that differs', { key: 'a', value: '4', is: '!=' }, true),
-  compareCase('the value of a key that is not there', { key: 'x', value: '', is: '=' }, false),
-  compareCase('that the value of a key that is not there differs', { key: 'x', value: '1', is: '!=' }, false),
-  compareCase('a version', { key: 'b', version: 2 }, true),
-  compareCase('that a key is there', { key: 'b', version: 0, is: '>' }, true),
-  compareCase('that a key is not there', { key: 'x', version: 0 }, true),
-  compareCase('a createRevision', { key: 'b', createRevision: 1 }, true),
-  compareCase('a createRevision before another', { key: 'b', createRevision: 1, is: '<' }, false),
-  compareCase('a modRevision', { key: 'b', modRevision: 3 }, true),
-  compareCase('a modRevision after another', { key: 'b', modRevision: 3, is: '>' }, false),
-  compareCase('the createRevision of a key that is not there', { key: 'x', createRevision: 0 }, true),
-  compareCase('a lease where there is none', { key: 'a', lease: 0n }, true),
-  compareCase('a lease', { key: 'a', lease: 1n }, false),
-  compareCase('all versions of a range', { key: 'c', end: 'f', version: 1 }, true),
-  compareCase('a range with one that differs', { key: 'a', end: 'f', version: 1 }, false),
-  compareCase('a prefix', { prefix: '', modRevision: 1, is: '>' }, true),
-  compareCase('a prefix without keys, as a key that is not there', { prefix: 'x', version: 0 }, true),
-  compareCase('the values of a prefix without keys', { prefix: 'x', value: '1', is: '!=' }, false),
+  compareCase('succeeds when the value is equal', { key: 'a', value: '5' }, true),
+  compareCase('fails when the value is not equal', { key: 'a', value: '6' }, false),
+  compareCase('value > succeeds when the stored value is greater', { key: 'a', value: '4', is: '>' }, true),
+  compareCase('value < fails when the stored value is greater', { key: 'a', value: '4', is: '<' }, false),
+  compareCase('value != succeeds when the value differs', { key: 'a', value: '4', is: '!=' }, true),
+  compareCase('value = fails when the key is missing', { key: 'x', value: '', is: '=' }, false),
+  compareCase('value != fails when the key is missing', { key: 'x', value: '1', is: '!=' }, false),
+  compareCase('succeeds when the version is equal', { key: 'b', version: 2 }, true),
+  compareCase('version > 0 succeeds when the key exists', { key: 'b', version: 0, is: '>' }, true),
+  compareCase('version = 0 succeeds when the key is missing', { key: 'x', version: 0 }, true),
+  compareCase('succeeds when the createRevision is equal', { key: 'b', createRevision: 1 }, true),
+  compareCase(
+    'createRevision < fails when the revisions are equal',
+    { key: 'b', createRevision: 1, is: '<' },
+    false,
+  ),
+  compareCase('succeeds when the modRevision is equal', { key: 'b', modRevision: 3 }, true),
+  compareCase(
+    'modRevision > fails when the revisions are equal',
+    { key: 'b', modRevision: 3, is: '>' },
+    false,
+  ),
+  compareCase('createRevision = 0 succeeds when the key is missing', { key: 'x', createRevision: 0 }, true),
+  compareCase('lease = 0 succeeds when the key has no lease', { key: 'a', lease: 0n }, true),
+  compareCase('fails on a lease ID when the key has no lease', { key: 'a', lease: 1n }, false),
+  compareCase(
+    'succeeds when every key in the range has the version',
+    { key: 'c', end: 'f', version: 1 },
+    true,
+  ),
+  compareCase(
+    'fails when one key in the range has another version',
+    { key: 'a', end: 'f', version: 1 },
+    false,
+  ),
+  compareCase(
+    'succeeds when every key with the prefix matches',
+    { prefix: '', modRevision: 1, is: '>' },
+    true,
+  ),
+  compareCase('treats a prefix without keys like a missing key', { prefix: 'x', version: 0 }, true),
+  compareCase('value != fails when no key has the prefix', { prefix: 'x', value: '1', is: '!=' }, false),
   {
-    name: 'compare: all must hold',
+    name: 'compare: succeeds only when all conditions hold',
     steps: [
       ...PUT_FIVE_KEYS,
       [
@@ -277,7 +323,7 @@ for (let depth = 0; depth < 10; depth++) deepTxn = txn([], [deepTxn]);
 
 const TXNS: readonly Case[] = [
   {
-    name: 'txn: one revision for all that it writes',
+    name: 'txn: applies all its writes in one revision',
     steps: [
       [
         txn([], [put('a', '1'), put('b', '2'), get(ALL_KEYS)]),
@@ -288,7 +334,7 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: the other branch',
+    name: 'txn: runs the failure branch when a compare fails',
     steps: [
       [
         txn([{ key: 'a', value: '1' }], [put('a', '2')], [put('a', '1'), get('a')]),
@@ -297,16 +343,16 @@ const TXNS: readonly Case[] = [
       [txn([{ key: 'a', value: '1' }], [put('a', '2')], [put('a', '1')]), 'yes {put} @2'],
     ],
   },
-  { name: 'txn: nothing to do', steps: [[txn([], []), 'yes {} @0']] },
+  { name: 'txn: succeeds without a new revision when it is empty', steps: [[txn([], []), 'yes {} @0']] },
   {
-    name: 'txn: one that only reads writes no revision',
+    name: 'txn: creates no revision when it only reads',
     steps: [
       [put('a', '1'), 'put @1'],
       [txn([], [get('a'), get('x')]), 'yes {[a=1 c1m1v1] of 1; [] of 0} @1'],
     ],
   },
   {
-    name: 'txn: nested ones, whose comparisons see the store before the whole',
+    name: 'txn: evaluates nested compares against the state before the outer transaction',
     steps: [
       [NESTED, 'no {yes {put}; [c=deep c1m1v1] of 1} @1'],
       [put('a', '1'), 'put @2'],
@@ -315,7 +361,7 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: ranges with options',
+    name: 'txn: supports range reads with options',
     steps: [
       ...PUT_FIVE_KEYS,
       [
@@ -332,7 +378,7 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: deletes tell what they remove, and may meet',
+    name: 'txn: allows overlapping deletes and returns the deleted entries',
     steps: [
       ...PUT_FIVE_KEYS,
       [
@@ -345,7 +391,7 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: a put that keeps the value, and one that cannot',
+    name: 'txn: a put can keep the current value, and fails when the key is missing',
     steps: [
       [put('a', '1'), 'put @1'],
       [
@@ -357,7 +403,7 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: a key twice',
+    name: 'txn: rejects writing the same key twice',
     steps: [
       [txn([], [put('a', '1'), put('a', '2')]), '! DUPLICATE_KEY'],
       [txn([], [put('a', '1'), txn([], [put('a', '2')])]), '! DUPLICATE_KEY'],
@@ -366,14 +412,14 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: a revision that has not come',
+    name: 'txn: rejects a read at a future revision',
     steps: [
       [txn([], [put('a', '1'), get('a', {}, { revision: 1_000 })]), '! FUTURE_REVISION'],
       [get('a'), '[] of 0 @0'],
     ],
   },
   {
-    name: 'txn: too many operations',
+    name: 'txn: rejects too many operations',
     steps: [
       [
         txn(
@@ -386,15 +432,15 @@ const TXNS: readonly Case[] = [
     ],
   },
   {
-    name: 'txn: too deep',
+    name: 'txn: rejects nesting that is too deep',
     steps: [
       [txn([], [deepTxn]), '! TXN_TOO_DEEP'],
       [get('deep'), '[] of 0 @0'],
     ],
   },
-  { name: 'txn: the empty key', steps: [[txn([], [get('')]), '! INVALID_ARGUMENT']] },
+  { name: 'txn: rejects an empty key', steps: [[txn([], [get('')]), '! INVALID_ARGUMENT']] },
   {
-    name: 'txn: a result that is too large',
+    name: 'txn: fails without writing when the result is too large',
     steps: [
       ...Array.from({ length: 5 }, (_, at): Step => [put(`k${at}`, 'v'.repeat(60_000)), `put @${at + 1}`]),
       [txn([], [put('a', '1'), get({ start: 'k0', end: 'k9' })]), '! REQUEST_TOO_LARGE'],
@@ -406,7 +452,7 @@ const TXNS: readonly Case[] = [
 
 const HISTORY: readonly Case[] = [
   {
-    name: 'compaction: what lies below cannot be read any more, by whatever read',
+    name: 'compaction: rejects every kind of read below the compacted revision',
     steps: [
       ...PUT_FIVE_KEYS,
       [{ type: 'compact', revision: 4 }, 'compacted'],
@@ -418,7 +464,7 @@ const HISTORY: readonly Case[] = [
     ],
   },
   {
-    name: 'compaction: done before, or of what has not come',
+    name: 'compaction: rejects an already compacted or future revision',
     steps: [
       ...PUT_FIVE_KEYS,
       [{ type: 'compact', revision: 4 }, 'compacted'],
@@ -428,7 +474,7 @@ const HISTORY: readonly Case[] = [
     ],
   },
   {
-    name: 'watch: what happened from a revision on, in order',
+    name: 'watch: delivers events in order from the start revision',
     steps: [
       ...PUT_FIVE_KEYS,
       [del('b'), 'deleted 1 @7'],
@@ -440,7 +486,7 @@ const HISTORY: readonly Case[] = [
     ],
   },
   {
-    name: 'watch: with what was there before',
+    name: 'watch: includes previous values with prevKv',
     steps: [
       ...PUT_FIVE_KEYS,
       [del('b'), 'deleted 1 @7'],
@@ -451,7 +497,7 @@ const HISTORY: readonly Case[] = [
     ],
   },
   {
-    name: 'watch: the events of one transaction come in its order',
+    name: 'watch: delivers the events of a transaction in operation order',
     steps: [
       [txn([], [put('b', '1'), put('a', '2'), txn([], [put('c', '3')])]), 'yes {put; put; yes {put}} @1'],
       [
@@ -461,7 +507,7 @@ const HISTORY: readonly Case[] = [
     ],
   },
   {
-    name: 'watch: from before what is kept',
+    name: 'watch: fails when the start revision is compacted',
     steps: [
       ...PUT_FIVE_KEYS,
       [{ type: 'compact', revision: 4 }, 'compacted'],
@@ -472,7 +518,7 @@ const HISTORY: readonly Case[] = [
 
 const LEASES: readonly Case[] = [
   {
-    name: 'lease: granted, listed, looked at, kept, revoked',
+    name: 'lease: can be granted, listed, inspected, renewed and revoked',
     steps: [
       [{ type: 'grant', lease: 1n, ttlMs: 60_000 }, 'granted 60000 ms'],
       [{ type: 'grant', lease: 2n, ttlMs: 90_000 }, 'granted 90000 ms'],
@@ -485,7 +531,7 @@ const LEASES: readonly Case[] = [
     ],
   },
   {
-    name: 'lease: its keys go with it, at one revision',
+    name: 'lease: deletes its keys in one revision when revoked',
     steps: [
       [{ type: 'grant', lease: 1n, ttlMs: 60_000 }, 'granted 60000 ms'],
       [put('a', '1', { lease: 1n }), 'put @1'],
@@ -497,7 +543,7 @@ const LEASES: readonly Case[] = [
     ],
   },
   {
-    name: 'lease: a put keeps it, or takes the key from it',
+    name: 'lease: a put either keeps the lease or detaches the key from it',
     steps: [
       [{ type: 'grant', lease: 1n, ttlMs: 60_000 }, 'granted 60000 ms'],
       [put('a', '1', { lease: 1n }), 'put @1'],
@@ -510,7 +556,7 @@ const LEASES: readonly Case[] = [
     ],
   },
   {
-    name: 'lease: that is not there, or there already, or far too long',
+    name: 'lease: rejects an unknown ID, a duplicate ID and an excessive TTL',
     steps: [
       [put('a', '1', { lease: 7n }), '! LEASE_NOT_FOUND'],
       [txn([], [put('a', '1', { lease: 7n })]), '! LEASE_NOT_FOUND'],
@@ -526,7 +572,7 @@ const LEASES: readonly Case[] = [
 
 const QUOTAS: readonly Case[] = [
   {
-    name: 'quota: holds for what was there before, and whatever would go past it is refused',
+    name: 'quota: counts existing keys and rejects writes that would exceed it',
     steps: [
       [put('p/a', '1'), 'put @1'],
       [{ type: 'setQuota', prefix: 'p/', settings: { maxKeys: 2 } }, 'set'],
@@ -545,7 +591,7 @@ const QUOTAS: readonly Case[] = [
     ],
   },
   {
-    name: 'quota: set anew below what there is, it refuses only what grows',
+    name: 'quota: rejects only growth when lowered below the current usage',
     steps: [
       [{ type: 'setQuota', prefix: '', settings: { maxKeys: 9 } }, 'set'],
       [put('p/a', 'v'.repeat(100)), 'put @1'],
@@ -557,7 +603,7 @@ const QUOTAS: readonly Case[] = [
     ],
   },
   {
-    name: 'quota: of limits that are none',
+    name: 'quota: rejects invalid limits',
     steps: [
       [{ type: 'setQuota', prefix: 'p/', settings: { maxKeys: -1 } }, '! INVALID_ARGUMENT'],
       [{ type: 'setQuota', prefix: 'p/', settings: { maxBytes: 1.5 } }, '! INVALID_ARGUMENT'],

@@ -62,7 +62,7 @@ test.after(async () => {
   await nats?.stop();
 });
 
-test('there are cases of every kind, each with a name of its own', () => {
+test('the API conformance suite has at least 60 cases, all with unique names', () => {
   const names = new Set(CASES.map(({ name }) => name));
   assert.is(names.size, CASES.length);
   assert.ok(CASES.length >= 60, `${CASES.length} cases`);

@@ -214,7 +214,7 @@ function findErrorCode(status: number, message: string): ErrorCode | undefined {
 function codeOf({ status, message }: EtcdStatusError): ErrorCode | undefined {
   const code = findErrorCode(status, message);
   if (code !== undefined) return code;
-  if (/^etcdserver: transactions may nest/.test(message)) return 'TXN_TOO_DEEP';
+  if (/^etcdserver: transaction nesting exceeds/.test(message)) return 'TXN_TOO_DEEP';
   if (/^etcdserver: the quota of /.test(message)) return 'QUOTA_EXCEEDED';
   return status === ETCD_ERRORS.EmptyKey[0] ? 'INVALID_ARGUMENT' : undefined;
 }

@@ -24,7 +24,7 @@ function codeOf(run: () => unknown): number {
   return CODE.OK;
 }
 
-test('messages come out whole and in order, however the bytes are cut, and nothing stays counted', () => {
+test('reassembles gRPC messages in order from any chunking, and releases their memory', () => {
   const messages = fc.array(fc.uint8Array({ maxLength: 40 }), { maxLength: 8 });
   fc.assert(
     fc.property(messages, fc.array(fc.nat({ max: 30 }), { minLength: 1, maxLength: 20 }), (sent, sizes) => {
@@ -50,7 +50,7 @@ test('messages come out whole and in order, however the bytes are cut, and nothi
   );
 });
 
-test('a message that is too long is refused by its length, before its bytes are there', () => {
+test('rejects an oversized gRPC message by its length prefix, before its body arrives', () => {
   const assembler = new MessageAssembler(100, new RequestBudget(0, 1_000), false);
   const long = framed(Buffer.alloc(101)).subarray(0, 5);
   assert.is(
@@ -65,7 +65,7 @@ test('a message that is too long is refused by its length, before its bytes are 
   );
 });
 
-test('what unfinished messages hold is bounded for all together, and given back', () => {
+test('limits the total memory of incomplete gRPC messages, and releases it afterwards', () => {
   const budget = new RequestBudget(0, 100);
   const one = new MessageAssembler(1_000, budget, false);
   const other = new MessageAssembler(1_000, budget, false);
@@ -80,7 +80,7 @@ test('what unfinished messages hold is bounded for all together, and given back'
   assert.is(budget.heldBytes, 60);
 });
 
-test('gzip: taken where it was announced, refused elsewhere, bounded, and damaged data is told', () => {
+test('accepts gzip messages only when declared, limits their size, and rejects corrupt ones', () => {
   const text = Buffer.from('hello '.repeat(10));
   const got: string[] = [];
   const gzip = new MessageAssembler(100, new RequestBudget(0, 1_000), true);
@@ -108,7 +108,7 @@ test('gzip: taken where it was announced, refused elsewhere, bounded, and damage
   );
 });
 
-test('time-outs', () => {
+test('parses the grpc-timeout header in every unit, and rejects malformed values', () => {
   assert.is(timeoutMsOf('5S'), 5_000);
   assert.is(timeoutMsOf('2H'), 7_200_000);
   assert.is(timeoutMsOf('3M'), 180_000);
@@ -124,7 +124,7 @@ test('time-outs', () => {
   }
 });
 
-test('messages of errors are percent-encoded, and of bounded length', () => {
+test('percent-encodes gRPC error messages and limits their length', () => {
   assert.is(encodeMessage('plain: text (v3), 100%'), 'plain: text (v3), 100%25');
   assert.is(encodeMessage('ä\n'), '%C3%A4%0A');
   assert.ok(encodeMessage('\n'.repeat(100_000)).length < 16_000);

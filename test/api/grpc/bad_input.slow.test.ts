@@ -63,7 +63,7 @@ test.before(async () => {
   });
 });
 
-test('malformed messages, wrong types, nesting without end', async () => {
+test('rejects gRPC requests with malformed protobuf, wrong wire types or too deep nesting', async () => {
   for (const [what, bytes] of [
     ['cut off', Buffer.from([0x0a, 5, 1])],
     ['field 0', Buffer.from([0x02, 0])],
@@ -80,7 +80,7 @@ test('malformed messages, wrong types, nesting without end', async () => {
   await assertStillServing();
 });
 
-test('values of enumerations that do not exist', async () => {
+test('rejects gRPC requests with unknown enum values', async () => {
   const sort = 'etcdserver: invalid sort option';
   assert.equal(await unaryCall(RANGE, encoded(RangeRequest, { key, sort_order: 9 })), [
     status.INVALID_ARGUMENT,
@@ -99,7 +99,7 @@ test('values of enumerations that do not exist', async () => {
   await assertStillServing();
 });
 
-test('messages, keys and transactions that are too large', async () => {
+test('rejects oversized gRPC messages, keys and transactions', async () => {
   const message = encoded(PutRequest, { key, value: Buffer.alloc(32 * 1024 * 1024) });
   assert.is((await unaryCall(PUT, message))[0], status.RESOURCE_EXHAUSTED);
   const tooLarge = [status.INVALID_ARGUMENT, 'etcdserver: request is too large'];
@@ -115,7 +115,7 @@ test('messages, keys and transactions that are too large', async () => {
   await assertStillServing();
 });
 
-test('a watcher that does not read holds nobody up, and loses nothing', async () => {
+test('a gRPC watcher that stops reading blocks no other client and loses no events', async () => {
   const events = 600;
   const watch = client.makeBidiStreamRequest(WATCH, passThrough, passThrough);
   watch.on('error', () => undefined);

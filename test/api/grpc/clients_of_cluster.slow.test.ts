@@ -64,7 +64,7 @@ function curl(
   return JSON.parse(stdout);
 }
 
-test('etcd3: keys, ranges, transactions, watches and leases over different nodes', async () => {
+test('the etcd3 npm client runs ranges, transactions, watches and leases across nodes', async () => {
   cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
   const [one, other] = [connect(0), connect(1, 2)];
   // The example from the README.
@@ -93,7 +93,7 @@ test('etcd3: keys, ranges, transactions, watches and leases over different nodes
   assert.is(await other.get('service/1').string(), null);
 });
 
-test('etcd3: a lock excludes, an election has one leader', async () => {
+test('the etcd3 npm client gets exclusive locks and a single election leader', async () => {
   const [one, other] = [connect(0), connect(2)];
   const held = one.lock('resource').ttl(TTL_SECONDS);
   await held.acquire();
@@ -117,7 +117,7 @@ test('etcd3: a lock excludes, an election has one leader', async () => {
   await campaign.resign();
 });
 
-test('curl: the JSON gateway, with bytes as base64 and numbers as texts', async () => {
+test('the JSON gateway serves curl with bytes as base64 and numbers as strings', async () => {
   const put = curl('/v3/kv/put', { key: base64('json'), value: base64('1') });
   assert.match(put.header!.revision, /^\d+$/);
   const [kv] = curl('/v3/kv/range', { key: base64('json') }, [], 1).kvs!;
@@ -143,7 +143,7 @@ test('curl: the JSON gateway, with bytes as base64 and numbers as texts', async 
   assert.match(stdout, /^# TYPE \w+ \w+$/m);
 });
 
-test('curl: a watch is a stream of JSON', async () => {
+test('the JSON gateway streams watch events to curl', async () => {
   const body = JSON.stringify({ create_request: { key: base64('stream') } });
   const url = `http://${cluster.endpoints[1]}/v3/watch`;
   const child = spawn('curl', ['--silent', '--no-buffer', '--data', body, url], {
@@ -161,7 +161,7 @@ test('curl: a watch is a stream of JSON', async () => {
   child.kill();
 });
 
-test('users: etcd3 and curl with tokens', async () => {
+test('the etcd3 npm client and curl authenticate with tokens', async () => {
   const client = connect(0);
   const root = client.user('root');
   await root.create('secret');
@@ -196,7 +196,7 @@ test('users: etcd3 and curl with tokens', async () => {
   await asRoot.auth.authDisable();
 });
 
-test('the leader dies: etcd3 goes on with the others', async () => {
+test('the etcd3 npm client fails over to the remaining nodes when the leader dies', async () => {
   const client = connect(0, 1, 2);
   await client.put('before').value('1');
   const nodes = await statusOf(cluster.endpoints);

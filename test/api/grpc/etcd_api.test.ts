@@ -138,7 +138,7 @@ const PUT = '/etcdserverpb.KV/Put';
 const RANGE = '/etcdserverpb.KV/Range';
 const DELETE = '/etcdserverpb.KV/DeleteRange';
 
-test('etcd3, a client of others: put, get, ranges, deletes, watches', async () => {
+test('serves put, get, range, delete and watch to the etcd3 npm client', async () => {
   const { door, address, service } = await serve();
   const client = new Etcd3({ hosts: `http://${address}` });
   cleanups.push(() => client.close());
@@ -171,7 +171,7 @@ test('etcd3, a client of others: put, get, ranges, deletes, watches', async () =
   await door.close();
 });
 
-test('a call by hand: what is answered, field by field', async () => {
+test('returns the expected fields in the response to a raw gRPC call', async () => {
   const { door, address } = await serve();
   const session = openSession(address);
   const put = await call(session, PUT, encodeFrame(PutRequest, { key: text('k'), value: text('v') }));
@@ -190,7 +190,7 @@ test('a call by hand: what is answered, field by field', async () => {
   await door.close();
 });
 
-test("etcd's errors, with their codes and words", async () => {
+test('returns the same error codes and messages as etcd', async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   const expectations: readonly (readonly [string, Buffer, string, string])[] = [
@@ -244,7 +244,7 @@ test("etcd's errors, with their codes and words", async () => {
   await door.close();
 });
 
-test("gRPC's rules: compression, prefixes, lengths, time-outs, one message a call", async () => {
+test('enforces gRPC rules on compression, framing, timeouts and one message per unary call', async () => {
   const { door, address, service } = await serve({
     limits: { maxCommandBytes: 70_000, maxValueBytes: 1_000, maxKeyBytes: 1_000, maxTxnOperations: 1_000 },
   });
@@ -348,7 +348,7 @@ function formatEvents({ events }: WatchResponse): string[] {
   });
 }
 
-test('watches: created first, in order; ids; filters; prev_kv; cancel; progress', async () => {
+test('a gRPC watch supports IDs, filters, prev_kv, cancel and progress, and sends created first', async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   const put = (key: string, value: string) =>
@@ -402,7 +402,7 @@ test('watches: created first, in order; ids; filters; prev_kv; cancel; progress'
   await door.close();
 });
 
-test('a watch from a compacted revision is created, then canceled with the oldest one there is', async () => {
+test('creates, then cancels, a watch from a compacted revision, and reports the oldest revision', async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   service.store.compactRevision = 5;
@@ -417,7 +417,7 @@ test('a watch from a compacted revision is created, then canceled with the oldes
   await door.close();
 });
 
-test('a revision with many events comes in fragments where the client takes them, else whole', async () => {
+test('fragments a large watch response only when the client allows fragments', async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   for (let i = 0; i < 3; i++) {
@@ -471,7 +471,7 @@ function http(address: string, method: string, path: string, body?: string): Pro
   });
 }
 
-test('the JSON gateway: puts and ranges, errors, other pages', async () => {
+test('the JSON gateway serves puts and ranges, and returns errors for bad requests', async () => {
   const { door, address } = await serve();
   const key = text('foo').toString('base64');
   const put = await http(
@@ -512,7 +512,7 @@ test('the JSON gateway: puts and ranges, errors, other pages', async () => {
   await door.close();
 });
 
-test('the gateway says when the node is not well', async () => {
+test('/health returns 503 with the reason when the node is unhealthy', async () => {
   const { door, address, service } = await serve();
   service.store.leader = 0;
   const formatEvents = async (path: string): Promise<unknown[]> => {
@@ -555,7 +555,7 @@ test('the gateway says when the node is not well', async () => {
   await door.close();
 });
 
-test('a watch through the gateway: a line an answer, ended by closing the door', async () => {
+test('the JSON gateway streams one watch response per line until the listener closes', async () => {
   const { door, address, service } = await serve();
   const key = text('w').toString('base64');
   const lines: string[] = [];
@@ -591,7 +591,7 @@ test('a watch through the gateway: a line an answer, ended by closing the door',
   assert.is(service.store.watcherCount, 0);
 });
 
-test('JSON over HTTP/2, too', async () => {
+test('serves the JSON gateway over HTTP/2', async () => {
   const { door, address } = await serve();
   const session = openSession(address);
   const body = Buffer.from(JSON.stringify({ key: 'YQ==', value: 'Yg==' }));
@@ -604,7 +604,7 @@ test('JSON over HTTP/2, too', async () => {
   await door.close();
 });
 
-test('connections past the bound, silent ones and ones that speak something else are closed; others are served', async () => {
+test('closes excess, silent and wrong-protocol connections to the etcd API, and serves others', async () => {
   const { door, address } = await serve({ door: { maxConnections: 2 } });
   const [host, port] = address.split(':') as [string, string];
   const silent = connectTcp(Number(port), host);
@@ -624,7 +624,7 @@ test('connections past the bound, silent ones and ones that speak something else
   await door.close();
 });
 
-test('health: by name and for the whole, and watched', async () => {
+test('the gRPC health service supports Check and Watch, per service and for the whole server', async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   const check = (name: string): Promise<Outcome> => {
@@ -642,7 +642,7 @@ test('health: by name and for the whole, and watched', async () => {
   await door.close();
 });
 
-test('closing: a call under way is answered, a watch is told, new connections are refused', async () => {
+test('gRPC shutdown finishes running calls, notifies watches and refuses new connections', async () => {
   const { door, address, service } = await serve();
   const session = openSession(address);
   const watcher = new WatchClient(session).create({ key: text('a') });
@@ -664,7 +664,7 @@ test('closing: a call under way is answered, a watch is told, new connections ar
   await new Promise((resolve) => connectHttp2(`http://${address}`).on('error', resolve));
 });
 
-test('an error of ours ends the call, is logged, and costs nobody else', async () => {
+test('logs an internal error and fails only the gRPC call that caused it', async () => {
   const { door, address, service, problems } = await serve();
   const session = openSession(address);
   service.before = () => Promise.reject(new TypeError('a mistake'));

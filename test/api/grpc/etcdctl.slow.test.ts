@@ -37,7 +37,7 @@ const runInBackground = (args: readonly string[], endpoints = cluster.endpoints)
   etcdctlFor(endpoints).runInBackground(args);
 
 if (binaries !== undefined) {
-  test('put, get and del, through every node', async () => {
+  test('etcdctl put, get and del work on every node', async () => {
     cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
     for (const [i, endpoint] of cluster.endpoints.entries()) {
       assert.equal(await lines(['put', `k${i}`, `v${i}`], '', [endpoint]), ['OK']);
@@ -57,7 +57,7 @@ if (binaries !== undefined) {
     assert.match(await failure(['put', 'nothing', '--ignore-value']), 'etcdserver: key not found');
   });
 
-  test('txn: both branches, compares, and what may not be', async () => {
+  test('etcdctl txn evaluates compares, runs either branch, and fails on invalid transactions', async () => {
     await lines(['put', 't', '1']);
     const txn = 'value("t") = "1"\nversion("t") > "0"\n\nput t 2\nget t\n\nget t\n\n';
     assert.equal(await lines(['txn'], txn), ['SUCCESS', '', 'OK', '', 't', '2']);
@@ -65,7 +65,7 @@ if (binaries !== undefined) {
     assert.match(await failure(['txn'], '\nput t 1\nput t 2\n\n\n'), 'duplicate key given in txn request');
   });
 
-  test('lease: grant, put, time to live, keep-alive, list, revoke', async () => {
+  test('etcdctl lease grant, timetolive, keep-alive, list and revoke work', async () => {
     const [granted] = await lines(['lease', 'grant', '60']);
     const id = /^lease ([0-9a-f]+) granted with TTL\(60s\)$/.exec(granted!)?.[1];
     assert.ok(id, granted);
@@ -84,7 +84,7 @@ if (binaries !== undefined) {
     assert.match(await failure(['lease', 'grant', '9000000001']), 'too large lease TTL');
   });
 
-  test('compaction, and revisions that are gone or to come', async () => {
+  test('etcdctl compacts history, and gets errors for compacted and future revisions', async () => {
     const [json] = await lines(['put', 'c', '1', '-w', 'json']);
     const { revision } = JSON.parse(json!).header as { revision: number };
     await lines(['put', 'c', '2']);
@@ -96,7 +96,7 @@ if (binaries !== undefined) {
     assert.match(await failure(['get', 'c', '--rev', '100000']), 'is a future revision');
   });
 
-  test('watch: history, what comes, and previous values', async () => {
+  test('etcdctl watch delivers past events, new events and previous values', async () => {
     const [json] = await lines(['put', 'w', '1', '-w', 'json']);
     const { revision } = JSON.parse(json!).header as { revision: number };
     const args = ['watch', 'w', '--prev-kv', '--rev', String(revision)];
@@ -109,7 +109,7 @@ if (binaries !== undefined) {
     child.kill();
   });
 
-  test('member, endpoint, alarm, defrag, hashkv', async () => {
+  test('etcdctl member, endpoint, alarm, defrag and hashkv commands work', async () => {
     const members = await lines(['member', 'list']);
     assert.is(members.length, 3);
     for (const [i, endpoint] of cluster.endpoints.entries()) {
@@ -127,7 +127,7 @@ if (binaries !== undefined) {
     assert.is(new Set(hashes.map((line) => line.split(', ')[1])).size, 1, hashes.join());
   });
 
-  test('lock runs a command while it holds the lock; elect proclaims, and tells who leads', async () => {
+  test('etcdctl lock runs a command under the lock, and etcdctl elect reports the leader', async () => {
     const [key] = await lines(['lock', 'resource', '--', 'sh', '-c', 'echo $ETCD_LOCK_KEY']);
     assert.match(key!, /^resource\/[0-9a-f]+$/);
     assert.equal(await lines(['get', '--prefix', 'resource/']), [''], 'the lock was given back');
@@ -150,7 +150,7 @@ if (binaries !== undefined) {
     for (const { child } of [observer, second]) child.kill('SIGINT');
   });
 
-  test('member add, update, promote and remove', async () => {
+  test('etcdctl member add, update, promote and remove change the membership', async () => {
     const [one, other] = await freePorts(2);
     const added = await lines([
       'member',
@@ -176,7 +176,7 @@ if (binaries !== undefined) {
     assert.match(await failure(['member', 'remove', id]), 'member not found');
   });
 
-  test('make-mirror: what is there and what comes', async () => {
+  test('etcdctl make-mirror copies existing keys and later changes', async () => {
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     const mirror = await serve({ data: temporaryDirectory(), clientPort, peerPort });
     await lines(['put', 'm/1', 'old']);
@@ -192,7 +192,7 @@ if (binaries !== undefined) {
     assert.is((await mirror.command.stop()).status, 0);
   });
 
-  test('snapshot save, and a store that is restored from it', async () => {
+  test('restores a store from a file written by etcdctl snapshot save', async () => {
     const directory = temporaryDirectory();
     const file = `${directory}/saved`;
     await lines(['snapshot', 'save', file], '', [cluster.endpoints[1]!]);
@@ -207,7 +207,7 @@ if (binaries !== undefined) {
     assert.is((await node.command.stop()).status, 0);
   });
 
-  test('move-leader', async () => {
+  test('etcdctl move-leader transfers leadership', async () => {
     const nodes = await statusOf(cluster.endpoints);
     const leader = nodes.find(({ role }) => role === 'leader')!;
     const other = nodes.find(({ role }) => role === 'follower')!;
@@ -217,7 +217,7 @@ if (binaries !== undefined) {
     assert.is(now?.id, other.id);
   });
 
-  test('the leader dies: etcdctl goes on with the others', async () => {
+  test('etcdctl fails over to the remaining nodes when the leader dies', async () => {
     await lines(['put', 'before', '1']);
     const nodes = await statusOf(cluster.endpoints);
     for (const { pid } of nodes) killOnExit(pid);
@@ -235,7 +235,7 @@ if (binaries !== undefined) {
     });
   });
 
-  test('users and roles', async () => {
+  test('etcdctl manages users and roles', async () => {
     await lines(['user', 'add', 'root:secret']);
     await lines(['user', 'add', 'joe:pw']);
     await lines(['role', 'add', 'reader']);

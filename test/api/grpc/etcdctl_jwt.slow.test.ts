@@ -64,7 +64,7 @@ if (binaries !== undefined) {
     await root.lines(['user', 'grant-role', 'ann', 'app']);
   };
 
-  test('etcdctl signs in, reads, writes and is refused', async () => {
+  test('etcdctl logs in with JWT auth, reads and writes, and is denied without permission', async () => {
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     const args = ['--auth-token', AUTH_TOKEN_OPTIONS, '--etcd-listen', 'none'];
     node = await serve({ data: `${directory}/node`, clientPort, peerPort, args });
@@ -77,7 +77,7 @@ if (binaries !== undefined) {
     assert.match(await nobody.failure(['get', 'a']), 'user name is empty');
   });
 
-  test('a token of etcd counts here', async () => {
+  test('accepts a JWT issued by etcd', async () => {
     const [there, here] = [await startEtcd(binaries.etcd), `http://${node.endpoint}`];
     await withUsers(there.slice('http://'.length));
     const { token } = await postJson(there, 'auth/authenticate', { name: 'ann', password: 'pa' });

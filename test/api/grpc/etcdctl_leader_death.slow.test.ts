@@ -52,7 +52,7 @@ async function revisionNow(): Promise<number> {
 }
 
 if (binaries !== undefined) {
-  test('what runs when the leader is killed goes on', async () => {
+  test('running etcdctl commands continue when the leader is killed', async () => {
     cluster = await ThreeNodeCluster.start();
     killedId = await cluster.leader();
     const living = cluster.otherEndpoints(killedId);
@@ -140,7 +140,7 @@ if (binaries !== undefined) {
   });
 
   for (const when of ['while the leader is dead', 'when it is back']) {
-    test(`every verb, ${when}`, async () => {
+    test(`every etcdctl command works after a leader failover (${when})`, async () => {
       const back = when === 'when it is back';
       if (back) {
         await cluster.startNode(killedId);
@@ -156,7 +156,7 @@ if (binaries !== undefined) {
     });
   }
 
-  test('check perf: a minute of writes across all of this, none refused', async () => {
+  test('etcdctl check perf fails only the in-flight writes during a leader failover', async () => {
     const status = await eventually(
       'the check to end',
       () => perfCheck.child.exitCode ?? undefined,

@@ -40,7 +40,7 @@ async function memberListLine(id: number): Promise<string> {
 }
 
 if (binaries !== undefined) {
-  test('a follower moves: stopped, updated, and started at its new address', async () => {
+  test('moves a follower that is stopped, updated by etcdctl and restarted at a new address', async () => {
     cluster = await ThreeNodeCluster.start();
     all = etcdctlFor(cluster.endpoints);
     const leader = await cluster.leader();
@@ -66,7 +66,7 @@ if (binaries !== undefined) {
     await assertPeerReachable(id, 'follower');
   });
 
-  test('the leader moves: updated while it leads, then started at its new address', async () => {
+  test('moves the leader when etcdctl updates its address and it restarts there', async () => {
     const id = await cluster.leader();
     const port = await freePort();
     await all.lines(['member', 'update', String(id), '--peer-urls', `http://127.0.0.1:${port}`]);
@@ -79,7 +79,7 @@ if (binaries !== undefined) {
     await assertPeerReachable(id, 'leader');
   });
 
-  test('a member that is at its new address already is found once it is updated', async () => {
+  test('reconnects to a member that has already moved once etcdctl updates its address', async () => {
     const leader = await cluster.leader();
     const id = [1, 2, 3].find((one) => one !== leader)!;
     const port = await freePort();
@@ -93,7 +93,7 @@ if (binaries !== undefined) {
     await assertPeerReachable(id, 'late');
   });
 
-  test('a member that etcdctl has added joins, and is promoted', async () => {
+  test('a member added by etcdctl joins the cluster and is promoted', async () => {
     const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
     const [added] = await all.lines([
       ...['member', 'add', 'fourth', '--learner', '--peer-urls', `http://127.0.0.1:${peerPort}`],
@@ -121,7 +121,7 @@ if (binaries !== undefined) {
     assert.is((await node.command.ended).status, 0);
   });
 
-  test('check datascale: ten thousand keys, what they take, and none left', async () => {
+  test('etcdctl check datascale writes 10,000 keys, reports their memory use and deletes them', async () => {
     const { out, errors } = await all.run([
       'check',
       'datascale',

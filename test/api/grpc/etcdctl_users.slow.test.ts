@@ -28,7 +28,7 @@ const etcdctlAs = (flags: readonly string[], endpoints = [...cluster.endpoints])
 const keepAlives = ({ out }: EtcdctlProcess): number => out().match(/keepalived/g)?.length ?? 0;
 
 if (binaries !== undefined) {
-  test('the first user and the first rights', async () => {
+  test('etcdctl creates the first user and grants the first permissions', async () => {
     cluster = await ThreeNodeCluster.start();
     killedId = await cluster.leader();
     const endpoints = [cluster.endpoint(killedId), ...cluster.otherEndpoints(killedId)];
@@ -70,7 +70,7 @@ if (binaries !== undefined) {
     assert.equal(await root.lines(['user', 'list']), ['joe', 'root']);
   });
 
-  test('the leader dies while rights are enforced: who was let in goes on, and the others stay outside', async () => {
+  test('keeps authenticated etcdctl clients working, and others denied, when the leader dies', async () => {
     const [line] = await joe.lines(['lease', 'grant', String(LEASE_TTL_SECONDS)]);
     const lease = /^lease ([0-9a-f]+)/.exec(line!)![1]!;
     await joe.lines(['put', 'pub/kept', 'alive', '--lease', lease]);
@@ -105,7 +105,7 @@ if (binaries !== undefined) {
     await joe.lines(['lease', 'revoke', lease]);
   });
 
-  test('rights change while a node is dead, and hold there when it is back', async () => {
+  test('a restarted node enforces permissions that changed while it was down', async () => {
     await root.lines(['user', 'passwd', 'joe', '--interactive=false'], 'other\n');
     assert.match(await joe.failure(['get', 'pub/a']), 'invalid user ID or password');
     await root.lines(['user', 'passwd', 'joe', '--interactive=false'], 'pw\n');
@@ -127,7 +127,7 @@ if (binaries !== undefined) {
     assert.match(await joe.failure(['get', 'private']), 'invalid user ID or password');
   });
 
-  test('rights are given up, and enforced again', async () => {
+  test('etcdctl disables authentication and enables it again', async () => {
     assert.equal(await root.lines(['auth', 'disable']), ['Authentication Disabled']);
     assert.equal(await anonymous.lines(['get', 'pub/a']), ['pub/a', '1']);
     // With authentication disabled, a client that still sends its password is accepted.

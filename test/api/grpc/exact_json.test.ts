@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { parseExactJson } from '../../../src/api/grpc/gateway.ts';
 import { test } from '../../suite.ts';
 
-test('numbers of 64 bits come as strings', () => {
+test('parses 64-bit JSON integers as strings to keep their precision', () => {
   const id = '7587848390531044861';
   assert.equal(parseExactJson(`{"ID":${id}, "more":[ -${id},${id} ],"TTL":30}`), {
     ID: id,
@@ -21,7 +21,7 @@ test('numbers of 64 bits come as strings', () => {
   for (const wrong of [`{"a":${id}`, `"${id}`, `0${id}x`]) assert.throws(() => parseExactJson(wrong));
 });
 
-test('property: what has no large whole numbers is what JSON.parse gives', () => {
+test('parses JSON like JSON.parse when it contains no large integers', () => {
   fc.assert(
     fc.property(fc.json(), fc.boolean(), (text, isLong) => {
       const whole = isLong ? `["1234567890123456789",${text}]` : text;

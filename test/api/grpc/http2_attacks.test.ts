@@ -162,7 +162,7 @@ const CONNECTION_ERRORS: readonly (readonly [what: string, reason: number, ...by
   ['HEADERS on a stream that has ended', STREAM_CLOSED, rawFrame(SETTINGS, 0, 0), request(1), request(1)],
 ];
 
-test('mistakes that cost the connection are answered with GOAWAY and their reason', async () => {
+test('sends GOAWAY with the error code on an HTTP/2 connection error', async () => {
   const server = await startH2Server();
   for (const [what, reason, ...bytes] of CONNECTION_ERRORS) {
     const client = new RawClient(server.port);
@@ -221,7 +221,7 @@ const STREAM_ERRORS: readonly (readonly [what: string, reason: number, ...bytes:
   ],
 ];
 
-test('mistakes that cost a stream reset it with their reason, and the connection goes on', async () => {
+test('resets only the affected stream, with the error code, on an HTTP/2 stream error', async () => {
   const server = await startH2Server();
   for (const [what, reason, ...bytes] of STREAM_ERRORS) {
     const client = new RawClient(server.port);
@@ -234,7 +234,7 @@ test('mistakes that cost a stream reset it with their reason, and the connection
   await server.close();
 });
 
-test('what is allowed though it is odd: padding, priorities, unknown frames and settings, bytes one by one', async () => {
+test('accepts HTTP/2 padding, priorities, unknown frames and settings, and single-byte chunks', async () => {
   const server = await startH2Server();
   const client = new RawClient(server.port);
   const bytes = Buffer.concat([
@@ -259,7 +259,7 @@ test('what is allowed though it is odd: padding, priorities, unknown frames and 
   await server.close();
 });
 
-test('a header block in several frames is put together; too many or too long ones are cut off', async () => {
+test('reassembles HTTP/2 CONTINUATION frames, and rejects too many or too long ones', async () => {
   const server = await startH2Server();
   const client = new RawClient(server.port);
   client.send(
@@ -280,7 +280,7 @@ test('a header block in several frames is put together; too many or too long one
   await server.close();
 });
 
-test('more streams than allowed are refused, and taken again when there is room', async () => {
+test('refuses HTTP/2 streams above the concurrency limit until others finish', async () => {
   const server = await startH2Server({ limits: { maxStreams: 3 } });
   const client = new RawClient(server.port);
   client.send(rawPreface, request(1, false), request(3, false), request(5, false), request(7));
@@ -291,7 +291,7 @@ test('more streams than allowed are refused, and taken again when there is room'
   await server.close();
 });
 
-test('more data than a window allows', async () => {
+test('accepts HTTP/2 data within the flow-control window, and serves the next stream', async () => {
   const server = await startH2Server({ answer: () => undefined });
   const client = new RawClient(server.port);
   // The server replenishes the window as data arrives, so only a sender that ignores flow control exceeds it.
@@ -324,17 +324,17 @@ async function flood(server: H2Server, begin: Buffer, frames: (i: number) => Buf
 
 const noBytes = Buffer.alloc(0);
 
-test('rapid resets end the connection', async () => {
+test('closes an HTTP/2 connection on a rapid reset attack', async () => {
   const server = await startH2Server({ answer: () => undefined });
   const frames = (i: number): Buffer =>
     Buffer.concat([request(2 * i + 1, false), rawFrame(RST, 0, 2 * i + 1, u32(8))]);
   assert.is(await flood(server, noBytes, frames, 5_000), ENHANCE_YOUR_CALM);
-  assert.equal(server.met, ['too many streams were reset']);
+  assert.equal(server.met, ['too many stream resets']);
   assert.ok(server.requests.length < 2_000, `${server.requests.length} requests were begun`);
   await server.close();
 });
 
-test('floods of pings, settings, empty data, priorities, unknown frames and windows end the connection', async () => {
+test('closes an HTTP/2 connection on a flood of control frames or empty DATA frames', async () => {
   const server = await startH2Server();
   const floods: readonly (readonly [string, Buffer, (i: number) => Buffer])[] = [
     ['ping', noBytes, () => rawFrame(PING, 0, 0, Buffer.alloc(8))],
@@ -351,7 +351,7 @@ test('floods of pings, settings, empty data, priorities, unknown frames and wind
   await server.close();
 });
 
-test('who is silent is pinged, and cut off when there is no answer', async () => {
+test('pings an idle HTTP/2 client, and disconnects it when it does not respond', async () => {
   const server = await startH2Server({ limits: { idleTimeoutMs: 1_000, handshakeTimeoutMs: 500 } });
   const silent = new RawClient(server.port);
   const greeted = new RawClient(server.port).send(rawPreface);
@@ -368,7 +368,7 @@ test('who is silent is pinged, and cut off when there is no answer', async () =>
   await server.close();
 });
 
-test('what is no HTTP/2 at all', async () => {
+test('sends GOAWAY with PROTOCOL_ERROR when the HTTP/2 preface is invalid', async () => {
   const server = await startH2Server();
   const client = new RawClient(server.port);
   client.send(Buffer.from('PRI * HTTP/2.0\r\n\r\nSX\r\n\r\n'));

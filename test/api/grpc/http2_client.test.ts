@@ -49,7 +49,7 @@ function send(session: ClientHttp2Session, body: Uint8Array, headers: Record<str
 const closeSession = (session: ClientHttp2Session): Promise<void> =>
   new Promise((resolve) => session.close(() => resolve()));
 
-test('bodies from nothing to several windows come back as they were', async () => {
+test('echoes HTTP/2 bodies unchanged, from empty to several flow-control windows long', async () => {
   const server = await startH2Server();
   const session = connect(`http://127.0.0.1:${server.port}`);
   for (const size of [0, 1, 16_383, 16_384, 16_385, 65_535, 65_536, 1_048_576, 3_500_000]) {
@@ -62,7 +62,7 @@ test('bodies from nothing to several windows come back as they were', async () =
   await server.close();
 });
 
-test('many streams at once, each with its own answer', async () => {
+test('sends each of many concurrent HTTP/2 streams its own response', async () => {
   const server = await startH2Server({ limits: { maxStreams: 300 } });
   const session = connect(`http://127.0.0.1:${server.port}`);
   const answers = await Promise.all(
@@ -75,7 +75,7 @@ test('many streams at once, each with its own answer', async () => {
   await server.close();
 });
 
-test('a client with small windows and frames gets everything', async () => {
+test('delivers a full response to an HTTP/2 client with small windows and frames', async () => {
   const server = await startH2Server();
   const settings = { initialWindowSize: 1_000, maxFrameSize: 16_384 };
   const session = connect(`http://127.0.0.1:${server.port}`, { settings });
@@ -88,7 +88,7 @@ test('a client with small windows and frames gets everything', async () => {
   await server.close();
 });
 
-test('data, then trailers, also when the data has to wait for the window', async () => {
+test('sends HTTP/2 trailers after the data, even when flow control delays the data', async () => {
   const server = await startH2Server({
     answer({ stream, body }) {
       stream.headers(200, ['x-first', 'yes'], false);
@@ -111,7 +111,7 @@ test('data, then trailers, also when the data has to wait for the window', async
   await server.close();
 });
 
-test('header values of all bytes that clients may send, long ones, and many', async () => {
+test('accepts HTTP/2 headers that are long, numerous or contain any allowed byte', async () => {
   const server = await startH2Server();
   const session = connect(`http://127.0.0.1:${server.port}`);
   // Repeat common characters so that the client chooses Huffman coding.
@@ -131,7 +131,7 @@ test('header values of all bytes that clients may send, long ones, and many', as
   await server.close();
 });
 
-test('a client that cancels is heard, and others go on', async () => {
+test('notices when a client cancels an HTTP/2 stream, and continues the other streams', async () => {
   const server = await startH2Server({ answer: () => undefined });
   const session = connect(`http://127.0.0.1:${server.port}`);
   const stream = session.request({ ':method': 'POST', ':path': '/x' });
@@ -146,7 +146,7 @@ test('a client that cancels is heard, and others go on', async () => {
   await server.close();
 });
 
-test('an answer that a client does not want to read is given up alone', async () => {
+test('aborts only the stalled HTTP/2 stream when a client stops reading one response', async () => {
   const server = await startH2Server();
   const session = connect(`http://127.0.0.1:${server.port}`);
   const unread = session.request({ ':method': 'POST', ':path': '/x' });
@@ -166,7 +166,7 @@ test('an answer that a client does not want to read is given up alone', async ()
   await server.close();
 });
 
-test('a connection whose client reads nothing at all is given up', async () => {
+test('closes an HTTP/2 connection when the client reads nothing at all', async () => {
   const more = Buffer.alloc(24 * 1024 * 1024);
   const server = await startH2Server({ answer: ({ stream }) => respond(stream, more) });
   const client = new RawClient(server.port);
@@ -188,7 +188,7 @@ test('a connection whose client reads nothing at all is given up', async () => {
   await server.close();
 });
 
-test('an answer before the request has ended ends the stream, and the connection goes on', async () => {
+test('ends the HTTP/2 stream but keeps the connection when responding before the request ends', async () => {
   const server = await startH2Server({
     begin: ({ stream, head }) => {
       if (head.path === '/early') respond(stream, Buffer.from('no'));
@@ -204,7 +204,7 @@ test('an answer before the request has ended ends the stream, and the connection
   await server.close();
 });
 
-test('going away: open streams are answered, new ones are not taken, then the connection ends', async () => {
+test('after GOAWAY, finishes open HTTP/2 streams, accepts no new ones, then closes', async () => {
   let release: (() => void) | undefined;
   const server = await startH2Server({
     answer({ stream, body }) {
@@ -224,7 +224,7 @@ test('going away: open streams are answered, new ones are not taken, then the co
   await server.close();
 });
 
-test('a receiver that fills its stream is told when there is room again', async () => {
+test('notifies the writer of a full HTTP/2 stream when it can write again', async () => {
   let told = 0;
   const part = Buffer.alloc(256 * 1024, 'p');
   let written = 0;

@@ -56,7 +56,7 @@ async function sendRequests(
   return answered;
 }
 
-test('two window updates and a ping for each call, at any speed', async () => {
+test('does not treat two window updates and a ping per call as an HTTP/2 flood', async () => {
   const server = await startH2Server({ limits: { maxStreams: CONCURRENCY } });
   const after = (id: number): Buffer[] => [
     rawFrame(WINDOW, 0, 0, u32(100)),
@@ -68,7 +68,7 @@ test('two window updates and a ping for each call, at any speed', async () => {
   await server.close();
 });
 
-test('streams that are ended by the client once it has its answer', async () => {
+test('does not treat resets of already answered HTTP/2 streams as a rapid reset attack', async () => {
   const server = await startH2Server({
     limits: { maxStreams: CONCURRENCY },
     // Respond but leave the stream open, as a keep-alive stream does.
@@ -85,7 +85,7 @@ test('streams that are ended by the client once it has its answer', async () => 
   await server.close();
 });
 
-test('deadlines that all requests pass', async () => {
+test('does not treat resets of thousands of timed-out requests as a rapid reset attack', async () => {
   const server = await startH2Server({ limits: { maxStreams: 3_000 }, answer: () => undefined });
   const client = new RawClient(server.port);
   client.send(rawPreface);

@@ -25,7 +25,7 @@ function isRejected(block: Buffer, decoder = new HeaderDecoder(LIMITS)): boolean
 }
 
 // RFC 7541 C.4 covers Huffman-coded requests. C.6 covers responses that evict entries from a 256-byte table.
-test('the requests of the standard, which share a table', () => {
+test('decodes the HPACK request examples of RFC 7541, which share a dynamic table', () => {
   const decoder = new HeaderDecoder(LIMITS);
   const first = [':method', 'GET', ':scheme', 'http', ':path', '/', ':authority', 'www.example.com'];
   assert.equal(decoder.decode(hex('8286 8441 8cf1 e3c2 e5f2 3a6b a0ab 90f4 ff')), first);
@@ -39,7 +39,7 @@ test('the requests of the standard, which share a table', () => {
   assert.is(decoder.tableBytes, 164);
 });
 
-test('the answers of the standard, with eviction', () => {
+test('decodes the HPACK response examples of RFC 7541, with table eviction', () => {
   const decoder = new HeaderDecoder({ maxTableBytes: 256, maxListBytes: 16 * 1024 });
   const date = 'Mon, 21 Oct 2013 20:13:21 GMT';
   const location = 'https://www.example.com';
@@ -68,7 +68,7 @@ test('the answers of the standard, with eviction', () => {
   assert.is(decoder.tableBytes, 215);
 });
 
-test('a size of the table that is too large, or stands inside a block, is refused; smaller ones evict', () => {
+test('rejects an oversized or misplaced HPACK table size update, and evicts on a smaller one', () => {
   const decoder = new HeaderDecoder(LIMITS);
   decoder.decode(hex('4003 6162 63 03 646566'));
   assert.is(decoder.tableBytes, 38);
@@ -79,7 +79,7 @@ test('a size of the table that is too large, or stands inside a block, is refuse
   assert.ok(isRejected(hex('82 20')));
 });
 
-test('blocks that are cut off, and indexes of nothing', () => {
+test('rejects truncated HPACK blocks and out-of-range indexes', () => {
   for (const block of [
     '80',
     'c0',
@@ -94,7 +94,7 @@ test('blocks that are cut off, and indexes of nothing', () => {
   }
 });
 
-test('Huffman strings: padding must be ones, less than a byte, and no end-of-string symbol', () => {
+test('rejects HPACK Huffman strings with invalid padding or an EOS symbol', () => {
   const target = Buffer.alloc(64);
   const decode = (text: string): string => {
     const bytes = hex(text);
@@ -108,7 +108,7 @@ test('Huffman strings: padding must be ones, less than a byte, and no end-of-str
   assert.is(maxDecodedBytes(5), 8);
 });
 
-test('a list that is too long is not kept, but the table stays right', () => {
+test('drops an oversized header list but keeps the HPACK table consistent', () => {
   const decoder = new HeaderDecoder({ maxTableBytes: 4096, maxListBytes: 100 });
   const long = Buffer.concat([hex('4001 61 7f 49'), Buffer.alloc(200, 0x62)]);
   assert.is(decoder.decode(long), undefined);
@@ -116,7 +116,7 @@ test('a list that is too long is not kept, but the table stays right', () => {
   assert.equal(decoder.decode(hex('82')), [':method', 'GET']);
 });
 
-test('any bytes are decoded or refused, and the table stays within its bound', () => {
+test('decodes or rejects arbitrary bytes without exceeding the HPACK table size', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 6 }), (blocks) => {
       const decoder = new HeaderDecoder({ maxTableBytes: 128, maxListBytes: 1_000 });
@@ -131,7 +131,7 @@ test('any bytes are decoded or refused, and the table stays within its bound', (
   );
 });
 
-test('what the encoder writes is what a decoder reads, whatever the order of blocks', () => {
+test('HPACK-encoded header blocks decode correctly in any order', () => {
   const block = fc.oneof(
     fc.constant('grpc'),
     fc.constant('ok'),

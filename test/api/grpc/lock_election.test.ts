@@ -95,7 +95,7 @@ async function withServer(run: (client: Client, server: Server) => Promise<void>
   }
 }
 
-test('a lock is had by one at a time, also against the client of this store', async () => {
+test('the etcd Lock API grants a lock to one holder at a time, native clients included', async () => {
   await withServer(async (client, server) => {
     const first = await client.lease(60);
     const second = await client.lease(60);
@@ -124,7 +124,7 @@ test('a lock is had by one at a time, also against the client of this store', as
   });
 });
 
-test('without a lease the server takes one; an unknown one is named, and an empty key of an unlock', async () => {
+test('the Lock API grants a lease if none is given, and rejects unknown leases and empty keys', async () => {
   await withServer(async (client) => {
     const had = await client.post('lock/lock', { name: base64('own') });
     assert.match(text(had.body.key), /^own\/[0-9a-f]+$/);
@@ -137,7 +137,7 @@ test('without a lease the server takes one; an unknown one is named, and an empt
   });
 });
 
-test('who goes away while waiting leaves no place, and no lease of the server', async () => {
+test('removes the key and the server-granted lease of a lock waiter that disconnects', async () => {
   await withServer(async (client) => {
     const first = await client.lease(60);
     const had = await client.post('lock/lock', { name: base64('job'), lease: first });
@@ -161,7 +161,7 @@ test('who goes away while waiting leaves no place, and no lease of the server', 
   });
 });
 
-test('a deadline ends the wait, and a node that closes does', async () => {
+test('stops waiting for a lock when the deadline passes or the node shuts down', async () => {
   await withServer(async (client, server) => {
     await client.post('lock/lock', { name: base64('job') });
     const session = connectHttp2(`http://${server.etcdAddress}`);
@@ -198,7 +198,7 @@ test('a deadline ends the wait, and a node that closes does', async () => {
   });
 });
 
-test('an election: campaign, proclaim, leader, observe, resign', async () => {
+test('the etcd Election API supports Campaign, Proclaim, Leader, Observe and Resign', async () => {
   await withServer(async (client) => {
     const name = base64('office');
     assert.is((await client.post('election/leader', { name })).body.message, 'election: no leader');

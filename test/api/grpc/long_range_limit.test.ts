@@ -17,7 +17,7 @@ const service = {
   },
 } as unknown as Service;
 
-test('wherever in a page the limit falls', async () => {
+test('computes the exact size of a paged range response for every limit', async () => {
   for (let limit = 0; limit <= 13; limit++) {
     const request = {
       key: Uint8Array.of(1, 0),

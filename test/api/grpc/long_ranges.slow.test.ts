@@ -118,7 +118,7 @@ for (const [name, range] of [
   ['gRPC', rangeOverGrpc],
   ['JSON', rangeOverJson],
 ] as const) {
-  test(`${name}: all there is, up to a limit, downwards, and what filters let through`, async () => {
+  test(`serves a multi-page range over ${name} in full, limited, descending and filtered`, async () => {
     const keys = Array.from({ length: RECORDS }, (_, i) => keyOf(i));
     const all = await range({});
     const values = '0123456789'.repeat(RECORDS / 10);
@@ -134,7 +134,7 @@ for (const [name, range] of [
   });
 }
 
-test('a slow client gets the state of its first moment, whatever is written meanwhile', async () => {
+test('returns a consistent range to a slow client despite concurrent writes', async () => {
   const { revision } = await rangeOverGrpc({ limit: 1 });
   const slow = rangeOverGrpc({}, 20);
   for (let i = 0; i < 20; i++) {
@@ -151,7 +151,7 @@ test('a slow client gets the state of its first moment, whatever is written mean
   );
 });
 
-test('a delete of more keys than a command may remove', async () => {
+test('deletes a range with more keys than one command may remove, unless prev_kv is set', async () => {
   for (let i = 0; i < 1_000; i++) await put(`d/${i}`, 'x');
   await put('e', 'x');
   const range = { key: base64('d/'), range_end: base64('d0') };

@@ -49,7 +49,7 @@ const NEWER_FIELDS = new Set([
   'etcdserverpb.AuthUserChangePasswordRequest.hashedPassword',
 ]);
 
-test('every field has the number, the type and the place that etcd gives it, and none is missing', () => {
+test('defines every etcd protobuf field with the same number, type and position as etcd', () => {
   let compared = 0;
   for (const type of types) {
     if (type.name.startsWith('v3')) continue;
@@ -152,7 +152,7 @@ const anyMessageArbitrary = fc
   .constantFrom(...types)
   .chain((type) => arbitrary(type).map((message) => ({ type, message })));
 
-test('what is encoded is decoded to the same, by us', () => {
+test('protobuf messages round-trip through encode and decode', () => {
   fc.assert(
     fc.property(anyMessageArbitrary, ({ type, message }) => {
       assert.equal(type.decode(encoded(type, message)), type.create(message));
@@ -161,7 +161,7 @@ test('what is encoded is decoded to the same, by us', () => {
   );
 });
 
-test('and protobufjs reads and writes the same bytes', () => {
+test('reads and writes the same protobuf bytes as protobufjs', () => {
   fc.assert(
     fc.property(anyMessageArbitrary, ({ type, message }) => {
       if (
@@ -178,7 +178,7 @@ test('and protobufjs reads and writes the same bytes', () => {
   );
 });
 
-test('JSON there and back', () => {
+test('etcd API messages round-trip through JSON', () => {
   fc.assert(
     fc.property(anyMessageArbitrary, ({ type, message }) => {
       const text = JSON.stringify(toJson(type, message));
@@ -192,7 +192,7 @@ test('JSON there and back', () => {
   );
 });
 
-test('JSON as etcd writes it', () => {
+test('formats API messages as JSON the same way as etcd', () => {
   const response = kv.RangeResponse.create({
     header: kv.ResponseHeader.create({ cluster_id: 2n ** 63n + 1n, revision: 7 }),
     kvs: [kv.KeyValue.create({ key: Buffer.from('foo'), version: 1, lease: -5n })],
@@ -205,7 +205,7 @@ test('JSON as etcd writes it', () => {
   assert.equal(toJson(kv.Event, event), { type: 'DELETE', kv: {} });
 });
 
-test('JSON in the forms that clients use', () => {
+test('parses the JSON variants that etcd clients send', () => {
   const wanted = { key: Buffer.from('k'), sort_order: 2, limit: 5, keys_only: true };
   for (const json of [
     { key: 'aw==', sort_order: 'DESCEND', limit: '5', keys_only: true },
@@ -232,13 +232,13 @@ function assertThrowsCode(run: () => unknown, code: string): void {
   assert.unreachable('nothing was thrown');
 }
 
-test('names that nobody knows are passed over in JSON, at any depth', () => {
+test('ignores unknown JSON fields in etcd API messages at any depth', () => {
   const nested = { success: [{ requestPut: { key: 'YQ==', later: [1, { x: null }] }, more: 1 }], nobody: {} };
   const known = { success: [{ requestPut: { key: 'YQ==' } }] };
   assert.equal(fromJson(kv.TxnRequest, nested), fromJson(kv.TxnRequest, known));
 });
 
-test('JSON that is none of a message', () => {
+test('rejects JSON that is not a valid etcd API message', () => {
   const bad: unknown[] = [
     ...[5, 'x', [], null, { key: 5 }, { key: '*' }, { limit: 'x' }, { limit: 1.5 }, { limit: {} }],
     ...[
@@ -256,7 +256,7 @@ test('JSON that is none of a message', () => {
   assertThrowsCode(() => fromJson(kv.TxnRequest, deep), 'INVALID_ARGUMENT');
 });
 
-test('any bytes are decoded or refused as malformed', () => {
+test('decodes arbitrary bytes as protobuf or rejects them as malformed', () => {
   fc.assert(
     fc.property(fc.constantFrom(...types), fc.uint8Array({ maxLength: 100 }), (type, bytes) => {
       try {
@@ -270,7 +270,7 @@ test('any bytes are decoded or refused as malformed', () => {
   );
 });
 
-test('messages that are damaged are decoded or refused as malformed', () => {
+test('decodes corrupted protobuf messages or rejects them as malformed', () => {
   const flips = fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { minLength: 1, maxLength: 4 });
   fc.assert(
     fc.property(anyMessageArbitrary, flips, fc.nat(), ({ type, message }, damage, cut) => {
@@ -288,7 +288,7 @@ test('messages that are damaged are decoded or refused as malformed', () => {
   );
 });
 
-test('nesting without end, groups, field 0, wrong wire types, numbers without end, text that is not UTF-8', () => {
+test('rejects protobuf with too deep nesting, groups, bad tags, endless varints or invalid UTF-8', () => {
   let deep: Buffer = Buffer.alloc(0);
   for (let i = 0; i < 200; i++) {
     for (const tag of [0x22, 0x12]) {
@@ -314,7 +314,7 @@ test('nesting without end, groups, field 0, wrong wire types, numbers without en
   assertThrowsCode(() => auth.AuthUserGetRequest.decode(Buffer.from('0a02c328', 'hex')), 'PROTOCOL');
 });
 
-test('what others may send: unknown fields of every wire type, packed and unpacked lists, the last of a oneof, 64 bits', () => {
+test('decodes unknown protobuf fields, packed and unpacked lists, repeated oneofs and int64', () => {
   const unknown = Buffer.from(
     'a00601 a906 0102030405060708 b206 02 6162 bd06 01020304 0a0161'.replace(/ /g, ''),
     'hex',

@@ -45,7 +45,7 @@ async function withServer(
   }
 }
 
-test('transactions, ranges with options, compaction', async () => {
+test('a real node serves transactions, range options and compaction over gRPC', async () => {
   await withServer(async (_server, connect) => {
     const client = connect();
     await client.put('a').value('1');
@@ -81,7 +81,7 @@ test('transactions, ranges with options, compaction', async () => {
   });
 });
 
-test('leases: keys go with them; locks exclude', async () => {
+test('deletes keys with their lease and keeps locks exclusive over gRPC', async () => {
   await withServer(async (_server, connect) => {
     const client = connect();
     const lease = client.lease(30);
@@ -107,7 +107,7 @@ test('leases: keys go with them; locks exclude', async () => {
   });
 });
 
-test('users: tokens, rights, and their loss', async () => {
+test('enforces tokens, permissions and their revocation over gRPC', async () => {
   await withServer(async (_server, connect) => {
     const client = connect();
     const reader = client.role('reader');
@@ -142,7 +142,7 @@ test('users: tokens, rights, and their loss', async () => {
   });
 });
 
-test('the two ports: 2379 and that of other clients speak the same', async () => {
+test('serves the etcd API on both the etcd port and the client port', async () => {
   await withServer(async (server) => {
     for (const address of [server.etcdAddress!, server.clientAddress]) {
       const client = new Etcd3({ hosts: `http://${address}` });
@@ -158,7 +158,7 @@ test('the two ports: 2379 and that of other clients speak the same', async () =>
   });
 });
 
-test('descriptors describe what the tables say, for every service', () => {
+test('gRPC reflection descriptors match the message definitions of every service', () => {
   const require = createRequire(import.meta.url);
   const descriptor: { FileDescriptorSet: protobuf.Type } = require('protobufjs/ext/descriptor');
   const services = etcdServices({ service: new FakeService(), limits: parseConfig({}).limits }, realPorts());
@@ -187,7 +187,7 @@ test('descriptors describe what the tables say, for every service', () => {
   );
 });
 
-test('reflection lists services, and gives the file of a symbol with all that it needs', async () => {
+test("gRPC reflection lists services, and returns a symbol's file with its dependencies", async () => {
   await withServer(async (server) => {
     const session = connectHttp2(`http://${server.etcdAddress}`);
     for (const version of ['v1', 'v1alpha']) {

@@ -42,7 +42,7 @@ const start = (id: number): Promise<Server> =>
     },
   });
 
-test('serves calls that arrive during an election, and rejects them once the node is cut off', async () => {
+test('serves require-leader calls during an election, and rejects them once the node is isolated', async () => {
   const servers = await Promise.all([start(1), start(2)]);
   const [node] = servers;
   const session = connect(`http://${node.clientAddress}`);

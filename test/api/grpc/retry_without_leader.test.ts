@@ -83,7 +83,7 @@ async function callWithErrors(
 
 const UNREACHABLE_ERROR = new KvError('UNAVAILABLE', "node 3 can't be reached from here");
 
-test('what could not reach a leader is tried again until it is answered', async () => {
+test('retries a gRPC request that could not reach a leader until it succeeds', async () => {
   const errors = [
     UNREACHABLE_ERROR,
     new KvError('NO_LEADER', 'none'),
@@ -95,7 +95,7 @@ test('what could not reach a leader is tried again until it is answered', async 
   assert.is(waits.count, 3);
 });
 
-test('it ends with another error, and does not begin with one', async () => {
+test('retries a gRPC request only while the error is an unreachable leader', async () => {
   const denied = new KvError('PERMISSION_DENIED', 'no');
   assert.equal(await callWithErrors([UNREACHABLE_ERROR, denied]), { tries: 2, error: denied });
   for (const code of ['TIMEOUT', 'OVERLOADED', 'COMPACTED', 'CLOSED'] as const) {
@@ -104,7 +104,7 @@ test('it ends with another error, and does not begin with one', async () => {
   }
 });
 
-test('what may have taken effect is not tried again, and says so in words of etcd', async () => {
+test("does not retry a request that may have been applied, and returns etcd's error for it", async () => {
   const lost = new KvError('UNAVAILABLE', 'the connection to node 3 was lost', { maybeApplied: true });
   const { tries, error } = await callWithErrors([lost]);
   assert.is(tries, 1);
@@ -114,11 +114,11 @@ test('what may have taken effect is not tried again, and says so in words of etc
   );
 });
 
-test('reads wait by themselves', async () => {
+test('does not retry a Range request when the leader is unreachable', async () => {
   assert.is((await callWithErrors([UNREACHABLE_ERROR], new VirtualClock(), new Context(), 'Range')).tries, 1);
 });
 
-test('it is given up when an etcd, or the client, would', async () => {
+test("stops retrying without a leader at the client's deadline or after etcd's 7 s timeout", async () => {
   for (const [timeoutMs, boundMs] of [
     [undefined, 7_000],
     [1_000, 1_000],
@@ -133,7 +133,7 @@ test('it is given up when an etcd, or the client, would', async () => {
   }
 });
 
-test('a client that has gone, and a closing door, end it', async () => {
+test('stops retrying without a leader when the client disconnects or the listener closes', async () => {
   for (const end of ['clientGone', 'closing'] as const) {
     const waits = new VirtualClock();
     const context = new Context();

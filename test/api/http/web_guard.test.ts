@@ -58,7 +58,7 @@ function sendRequest(
 const BROWSER = { 'user-agent': 'Mozilla/5.0 (X11)' };
 const LOCAL = { reachedAt: '::ffff:127.0.0.1' };
 
-test('programs are served, whatever the name by which they come', () => {
+test('serves non-browser clients regardless of the Host header', () => {
   for (const host of [`${NODE}:7400`, 'kvorum.default.svc:7400', '[::1]:7400', 'kvorum'])
     assert.is(sendRequest({ host, 'user-agent': 'curl/7.88.1' }).status, 200, host);
   assert.is(sendRequest({}).status, 200);
@@ -67,7 +67,7 @@ test('programs are served, whatever the name by which they come', () => {
     assert.is(sendRequest({ host }, {}, LOCAL).status, 200, host);
 });
 
-test('a page of somebody else is refused, and told which setting allows it', () => {
+test('rejects cross-origin requests and names the setting that allows them', () => {
   const host = '127.0.0.1:7400';
   const pages = [
     { origin: 'https://evil.example' },
@@ -78,25 +78,28 @@ test('a page of somebody else is refused, and told which setting allows it', () 
   for (const headers of pages) {
     const { status, body } = sendRequest({ host, ...headers }, {}, LOCAL);
     assert.is(status, 403, JSON.stringify(headers));
-    assert.match(JSON.parse(body).message, /web pages.* may not use this port: server\.allowedOrigins/);
+    assert.match(
+      JSON.parse(body).message,
+      /cross-origin request.* rejected: add the origin to server\.allowedOrigins/,
+    );
   }
 });
 
-test('a name that a page has pointed to the node is refused', () => {
+test('rejects DNS rebinding requests from a browser', () => {
   const host = 'evil.example:7400';
   const own = { host, origin: `http://${host}`, 'sec-fetch-site': 'same-origin' };
-  assert.match(sendRequest(own).body, /not known as evil\.example: server\.allowedHosts/);
+  assert.match(sendRequest(own).body, /host evil\.example is not allowed: add it to server\.allowedHosts/);
   assert.is(sendRequest({ host, ...BROWSER }, {}, { method: 'GET' }).status, 403);
   assert.is(sendRequest({ host, ...BROWSER }, { allowedHosts: 'a.example, Evil.example' }).status, 200);
 });
 
-test('somebody who looks at a page of the node in a browser is served', () => {
+test('serves a browser that opens a URL of the node directly', () => {
   const headers = { host: '127.0.0.1:7400', 'sec-fetch-site': 'none', ...BROWSER };
   assert.is(sendRequest(headers, {}, { ...LOCAL, method: 'GET', path: '/health' }).status, 200);
   assert.is(sendRequest({ host: `${NODE}:7400`, origin: `http://${NODE}:7400`, ...BROWSER }).status, 200);
 });
 
-test('a page that is allowed is served, and its browser told so', () => {
+test('serves requests from an allowed origin with CORS headers', () => {
   const options = { allowedOrigins: 'https://admin.example/, http://localhost:3000' };
   const page = { origin: 'https://Admin.example', 'sec-fetch-site': 'cross-site', host: `${NODE}:7400` };
   const { status, headers } = sendRequest(page, options);

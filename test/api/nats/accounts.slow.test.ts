@@ -11,7 +11,7 @@ import { NatsLab } from './nats_lab.ts';
 const binaries = requireBinaries(['nats-server']);
 
 if (binaries !== undefined)
-  test('serves calls, watches and the client library through the export of the manual', async () => {
+  test('serves calls, watches and the client library through the documented NATS account export', async () => {
     const config = blocksOf('docs/operations/nats.md').find(({ text }) =>
       text.startsWith('accounts {'),
     )!.text;

@@ -25,7 +25,7 @@ async function publishRaw(lab: NatsLab, call: string, reply: string, head: strin
 }
 
 if (binaries !== undefined) {
-  test('quotes a short part when a wrong field is nearly as long as a message may be', async () => {
+  test('truncates the quoted value in the error when an invalid NATS field is very long', async () => {
     const lab = await NatsLab.start(binaries['nats-server']);
     const long = '"'.repeat(400_000);
     for (const fields of [{ valueEncoding: long }, { [long]: 1 }, { ttl: long }]) {
@@ -37,7 +37,7 @@ if (binaries !== undefined) {
     await lab.stop();
   });
 
-  test('answers, and takes later requests, when more requests than may run have malformed headers', async () => {
+  test('keeps serving NATS requests after more malformed headers than the concurrency limit', async () => {
     const lab = await NatsLab.start(binaries['nats-server'], { server: { maxRequestsPerConnection: 4 } });
     const inbox = createInbox();
     const codes: (string | undefined)[] = [];
@@ -50,7 +50,7 @@ if (binaries !== undefined) {
     await lab.stop();
   });
 
-  test('stays connected when the answer to a long reply subject would exceed a protocol line', async () => {
+  test('stays connected to NATS when a long reply subject would exceed the protocol line limit', async () => {
     const lab = await NatsLab.start(binaries['nats-server']);
     const watch = lab.stream('watch', '{"prefix":"a"}', JSON_HEADERS);
     await watch.next();

@@ -22,14 +22,14 @@ if (binaries !== undefined) {
   });
   test.after(() => lab?.stop());
 
-  test('writes and reads a key', async () => {
+  test('writes and reads a key over NATS', async () => {
     const revision = await lab.put('a.b c*>', 'one');
     const found = readGetResponse(await lab.request('get', getPayload('a.b c*>')));
     assert.is(Buffer.from(found.record!.value).toString(), 'one');
     assert.is(found.record!.modRevision, revision);
   });
 
-  test('answers a page of a scan, the status and the members', async () => {
+  test('returns a scan page, the status and the member list over NATS', async () => {
     await lab.put('scan/1', 'x');
     await lab.put('scan/2', 'y');
     const scan = new ByteWriter().varint(0).varint(0);
@@ -54,7 +54,7 @@ if (binaries !== undefined) {
     assert.is(readMembers(await lab.request('members', timeoutOnlyPayload())).members[0]!.id, nodeId);
   });
 
-  test('says what is wrong in the headers of the services protocol, and in the payload', async () => {
+  test('reports an error in both the NATS service headers and the payload', async () => {
     const answer = await lab.message('get', Uint8Array.of(0));
     assert.is(answer.headers!.get('Nats-Service-Error-Code'), '400');
     assert.match(answer.headers!.get('Nats-Service-Error'), /malformed/);
@@ -64,7 +64,7 @@ if (binaries !== undefined) {
     assert.is((await failureOf(lab.request('get', Uint8Array.of(0)))).code, 'PROTOCOL');
   });
 
-  test('an answer above the payload of the server becomes an error', async () => {
+  test('returns an error when a response exceeds the NATS max_payload', async () => {
     const { testServer } = lab;
     await testServer.embedded().put('large', Buffer.alloc(100_000));
     const error = await failureOf(lab.request('get', getPayload('large')));
@@ -73,7 +73,7 @@ if (binaries !== undefined) {
     assert.not(error.maybeApplied);
   });
 
-  test('nobody answers a call that does not exist, which the server says at once', async () => {
+  test('an unknown call gets an immediate no-responders error from the NATS server', async () => {
     const started = performance.now();
     try {
       await lab.message('no-such-call', '');
@@ -84,13 +84,13 @@ if (binaries !== undefined) {
     assert.ok(performance.now() - started < 4_000);
   });
 
-  test('a request without a reply is left alone, and harms nobody', async () => {
+  test('ignores a NATS request that has no reply subject', async () => {
     lab.client.publish(SUBJECTS.call('get'), getPayload('a'));
     lab.client.publish(SUBJECTS.call('get'), 'x');
     assert.ok((await lab.put('after', 'x')) > 0);
   });
 
-  test('a client cannot make a node speak to its peers or to the server in its name', async () => {
+  test('a NATS client cannot make a node publish to peer or server subjects', async () => {
     const open = encodeOpen(1, 1024);
     const heard: string[] = [];
     const watched = ['kvorum.main.raft.*.*', 'kvorum.other.raft.*.*', '$JS.API.>'].map((subject) =>

@@ -16,7 +16,7 @@ if (binaries !== undefined) {
   });
   test.after(() => lab?.stop());
 
-  test('is found, described and counted by the client of the services protocol', async () => {
+  test('the NATS services client discovers a node and reads its info and stats', async () => {
     const { clusterId, nodeId } = lab.testServer.server;
     const client = new Svcm(lab.client as never).client({
       strategy: 'count',

@@ -25,7 +25,7 @@ if (binaries !== undefined) {
     return { body: JSON.parse(Buffer.from(data).toString()), header: (name: string) => headers!.get(name) };
   };
 
-  test('puts, reads and deletes a key, and compares before it writes', async () => {
+  test('serves JSON put, get, delete and compare-and-set over NATS', async () => {
     const { revision } = (await ask('put', { key: 'greeting', value: 'hello', ttl: '1h' })).body;
     const found = await ask('get', { key: 'greeting' });
     assert.is(found.body.value, 'hello');
@@ -48,7 +48,7 @@ if (binaries !== undefined) {
     assert.is(missing.body.code, 'NOT_FOUND');
   });
 
-  test('says which fields a call takes, and what is no JSON', async () => {
+  test('lists the allowed fields of a NATS JSON call, and rejects invalid JSON', async () => {
     const wrong = await ask('compact', { revison: 5 });
     assert.is(wrong.header('Nats-Service-Error'), 'unknown field "revison", allowed: revision, physical');
     assert.is((await ask('get', '{"key":')).header('Nats-Service-Error-Code'), '400');
@@ -57,7 +57,7 @@ if (binaries !== undefined) {
     assert.is(bytes.headers!.get('Kvorum-Code'), 'UNSUPPORTED');
   });
 
-  test('a write that is repeated with its Idempotency-Key gets its first answer', async () => {
+  test('returns the first response when a NATS write is retried with its Idempotency-Key', async () => {
     const { session } = (await ask('session-open', {})).body;
     const key = { 'Idempotency-Key': `${session}.1` };
     const first = await ask('put', { key: 'once', value: 'x' }, key);
@@ -68,7 +68,7 @@ if (binaries !== undefined) {
     assert.is(useless.headers!.get('Kvorum-Code'), 'INVALID_ARGUMENT');
   });
 
-  test('changes a member, whose id REST has in the path and the rest in the body', async () => {
+  test('updates a member over NATS with the member ID in the JSON body', async () => {
     const { members } = (await ask('members', {})).body;
     const [{ id, peerAddress }] = members;
     const moved = await ask('member-update', { id, clientAddress: '127.0.0.1:7999' });
@@ -80,7 +80,7 @@ if (binaries !== undefined) {
     );
   });
 
-  test('a lock is taken at once or not, unless the client says how long it waits', async () => {
+  test('a lock request over NATS does not wait unless the client gives a wait time', async () => {
     const { lease } = (await ask('lock', { name: 'a/b c' })).body;
     assert.is((await ask('lock', { name: 'a/b c' })).header('Kvorum-Code'), 'TIMEOUT');
     const next = ask('lock', { name: 'a/b c', wait: '4s' });
@@ -88,7 +88,7 @@ if (binaries !== undefined) {
     assert.ok((await next).body.lease);
   });
 
-  test('a watch shows one revision a message, in parts where it is large', async () => {
+  test('a JSON watch over NATS sends one revision per message, and splits large ones', async () => {
     const { revision } = (await ask('put', { key: 'w/1', value: 'one' })).body;
     const operations = ['w/2', 'w/3', 'w/4'].map((key) => ({ type: 'put', key, value: 'v'.repeat(12_000) }));
     await ask('batch', { operations });

@@ -10,7 +10,7 @@ import { NatsLab } from './nats_lab.ts';
 const binaries = requireBinaries(['nats-server']);
 
 if (binaries !== undefined)
-  test('judges no more than the limit when wrong passwords arrive together, and still accepts tokens', async () => {
+  test('limits password checks for concurrent failed NATS logins, and still accepts tokens', async () => {
     const lab = await NatsLab.start(binaries['nats-server'], { rates: { failedLoginsPerMinute: 3 } });
     const call = (name: string, authorization: string, body = '{}') =>
       lab.message(name, body, {

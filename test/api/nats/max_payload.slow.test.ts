@@ -66,14 +66,14 @@ if (binaries !== undefined)
       ));
     test.after(async () => (await started)?.stop());
 
-    test(`a JSON scan lists every key in both directions when max_payload is ${maxPayload}`, async () => {
+    test(`a JSON scan lists every key in both directions when NATS max_payload is ${maxPayload}`, async () => {
       const lab = await labWithKeys();
       assert.equal(await scanJson(lab, { prefix: 'k' }), keys);
       assert.equal(await scanJson(lab, { prefix: 'k', reverse: true }), keys.toReversed());
       assert.equal(await scanJson(lab, { prefix: 'k', keysOnly: true }), keys);
     });
 
-    test(`a binary scan and a page of the log fit when max_payload is ${maxPayload}`, async () => {
+    test(`a binary scan and a log page fit in a message when NATS max_payload is ${maxPayload}`, async () => {
       const lab = await labWithKeys();
       assert.equal(await scanBinary(lab), keys);
       const payload = new ByteWriter().varint(0);
@@ -81,7 +81,7 @@ if (binaries !== undefined)
       assert.ok(readLogPage(await lab.request('archive-log', payload.finish()), 1).entries.length > 0);
     });
 
-    test(`discovery and the client work when max_payload is ${maxPayload}`, async () => {
+    test(`service discovery and the client work when NATS max_payload is ${maxPayload}`, async () => {
       const lab = await labWithKeys();
       for (const verb of ['INFO', 'STATS'])
         assert.is(

@@ -53,7 +53,7 @@ class StreamFixture {
   }
 }
 
-test('while nothing happens there are heartbeats, and a client that answers them is kept', async () => {
+test('sends heartbeats on an idle NATS stream, and keeps it open while the client responds', async () => {
   const lab = new StreamFixture();
   const stream = lab.open();
   stream.send(Uint8Array.of(1));
@@ -71,7 +71,7 @@ test('while nothing happens there are heartbeats, and a client that answers them
   assert.is(lab.time.timers, 0);
 });
 
-test('a client that does not answer for 30 seconds is given up, and told so', async () => {
+test('ends a NATS stream with an error when the client does not respond for 30 seconds', async () => {
   const lab = new StreamFixture();
   lab.acknowledges = false;
   const stream = lab.open();
@@ -84,7 +84,7 @@ test('a client that does not answer for 30 seconds is given up, and told so', as
   assert.is(lab.states().at(-1), 'end');
 });
 
-test('a client whose inbox nobody listens to any more is given up at once', async () => {
+test("ends a NATS stream immediately when the client's inbox has no subscriber", async () => {
   const lab = new StreamFixture();
   const stream = lab.open();
   stream.send(Uint8Array.of(1));
@@ -97,7 +97,7 @@ test('a client whose inbox nobody listens to any more is given up at once', asyn
   assert.ok(other.isClosed, 'a heartbeat shows it where nothing happens');
 });
 
-test('a lost connection ends streams, because messages may have been lost with it', async () => {
+test('ends streams when the NATS connection drops, because messages may have been lost', async () => {
   const lab = new StreamFixture();
   const stream = lab.open();
   lab.bus.connected = false;
@@ -114,7 +114,7 @@ test('a lost connection ends streams, because messages may have been lost with i
   assert.is(end!.headers!.get('Kvorum-Code'), 'UNAVAILABLE');
 });
 
-test('streams are bounded, and the place of one that has ended is free', () => {
+test('limits the number of NATS streams, and frees a slot when one ends', () => {
   const lab = new StreamFixture();
   const first = lab.open();
   lab.open();

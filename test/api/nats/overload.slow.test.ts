@@ -11,7 +11,7 @@ import { getPayload, NatsLab, timeoutOnlyPayload } from './nats_lab.ts';
 const binaries = requireBinaries(['nats-server']);
 
 if (binaries !== undefined) {
-  test('past the bound of requests under way the answer is OVERLOADED, and every request has one', async () => {
+  test('returns OVERLOADED above the limit of in-flight NATS requests, and drops none', async () => {
     const lab = await NatsLab.start(binaries['nats-server'], { door: { maxRequestsPerConnection: 4 } });
     const all = await Promise.allSettled(
       Array.from({ length: 200 }, (_, i) => lab.put(`k${i}`, Buffer.alloc(1_000))),
@@ -27,7 +27,7 @@ if (binaries !== undefined) {
     await lab.stop();
   });
 
-  test('rights hold: a name and a password, or a token, say who asks', async () => {
+  test('authenticates NATS requests by password or token, and enforces permissions', async () => {
     const lab = await NatsLab.start(binaries['nats-server']);
     const store = lab.testServer.embedded();
     await store.auth.addUser('root', 'secret');
@@ -55,7 +55,7 @@ if (binaries !== undefined) {
     await lab.stop();
   });
 
-  test('a node that closes answers what it was sent before, and then nobody is there', async () => {
+  test('answers pending NATS requests on shutdown, then unsubscribes', async () => {
     const lab = await NatsLab.start(binaries['nats-server']);
     const writes = Array.from({ length: 100 }, (_, i) => lab.put(`k${i}`, 'x'));
     await lab.client.flush();

@@ -20,7 +20,7 @@ import { NatsLab } from './nats_lab.ts';
 const PAGE = 'docs/internals/formats/nats_protocol.md';
 const binaries = requireBinaries(['nats-server']);
 
-test('the tables name every call, and none that does not exist', () => {
+test('the NATS protocol docs list exactly the calls that exist', () => {
   const [json = '', bytes = ''] = textOf(PAGE).split('**In JSON**')[1]!.split('**In bytes**');
   const namedIn = (text: string): string[] =>
     [...text.matchAll(/^\| (`.*?) +\|/gm)]
@@ -31,7 +31,7 @@ test('the tables name every call, and none that does not exist', () => {
 });
 
 if (binaries !== undefined) {
-  test('the client of the example runs with the permissions of the page', async () => {
+  test('the example NATS client runs with the documented permissions', async () => {
     const [example, permissions] = ['js', ''].map((language) =>
       blocksOf(PAGE).find((block) => block.language === language),
     );

@@ -15,7 +15,7 @@ import { settled, TestTime } from '../../test_time.ts';
 import { FakeService } from '../fake_service.ts';
 import { timeoutOnlyPayload } from './nats_lab.ts';
 
-test('a node takes requests that any node may answer only while it is ready', async () => {
+test('a node accepts load-balanced NATS requests only while it is ready', async () => {
   const time = new TestTime();
   const ports = time.ports();
   const bus = new MemoryBus();

@@ -23,7 +23,7 @@ if (binaries !== undefined) {
   });
   test.after(() => lab?.stop());
 
-  test('a write whose answer was lost is repeated without being applied again', async () => {
+  test('applies a write once when it is retried over NATS after a lost response', async () => {
     const { session } = (await lab.message('session-open', '{}', { headers })).json<{ session: number }>();
     const keyed = { headers: { ...headers, 'Idempotency-Key': `${session}.1` } };
     const add = JSON.stringify({ operations: [{ type: 'put', key: 'lost', value: 'x' }] });
@@ -40,7 +40,7 @@ if (binaries !== undefined) {
     assert.is(found.record!.version, 1);
   });
 
-  test('a stream ends with an error once the node is back, and another goes on behind it', async () => {
+  test('fails a NATS stream after the node reconnects, and a new stream resumes from there', async () => {
     const watch = JSON.stringify({ prefix: 'seen/', from: await lab.put('seen/1', 'x') });
     let last: Msg | undefined;
     for await (const message of lab.stream('watch', watch, { headers })) {
@@ -61,7 +61,7 @@ if (binaries !== undefined) {
     assert.equal(keys, ['seen/1', 'seen/2']);
   });
 
-  test('the largest message is what the server takes now, not what it took before', async () => {
+  test('uses the new max_payload after reconnecting to the NATS server', async () => {
     await lab.put('grown', Buffer.alloc(50_000));
     assert.is(readGetResponse(await lab.request('get', getPayload('grown'))).record!.value.length, 50_000);
     await lab.nats.kill();

@@ -5,7 +5,7 @@ import { ResponseBudget } from '../../../src/api/response_budget.ts';
 import { realPorts } from '../../../src/real_ports.ts';
 import { test } from '../../suite.ts';
 
-test('holds nothing after a flush when a small response was published during it', async () => {
+test('leaves no NATS response buffered when one is published during a flush', async () => {
   const budget = new ResponseBudget({ limitBytes: 2 ** 26, ports: realPorts() });
   const bus = { publish() {}, flush: () => Promise.resolve() };
   await new Promise<void>((onDrain) => {

@@ -46,7 +46,7 @@ if (binaries !== undefined) {
   });
   test.after(() => lab?.stop());
 
-  test('a watch sends one revision a message, numbered, and large ones in parts', async () => {
+  test('a watch over NATS sends one numbered message per revision, and splits large ones', async () => {
     const store = lab.testServer.embedded();
     const first = await store.put('w/1', 'one');
     await store.put('w/2', 'two');
@@ -77,7 +77,7 @@ if (binaries !== undefined) {
     ]);
   });
 
-  test('a scan goes to its end, at one revision', async () => {
+  test('streams a complete scan over NATS at a single revision', async () => {
     const store = lab.testServer.embedded();
     for (let i = 0; i < 40; i++) await store.put(`s/${10 + i}`, Buffer.alloc(8_000));
     const revisions = new Set<number>();
@@ -96,7 +96,7 @@ if (binaries !== undefined) {
     assert.is(last!.headers!.get('Nats-Service-Error-Code'), '');
   });
 
-  test('a snapshot arrives whole', async () => {
+  test('streams a complete snapshot over NATS', async () => {
     let sizeBytes = 0;
     let head: { readonly sizeBytes: number } | undefined;
     for await (const message of lab.stream('snapshot', new ByteWriter().varint(0).varint(CREDIT).finish())) {
@@ -106,7 +106,7 @@ if (binaries !== undefined) {
     assert.is(sizeBytes, head!.sizeBytes);
   });
 
-  test('the last message says what went wrong', async () => {
+  test('reports the error in the last message of a failed NATS stream', async () => {
     const store = lab.testServer.embedded();
     const { revision } = await store.put('c/1', 'x');
     await store.put('c/1', 'y');
@@ -120,7 +120,7 @@ if (binaries !== undefined) {
     assert.is(decodeError(new ByteReader(end!.data)).code, 'COMPACTED');
   });
 
-  test('an event that no message can hold ends a watch, and the error names its revision', async () => {
+  test('ends a watch and names the revision when an event is too large for a NATS message', async () => {
     const { revision } = await lab.testServer.embedded().put('huge/1', Buffer.alloc(80_000));
     let error: KvError | undefined;
     for await (const message of lab.stream('watch', watchPayload('huge/', revision)))
@@ -129,7 +129,7 @@ if (binaries !== undefined) {
     assert.is(error?.details['revision'], revision);
   });
 
-  test('a client that acknowledges nothing gets no more than a window', async () => {
+  test('sends at most one window of NATS stream messages without an acknowledgement', async () => {
     const store = lab.testServer.embedded();
     for (let i = 0; i < 60; i++) await store.put(`f/${10 + i}`, Buffer.alloc(40_000));
     const inbox = createInbox();

@@ -12,17 +12,20 @@ test.before(async () => {
 });
 test.after(() => testServer.stop());
 
-test('compaction drops what lies before a revision', async () => {
+test('REST compaction removes history before the given revision', async () => {
   const first = await rest.json('kv/a', { method: 'PUT', body: '1' });
   const second = await rest.json('kv/a', { method: 'PUT', body: '2' });
   assert.is((await rest.post(`compact?revision=${second.revision}&physical`)).revision, second.revision);
   assert.is((await rest.json(`kv/a?revision=${first.revision}`, {}, 410)).code, 'COMPACTED');
   assert.is(await (await rest.request(`kv/a?revision=${second.revision}`)).text(), '2');
-  assert.match((await rest.post('compact', undefined, 400)).detail, 'the request needs ?revision=1000');
+  assert.match(
+    (await rest.post('compact', undefined, 400)).detail,
+    'missing query parameter: add ?revision=1000',
+  );
   assert.match((await rest.post('compact?revision=-1', undefined, 400)).detail, 'allowed: a whole number');
 });
 
-test('a key that is missing tells as of which revision', async () => {
+test('includes the current revision in the 404 response for a missing key', async () => {
   const { revision } = await rest.json('kv/b', { method: 'PUT', body: '1' });
   for (const method of ['GET', 'DELETE']) {
     const response = await rest.request('kv/nothing', { method });

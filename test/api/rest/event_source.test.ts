@@ -63,7 +63,7 @@ class Source {
   }
 }
 
-test('delivers the missed changes when the connection is cut before the first event', async () => {
+test('an SSE watch delivers missed changes when disconnected before the first event', async () => {
   const source = new Source('prefix=first/');
   await source.connect();
   await source.cut();
@@ -75,7 +75,7 @@ test('delivers the missed changes when the connection is cut before the first ev
   assert.equal(source.keys, ['first/missed', 'first/later']);
 });
 
-test('delivers a whole revision once when the connection is cut in the middle of it', async () => {
+test('an SSE watch delivers a revision exactly once when disconnected in the middle of it', async () => {
   const source = new Source('prefix=cut/');
   await source.connect();
   await store.batch(['cut/a', 'cut/b'].map((key) => ({ type: 'put', key, value: 'x' })));
@@ -88,7 +88,7 @@ test('delivers a whole revision once when the connection is cut in the middle of
   assert.equal(source.keys, ['cut/a', 'cut/b', 'cut/c']);
 });
 
-test('keeps a start in the future when it reconnects', async () => {
+test('an SSE watch keeps its future start revision when it reconnects', async () => {
   const { revision } = await store.put('future/0', 'x');
   const source = new Source(`prefix=future/&from=${revision + 2}`);
   await source.connect();
@@ -100,7 +100,7 @@ test('keeps a start in the future when it reconnects', async () => {
   assert.equal(source.keys, ['future/2']);
 });
 
-test('resumes a quiet watch when the connection is cut right after a compaction', async () => {
+test('an idle SSE watch resumes when disconnected right after a compaction', async () => {
   const source = new Source('prefix=quiet/');
   await source.connect();
   await store.put('other', 'x');
@@ -116,7 +116,7 @@ test('resumes a quiet watch when the connection is cut right after a compaction'
   await source.cut();
 });
 
-test('answers COMPACTED when changes were compacted while it was disconnected', async () => {
+test('an SSE watch gets COMPACTED when changes were compacted while it was disconnected', async () => {
   const { revision } = await store.put('lost/1', 'x');
   await store.delete('lost/1');
   await store.maintenance.compact((await store.put('other', 'x')).revision);
@@ -127,14 +127,14 @@ test('answers COMPACTED when changes were compacted while it was disconnected', 
   );
 });
 
-test('answers FUTURE_REVISION when the client has seen more than the store has', async () => {
+test('an SSE watch gets FUTURE_REVISION when it resumes beyond the current revision', async () => {
   const { revision } = await store.put('ahead/1', 'x');
   const headers = { 'last-event-id': String(revision + 1) };
   const problem = await new RestClient(server.tcp).json('watch?prefix=ahead/', { headers }, 400);
   assert.is(problem.code, 'FUTURE_REVISION');
 });
 
-test('refuses the time of a read when it can be read in two ways', async () => {
+test('rejects a point-in-time REST read when its timestamp is ambiguous', async () => {
   const rest = new RestClient(server.tcp);
   const seconds = Math.floor(Date.now() / 1_000);
   for (const at of ['2026', `${seconds}`, '01/02/2026', '2026-01-02T10:00', '2026-01-02 10:00:00.5'])

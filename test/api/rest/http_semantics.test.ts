@@ -63,7 +63,7 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
   const path = `/v1/kv/${version}`;
   const put = async (): Promise<string> => (await send('PUT', path, {}, 'value')).headers.etag!;
 
-  test(`${version}: sends no content in answer to HEAD`, async () => {
+  test(`sends no body in response to HEAD (${version})`, async () => {
     await put();
     const statuses = {
       [path]: 200,
@@ -79,12 +79,12 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
     assert.is((await send('HEAD', path)).headers['content-length'], '5');
   });
 
-  test(`${version}: asks proxies not to buffer a stream`, async () => {
+  test(`tells proxies not to buffer a streaming response (${version})`, async () => {
     assert.is((await send('GET', '/v1/watch')).body, 'a stream');
     assert.is((await send('POST', '/v3/watch', {}, '{"create_request":{"key":"YQ=="}}')).body, 'a stream');
   });
 
-  test(`${version}: chooses the representation by the weights in Accept, and says Vary`, async () => {
+  test(`negotiates the content type by the q-values in Accept, and sets Vary (${version})`, async () => {
     const etag = await put();
     const isJson = {
       '*/*': false,
@@ -102,7 +102,7 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
       assert.is((await send('GET', path, headers)).headers.vary, 'accept, origin');
   });
 
-  test(`${version}: evaluates lists and weak tags in conditions`, async () => {
+  test(`evaluates ETag lists and weak ETags in conditional requests (${version})`, async () => {
     // `@` stands for the key's tag. The statuses are those of a read and of a write.
     const rows: [match: string | undefined, noneMatch: string | undefined, read: number, write: number][] = [
       ['"999", @', undefined, 200, 200],
@@ -139,10 +139,10 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
     assert.is((await send('PUT', '/v1/kv/missing', { 'if-match': '"1", "2"' })).status, 412);
     assert.is((await send('GET', '/v1/kv', { 'if-match': '"1"' })).status, 400);
     const many = Array.from({ length: 101 }, (_, at) => `"${at}"`).join();
-    assert.match((await send('PUT', path, { 'if-match': many })).body, 'at most 100');
+    assert.match((await send('PUT', path, { 'if-match': many })).body, 'the limit is 100');
   });
 
-  test(`${version}: gives a problem a code when the fault is one of HTTP`, async () => {
+  test(`includes an error code in the response to an HTTP-level error (${version})`, async () => {
     for (const [method, path, headers, status, code] of [
       ['PUT', '/v1/kv/missing', { 'if-match': '"1"' }, 412, 'PRECONDITION_FAILED'],
       ['PUT', '/v1/kv/missing', { 'if-match': '1' }, 400, 'INVALID_ARGUMENT'],
@@ -155,17 +155,17 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
     }
   });
 
-  test(`${version}: writes only a missing key when If-Match is "0"`, async () => {
+  test(`writes a key only if it does not exist when If-Match is "0" (${version})`, async () => {
     const create = () => send('PUT', `/v1/kv/zero-${encodeURIComponent(version)}`, { 'if-match': '"0"' });
     assert.equal([(await create()).status, (await create()).status], [200, 412]);
   });
 
-  test(`${version}: joins a list that comes in several lines`, async () => {
+  test(`joins a list header that is sent in several lines (${version})`, async () => {
     const accept = ['text/plain', 'application/json'];
     assert.is((await send('GET', path, { accept })).headers['content-type'], 'application/json');
   });
 
-  test(`${version}: lets an allowed page read every header of the answer`, async () => {
+  test(`exposes every response header to an allowed CORS origin (${version})`, async () => {
     const exposed = async (target: string): Promise<string[] | undefined> =>
       (await send('GET', target, { origin: PAGE })).headers['access-control-expose-headers']?.split(', ');
     for (const name of ['etag', 'kvorum-revision', 'x-request-id'])
@@ -176,7 +176,7 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
     assert.is((await send('GET', '/v1/status')).headers.vary, 'origin');
   });
 
-  test(`${version}: takes the longest key, and names the limit beyond it`, async () => {
+  test(`accepts a key of the maximum length, and names the limit for a longer one (${version})`, async () => {
     const key = '%C3%A4'.repeat(MAX_KEY_BYTES / 2);
     assert.is((await send('PUT', `/v1/kv/${key}`, {}, 'long')).status, 200);
     assert.is((await send('GET', `/v1/kv?key=${key}`)).body, 'long');
@@ -185,13 +185,13 @@ for (const [version, send] of Object.entries({ http1, http2 })) {
     assert.equal([status, JSON.parse(body).code], [413, 'KEY_TOO_LARGE']);
   });
 
-  test(`${version}: answers a body beyond the limit with a problem`, async () => {
+  test(`returns a problem+json error when the body exceeds the limit (${version})`, async () => {
     const { status, headers, body } = await send('PUT', path, { 'x-request-id': 'big' }, 'x'.repeat(3 << 20));
     assert.equal([status, headers['x-request-id'], JSON.parse(body).code], [413, 'big', 'REQUEST_TOO_LARGE']);
   });
 }
 
-test('http1: answers a URL or headers beyond the limit with a problem', async () => {
+test('returns a problem+json error when an HTTP/1.1 URL or headers exceed the limit', async () => {
   const long = await http1('GET', `/v1/kv/${'k'.repeat(2 << 20)}`);
   for (const { status, body } of [long, await http1('GET', '/v1/kv/k', { x: 'x'.repeat(20_000) })]) {
     assert.equal([status, JSON.parse(body).code], [431, 'REQUEST_TOO_LARGE']);
@@ -199,13 +199,16 @@ test('http1: answers a URL or headers beyond the limit with a problem', async ()
   }
 });
 
-test('http2: takes the host from :authority', async () => {
+test('takes the host from :authority over HTTP/2', async () => {
   const from = (origin: string, host: string) => http2('GET', '/v1/status', { origin, ':authority': host });
   assert.is((await from(`http://${one.tcp}`, one.tcp)).status, 200);
-  assert.match((await from('http://other.example', 'other.example')).body, 'not known as other.example');
+  assert.match(
+    (await from('http://other.example', 'other.example')).body,
+    'host other.example is not allowed',
+  );
 });
 
-test('http2: rejects a gRPC call with a path longer than a frame, and keeps serving', async () => {
+test('rejects a gRPC call whose path is longer than an HTTP/2 frame, and keeps serving', async () => {
   const { headers } = await http2('POST', `/a/${'%'.repeat(100_000)}`, {
     'content-type': 'application/grpc',
   });

@@ -12,7 +12,7 @@ test.before(async () => {
 });
 test.after(() => testServer.stop());
 
-test('adds what is asked, by 1 where nothing is said, and keeps the key as text', async () => {
+test('REST increment adds the given amount, 1 by default, and stores the counter as text', async () => {
   assert.equal(await rest.post('increment', { key: 'visits' }), { value: 1 });
   assert.equal(await rest.post('increment', { key: 'visits', by: -5 }), { value: -4 });
   assert.equal(await rest.post('increment', { key: '/wA=', keyEncoding: 'base64', by: 2 }), { value: 2 });
@@ -23,7 +23,7 @@ test('adds what is asked, by 1 where nothing is said, and keeps the key as text'
   );
 });
 
-test('every one of many additions at once counts, each with a sum of its own', async () => {
+test('applies every concurrent REST increment, and returns a distinct sum to each', async () => {
   const sums = await Promise.all(Array.from({ length: 50 }, () => rest.post('increment', { key: 'many' })));
   assert.equal(
     sums.map(({ value }) => value).sort((a, b) => a - b),
@@ -31,7 +31,7 @@ test('every one of many additions at once counts, each with a sum of its own', a
   );
 });
 
-test('a counter keeps its expiry unless it is given another', async () => {
+test("REST increment keeps the counter's TTL unless a new one is given", async () => {
   const expiry = async () =>
     (await rest.json('kv/brief', { headers: { accept: 'application/json' } })).expiresAtMs;
   await rest.post('increment', { key: 'brief', ttlMs: 60_000, keepTtl: true });
@@ -45,9 +45,9 @@ test('a counter keeps its expiry unless it is given another', async () => {
   assert.is(await expiry(), undefined);
 });
 
-test('what is no number, no key or no such field is rejected', async () => {
+test('REST increment rejects a non-numeric value, an invalid key or an unknown field', async () => {
   await rest.json('kv/name', { method: 'PUT', body: 'Ann' });
-  assert.match((await rest.post('increment', { key: 'name' }, 400)).detail, 'is no whole number: "Ann"');
+  assert.match((await rest.post('increment', { key: 'name' }, 400)).detail, 'is not an integer: "Ann"');
   assert.match((await rest.post('increment', { key: 'a', by: 0.5 }, 400)).detail, 'by is 0.5, allowed:');
   assert.match((await rest.post('increment', { key: 'a', ttl: '5s' }, 400)).detail, 'the body has no ttl');
   assert.match((await rest.post('increment', {}, 400)).detail, 'key is undefined');

@@ -24,7 +24,7 @@ const waitForQueueLength = (name: string, count: number) =>
     (await queueLength(name)) === count ? true : undefined,
   );
 
-test('a lock goes from one holder to the next', async () => {
+test('passes a REST lock to the next waiter when the holder releases it', async () => {
   const first = await rest.post('locks/jobs/daily?ttl=30s');
   assert.equal(first.key, `jobs/daily/${first.lease}`);
   assert.is((await rest.json(`leases/${first.lease}`)).ttlMs, 30_000);
@@ -43,7 +43,7 @@ test('a lock goes from one holder to the next', async () => {
   await rest.post('locks/jobs/daily?wait=0');
 });
 
-test('a client that hangs up gives up its place', async () => {
+test('removes a waiter from the lock queue when its REST client disconnects', async () => {
   const { lease } = await rest.post('locks/busy');
   const hangUp = new AbortController();
   const gone = rest
@@ -59,7 +59,7 @@ test('a client that hangs up gives up its place', async () => {
   });
 });
 
-test('the lease of a place is kept alive while its client waits', async () => {
+test('keeps the lease of a lock waiter alive while its REST client waits', async () => {
   const { lease } = await rest.post('locks/long');
   const second = rest.post('locks/long?ttl=1s&wait=20s');
   await waitForQueueLength('long', 2);
@@ -74,7 +74,7 @@ test('the lease of a place is kept alive while its client waits', async () => {
   assert.is((await second).key, `long/${(await second).lease}`);
 });
 
-test('a node that closes sends its waiting clients to another one', async () => {
+test('returns 503 with Retry-After to REST lock waiters when the node shuts down', async () => {
   const other = await startTestServer();
   const client = new RestClient(other.tcp);
   await client.post('locks/a');
@@ -87,7 +87,7 @@ test('a node that closes sends its waiting clients to another one', async () => 
   assert.equal([response.status, response.headers.get('retry-after')], [503, '1']);
 });
 
-test('the store and REST stand in one line', async () => {
+test('library clients and REST clients wait in the same lock queue', async () => {
   const store = testServer.embedded();
   const lock = await store.lock('shared');
   const waits = rest.post('locks/shared?wait=20s');
@@ -97,23 +97,23 @@ test('the store and REST stand in one line', async () => {
   await store.close();
 });
 
-test('a lease of the client holds a place, and has it once however often it asks', async () => {
+test('queues a lease only once when a REST client repeats its lock request', async () => {
   const { lease } = await rest.post('leases?ttl=1m');
   const place = await rest.post(`locks/mine?lease=${lease}`);
   assert.equal(await rest.post(`locks/mine?lease=${lease}`), place);
   assert.match(
     (await rest.post(`locks/mine?lease=${lease}&ttl=5s`, undefined, 400)).detail,
-    'either a lease',
+    'either lease or ttl',
   );
   assert.is((await rest.post('locks/mine?lease=77', undefined, 404)).code, 'LEASE_NOT_FOUND');
   await remove(`locks/mine?lease=${lease}`);
   assert.is((await rest.json(`leases/${lease}`)).keys.length, 0);
 });
 
-test('a leader is elected, speaks and resigns, and the next one follows', async () => {
+test('a REST election leader proclaims and resigns, and the next candidate takes over', async () => {
   const path = 'elections/primary';
   const campaign = (body: string) => rest.json(`${path}?ttl=30s&wait=20s`, { method: 'POST', body });
-  assert.is((await rest.json(path, {}, 404)).detail, 'nobody leads');
+  assert.is((await rest.json(path, {}, 404)).detail, 'the election has no leader');
   const first = await campaign('10.0.0.1');
   const second = campaign('10.0.0.2');
   await waitForQueueLength('primary', 2);

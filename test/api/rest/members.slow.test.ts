@@ -39,7 +39,7 @@ function startLearner(): Promise<Server> {
   });
 }
 
-test('a member is added, and removed before it ever came', async () => {
+test('adds a member over REST, and removes it before it ever starts', async () => {
   const addresses = { peerAddress: '127.0.0.1:1', clientAddress: '127.0.0.1:2' };
   const { id, members } = await rest.post('members', addresses);
   assert.equal(rolesIn({ members }), ['1 voter', `${id} learner`]);
@@ -55,7 +55,7 @@ test('a member is added, and removed before it ever came', async () => {
   assert.is((await remove(`members/${id}`, 404)).code, 'MEMBER_NOT_FOUND');
 });
 
-test('a member that has caught up is given a vote, and may lead', async () => {
+test('promotes a caught-up learner over REST, and lets it become leader', async () => {
   learner = await startLearner();
   const { nodeId } = learner;
   const voters = await eventually('the learner has caught up', () => rest.post(`members/${nodeId}/promote`));
@@ -67,14 +67,14 @@ test('a member that has caught up is given a vote, and may lead', async () => {
   assert.equal(rolesIn(left), ['1 voter']);
 });
 
-test('what is no address and no member is rejected', async () => {
+test('rejects an invalid address or an unknown member in REST membership calls', async () => {
   assert.match(
     (await rest.post('members', { peerAddress: 'here' }, 400)).detail,
     'peerAddress is "here", allowed: HOST:PORT or nats://NAME',
   );
   // A NATS peer address is valid, so the error is about the missing client address.
   assert.match((await rest.post('members', { peerAddress: 'nats://a' }, 400)).detail, 'clientAddress');
-  assert.match((await rest.post('members', undefined, 400)).detail, 'no JSON');
+  assert.match((await rest.post('members', undefined, 400)).detail, 'not valid JSON');
   assert.match((await rest.post('leader?to=me', undefined, 400)).detail, 'to is "me"');
   await rest.post('leader?to=9', undefined, 404);
 });

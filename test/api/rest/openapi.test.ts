@@ -15,7 +15,7 @@ test.before(async () => {
 });
 test.after(() => testServer.stop());
 
-test('the document is valid OpenAPI 3.1', async () => {
+test('the REST API specification is valid OpenAPI 3.1', async () => {
   const document = await rest.json('openapi.json');
   const validator = new Validator();
   const { valid, errors } = await validator.validate(document);
@@ -27,7 +27,7 @@ test('the document is valid OpenAPI 3.1', async () => {
     assert.ok(name! in document.components.schemas, name);
 });
 
-test('names every operation with an id of its own', async () => {
+test('gives every OpenAPI operation a unique operationId', async () => {
   const { paths } = await rest.json('openapi.json');
   const ids = ROUTES.map(({ path, method }) => paths[path][method.toLowerCase()].operationId);
   for (const id of ids) assert.match(String(id), /^(?!undefined$)[a-z][A-Za-z]+$/);
@@ -35,7 +35,7 @@ test('names every operation with an id of its own', async () => {
   assert.is(paths['/v1/kv/{key}'].put.operationId, 'putKey');
 });
 
-test('every path answers the methods that the document has for it, and no other', async () => {
+test('every REST path accepts exactly the methods that the OpenAPI document lists', async () => {
   const { paths } = await rest.json('openapi.json');
   assert.equal(Object.keys(paths).sort(), [...new Set(ROUTES.map(({ path }) => path))].sort());
   for (const [template, operations] of Object.entries(paths)) {
@@ -48,7 +48,7 @@ test('every path answers the methods that the document has for it, and no other'
   }
 });
 
-test('parameters and bodies are described as they are checked', async () => {
+test('the OpenAPI parameters and bodies match what the server validates', async () => {
   const { paths, components } = await rest.json('openapi.json');
   const grant = paths['/v1/leases'].post;
   const ttl = grant.parameters.find(({ name }: { name: string }) => name === 'ttl');

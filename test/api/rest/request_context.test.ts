@@ -72,7 +72,7 @@ async function callsOf(
 }
 
 for (const { operationId, method, path } of ROUTES)
-  test(`${operationId} passes the request's context to every call`, async () => {
+  test(`REST operation ${operationId} passes the request context to every service call`, async () => {
     const query = QUERIES.find(([operations]) => operations.test(operationId))?.[1] ?? '';
     const { peerAddress, clientAddress } = server;
     const body = operationId === 'addMember' ? { peerAddress, clientAddress } : BODIES[operationId];
@@ -84,18 +84,18 @@ for (const { operationId, method, path } of ROUTES)
     assert.is(operations.length > 0, operationId !== 'getOpenApi', 'the request reaches the service');
   });
 
-test('keeps the context when a request checks a password', async () => {
+test('keeps the request context when a REST request verifies a password', async () => {
   assert.equal(await callsOf('basic', 'login', { method: 'POST' }, BASIC), ['auth.authenticate']);
   assert.equal(await callsOf('basic', 'kv/k', {}, BASIC), ['auth.authenticate', 'get']);
 });
 
-test('keeps the context while a request waits for a lock and gives up', async () => {
+test('keeps the request context when a REST request waits for a lock and gives up', async () => {
   await callsOf('holder', 'locks/busy', { method: 'POST' });
   const operations = await callsOf('waiter', 'locks/busy?wait=300ms', { method: 'POST' });
   assert.equal([operations.includes('watch'), operations.at(-1)], [true, 'write']);
 });
 
-test('gives each of many increments its own write when they bring ids', async () => {
+test('does not batch concurrent REST increments when they carry request IDs', async () => {
   const ids = Array.from({ length: 20 }, (_, at) => `increment-${at}`);
   calls.length = 0;
   const increment = (id: string) =>

@@ -23,7 +23,7 @@ const sendRequest = (path: string, options?: RequestInit) =>
 const json = (path: string, options?: RequestInit, status?: number) =>
   new RestClient(node.endpoint).json(path, options, status);
 
-test('bytes that are put are got, with their revision as entity tag', async () => {
+test('REST GET returns the bytes that were PUT, with the revision as ETag', async () => {
   const body = Uint8Array.from({ length: 1_000 }, (_, i) => i);
   const put = await sendRequest('kv/files/logo%20%C3%BC.png', { method: 'PUT', body });
   const { revision } = (await put.json()) as { revision: number };
@@ -45,7 +45,7 @@ test('bytes that are put are got, with their revision as entity tag', async () =
   await json('kv/files/logo%20%C3%BC.png', { method: 'DELETE' }, 404);
 });
 
-test('a key that no path can hold', async () => {
+test('accepts a binary key through the keyBase64 query parameter', async () => {
   const key = Buffer.of(0xff, 0, 0x2f).toString('base64url');
   await json(`kv?keyBase64=${key}`, { method: 'PUT', body: 'x' });
   const entry = await json(`kv?keyBase64=${key}`, { headers: { accept: 'application/json' } });
@@ -54,7 +54,7 @@ test('a key that no path can hold', async () => {
   assert.match((await json('kv/%ff', {}, 400)).detail, 'keyBase64');
 });
 
-test('conditions make a write a compare-and-set', async () => {
+test('conditional headers turn a REST write into a compare-and-set', async () => {
   const put = (headers: Record<string, string>, status: number) =>
     json('kv/counter', { method: 'PUT', body: '1', headers }, status);
   const { revision } = await put({ 'if-none-match': '*' }, 200);
@@ -72,7 +72,7 @@ test('conditions make a write a compare-and-set', async () => {
   await put({ 'if-match': 'W/"7"' }, 412);
 });
 
-test('a range comes in pages of one revision, forwards and backwards', async () => {
+test('pages through a REST range at one revision, forwards and backwards', async () => {
   for (const name of ['a', 'b', 'c', 'd']) await json(`kv/list/${name}`, { method: 'PUT', body: name });
   const walk = async (query: string): Promise<string[]> => {
     const keys: string[] = [];
@@ -92,11 +92,11 @@ test('a range comes in pages of one revision, forwards and backwards', async () 
   assert.equal(await walk('prefix=list/'), all);
   assert.equal(await walk('prefix=list/&reverse=1'), all.toReversed());
   assert.equal(await walk('start=list/b&end=list/d&keysOnly'), ['list/b=undefined', 'list/c=undefined']);
-  assert.match((await json('kv?cursor=mine', {}, 400)).detail, 'the cursor is none');
-  assert.match((await json('kv?prefix=a&start=b', {}, 400)).detail, 'either a prefix');
+  assert.match((await json('kv?cursor=mine', {}, 400)).detail, 'invalid cursor');
+  assert.match((await json('kv?prefix=a&start=b', {}, 400)).detail, 'either prefix or start and end');
 });
 
-test('a value expires, and the past can be read', async () => {
+test('expires a value by TTL and reads past revisions over REST', async () => {
   const { revision } = await json('kv/past?ttl=1h', { method: 'PUT', body: 'old' });
   await json('kv/past', { method: 'PUT', body: 'new' });
   assert.is(await (await sendRequest(`kv/past?revision=${revision}`)).text(), 'old');
@@ -106,7 +106,7 @@ test('a value expires, and the past can be read', async () => {
   assert.is((await json('kv/past?revision=99999999', {}, 400)).code, 'FUTURE_REVISION');
 });
 
-test('a transaction and a batch, with bytes and conditions', async () => {
+test('runs REST transactions and batches with binary values and conditions', async () => {
   const post = (path: string, body: object, status = 200) =>
     json(path, { method: 'POST', body: JSON.stringify(body) }, status);
   const operations = [
@@ -129,17 +129,17 @@ test('a transaction and a batch, with bytes and conditions', async () => {
   assert.equal([late.succeeded, late.results[0].entries[0].value], [false, 'new']);
   assert.match(
     (await post('txn', { then: [{ type: 'deleteRange', prefixx: 'txn/' }] }, 400)).detail,
-    /prefix is meant/,
+    /use prefix/,
   );
   assert.match(
     (await post('txn', { then: [5] }, 400)).detail,
     'then.0 is 5, allowed: a value of type object',
   );
   assert.match((await post('batch', [], 400)).detail, 'allowed: a value of type object');
-  assert.match((await json('txn', { method: 'POST', body: '{' }, 400)).detail, 'no JSON');
+  assert.match((await json('txn', { method: 'POST', body: '{' }, 400)).detail, 'not valid JSON');
 });
 
-test('keys go with their lease, which is kept alive, looked at and ended', async () => {
+test('renews, inspects and revokes a lease over REST, and deletes its keys with it', async () => {
   const post = (path: string, status = 200) => json(path, { method: 'POST' }, status);
   const { lease, ttlMs } = await post('leases?ttl=1m');
   assert.is(ttlMs, 60_000);
@@ -167,7 +167,7 @@ test('keys go with their lease, which is kept alive, looked at and ended', async
     await json(path, { method: 'PUT', body: 'x' }, 405);
 });
 
-test('a snapshot is a file to restore from', async () => {
+test('restores a store from a snapshot downloaded over REST', async () => {
   await json('kv/saved', { method: 'PUT', body: 'x'.repeat(3_000_000) });
   const response = await sendRequest('snapshot');
   const bytes = new Uint8Array(await response.arrayBuffer());
@@ -181,13 +181,13 @@ test('a snapshot is a file to restore from', async () => {
   await store.close();
 });
 
-test('a node tells of itself and of its cluster', async () => {
+test('reports node status and cluster members over REST', async () => {
   assert.is((await json('status')).role, 'leader');
   assert.is((await json('members')).members.length, 1);
   await json('status', { method: 'POST' }, 405);
 });
 
-test('a watch tells every revision once, and goes on where a browser was cut off', async () => {
+test('a REST watch delivers each revision once, and resumes after a disconnect', async () => {
   const { revision } = await json('kv/seen/1', { method: 'PUT', body: 'one' });
   const store = await connect({ endpoints: [node.endpoint] });
   await store.batch([
@@ -228,7 +228,7 @@ test('a watch tells every revision once, and goes on where a browser was cut off
   );
 });
 
-test('who may not do something is told so; a token spares the password', async () => {
+test('denies REST requests without permission, and accepts a token instead of a password', async () => {
   const flags = ['--endpoints', node.endpoint];
   for (const args of [
     ['user', 'add', 'root', '--password', 'secret'],
@@ -270,8 +270,8 @@ test('who may not do something is told so; a token spares the password', async (
   );
 });
 
-test('what does not exist is named', async () => {
-  assert.match((await json('nothing', {}, 404)).detail, 'nothing at /v1/nothing');
+test('returns 404 for an unknown REST path and 405 for an unsupported method', async () => {
+  assert.match((await json('nothing', {}, 404)).detail, 'no route for /v1/nothing');
   assert.is((await sendRequest('kv/a', { method: 'POST' })).headers.get('allow'), 'GET, HEAD, PUT, DELETE');
   await json('kv', { method: 'PUT', body: 'x' }, 405);
 });

@@ -12,7 +12,7 @@ const retryFields = async (response: Response): Promise<unknown[]> => {
   return [response.status, code, retryable, response.headers.get('retry-after')];
 };
 
-test('a client that asks too often', async () => {
+test('returns 429 with Retry-After when a client exceeds its rate quota', async () => {
   const one = await startTestServer();
   const store = one.embedded();
   await store.upkeep.setQuota('slow/', { maxRequestsPerSecond: 1 });
@@ -26,7 +26,7 @@ test('a client that asks too often', async () => {
   await one.stop();
 });
 
-test('a node without a leader', async () => {
+test('returns 503 with Retry-After when the node has no leader', async () => {
   // The other initial member never starts.
   const members = [1, 2].map((id) => ({
     id,

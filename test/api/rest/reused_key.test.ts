@@ -11,7 +11,7 @@ import { until } from '../../waiting.ts';
 useVirtualTime();
 
 type Request = readonly [method: string, url: string, body?: string, headers?: Record<string, string>];
-const REUSED = /^400 .*was used for another one/;
+const REUSED = /^400 .*was already used for a different write/;
 const put = (value: string): string => JSON.stringify({ type: 'put', key: 't', value });
 /** Each differs from its neighbour in one respect. Some fail, and the store keeps that result too. */
 const REQUESTS: readonly Request[] = [
@@ -48,7 +48,7 @@ function send(
 const openSession = async (lab: ClusterLab): Promise<number> =>
   JSON.parse(await send(lab, await lab.leader(), undefined, ['POST', '/v1/sessions'])).session;
 
-test('rejects a key that another request has used, on every node and after a restart', () =>
+test('rejects an Idempotency-Key used by another request, on every node and after a restart', () =>
   withLab(3, async (lab) => {
     const session = await openSession(lab);
     const follower = lab.follower(await lab.leader());
@@ -84,7 +84,7 @@ test('rejects a key that another request has used, on every node and after a res
   }));
 
 for (const size of [1, 3])
-  test(`writes nothing new to ${size} upgraded nodes until the upgrade is finished`, () =>
+  test(`writes no new-format data to ${size} upgraded nodes until the upgrade is finalized`, () =>
     withLab(size, async (lab) => {
       await (await lab.leader()).store.put('old', 'data');
       // A directory with data and without this file counts as one of 0.1.0.

@@ -6,7 +6,7 @@ import { test } from '../../suite.ts';
 import { startTestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';
 
-test('needs only write permission for a write without a condition', async () => {
+test('requires only write permission for an unconditional REST write', async () => {
   const one = await startTestServer();
   const store = one.embedded();
   try {
@@ -40,7 +40,7 @@ test('needs only write permission for a write without a condition', async () => 
   }
 });
 
-test('reports bad input to a caller without a login only when the route is open', async () => {
+test('reports invalid input to an unauthenticated caller only on public REST routes', async () => {
   const one = await startTestServer();
   const store = one.embedded();
   try {

@@ -37,7 +37,7 @@ async function sendRepeatedly(
   return first as { status: number; body: Record<string, unknown> };
 }
 
-test('each kind of write is applied once and answered alike', async () => {
+test('applies each kind of write once per Idempotency-Key, and repeats its response', async () => {
   const session = await openSession();
   let sequence = 0;
   const write = (path: string, options: RequestInit) =>
@@ -63,7 +63,7 @@ test('each kind of write is applied once and answered alike', async () => {
   assert.equal((await rest.json('leases')).leases, []);
 });
 
-test('answers of the last thousand writes are kept', async () => {
+test('keeps the responses of the last 1,000 writes for idempotent retries', async () => {
   const session = await openSession();
   const put = (sequence: number, status: number) =>
     rest.json(
@@ -80,7 +80,7 @@ test('answers of the last thousand writes are kept', async () => {
   assert.equal(writeIdOf('7.5000', 100), { session: 7, sequence: 5_000, acknowledgedBelow: 4_901 });
 });
 
-test('a key that is malformed, of no session or used before is rejected, and nothing written', async () => {
+test('rejects an Idempotency-Key that is malformed, reused or of an unknown session', async () => {
   const session = await openSession();
   const write = (key: string, status: number, method = 'PUT') =>
     rest.json(
@@ -97,21 +97,24 @@ test('a key that is malformed, of no session or used before is rejected, and not
     'a uuid',
     `${session}.9999999999999999`,
   ])
-    assert.match((await write(key, 400)).detail, 'allowed: SESSION.SEQUENCE');
-  assert.match((await write('999999999.1', 410)).detail, 'no session 999999999; another can be opened');
+    assert.match((await write(key, 400)).detail, 'expected SESSION.SEQUENCE');
+  assert.match(
+    (await write('999999999.1', 410)).detail,
+    'unknown or expired session 999999999; open a new session',
+  );
   await write(`${session}.1`, 404, 'DELETE');
-  assert.match((await write(`${session}.1`, 400)).detail, 'was used for another one');
+  assert.match((await write(`${session}.1`, 400)).detail, 'was already used for a different write');
   await rest.json(`sessions/${session}`, { method: 'DELETE' });
   assert.is((await write(`${session}.2`, 410)).code, 'SESSION_EXPIRED');
   await rest.json('kv/never', {}, 404);
 });
 
-test('a write that no key can protect says so', async () => {
+test('rejects an Idempotency-Key on a write that does not support it', async () => {
   const headers = { 'idempotency-key': '1.1' };
   const request = { method: 'POST', body: '{"key":"n"}', headers };
   assert.match(
     (await rest.json('increment', request, 400)).detail,
-    'POST /v1/increment takes no Idempotency-Key',
+    'POST /v1/increment does not support Idempotency-Key',
   );
   assert.is((await rest.request('status', { headers })).status, 200);
 });

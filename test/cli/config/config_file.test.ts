@@ -43,7 +43,7 @@ node:
   logLevel: warn
 `;
 
-test('comments, trailing commas, units, line ends, byte order marks and UTF-16', () => {
+test('parses config files with comments, trailing commas, units, CRLF, a BOM or UTF-16', () => {
   assert.equal(read(JSON.stringify(CLEAN)), CLEAN);
   assert.equal(read(HANDWRITTEN_JSON), CLEAN);
   assert.equal(read(HANDWRITTEN_JSON.replaceAll('\n', '\r\n')), CLEAN);
@@ -54,14 +54,14 @@ test('comments, trailing commas, units, line ends, byte order marks and UTF-16',
   assert.equal(read('{}'), {});
 });
 
-test('YAML', () => {
+test('reads settings from a YAML config file', () => {
   assert.equal(read(YAML, 'kvorum.yaml'), CLEAN);
   assert.equal(read(YAML.replaceAll('\n', '\r\n'), 'kvorum.yml'), CLEAN);
   assert.equal(read('# node:\n#   logLevel: warn\n', 'comments.yaml'), {});
   assert.equal(read('node:\n  # logLevel: warn\nserver:\n', 'empty.yaml'), { node: {}, server: {} });
 });
 
-test('reads the same settings in every encoding and with every line end', () => {
+test('reads the same config in every encoding and with every line ending', () => {
   for (const [name, text] of Object.entries({ 'kvorum.yaml': YAML, 'kvorum.json': HANDWRITTEN_JSON })) {
     for (const lineEnd of ['\n', '\r\n', '\r', '\r\r\n']) {
       for (const mark of ['', '\ufeff']) {
@@ -75,14 +75,14 @@ test('reads the same settings in every encoding and with every line end', () => 
   assert.equal(read(Buffer.from(`# größer\n${YAML}`, 'latin1'), 'comment.yaml'), CLEAN);
 });
 
-test('reads a secret without the line end when that is a lone CR', () => {
+test('strips a lone trailing CR from a secret file', () => {
   const path = join(directory, 'password');
   writeFileSync(path, 'secret\r');
   assert.is(readSecretFile(path), 'secret');
 });
 
 const INVALID_CASES: readonly [content: string | Uint8Array, says: RegExp, name?: string][] = [
-  ['{\r  "node": {},\r  "node": {}\r}', /line 3: has "node" twice/],
+  ['{\r  "node": {},\r  "node": {}\r}', /line 3: has the duplicate key "node"/],
   [
     Buffer.from('audit:\n  directory: /données\n', 'latin1'),
     /line 2: audit.directory is not UTF-8/,
@@ -91,8 +91,8 @@ const INVALID_CASES: readonly [content: string | Uint8Array, says: RegExp, name?
   [Buffer.from([...'# node:\n'].join('\0\0\0').concat('\0\0\0')), /NUL characters: save/, 'utf32.yaml'],
   ['', /line 1: .*(empty|ValueExpected)/],
   ['{\n  "node": {\n}', /line 3: is not JSON: CloseBraceExpected/],
-  ['[1]', /holds no object/],
-  ['{\n  "node": {},\n  "node": {}\n}', /line 3: has "node" twice/],
+  ['[1]', /must contain an object/],
+  ['{\n  "node": {},\n  "node": {}\n}', /line 3: has the duplicate key "node"/],
   [
     '{\n  "server": { "clientListn": "127.0.0.1:1" }\n}',
     /line 2: .*server.clientListn \(did you mean clientListen\?\)/,
@@ -109,7 +109,7 @@ const INVALID_CASES: readonly [content: string | Uint8Array, says: RegExp, name?
   ],
 ];
 
-test('what is wrong is said with its line', () => {
+test('reports a config file error with its line number', () => {
   for (const [content, says, name] of INVALID_CASES) {
     try {
       read(content, name);

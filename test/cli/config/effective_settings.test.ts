@@ -40,7 +40,7 @@ async function configErrorOf(work: () => unknown) {
   throw new Error('it was taken');
 }
 
-test('options come before the environment, that before a file, and that before the defaults', async () => {
+test('flags override environment variables, which override the config file and defaults', async () => {
   const config = writeConfig('node:\n  logLevel: warn\n  historyHours: 5\nstorage:\n  relaxedFlushMs: 1s\n');
   process.env['KVORUM_NODE_HISTORY_HOURS'] = '7';
   process.env['KVORUM_NODE_LOG_LEVEL'] = 'error';
@@ -61,7 +61,7 @@ test('options come before the environment, that before a file, and that before t
   }
 });
 
-test('what an option replaces is not judged, what is in force is named with its place', async () => {
+test('validates only the effective value of a setting, and names its source in the error', async () => {
   const config = writeConfig('node:\n  logLevel: loud\n');
   assert.is((await readSettings({ config, logLevel: 'warn' })).config.node.logLevel, 'warn');
   assert.match(
@@ -79,12 +79,12 @@ test('what an option replaces is not judged, what is in force is named with its 
   );
 });
 
-test('a setting that contradicts another one is named with its place, too', async () => {
+test('names the source of a setting that conflicts with another', async () => {
   const config = writeConfig('raft:\n  heartbeatTicks: 10\n  electionTicks: 12\n');
   assert.match(await configErrorOf(() => readSettings({ config })), /line 3: .*electionTicks is 12/);
 });
 
-test('every setting has a variable of its own, and takes its default from it', () => {
+test('every setting has its own environment variable, which accepts the default value', () => {
   const names = knownSettings().map(({ section, name }) => variableOf(section, name));
   assert.is(new Set(names).size, names.length);
   const environment: Record<string, string> = {};
@@ -93,7 +93,7 @@ test('every setting has a variable of its own, and takes its default from it', (
   assert.equal(effectiveSettings([environmentSettings(environment)]).config, parseConfig({}));
 });
 
-test('variables that were meant to be settings are told, those of others are not', () => {
+test('reports environment variables that look like misspelled settings, and ignores others', () => {
   const told = unknownVariables({
     KVORUM_LOG_LEVEL: 'warn',
     KVORUM_NODE_LOGLEVEL: 'warn',
@@ -109,15 +109,15 @@ test('variables that were meant to be settings are told, those of others are not
     LOG_LEVEL: 'warn',
   });
   assert.equal(told, [
-    'KVORUM_LOG_LEVEL is no setting; did you mean KVORUM_NODE_LOG_LEVEL?',
-    'KVORUM_NODE_LOGLEVEL is no setting; did you mean KVORUM_NODE_LOG_LEVEL?',
-    'KVORUM_SERVER_CLIENT_LISTN is no setting; did you mean KVORUM_SERVER_CLIENT_LISTEN?',
-    'KVORUM_CERT_DIR is no setting; did you mean KVORUM_CERTS_DIR?',
-    'KVORUM_AUDIT_DIR is no setting; did you mean KVORUM_AUDIT_DIRECTORY?',
+    'KVORUM_LOG_LEVEL is not a known setting; did you mean KVORUM_NODE_LOG_LEVEL?',
+    'KVORUM_NODE_LOGLEVEL is not a known setting; did you mean KVORUM_NODE_LOG_LEVEL?',
+    'KVORUM_SERVER_CLIENT_LISTN is not a known setting; did you mean KVORUM_SERVER_CLIENT_LISTEN?',
+    'KVORUM_CERT_DIR is not a known setting; did you mean KVORUM_CERTS_DIR?',
+    'KVORUM_AUDIT_DIR is not a known setting; did you mean KVORUM_AUDIT_DIRECTORY?',
   ]);
 });
 
-test('what is printed as YAML means the same when it is read again', async () => {
+test('settings printed as YAML parse back to the same values', async () => {
   const settings = await readSettings({
     config: writeConfig('storage: { blockCacheBytes: 1GB, compactionRateBytes: 3000000 }'),
     etcdListen: 'none',
@@ -139,7 +139,7 @@ test('what is printed as YAML means the same when it is read again', async () =>
   );
 });
 
-test('docs/reference/configuration.md and errors.md are current: `npm run docs` writes them', () => {
+test('the generated configuration.md and errors.md match the output of `npm run docs`', () => {
   const written = (name: string): string =>
     readFileSync(new URL(`../../../../docs/reference/${name}.md`, import.meta.url), 'utf8');
   assert.is(written('configuration'), settingsPage());

@@ -30,7 +30,7 @@ function remove(folder: string, pattern: RegExp): void {
 const chosen = async (folder: string, options: SettingOptions, node: NodeFacts = {}): Promise<string> =>
   basename((await readSettings(options, folder, node)).config.peerTls.certFile!);
 
-test('sets TLS, tokens and audit unless other options name them', async () => {
+test('configures TLS, tokens and audit from the certificate directory unless overridden', async () => {
   const folder = newFolder();
   const { config } = await readSettings({}, folder, { data: 'one' });
   assert.equal([config.tls.trustedCaFile, config.peerTls.cluster], [join(folder, 'ca.pem'), 'shop']);
@@ -44,7 +44,7 @@ test('sets TLS, tokens and audit unless other options name them', async () => {
   assert.equal([named.audit.directory, named.auth.token], ['log', 'simple']);
 });
 
-test("chooses a node's certificate by its host and id when the folder has several", async () => {
+test('picks the node certificate by host and ID when the directory has several', async () => {
   const folder = newFolder();
   for (const id of [1, 2]) issueForNode(folder, { id, hosts: [`db${id}`, 'localhost'] });
   issueForNode(folder, { hosts: ['db3'] });
@@ -61,7 +61,7 @@ test("chooses a node's certificate by its host and id when the folder has severa
   assert.is(await chosen(folder, { listen: 'localhost:1' }, { data }), 'node-2.pem');
 });
 
-test('uses TLS alone when the folder is of 0.2.0, and says what is missing or ambiguous', async () => {
+test('enables only TLS from a 0.2.0 certificate directory, and reports missing or ambiguous files', async () => {
   const folder = newFolder();
   remove(folder, /^(?!ca)/);
   assert.match(
@@ -76,7 +76,7 @@ test('uses TLS alone when the folder is of 0.2.0, and says what is missing or am
   assert.match((await failureOf(chosen(join(folder, 'typo'), {}))).message, /can't be read.*certs init/);
 });
 
-test('shows the certificate of the user, else the only one, else that of root', async () => {
+test("picks the user's client certificate, else the only one, else root's", async () => {
   const certsDir = newFolder();
   const shown = (options: GlobalOptions = {}): string => basename(tlsOf({ certsDir, ...options })!.certFile!);
   for (const name of ['Ann', 'key']) issueForClient(certsDir, name, undefined);

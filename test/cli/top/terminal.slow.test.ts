@@ -92,7 +92,7 @@ class Terminal {
   }
 }
 
-test('keys and signals end it, and the terminal is as before', async () => {
+test('kvorum top exits on a quit key or signal, and restores the terminal', async () => {
   const terminals = [new Terminal(), new Terminal(), new Terminal()] as const;
   for (const terminal of terminals)
     await terminal.waitForOutput(/1 {2}leader {3}ok[\s\S]* 2 {2}learner {2}ok/);
@@ -110,7 +110,7 @@ test('keys and signals end it, and the terminal is as before', async () => {
   assert.equal(await Promise.all(terminals.map((terminal) => terminal.status())), [0, 0, 143]);
 });
 
-test('a node that goes down stays on the screen; one that cannot be reached at all is an error like everywhere', async () => {
+test('kvorum top keeps showing a node that goes down, and fails when none is reachable', async () => {
   const terminal = new Terminal({ NO_COLOR: '1' });
   await terminal.waitForOutput(/2 of 2 members answer/);
   signal(nodes[1]!.pid, 'SIGKILL');
@@ -127,7 +127,7 @@ test('a node that goes down stays on the screen; one that cannot be reached at a
   assert.not.ok(nobody.output.includes(ENTER_ALT_SCREEN));
 });
 
-test('where nothing can be drawn over it prints one table', async () => {
+test('kvorum top prints a single table when the output is not an interactive terminal', async () => {
   const [clientPort, peerPort] = await freePorts(2);
   const node = await serve({ data: `${directory}/three`, clientPort: clientPort!, peerPort: peerPort! });
   const table = /^node +role +health.*\r?\n +1 +leader +ok/m;

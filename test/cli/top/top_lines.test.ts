@@ -58,7 +58,7 @@ const now: ClusterSample = {
   ],
 };
 
-test('each member has its row: roles, lag, rates, times, sizes; one that is down stays', () => {
+test('kvorum top shows role, lag, rates, latency and size per member, including down members', () => {
   const rows = plainTable(viewOf(before, now))
     .split('\n')
     .map((line) => line.trim().split(/ {2,}/));
@@ -78,7 +78,7 @@ test('each member has its row: roles, lag, rates, times, sizes; one that is down
   assert.match(text, /\nalarm nospace of node 2: .*\nnode 3: dead since .*, replaced in 2 min$/);
 });
 
-test('without a leader, and without anybody, the last members are shown', () => {
+test('kvorum top shows the last known members when no node responds', () => {
   const view = viewOf(undefined, { nodes: [], members });
   const lines = topLines(view, WIDE, '08:00:00', 'nobody answers');
   assert.match(lines[0]!, /no leader/);
@@ -87,7 +87,7 @@ test('without a leader, and without anybody, the last members are shown', () => 
   assert.is(lines.at(-1), 'nobody answers');
 });
 
-test('no window is too small', () => {
+test('kvorum top renders in a terminal of any size', () => {
   const view = viewOf(before, now);
   for (let columns = 1; columns < 200; columns += 3)
     for (const rows of [1, 2, 4, 6, 7, 30]) {
@@ -97,10 +97,10 @@ test('no window is too small', () => {
     }
   const narrow = topLines(view, { ...WIDE, columns: 50 }, '08:00:00').join('\n');
   assert.match(narrow, /node {2}role +health +lag +writes\/s +reads\/s\n/);
-  assert.match(topLines(view, { ...WIDE, rows: 7 }, '').join('\n'), /and 3 more: make the window higher/);
+  assert.match(topLines(view, { ...WIDE, rows: 7 }, '').join('\n'), /and 3 more: enlarge the window/);
 });
 
-test('colours mark who leads and what is wrong, and nothing else is a command to the terminal', () => {
+test('kvorum top colors the leader and problems, and emits no other escape sequences', () => {
   const evil = '\x1b]0;owned\x07\u202e日本語';
   const view = viewOf(undefined, {
     nodes: [node(1, { role: 'leader', version: evil }), node(2, { health: evil })],
@@ -116,7 +116,7 @@ test('colours mark who leads and what is wrong, and nothing else is a command to
   assert.is(topLines(view, WIDE, '', evil).join('').includes('\x1b'), false);
 });
 
-test('wide characters take two columns, accents none', () => {
+test('counts wide characters as two terminal columns and combining accents as none', () => {
   assert.is(widthOf('日本'), 4);
   assert.is(widthOf('e\u0301'), 1);
   assert.is(widthOf('🚀!'), 3);

@@ -31,7 +31,7 @@ export async function crossSite(
   const before = await world.observe(() => undefined);
   const known = (await knownWords(strictCall, base)).filter(hasSample);
   const own = { ...base, [ownName()]: 1 };
-  assert.match(String(await thrownBy(() => strictCall(own))), 'knows no applicationField');
+  assert.match(String(await thrownBy(() => strictCall(own))), 'has no option applicationField');
   assert.is(await world.observe(() => undefined), before, 'a refused call changes nothing');
 
   const plain = await observed(site, storeOf, base);

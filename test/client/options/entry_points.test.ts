@@ -27,7 +27,7 @@ test.after(async () => {
   rmSync(path, { recursive: true });
 });
 
-test('an entry point knows the names of its type and refuses all other words', async () => {
+test('each entry point accepts the options of its type and rejects all others', async () => {
   const start = (more: object) => startServer({ path, logger: silentLogger, strict: true, ...more });
   const dial = (more: object) => connect({ strict: true, ...more });
   const sites: readonly [call: (options: never) => unknown, names: readonly string[]][] = [
@@ -50,7 +50,7 @@ test('an entry point knows the names of its type and refuses all other words', a
   assert.equal((await knownWords(tracing)).sort(), ['keys', 'tracerProvider']);
 });
 
-test('an entry point refuses a second argument, a value of the wrong kind and TLS that it would not use', async () => {
+test('entry points reject a second argument, a wrong value type and unused TLS options', async () => {
   const calls: readonly [entry: (...args: never[]) => unknown, ...args: unknown[]][] = [
     [open, { memory: true }, { readers: 1 }],
     [open, { memory: 'false' }],
@@ -65,7 +65,7 @@ test('an entry point refuses a second argument, a value of the wrong kind and TL
     await rejects(() => Reflect.apply(entry, undefined, args), 'INVALID_ARGUMENT');
 });
 
-test('open converts values with its codec, in getMany too', async () => {
+test('open() applies its codec to values, including in getMany', async () => {
   await using store = await open({ memory: true, keys: 'utf8', codec: jsonCodec<{ n: number }>() });
   await store.put('a', { n: 1 });
   assert.equal(
@@ -79,13 +79,13 @@ test('open converts values with its codec, in getMany too', async () => {
   await rejects(store.getMany('a' as never), 'INVALID_ARGUMENT');
 });
 
-test('a reader thread honours or refuses every word, and is strict when its store is', async () => {
+test('a reader thread honors or rejects every option, and inherits strict mode from its store', async () => {
   await using store = await open({ memory: true, readers: 1, strict: true });
   await fill(store);
   assert.is(await store.readers[0]!.run(new URL('./reader_table.js', import.meta.url)), 11);
 });
 
-test('strict reaches the views of a client and the requests to a server', async () => {
+test('strict mode applies to derived client views and to requests sent to a server', async () => {
   const own = { [ownName()]: 1, timeoutMs: 5_000 };
   await using strict = await connect({ endpoints, strict: true, keys: 'utf8', codec: jsonCodec<number>() });
   await rejects(strict.put('a', 1, own), 'INVALID_ARGUMENT');
@@ -102,7 +102,7 @@ test('strict reaches the views of a client and the requests to a server', async 
   assert.is((await fetch(`${base}/v3/kv/range`, { method: 'POST', body })).status, 400);
 });
 
-test('serves a target in absolute form, PowerShell by any host name, and its own origin over HTTP/2', async () => {
+test('serves absolute-form URLs, PowerShell with any Host, and same-origin HTTP/2 requests', async () => {
   const base = `http://${server.clientAddress}`;
   const statusOf = (target: string, headers = {}): Promise<number | undefined> =>
     new Promise((resolve, reject) => {
@@ -126,7 +126,7 @@ test('serves a target in absolute form, PowerShell by any host name, and its own
   assert.is(status, 200);
 });
 
-test('stops warning after a thousand names, and says so', async () => {
+test('stops warning about unknown options after 1,000 names, and logs that it stopped', async () => {
   await using store = await open({ memory: true });
   const names = Object.fromEntries(Array.from({ length: 1_100 }, () => [ownName(), 1]));
   const warnings = await warningsOf(() => store.get('a', names));

@@ -81,7 +81,7 @@ async function observed(route: Route, query: Query): Promise<string> {
 }
 
 for (const route of ROUTES)
-  test(`${nameOf(route)} honours, refuses or warns of every parameter`, async () => {
+  test(`REST route ${nameOf(route)} honors, rejects or warns about every parameter`, async () => {
     await using world = await startWorld();
     using http = httpOf(world);
     const names = Object.keys(route.parameters.query);
@@ -95,7 +95,7 @@ for (const route of ROUTES)
       await rejects(send({}, 'ttl=5s'), 'INVALID_ARGUMENT');
     }
     const own = { [ownName()]: '1' };
-    assert.match((await failureOf(send({ ...own, strict: '1' }))).message, 'knows no applicationField');
+    assert.match((await failureOf(send({ ...own, strict: '1' }))).message, 'has no option applicationField');
     assert.is((await warningsOf(() => codeOf(send(own)))).length, 1);
 
     if (names.length === 0) return;
@@ -143,10 +143,10 @@ function restStore(world: World): Store {
 }
 
 for (const site of BODY_SITES)
-  test(`the JSON of ${site.name} honours, refuses or warns of every word`, () =>
+  test(`the JSON body of ${site.name} honors, rejects or warns about every field`, () =>
     crossSite(site, restStore, (name) => !name.endsWith('Encoding')));
 
-test('decodes every field of a selection that is marked as base64', async () => {
+test('decodes every field of a key selection that is marked as base64', async () => {
   await using world = await startWorld();
   const { send } = httpOf(world);
   const range = (fields: object): Promise<string> =>
@@ -159,7 +159,7 @@ test('decodes every field of a selection that is marked as base64', async () => 
   await rejects(range({ valueEncoding: 'hex' }), 'INVALID_ARGUMENT');
 });
 
-test('the other JSON bodies refuse every word that they do not know', async () => {
+test('REST txn, batch, increment and member bodies reject every unknown field', async () => {
   await using world = await startWorld();
   const { send } = httpOf(world);
   const addresses = { peerAddress: '127.0.0.1:1', clientAddress: '127.0.0.1:2' };
@@ -182,7 +182,7 @@ test('the other JSON bodies refuse every word that they do not know', async () =
   }
 });
 
-test('a JSON call over NATS passes a field to its route or refuses it', async () => {
+test('a JSON call over NATS forwards each field to its REST route or rejects it', async () => {
   for (const [call, route] of ROUTE_BY_CALL) {
     for (const word of WORDS) {
       const message = { data: Buffer.from(JSON.stringify({ [word]: 'sample' })) } as unknown as BusMessage;
@@ -194,7 +194,7 @@ test('a JSON call over NATS passes a field to its route or refuses it', async ()
   }
 });
 
-test("etcd's JSON gateway knows the fields of a message, and refuses or warns of all others", async () => {
+test("the JSON gateway accepts a message's own fields, and rejects or warns about others", async () => {
   await using world = await startWorld();
   using http = httpOf(world);
   for (const [path, method] of Object.entries(GATEWAY_PATHS)) {
@@ -209,14 +209,17 @@ test("etcd's JSON gateway knows the fields of a message, and refuses or warns of
   }
   const put = { key: base64('a'), value: base64('2') };
   const nested = (more: object): object => ({ success: [{ request_put: { ...put, ...more } }] });
-  assert.match((await failureOf(post(http.send, '/v3/kv/txn', nested({ ttl: 5 })))).message, 'knows no ttl');
+  assert.match(
+    (await failureOf(post(http.send, '/v3/kv/txn', nested({ ttl: 5 })))).message,
+    'has no option ttl',
+  );
   assert.is((await warningsOf(() => post(http.send, '/v3/kv/txn', nested({ [ownName()]: 1 })))).length, 1);
   assert.is(Buffer.from((await world.store.get('a'))!).toString(), '2');
   await using strict = await startWorld(true);
   await rejects(post(httpOf(strict).send, '/v3/kv/txn', nested({ [ownName()]: 1 })), 'INVALID_ARGUMENT');
 });
 
-test('refuses a request when a part of it would be dropped or misread', async () => {
+test('rejects a request when part of it would be ignored or misread', async () => {
   await using world = await startWorld();
   const { send } = httpOf(world);
   const before = await world.observe(() => undefined);
@@ -233,29 +236,34 @@ test('refuses a request when a part of it would be dropped or misread', async ()
     ['either key or keyBase64', 'DELETE', '/v1/kv?key=a&keyBase64=eg'],
     ['either prefix or prefixBase64', 'PUT', '/v1/quotas?prefix=a&prefixBase64=eg'],
     ['reverse is "maybe"', 'GET', '/v1/kv?reverse=maybe'],
-    ['cursor is of another range', 'GET', `/v1/kv?prefix=z&cursor=${SAMPLES['cursor']}`],
-    ['the cursor is of 8', 'GET', `/v1/kv?revision=3&cursor=${SAMPLES['cursor']}`],
+    ['cursor belongs to a different range', 'GET', `/v1/kv?prefix=z&cursor=${SAMPLES['cursor']}`],
+    ["the cursor's revision 8", 'GET', `/v1/kv?revision=3&cursor=${SAMPLES['cursor']}`],
     ['not percent-encoded UTF-8', 'PUT', '/v1/kv?key=%FF'],
-    ['beyond ASCII', 'PUT', '/v1/kv/\u00c3\u00a4'],
-    ['no content-range header', 'PUT', '/v1/kv/a', { headers: { 'content-range': 'bytes 5-9/10' } }],
-    ['no if-unmodified-since header', 'DELETE', '/v1/kv/a', { headers: { 'if-unmodified-since': 'x' } }],
-    ['no if-match header', 'POST', '/v1/increment', { headers: { 'if-match': '"1"' }, body: '{"key":"a"}' }],
-    ['no JSON', 'POST', '/v1/increment', { body: Buffer.from('{"key":"\u00ff"}', 'latin1') }],
-    ['half a character', 'POST', '/v1/increment', { body: '{"key":"\\ud800"}' }],
-    ['knows no content', 'DELETE', '/v1/kv/a?strict', { body: 'text' }],
+    ['non-ASCII characters', 'PUT', '/v1/kv/\u00c3\u00a4'],
+    [
+      'not support the content-range header',
+      'PUT',
+      '/v1/kv/a',
+      { headers: { 'content-range': 'bytes 5-9/10' } },
+    ],
+    [
+      'not support the if-unmodified-since header',
+      'DELETE',
+      '/v1/kv/a',
+      { headers: { 'if-unmodified-since': 'x' } },
+    ],
+    [
+      'not support the if-match header',
+      'POST',
+      '/v1/increment',
+      { headers: { 'if-match': '"1"' }, body: '{"key":"a"}' },
+    ],
+    ['not valid JSON', 'POST', '/v1/increment', { body: Buffer.from('{"key":"\u00ff"}', 'latin1') }],
+    ['unpaired UTF-16 surrogate', 'POST', '/v1/increment', { body: '{"key":"\\ud800"}' }],
+    ['has no option content', 'DELETE', '/v1/kv/a?strict', { body: 'text' }],
     ['too many messages', 'POST', '/v3/kv/put', { body: `${put}\n${put}` }],
-    [
-      'not together with range_end',
-      'POST',
-      '/v3/kv/range',
-      { body: '{"range_end":"YQ==","rangeEnd":"eg=="}' },
-    ],
-    [
-      'not together with version',
-      'POST',
-      '/v3/kv/txn',
-      { body: '{"compare":[{"version":1,"value":"eg=="}]}' },
-    ],
+    ['conflicts with range_end', 'POST', '/v3/kv/range', { body: '{"range_end":"YQ==","rangeEnd":"eg=="}' }],
+    ['conflicts with version', 'POST', '/v3/kv/txn', { body: '{"compare":[{"version":1,"value":"eg=="}]}' }],
     ['unknown fields', 'POST', '/v3/kv/put', { body: many }],
   ];
   await warningsOf(async () => {
@@ -265,7 +273,7 @@ test('refuses a request when a part of it would be dropped or misread', async ()
   assert.is(await world.observe(() => undefined), before);
 });
 
-test('reads a flag in any letter case, a plus in base64, an encoded U+FFFD and a repeated equal value', async () => {
+test('accepts flags in any case, + in base64, an encoded U+FFFD and equal repeated parameters', async () => {
   await using world = await startWorld();
   const { send } = httpOf(world);
   const firstKey = async (query: string): Promise<string> =>

@@ -27,7 +27,7 @@ const SELECTIONS: readonly [KeySelection, string][] = [
   [Object.defineProperty({ end: 'p/2' }, 'start', { get: () => 'p/' }), 'p/1'],
 ];
 
-test('every call selects the same keys when the selection is the same', async () => {
+test('every call selects the same keys when given the same range options', async () => {
   for (const [selection, keys] of SELECTIONS) {
     await using store = await filled();
     const count = keys.split(' ').length;
@@ -45,7 +45,7 @@ test('every call selects the same keys when the selection is the same', async ()
   }
 });
 
-test('scan, range and count take a prefix, with or without options', async () => {
+test('scan, range and count accept a prefix, with or without options', async () => {
   await using store = await filled();
   assert.is(keysOf(await itemsOf(store.scan('p/', { limit: 2, reverse: true }))), 'p/3 p/2');
   assert.is(keysOf((await store.range('p/', { limit: 2, reverse: true })).entries), 'p/3 p/2');
@@ -55,7 +55,7 @@ test('scan, range and count take a prefix, with or without options', async () =>
   assert.is(await store.count({ prefix: 'p/', reverse: false, prevKv: false } as ScanOptions), 3);
 });
 
-test('a scan filters before its limit, over many pages', async () => {
+test('a scan applies filters before its limit, across many pages', async () => {
   await using store = await open({ memory: true, keys: 'utf8' });
   const keyOf = (at: number): string => String(at).padStart(4, '0');
   for (let from = 0; from < 2_500; from += 100)
@@ -75,13 +75,13 @@ test('a scan filters before its limit, over many pages', async () => {
   assert.is(await store.count({ maxModRevision: revision - 1 }), 2_496);
 });
 
-test('a put with a lease keeps options that are inherited', async () => {
+test('a put with a lease keeps options inherited from a prototype', async () => {
   await using store = await filled();
   await store.put('a', '2', inherited({ lease: LEASE }));
   assert.is((await store.getEntry('a'))?.lease, LEASE);
 });
 
-test('passes over a getter of the caller that has nothing to do with the store', async () => {
+test("ignores an unrelated getter on the caller's options object", async () => {
   class Request {
     readonly limit = 1;
     get socketOfApplication(): never {
@@ -95,7 +95,7 @@ test('passes over a getter of the caller that has nothing to do with the store',
   assert.is(keysOf((await store.range(new Request())).entries), 'a');
 });
 
-test('a grant takes a range by key and end, and can be revoked as it is listed', async () => {
+test('grants a permission on a key range, and revokes it in the form that is listed', async () => {
   await using store = await filled();
   const { auth } = store;
   await auth.addRole('r');
@@ -117,13 +117,13 @@ const CONTRADICTIONS: readonly [(store: TextStore) => unknown, says: string][] =
   [(s) => s.range({ key: 'a', end: '\0' }), 'the range from key to end is empty'],
   [(s) => s.range({ reverse: true, sortOrder: 'ascend' }), 'contradicts'],
   [(s) => s.count('p/', wrong({ prefix: 'a' })), 'the prefix is given twice'],
-  [(s) => itemsOf(s.scan('a', wrong('z'))), 'this is a string'],
+  [(s) => itemsOf(s.scan('a', wrong('z'))), 'got a string'],
   [(s) => itemsOf(s.scan({ reverse: wrong<boolean>('false') })), 'reverse of scan is "false"'],
   [(s) => itemsOf(s.watch(wrong('p/'))), 'watch takes an object with key, prefix'],
   [(s) => s.get('a', { level: wrong('strong') }), 'allowed: linearizable, sequential, eventual'],
   [(s) => s.get('a', { timeoutMs: wrong('5s') }), 'allowed: milliseconds'],
   [(s) => s.get('a', { signal: wrong(new AbortController()) }), 'allowed: an AbortSignal'],
-  [(s) => s.put('a', 'v', wrong({ NX: true })), 'a conditional write is a txn with compare'],
+  [(s) => s.put('a', 'v', wrong({ NX: true })), 'for a conditional write, use txn with compare'],
   [(s) => s.batch(wrong({ type: 'delete', key: 'a' })), 'batch takes an array'],
   [(s) => s.batch([wrong(null)]), 'unknown operation'],
   [(s) => comparing(s, { key: 'a', exists: true, op: '!=' }), 'exists takes no op'],
@@ -133,7 +133,7 @@ const CONTRADICTIONS: readonly [(store: TextStore) => unknown, says: string][] =
     async (s) => s.lock('l', { lease: await s.leases.keepAlive(LEASE), ttlMs: 5_000 }),
     'remove ttlMs or lease',
   ],
-  [(s) => s.auth.grant('r', 'read', wrong({})), "all keys are { prefix: '' }"],
+  [(s) => s.auth.grant('r', 'read', wrong({})), "use { prefix: '' } for all keys"],
   [(s) => s.auth.grant('r', wrong('all'), { key: 'a' }), 'allowed: read, write, readwrite'],
   [
     (s) => s.maintenance.changeAlarm(wrong('disarm'), { type: 'nospace', member: 1 }),
@@ -141,7 +141,7 @@ const CONTRADICTIONS: readonly [(store: TextStore) => unknown, says: string][] =
   ],
 ];
 
-test('refuses options that contradict each other or have a value of the wrong kind', async () => {
+test('rejects conflicting options and option values of the wrong type', async () => {
   await using store = await filled();
   const { revision } = await store.range();
   for (const [call, says] of CONTRADICTIONS)

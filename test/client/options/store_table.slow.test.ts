@@ -27,7 +27,7 @@ const OF_EMBEDDED_STORES = [
   'ReaderSnapshot.scan',
 ];
 
-test('the table has every public method', () => {
+test('the option test table covers every public store method', () => {
   const covered = new Set([
     ...SITES.map(({ name }) => name.split(' ')[0]),
     ...WITHOUT_OPTIONS,
@@ -36,7 +36,7 @@ test('the table has every public method', () => {
   assert.equal([...covered].sort(), PUBLIC_METHODS.toSorted());
 });
 
-test('the vocabulary has every property of a public option or result', () => {
+test('the list of known option names covers every public option and result property', () => {
   assert.equal(
     PUBLIC_NAMES.filter((name) => synonymsOf(name) === undefined),
     [],
@@ -44,9 +44,10 @@ test('the vocabulary has every property of a public option or result', () => {
 });
 
 for (const site of SITES)
-  test(`${site.name} honours, refuses or warns of every word`, () => crossSite(site, ({ store }) => store));
+  test(`${site.name} honors, rejects or warns about every option name`, () =>
+    crossSite(site, ({ store }) => store));
 
-test('refuses a list, a number, a bare signal, a hidden option and an argument too many in every call', async () => {
+test('every call rejects non-object options, hidden unknown options and extra arguments', async () => {
   class Hidden {
     get NX(): boolean {
       return true;

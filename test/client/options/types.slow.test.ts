@@ -52,7 +52,7 @@ const REFUSED = [
   'store.scan({ keysOnly: Math.random() < 1 }) satisfies AsyncIterable<KeyEntry<Uint8Array>>;',
 ];
 
-test('the compiler reports exactly the calls that a store refuses', () => {
+test('TypeScript reports exactly the calls that the store rejects at run time', () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-types-'));
   try {
     const lines = [...HEAD, ...ACCEPTED, ...REFUSED];

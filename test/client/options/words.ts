@@ -74,7 +74,7 @@ export async function knownWords(
   const known: string[] = [];
   for (const word of words) {
     const message = String(await thrownBy(() => call({ [word]: 'x', ...base, [STOPPER]: 'x' })));
-    const refused = /knows no (\w+)/.exec(message)?.[1];
+    const refused = /has no option (\w+)/.exec(message)?.[1];
     // A schema may refuse the value before it sees the other name.
     if (refused === STOPPER || message.includes(`${word} is "x"`)) known.push(word);
     else if (refused !== word) throw new Error(`${word} is neither known nor refused: ${message}`);

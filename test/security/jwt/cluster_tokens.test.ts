@@ -41,7 +41,7 @@ async function errorText(run: Promise<unknown>): Promise<string> {
   return 'no error';
 }
 
-test('a node accepts what another issued, and what etcd would have issued', async () => {
+test("accepts JWTs issued by another node or in etcd's format", async () => {
   const time = new TestTime();
   const issuing = await open(`jwt,pub-key=${pub},priv-key=${priv},sign-method=ES256,ttl=10m`, time);
   const verifying = await open(`jwt,pub-key=${pub},sign-method=ES256`, time);
@@ -57,7 +57,7 @@ test('a node accepts what another issued, and what etcd would have issued', asyn
   assert.is((await verifying.check(await signedJwt({ username: 'ann', exp: 600 }, pair))).user, 'ann');
 });
 
-test('what is refused, and why', async () => {
+test('rejects invalid cluster JWTs with the reason', async () => {
   const time = new TestTime();
   time.nowMs = 1_000_000;
   const tokens = await open(`jwt,pub-key=${pub},sign-method=ES256`, time);
@@ -66,23 +66,20 @@ test('what is refused, and why', async () => {
   const cases: [string, string | Promise<string>][] = [
     ['it has expired', signedJwt({ ...claims, exp: 990 }, pair)],
     ['it is not valid yet', signedJwt({ ...claims, nbf: 1_010 }, pair)],
-    ['its signature is wrong', signedJwt(claims, other)],
-    ['it is signed with a method that is not allowed', unsignedJwt(claims)],
-    ['it is signed with a method that is not allowed', signedJwt(claims, publicAsSecret, { alg: 'HS256' })],
-    ['it has no claim exp', signedJwt({ username: 'ann' }, pair)],
-    ['it has no claim username', signedJwt({ exp: 1_600 }, pair)],
+    ['signature verification failed', signedJwt(claims, other)],
+    ['its signing algorithm is not allowed', unsignedJwt(claims)],
+    ['its signing algorithm is not allowed', signedJwt(claims, publicAsSecret, { alg: 'HS256' })],
+    ['missing "exp" claim', signedJwt({ username: 'ann' }, pair)],
+    ['missing "username" claim', signedJwt({ exp: 1_600 }, pair)],
     ['it is malformed', 'rubbish.in.parts'],
     ['it is malformed', '..'],
   ];
   for (const [why, token] of cases)
-    assert.is(
-      await errorText(tokens.check(await token)),
-      `UNAUTHENTICATED: the token is not valid here: ${why}`,
-    );
+    assert.is(await errorText(tokens.check(await token)), `UNAUTHENTICATED: invalid token: ${why}`);
   assert.ok(await tokens.check(await signedJwt({ ...claims, exp: 997 }, pair)), 'clocks may differ a little');
 });
 
-test('keys in the form that other systems write them', async () => {
+test('accepts JWT keys in the formats that other systems write', async () => {
   const windows = (text: string): string => `\uFEFF${text.replaceAll('\n', '\r\n')}`;
   const [pubFile, privFile] = [
     writePrivateFile(directory, 'pub_windows.pem', windows(publicPem(pair))),
@@ -104,7 +101,7 @@ test('keys in the form that other systems write them', async () => {
   }
 });
 
-test('a key that does not fit stops the start, and the error says why', async () => {
+test('refuses to start with an unsuitable JWT key, and gives the reason', async () => {
   const [short, rubbish] = [
     writePrivateFile(directory, 'short', 'secret'),
     writePrivateFile(directory, 'rubbish', 'no key'),
@@ -115,16 +112,16 @@ test('a key that does not fit stops the start, and the error says why', async ()
   const alone = writePrivateFile(directory, 'other.pem', publicPem(other));
   for (const [options, why] of [
     [`pub-key=${directory}/none,sign-method=ES256`, 'cannot be read: ENOENT'],
-    [`pub-key=${pub},sign-method=RS256`, 'a key of the kind prime256v1, which does not fit RS256 (rsa)'],
-    [`pub-key=${pub},sign-method=ES384`, 'does not fit ES384'],
-    [`pub-key=${priv},sign-method=ES256`, 'holds a private key'],
-    [`priv-key=${pub},sign-method=ES256`, 'must hold one private key'],
-    [`pub-key=${rubbish},sign-method=ES256`, 'holds 0 public keys'],
-    [`pub-key=${broken},sign-method=ES256`, 'it is damaged'],
+    [`pub-key=${pub},sign-method=RS256`, 'a key of type prime256v1, but RS256 requires rsa'],
+    [`pub-key=${pub},sign-method=ES384`, 'but ES384 requires'],
+    [`pub-key=${priv},sign-method=ES256`, 'contains a private key'],
+    [`priv-key=${pub},sign-method=ES256`, 'must contain exactly one PEM private key'],
+    [`pub-key=${rubbish},sign-method=ES256`, 'contains 0 PEM public keys'],
+    [`pub-key=${broken},sign-method=ES256`, 'it is malformed or encrypted'],
     [`priv-key=${shared},sign-method=ES256`, 'other users can read or change it'],
     [`priv-key=${short},sign-method=HS256`, 'too short for HS256, which needs 32 bytes'],
-    [`priv-key=${pub},sign-method=HS256`, 'holds a public key'],
-    [`pub-key=${alone},priv-key=${priv},sign-method=ES256`, 'does not hold the public key of'],
+    [`priv-key=${pub},sign-method=HS256`, 'contains a public key'],
+    [`pub-key=${alone},priv-key=${priv},sign-method=ES256`, 'does not match the private key in'],
   ] as const) {
     const said = await errorText(open(`jwt,${options}`));
     assert.ok(said.startsWith('CONFIG_INVALID') && said.includes(why), said);
@@ -132,7 +129,7 @@ test('a key that does not fit stops the start, and the error says why', async ()
   }
 });
 
-test('a signing key is replaced while tokens of both are in use', async () => {
+test('rotates the JWT signing key while tokens from both keys are in use', async () => {
   const [time, logger] = [new TestTime(), new RecordedLogger()];
   const [pubFile, privFile] = [
     writePrivateFile(directory, 'pub_now.pem', publicPem(pair)),
@@ -155,13 +152,13 @@ test('a signing key is replaced while tokens of both are in use', async () => {
   for (const { token } of [before, after]) assert.is((await tokens.check(token)).user, 'ann');
   writePrivateFile(directory, 'pub_now.pem', publicPem(other));
   await reread(3);
-  assert.match(await errorText(tokens.check(before.token)), 'its signature is wrong');
+  assert.match(await errorText(tokens.check(before.token)), 'signature verification failed');
 
   // A failed reload keeps the current keys and logs one warning.
   rmSync(pubFile);
   await reread(4);
   for (let i = 0; i < 5; i++) await time.advance(1_000);
-  assert.equal(logger.messagesAt('warn'), ['the keys of tokens stay as they are: a file does not fit']);
+  assert.equal(logger.messagesAt('warn'), ['failed to reload the token keys; the previous keys stay in use']);
   assert.is((await tokens.check(after.token)).user, 'ann');
 });
 

@@ -62,7 +62,7 @@ async function userOrError(tokens: JwtTokens, token: string | Promise<string>): 
   }
 }
 
-test('what the tokens of an issuer must say', async () => {
+test('validates the required claims of JWTs from an external issuer', async () => {
   const directory = temporaryDirectory();
   const jwks = writePrivateFile(
     directory,
@@ -75,18 +75,18 @@ test('what the tokens of an issuer must say', async () => {
   for (const [claims, answer] of [
     [{}, 'id-ann'],
     [{ aud: ['other', 'backups'] }, 'id-ann'],
-    [{ aud: 'other' }, 'its claim aud is another'],
-    [{ aud: undefined }, 'it has no claim aud'],
-    [{ iss: 'https://evil.example.com/' }, 'its claim iss is another'],
-    [{ iss: undefined }, 'it has no claim iss'],
-    [{ exp: undefined }, 'it has no claim exp'],
+    [{ aud: 'other' }, 'unexpected value in "aud" claim'],
+    [{ aud: undefined }, 'missing "aud" claim'],
+    [{ iss: 'https://evil.example.com/' }, 'unexpected value in "iss" claim'],
+    [{ iss: undefined }, 'missing "iss" claim'],
+    [{ exp: undefined }, 'missing "exp" claim'],
     [{ exp: -10 }, 'it has expired'],
     [{ nbf: 10 }, 'it is not valid yet'],
-    [{ sub: undefined }, 'it has no text in the claim sub'],
+    [{ sub: undefined }, 'claim "sub" must be a non-empty string'],
   ] as const)
     assert.match(await userOrError(tokens, tokenOf(claims, first, 'a')), answer);
   assert.is(await userOrError(tokens, tokenOf({}, second)), 'id-ann', 'a token that names no key');
-  assert.match(await userOrError(tokens, tokenOf({}, ecKeys(), 'a')), 'its signature is wrong');
+  assert.match(await userOrError(tokens, tokenOf({}, ecKeys(), 'a')), 'signature verification failed');
   assert.match(await userOrError(tokens, tokenOf({}, first, 'c')), 'unknown key');
   assert.match(
     await userOrError(tokens, unsignedJwt({ iss: ISSUER, aud: 'kvorum', sub: 'ann' })),
@@ -110,7 +110,7 @@ test('what the tokens of an issuer must say', async () => {
   assert.is(await userOrError(tokens, tokenOf({}, first, 'c')), 'id-ann');
 });
 
-test('finds nested claims when their names contain dots', async () => {
+test('finds nested JWT claims when their names contain dots', async () => {
   const jwks = writePrivateFile(
     temporaryDirectory(),
     'jwks.json',
@@ -132,10 +132,10 @@ test('finds nested claims when their names contain dots', async () => {
     await userOf('a.b.c', { 'a.b': { c: 'dotted' }, a: { 'b.c': 'dotted', b: { c: 'plain' } } }),
     'plain',
   );
-  assert.match(await userOf('a.constructor.name', { a: {} }), 'no text in the claim');
+  assert.match(await userOf('a.constructor.name', { a: {} }), 'must be a non-empty string');
 });
 
-test('fetches the keys every ten minutes without any token, and sooner after a failure', async () => {
+test("refreshes the issuer's keys every ten minutes even when idle, and sooner after a failure", async () => {
   issuer.keys = await keySet({ a: first, b: second });
   await issuer.start();
   const [time, logger] = [new TestTime(), new RecordedLogger()];
@@ -154,13 +154,13 @@ test('fetches the keys every ten minutes without any token, and sooner after a f
   issuer.fetchCount = 0;
 });
 
-test('an issuer that is down, comes back, and changes its key', async () => {
+test('recovers when a JWT issuer goes down, returns and rotates its key', async () => {
   await issuer.start();
   await issuer.stop();
   const [time, logger] = [new TestTime(), new RecordedLogger()];
   const tokens = await open({ jwks: issuer.url }, time, logger);
   const early = await tokenOf({}, first, 'a');
-  const down = 'UNAVAILABLE: the keys of the token issuer cannot be fetched: ECONNREFUSED';
+  const down = "UNAVAILABLE: cannot fetch the token issuer's keys: ECONNREFUSED";
   assert.is(await userOrError(tokens, early), down);
   issuer.keys = await keySet({ a: first });
   await issuer.start();
@@ -190,11 +190,11 @@ test('an issuer that is down, comes back, and changes its key', async () => {
   await time.advance(700_000);
   assert.is(await userOrError(tokens, tokenOf({}, first, 'a')), 'ann', 'keys stay while the issuer is down');
   await eventually('the log to say so', () => (logger.messagesAt('warn').length === 2 ? true : undefined));
-  assert.equal(logger.messagesAt('info'), ['the keys of the token issuer were fetched again']);
+  assert.equal(logger.messagesAt('info'), ["fetching the token issuer's keys succeeded again"]);
   assert.not.match(JSON.stringify(logger.lines), early.slice(0, 20), 'no token in the log');
 });
 
-test('rubbish cannot make a node hammer the issuer', async () => {
+test('garbage tokens cannot make a node flood the JWT issuer with requests', async () => {
   issuer.keys = await keySet({ a: first });
   await issuer.start();
   issuer.fetchCount = 0;

@@ -76,7 +76,7 @@ function assertCheckersAgree(
 
 for (const model of [REGISTER, CAS_REGISTER, KV]) {
   for (const values of [1, 2, 3, 6]) {
-    test(`${model.name} with ${values} values: every verdict is that of brute force`, () => {
+    test(`the linearizability checker agrees with brute force (${model.name}, ${values} values)`, () => {
       const seen = { yes: 0, no: 0 };
       fc.assert(
         fc.property(fc.integer(), (seed) => {
@@ -93,7 +93,7 @@ for (const model of [REGISTER, CAS_REGISTER, KV]) {
   }
 }
 
-test('what a correct store answers is linearizable; with a lie, brute force decides', () => {
+test('the checker accepts correct histories, and agrees with brute force on falsified ones', () => {
   const seen = { yes: 0, no: 0 };
   fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 2, 3), fc.boolean(), (seed, values, lies) => {

@@ -29,32 +29,25 @@ function verdict(...lines: readonly string[]): string {
 }
 
 const testAccepted = (name: string, ...lines: readonly string[]): void => {
-  test(`accepted: ${name}`, () => assert.is(verdict(...lines), 'linearizable'));
+  test(`accepts a history as linearizable: ${name}`, () => assert.is(verdict(...lines), 'linearizable'));
 };
 
 const testRejected = (name: string, reason: RegExp, ...lines: readonly string[]): void => {
-  test(`refused: ${name}`, () => {
+  test(`rejects a history as not linearizable: ${name}`, () => {
     const result = checkHistory(events(...lines));
     assert.is(result.verdict, 'not linearizable');
     assert.match(result.violation?.reason ?? '', reason);
   });
 };
 
-testAccepted('nothing at all');
-testAccepted('one after the other', '0 read', '0 ok null', '0 write 1', '0 ok', '0 read', '0 ok 1');
-testAccepted('a read beside a write sees the old value', '0 write 1', '1 read', '1 ok null', '0 ok');
-testAccepted('a read beside a write sees the new value', '0 write 1', '1 read', '1 ok 1', '0 ok');
-testAccepted(
-  'a write without an answer took effect late',
-  '0 write 1',
-  '1 read',
-  '1 ok null',
-  '1 read',
-  '1 ok 1',
-);
-testAccepted('a write without an answer never took effect', '0 write 1', '0 info', '1 read', '1 ok null');
-testAccepted('a write that failed', '0 write 1', '0 fail', '1 read', '1 ok null');
-testAccepted('a read of unknown answer', '0 write 1', '0 ok', '1 read', '1 info', '2 read', '2 fail');
+testAccepted('no operations');
+testAccepted('sequential reads and writes', '0 read', '0 ok null', '0 write 1', '0 ok', '0 read', '0 ok 1');
+testAccepted('a read concurrent with a write sees the old value', '0 write 1', '1 read', '1 ok null', '0 ok');
+testAccepted('a read concurrent with a write sees the new value', '0 write 1', '1 read', '1 ok 1', '0 ok');
+testAccepted('an unanswered write takes effect late', '0 write 1', '1 read', '1 ok null', '1 read', '1 ok 1');
+testAccepted('an unanswered write never takes effect', '0 write 1', '0 info', '1 read', '1 ok null');
+testAccepted('a failed write has no effect', '0 write 1', '0 fail', '1 read', '1 ok null');
+testAccepted('a read has an unknown result', '0 write 1', '0 ok', '1 read', '1 info', '2 read', '2 fail');
 testAccepted(
   'the same value written twice',
   '0 write 1',
@@ -70,7 +63,7 @@ testAccepted(
 );
 testAccepted('a compare-and-set of a key that is not there', '0 cas [null,1]', '0 ok', '0 read', '0 ok 1');
 testAccepted(
-  'a compare-and-set without an answer that applied',
+  'an unanswered compare-and-set takes effect',
   '0 write 1',
   '0 ok',
   '1 cas [1,2]',
@@ -78,7 +71,7 @@ testAccepted(
   '2 ok 2',
 );
 testAccepted(
-  'a deleted key',
+  'a deleted key reads as null',
   '0 put 1',
   '0 ok',
   '0 delete',
@@ -91,14 +84,14 @@ testAccepted(
   '0 ok 2',
 );
 testAccepted(
-  'objects whose names stand in another order',
+  'equal objects differ in property order',
   '0 write {"a":1,"b":2}',
   '0 ok',
   '0 read',
   '0 ok {"b":2,"a":1}',
 );
 testAccepted(
-  'a process goes on after an unknown outcome',
+  'a process continues after an unknown outcome',
   '0 write 1',
   '0 info',
   '0 read',
@@ -109,7 +102,7 @@ testAccepted(
 
 testRejected('a stale read', /can only be 2/, '0 write 1', '0 ok', '0 write 2', '0 ok', '1 read', '1 ok 1');
 testRejected(
-  'reads that go back',
+  'a later read returns an older value',
   /can only be 2/,
   '0 write 1',
   '0 ok',
@@ -128,8 +121,8 @@ testRejected(
   '0 ok null',
 );
 testRejected(
-  'a value that nobody wrote',
-  /nobody had begun to write 7/,
+  'a read returns a value never written',
+  /no write of 7 had started/,
   '0 write 1',
   '0 ok',
   '0 read',
@@ -155,7 +148,7 @@ testRejected(
   '1 ok',
 );
 testRejected(
-  'two sides of a partition',
+  'two clients see split-brain values',
   /./,
   '0 write 1',
   '0 ok',
@@ -195,7 +188,7 @@ testRejected(
   '1 ok 1',
 );
 testRejected(
-  'a phantom after a delete',
+  'a deleted value is read again',
   /can only be null/,
   '0 put 1',
   '0 ok',
@@ -205,7 +198,7 @@ testRejected(
   '0 ok 1',
 );
 testRejected(
-  'a comparison that says it did not hold, and did',
+  'a compare-and-set wrongly reports a mismatch',
   /: not so/,
   '0 write 1',
   '0 ok',
@@ -214,7 +207,7 @@ testRejected(
 );
 testRejected('1 is not "1"', /./, '0 write 1', '0 ok', '0 read', '0 ok "1"');
 
-test('keys are checked by themselves, and the violation says which', () => {
+test('checks linearizability per key, and names the key in a violation', () => {
   const history: HistoryEvent[] = [];
   for (let key = 0; key < 20; key++)
     for (const one of events('0 put 1', '0 ok', '0 get', `0 ok ${key === 13 ? 2 : 1}`))
@@ -225,7 +218,7 @@ test('keys are checked by themselves, and the violation says which', () => {
   assert.is(result.violation?.key, 13);
 });
 
-test('a search that reaches its limits is undecided, and says which', () => {
+test('reports undecided, and which limit was hit, when a linearizability search hits a limit', () => {
   const plan = { operations: 2_000, processes: 20, keys: 1, values: 3, writes: 0.4, cas: 0.2 };
   const long = checkHistory(simulate(plan, seeded(1)), { maxSteps: 5_000 });
   assert.is(long.verdict, 'undecided');
@@ -234,10 +227,10 @@ test('a search that reaches its limits is undecided, and says which', () => {
   const late = checkHistory(simulate(plan, seeded(1)), { now: () => (clock += 10), timeLimitMs: 15 });
   assert.match(late.undecided?.[0]?.reason ?? '', /time limit/);
   const wide = checkHistory(simulate(plan, seeded(1)), { maxConfigurations: 5 });
-  assert.match(wide.undecided?.[0]?.reason ?? '', /more than 5 configurations/);
+  assert.match(wide.undecided?.[0]?.reason ?? '', /exceeded 5 configurations/);
 });
 
-test('the shortest part of a long history is a few operations', () => {
+test('shrinks a long non-linearizable history to a few operations', () => {
   for (const deletes of [0, 0.1]) {
     const plan = {
       operations: 2_000,
@@ -260,7 +253,7 @@ test('the shortest part of a long history is a few operations', () => {
   }
 });
 
-test('a model of your own: a lock that one process holds', () => {
+test('checks linearizability against a custom mutex model', () => {
   const lock: Model = {
     name: 'lock',
     init: null,

@@ -22,7 +22,7 @@ function historyError(model: string | undefined, ...lines: readonly string[]): s
 const WRITE = '{"process":0,"type":"invoke","f":"write","value":1}';
 const READ = '{"process":1,"type":"invoke","f":"read"}';
 
-test('lines, blank lines, ends of lines and a byte order mark', () => {
+test('parses history files with blank lines, any line ending and a BOM', () => {
   const text = `\uFEFF${WRITE}\r\n\r\n  ${READ}  \n{"process":1,"type":"ok","value":null,"time":5,"extra":true}`;
   const [write, read] = parseHistory(text);
   assert.equal([write!.invokeLine, read!.invokeLine, read!.returnLine], [1, 3, 4]);
@@ -31,12 +31,12 @@ test('lines, blank lines, ends of lines and a byte order mark', () => {
   assert.equal(parseHistory(''), []);
 });
 
-test('notes of a nemesis are left out', () => {
+test('ignores Jepsen nemesis entries in a history file', () => {
   const note = '{"process":"nemesis","type":"info","f":"partition","value":["a","b"]}';
   assert.is(parseHistory([note, WRITE, note, note].join('\n')).length, 1);
 });
 
-test('a line that can not be read is named, and why', () => {
+test('reports the line and the reason when a history file cannot be parsed', () => {
   const cases: readonly (readonly [RegExp, readonly string[]])[] = [
     [/^line 2: is not JSON .*: \{"process":0$/, [WRITE, '{"process":0']],
     [/^line 1: is not a JSON object/, ['[1]']],
@@ -50,7 +50,7 @@ test('a line that can not be read is named, and why', () => {
     [/^line 1: `time` must be a number/, ['{"process":0,"type":"invoke","f":"read","time":"now"}']],
     [/^line 1: `revision` must be a whole/, ['{"process":0,"type":"invoke","f":"read","revision":1.5}']],
     [/^line 1: `succeeded` must be true/, ['{"process":0,"type":"invoke","f":"read","succeeded":1}']],
-    [/^line 2: `ok` of process 1, which has nothing/, [WRITE, '{"process":1,"type":"ok"}']],
+    [/^line 2: `ok` of process 1, which has no pending operation/, [WRITE, '{"process":1,"type":"ok"}']],
     [/^line 2: process 0 begins `read` while its `write` of line 1/, [WRITE, READ.replace('1', '0')]],
     [
       /^line 2: process 0 ends `read`, but .* line 1 is `write`/,
@@ -72,7 +72,7 @@ test('a line that can not be read is named, and why', () => {
       [WRITE, '{"process":0,"type":"ok","value":2}'],
     ],
     [
-      /^line 1: the value of a cas is \[from, to\], and this is 3/,
+      /^line 1: the value of a cas must be \[from, to\], got 3/,
       ['{"process":0,"type":"invoke","f":"cas","value":3}'],
     ],
     [
@@ -87,25 +87,25 @@ test('a line that can not be read is named, and why', () => {
   for (const [expected, lines] of cases) assert.match(historyError(undefined, ...lines), expected);
 });
 
-test('operations that a model does not have, and keys that it needs', () => {
+test('rejects a history with operations that the model lacks or with missing keys', () => {
   assert.match(
     historyError('register', '{"process":0,"type":"invoke","f":"cas","value":[1,2]}'),
-    /line 1: `cas` is no operation of the model register/,
+    /line 1: `cas` is not an operation of the model register/,
   );
   assert.match(historyError('kv', READ), /line 1: `read` needs a `key`/);
-  assert.match(historyError('txn', READ), /line 1: `read` is no operation of the model txn/);
+  assert.match(historyError('txn', READ), /line 1: `read` is not an operation of the model txn/);
   assert.match(
     historyError('unheard-of', READ),
     /model unheard-of, allowed: register, cas-register, kv, txn/,
   );
 });
 
-test('a write may end without its value, or with null', () => {
+test('accepts a write completion with a missing or null value in a history file', () => {
   assert.is(historyError('register', WRITE, '{"process":0,"type":"ok"}'), 'was read');
   assert.is(historyError('register', WRITE, '{"process":0,"type":"ok","value":null}'), 'was read');
 });
 
-test('without --model it is the narrowest that has all operations', () => {
+test('picks the narrowest model that covers all operations when --model is absent', () => {
   const of = (...fs: readonly string[]): string =>
     detectModel(parseHistory(fs.map((f, i) => JSON.stringify({ process: i, type: 'invoke', f })).join('\n')));
   assert.is(of('read', 'write'), 'register');

@@ -28,28 +28,28 @@ function messages(
   return checkTtlPeriods([one], { clocks, graceMs: 500, disturbances }).map(({ message }) => message);
 }
 
-test('what ends after its time and before the bound is right', () => {
+test('the TTL checker accepts an expiry between the deadline and the grace limit', () => {
   assert.equal(messages(ttlPeriod({ seenExpiredMs: 1_101 })), []);
   assert.equal(messages(ttlPeriod({ seenExpiredMs: 9_000, seenAliveMs: 1_600 })), []);
 });
 
-test('an early end is refused', () => {
+test('the TTL checker rejects an early expiry', () => {
   assert.equal(
     messages(ttlPeriod({ seenExpiredMs: 1_091 })),
     [],
     "a store's time that is behind catches up by one part in a hundred",
   );
-  assert.match(messages(ttlPeriod({ seenExpiredMs: 1_080 }))[0] ?? '', /expired 11 ms before its time/);
-  assert.match(messages(ttlPeriod({ seenExpiredMs: 1_100, expiresAtMs: 1_130 }))[0] ?? '', /30 ms before/);
+  assert.match(messages(ttlPeriod({ seenExpiredMs: 1_080 }))[0] ?? '', /expired 11 ms early/);
+  assert.match(messages(ttlPeriod({ seenExpiredMs: 1_100, expiresAtMs: 1_130 }))[0] ?? '', /30 ms early/);
 });
 
-test('a renewal that was forgotten at an election shows as an early end, one that was reset as a late one', () => {
+test('the TTL checker detects a renewal lost or a TTL reset during an election', () => {
   assert.is(messages(ttlPeriod({ beganFromMs: 5_000, beganToMs: 5_010, seenExpiredMs: 5_600 })).length, 1);
   assert.is(messages(ttlPeriod({ seenAliveMs: 1_700 })).length, 1);
 });
 
-test('a late end is refused, unless the cluster was disturbed in the time that it has for it', () => {
-  assert.match(messages(ttlPeriod({ seenAliveMs: 1_652 }))[0] ?? '', /outlived its time/);
+test('the TTL checker rejects a late expiry unless a fault overlapped the grace period', () => {
+  assert.match(messages(ttlPeriod({ seenAliveMs: 1_652 }))[0] ?? '', /outlived its TTL/);
   assert.equal(
     messages(ttlPeriod({ seenAliveMs: 1_652 }), ACCURATE_CLOCKS, [{ fromMs: 0, toMs: 1_200 }]),
     [],
@@ -64,28 +64,28 @@ test('a late end is refused, unless the cluster was disturbed in the time that i
   );
 });
 
-test('a wall clock that is set wrong ends nothing early, but where a node started it may', () => {
+test('the TTL checker allows an early expiry from wall clock skew only around a node start', () => {
   const ahead = new ClockBounds([1, 2, 3], [{ node: 2, fromMs: 400, offsetMs: 3_000, rate: 1 }]);
   assert.equal(
     messages(ttlPeriod({ seenExpiredMs: 1_095 }), ahead),
     [],
     'the store may run one part in a hundred fast',
   );
-  assert.match(messages(ttlPeriod({ seenExpiredMs: 800 }), ahead)[0] ?? '', /before its time/);
+  assert.match(messages(ttlPeriod({ seenExpiredMs: 800 }), ahead)[0] ?? '', /early/);
   const options = { clocks: ahead, graceMs: 500, disturbances: [] };
   const early = ttlPeriod({ seenExpiredMs: 800 });
   assert.is(checkTtlPeriods([early], { ...options, starts: [500] }).length, 0);
   assert.is(checkTtlPeriods([early], { ...options, starts: [-901, 900] }).length, 1);
 });
 
-test('a wall clock that is set wrong keeps nothing alive', () => {
+test('the TTL checker rejects a late expiry even when the wall clock is skewed', () => {
   const behind = new ClockBounds([1, 2, 3], [{ node: 3, fromMs: 0, offsetMs: -400, rate: 1 }]);
   assert.equal(messages(ttlPeriod({ seenAliveMs: 1_660 }), behind), []);
   assert.is(messages(ttlPeriod({ seenAliveMs: 1_670 }), behind).length, 1);
   assert.equal(messages(ttlPeriod({ seenAliveMs: 1_670 }), behind, [{ fromMs: 200, toMs: 300 }]), []);
 });
 
-test('clocks that run fast or slow may end lives by as much earlier or later', () => {
+test('the TTL checker allows early or late expiry in proportion to clock drift', () => {
   const drifting = new ClockBounds([1, 2], [{ node: 1, fromMs: 0, offsetMs: 0, rate: 1.25 }]);
   assert.equal(
     messages(ttlPeriod({ seenExpiredMs: 520 }), drifting),
@@ -98,7 +98,7 @@ test('clocks that run fast or slow may end lives by as much earlier or later', (
   assert.is(messages(ttlPeriod({ seenAliveMs: 1_930 }), slow).length, 1);
 });
 
-test('clocks that drift are followed', () => {
+test('the TTL checker tracks the drift of node clocks', () => {
   const fast = new ClockBounds([1], [{ node: 1, fromMs: 1_000, offsetMs: 50, rate: 1.5 }]);
   assert.is(fast.highest(1_000), 1_050);
   assert.is(fast.highest(3_000), 4_050);

@@ -33,7 +33,7 @@ function correctHistory(seed: number, values: number): Operation[] {
   return operationsOf(simulate(plan, seeded(seed))).filter((operation) => !isIrrelevant(KV, operation));
 }
 
-test('from any moment on, a linearizable history is linearizable from some value', () => {
+test('every suffix of a linearizable history is linearizable from some initial value', () => {
   fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1, 2, 3), (seed, values) => {
       const operations = correctHistory(seed, values);
@@ -47,7 +47,7 @@ test('from any moment on, a linearizable history is linearizable from some value
   );
 });
 
-test('without a write and all that may have seen it, a linearizable history is linearizable', () => {
+test('a history stays linearizable when a write and its possible readers are removed', () => {
   fc.assert(
     fc.property(fc.integer(), fc.constantFrom(0, 1, 2, 3), (seed, values) => {
       const operations = correctHistory(seed, values);
@@ -64,7 +64,7 @@ test('without a write and all that may have seen it, a linearizable history is l
   );
 });
 
-test('a violation in a history of few values is shown by a few operations', () => {
+test('reduces a linearizability violation to a few operations when values repeat', () => {
   for (const unknown of [0, 6]) {
     const plan = { operations: 500, processes: 5, keys: 1, values: 5, writes: 0.35, cas: 0.3, unknown };
     const history = simulate(plan, seeded(4));

@@ -12,7 +12,7 @@ import { type PerfectRun, perfectRun } from './perfect_store.ts';
 
 const RUNS = Number(process.env['CHECK_RUNS'] ?? 80);
 
-test('correct runs are accepted', () => {
+test('the history checkers accept random runs of a correct store', () => {
   fc.assert(
     fc.property(fc.integer(), (seed) => {
       assert.equal(allViolations(perfectRun(seed)), []);
@@ -21,7 +21,7 @@ test('correct runs are accepted', () => {
   );
 });
 
-test('correct runs are accepted without a watcher of everything', () => {
+test('the history checkers accept correct runs that have no watch on all keys', () => {
   fc.assert(
     fc.property(fc.integer(), (seed) => {
       const run = perfectRun(seed);
@@ -54,7 +54,7 @@ function replaceOperation(
 }
 
 const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly make: AnomalyInjector }> = {
-  'an event is lost': {
+  'a watch event is lost': {
     checks: ['watch'],
     make: (run, draw) => {
       const batch = pickRandom(
@@ -75,7 +75,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       );
     },
   },
-  'an event comes twice': {
+  'a watch event is delivered twice': {
     checks: ['watch'],
     make: (run, draw) => {
       const batch = pickRandom(
@@ -86,7 +86,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       return true;
     },
   },
-  'a batch comes again': {
+  'a watch batch is delivered twice': {
     checks: ['watch'],
     make: (run, draw) => {
       const { batches } = run.watchers[0]!;
@@ -94,7 +94,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       return true;
     },
   },
-  'a revision is torn apart': {
+  'a revision is split across watch batches': {
     checks: ['watch'],
     make: (run) => {
       for (const { batches } of run.watchers) {
@@ -124,7 +124,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       return true;
     },
   },
-  'an event comes before its write': {
+  'a watch event precedes its write': {
     checks: ['watch', 'revision', 'lease'],
     make: (run) => {
       const { batches } = run.watchers[0]!;
@@ -142,7 +142,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       return true;
     },
   },
-  'a watch is refused what is still there': {
+  'a watch is denied history that still exists': {
     checks: ['watch'],
     make: (run) => {
       const ended = { atMs: 1, how: 'error', code: 'COMPACTED', compactRevision: 1 } as const;
@@ -222,7 +222,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       return read !== undefined && replaceOperation(run, read, { revision: read.revision - 1 });
     },
   },
-  'a sequential read goes back': {
+  'a sequential read returns an older revision': {
     checks: ['read level'],
     make: (run, draw) => {
       const reads = successfulOperations(run, ['get']).filter(
@@ -236,7 +236,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       });
     },
   },
-  'a read gives another value': {
+  'a read returns a wrong value': {
     checks: ['read level', 'history', 'session', 'revision'],
     make: (run) => {
       for (const read of successfulOperations(run, ['get'])) {
@@ -293,7 +293,7 @@ const ANOMALIES: Record<string, { readonly checks: readonly string[]; readonly m
       );
     },
   },
-  'a delete counts wrongly': {
+  'a delete returns a wrong count': {
     checks: ['revision', 'history', 'session', 'watch'],
     make: (run, draw) => {
       const remove = pickRandom(successfulOperations(run, ['delete']), draw);
@@ -372,7 +372,7 @@ function rewriteWatchEvents(run: PerfectRun, other: OperationRecord, victim: Ope
 }
 
 for (const [name, { checks, make }] of Object.entries(ANOMALIES)) {
-  test(`refused: ${name}`, () => {
+  test(`the history checkers reject a run in which ${name}`, () => {
     let made = 0;
     for (let seed = 1; seed <= 600 && made < 12; seed++) {
       const run = perfectRun(seed);

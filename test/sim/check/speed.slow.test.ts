@@ -31,8 +31,10 @@ function check(name: string, plan: HistoryPlan): void {
       { ...alone, type: 'invoke', f: 'read' },
       { ...alone, type: 'ok', value: stale ?? 'never written' },
     );
-  test(`${name}: linearizable`, () => timedCheck(name, right, 'linearizable'));
-  test(`${name}: a wrong answer at the end`, () => timedCheck(name, wrong, 'not linearizable'));
+  test(`accepts a large linearizable history within the time limit (${name})`, () =>
+    timedCheck(name, right, 'linearizable'));
+  test(`finds a wrong result at the end of a large history within the time limit (${name})`, () =>
+    timedCheck(name, wrong, 'not linearizable'));
 }
 
 function timedCheck(name: string, history: readonly HistoryEvent[], expected: string): void {

@@ -105,7 +105,7 @@ const smallPlan = { transactions: 6, processes: 3, keys: 2, unknown: 0.2, revisi
 
 for (const append of [true, false])
   for (const values of append ? [0] : [0, 2])
-    test(`${append ? 'appends' : `writes of ${values || 'distinct'} values`}: every verdict is that of brute force`, () => {
+    test(`the serializability checker agrees with brute force on ${append ? 'appends' : `writes of ${values || 'distinct'} values`}`, () => {
       const seen = { yes: 0, no: 0 };
       fc.assert(
         fc.property(fc.integer(), fc.constantFrom(0, 0.3), (seed, lies) => {
@@ -121,7 +121,7 @@ for (const append of [true, false])
       assert.ok(seen.yes > RUNS / 4 && seen.no > RUNS / 20, `${seen.yes} yes, ${seen.no} no`);
     });
 
-test('what a correct store answers is accepted, with and without revisions, also where it is long', () => {
+test('the serializability checker accepts long correct histories, with or without revisions', () => {
   for (const append of [true, false])
     for (const revisions of [true, false]) {
       const plan = { ...smallPlan, append, revisions, values: 0, lies: 0, keys: 5, unknown: 0.02 };
@@ -154,7 +154,7 @@ function anomalyNames(events: readonly HistoryEvent[]): string[] {
   return (result.anomalies ?? []).map(({ name }) => name);
 }
 
-test('anomalies of lists have their names', () => {
+test('the serializability checker classifies list-append anomalies by name', () => {
   assert.equal(anomalyNames(sequence([['append', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
   assert.equal(
     anomalyNames(
@@ -249,7 +249,7 @@ test('anomalies of lists have their names', () => {
   assert.equal(anomalyNames([...failed, ...sequence([['r', 1, [1]]])]), ['G1a']);
 });
 
-test('anomalies of registers have their names', () => {
+test('the serializability checker classifies register anomalies by name', () => {
   assert.equal(anomalyNames(sequence([['w', 1, 1]], [['r', 1, null]])), ['G-single-realtime']);
   // A lost update: two transactions read the same value and both overwrite it.
   assert.equal(
@@ -313,7 +313,7 @@ test('anomalies of registers have their names', () => {
   assert.is(result.verdict, 'not linearizable');
 });
 
-test('revisions order what values do not', () => {
+test('the serializability checker orders transactions by revision when values are ambiguous', () => {
   const [write, written, ...rest] = sequence([['w', 1, 1]], [['w', 1, 1]]);
   const again = { ...rest[1]!, revision: 4 };
   assert.equal(anomalyNames([write!, { ...written!, revision: 5 }, rest[0]!, again]), ['order-revision']);
@@ -323,7 +323,7 @@ test('revisions order what values do not', () => {
   );
 });
 
-test('a search that would take too long is undecided', () => {
+test('the serializability checker reports undecided when the search would take too long', () => {
   const plan = { ...smallPlan, append: false, values: 2, lies: 0, keys: 3, unknown: 0 };
   const events = simulateTxns({ ...plan, transactions: 300, processes: 8 }, seeded(3));
   const result = checkHistory(events, { maxSteps: 10 });
@@ -331,21 +331,21 @@ test('a search that would take too long is undecided', () => {
   assert.match(result.undecided?.[0]?.reason ?? '', /steps/);
 });
 
-test('what is no transaction is refused, with its line', () => {
+test('the serializability checker rejects a malformed transaction with its line number', () => {
   for (const value of [3, [['x', 1, 1]], [['r']], [['w', 1]], [['r', null, 1]], [3]])
     assert.throws(
       () => checkHistory([{ process: 0, type: 'invoke', f: 'txn', value }]),
       /^KvError: line 1: |line 1: a txn is a list/,
     );
   assert.throws(() => checkHistory(sequence([['w', 1, 1]], [['append', 1, 1]])), /either/);
-  assert.throws(() => checkHistory(sequence([['append', 1, 1]], [['r', 1, 3]])), /gives a list/);
+  assert.throws(() => checkHistory(sequence([['append', 1, 1]], [['r', 1, 3]])), /must return a list/);
   assert.throws(
     () =>
       checkHistory([
         { process: 0, type: 'invoke', f: 'txn', value: [['w', 1, 1]] },
         { process: 0, type: 'ok', f: 'txn', value: [['w', 1, 2]] },
       ]),
-    /line 2: .*began with on line 1/,
+    /line 2: .*was invoked with on line 1/,
   );
 });
 

@@ -45,13 +45,13 @@ const ALL_BATCHES: readonly Batch[] = [
   [8, [8, 'a']],
 ];
 
-test('everything, once, in order, with progress between: right', () => {
+test('the watch checker accepts all events once and in order, with progress notifications', () => {
   assert.equal(violationsOf(watcher(ALL_BATCHES)), []);
   assert.equal(violationsOf(watcher([[3, [2, 'a'], [3, 'a'], [3, 'b']], [6], [8, [8, 'a']]])), []);
   assert.equal(violationsOf(watcher([[5]], { start: 'c', end: 'd', fromRevision: 6 })), []);
 });
 
-test('a gap is refused, also one that only progress has passed', () => {
+test('the watch checker rejects a missing event, even one skipped by a progress notification', () => {
   assert.match(
     violationsOf(
       watcher([
@@ -74,7 +74,7 @@ test('a gap is refused, also one that only progress has passed', () => {
   );
 });
 
-test('what has not come yet is missed only where it must have', () => {
+test('the watch checker reports an undelivered event only when it was due', () => {
   const behind = watcher(ALL_BATCHES.slice(0, 2));
   assert.equal(violationsOf(behind), []);
   assert.match(violationsOf(behind, 8)[0] ?? '', /revision 8 has not arrived/);
@@ -84,7 +84,7 @@ test('what has not come yet is missed only where it must have', () => {
   );
 });
 
-test('a watch that was left in the middle of a batch owes the rest of it nothing', () => {
+test('the watch checker allows missing events when a watch is cancelled mid-batch', () => {
   const ended = { atMs: 9, how: 'cancelled', code: '', compactRevision: 0 } as const;
   assert.equal(
     violationsOf(
@@ -100,7 +100,7 @@ test('a watch that was left in the middle of a batch owes the rest of it nothing
   );
 });
 
-test('a watch that was left after a whole batch owes nothing either, and what it was told counts', () => {
+test('the watch checker checks only the delivered batches of a cancelled watch', () => {
   const ended = { atMs: 9, how: 'cancelled', code: '', compactRevision: 0 } as const;
   const left = watcher(
     [
@@ -117,7 +117,7 @@ test('a watch that was left after a whole batch owes nothing either, and what it
   );
 });
 
-test('a seam in the middle of a revision, an old revision, a double one: refused', () => {
+test('the watch checker rejects a split, stale or duplicated revision', () => {
   assert.match(
     violationsOf(
       watcher([
@@ -143,7 +143,7 @@ test('a seam in the middle of a revision, an old revision, a double one: refused
   );
 });
 
-test('an event ahead of its batch, below the beginning, outside of the range: refused', () => {
+test('the watch checker rejects events beyond their batch, before the start or out of range', () => {
   assert.match(
     violationsOf(watcher([[2, [2, 'a'], [3, 'a'], [3, 'b']]])).join(),
     /revision 3 in a batch of 2/,
@@ -155,7 +155,7 @@ test('an event ahead of its batch, below the beginning, outside of the range: re
   );
 });
 
-test('a watch from now on owes what came after its first batch, and nothing that its client had seen', () => {
+test('the watch checker expects a watch without a start revision to deliver only later events', () => {
   assert.equal(violationsOf(watcher([[3], [8, [8, 'a']]], { fromRevision: 0 })), []);
   assert.equal(violationsOf(watcher([[2], [3], [8, [8, 'a']]], { fromRevision: 0, seenRevision: 5 })), []);
   assert.match(
@@ -164,10 +164,10 @@ test('a watch from now on owes what came after its first batch, and nothing that
   );
 });
 
-test('ends: silence and unexpected errors are refused, COMPACTED where what is needed is still there', () => {
+test('the watch checker rejects a silent end, an unexpected error and a false COMPACTED', () => {
   const ended = (how: 'error' | 'silent', code: string, compactRevision: number) =>
     watcher(ALL_BATCHES.slice(0, 2), { ended: { atMs: 900, how, code, compactRevision } });
-  assert.match(violationsOf(ended('silent', '', 0))[0] ?? '', /without a word/);
+  assert.match(violationsOf(ended('silent', '', 0))[0] ?? '', /without an error/);
   assert.match(violationsOf(ended('error', 'UNAVAILABLE', 0))[0] ?? '', /ended with UNAVAILABLE/);
   assert.equal(violationsOf(ended('error', 'UNAVAILABLE', 0), 0, ['UNAVAILABLE']), []);
   assert.equal(violationsOf({ ...ended('error', 'UNAVAILABLE', 0), batches: [] }), []);
@@ -177,10 +177,10 @@ test('ends: silence and unexpected errors are refused, COMPACTED where what is n
     violationsOf(ended('error', 'COMPACTED', 3))[0] ?? '',
     /needed revision 4 and was refused: compacted to 3/,
   );
-  assert.match(violationsOf(ended('error', 'COMPACTED', 0))[0] ?? '', /not told from where on/);
+  assert.match(violationsOf(ended('error', 'COMPACTED', 0))[0] ?? '', /no revision to resume from/);
 });
 
-test('a watch that goes on behind what was compacted, instead of ending, has lost what lies between', () => {
+test('the watch checker rejects a watch that skips compacted revisions instead of failing', () => {
   assert.match(violationsOf(watcher([[8, [8, 'a']]]))[0] ?? '', /a at revision 2 is missing/);
   assert.match(
     violationsOf(

@@ -38,7 +38,7 @@ function neverResponds(): Promise<Uint8Array> {
   return new Promise(() => undefined);
 }
 
-test('an answer to the life before does not answer a request of this life', async () => {
+test("ignores a peer's response to a request that was sent before the node restarted", async () => {
   const nowMs = (): number => 0;
   const asked: Uint8Array[] = [];
   const before = new PeerRpc(recordingTransport(asked), nowMs, new SeededRandom('first life'), neverResponds);

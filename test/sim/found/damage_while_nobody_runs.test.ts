@@ -24,7 +24,7 @@ function bitRotStep(id: number, node: number): FaultStep {
   };
 }
 
-test('while all nodes are down no more of them are damaged than while they run', async () => {
+test('the simulator keeps its limit on corrupted nodes while all nodes are down', async () => {
   const world = new World({ seed: 22410, nodes: 3, record: true });
   const hazards = new Hazards(world);
   await world.run(async () => {

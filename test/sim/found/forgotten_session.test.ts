@@ -13,7 +13,7 @@ function singleSessionWorld(seed: number): World {
   return new World({ seed, nodes: 1, config: { limits: { maxSessions: 1, sessionIdleMs: 1_000 } } });
 }
 
-test('a client whose session was forgotten goes on under a new one', async () => {
+test('the client continues with a new session when the server has dropped the old one', async () => {
   const world = singleSessionWorld(1);
   await world.run(async () => {
     await world.start();
@@ -31,7 +31,7 @@ test('a client whose session was forgotten goes on under a new one', async () =>
   world.close();
 });
 
-test('a write that may have been applied before its session was forgotten says so, and is not sent again', async () => {
+test("reports an unknown outcome, and does not resend, when a sent write's session is dropped", async () => {
   const world = singleSessionWorld(2);
   await world.run(async () => {
     await world.start();

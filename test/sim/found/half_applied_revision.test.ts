@@ -30,7 +30,7 @@ for (const [name, command] of [
   ['transaction', txn([put('b', 'first'), put('x', 'second')])],
   ['delete', write(remove('x'))],
 ] as const) {
-  test(`a ${name} that meets damage shows no revision whose events nobody was told of`, () => {
+  test(`a ${name} that hits corruption exposes no revision whose watch events were not sent`, () => {
     const engine = new DamagedEngine();
     const machine = new StateMachine({ engine, limits: LIMITS });
     const hub = new WatchHub({ store: machine, maxTotalQueueBytes: 1_000_000 });

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
-test('a node that was away while its present leader joined catches up, and counts in the quorum', async () => {
+test('a node that was down when the current leader joined catches up and counts toward quorum', async () => {
   const world = new World({ seed: 1034, nodes: 3 });
   await world.run(async () => {
     await world.start();

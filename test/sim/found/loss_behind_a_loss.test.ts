@@ -13,7 +13,7 @@ import { test } from '../../suite.ts';
 
 const COMMON = { id: 0, atMs: 0, durationMs: 0, node: 1 };
 
-test('a file of the log is taken only where its loss shows by itself, though the tree is lost already', async () => {
+test('the simulator deletes a log file only when the loss is detectable without the LSM tree', async () => {
   const config = { storage: { segmentSizeBytes: 64 * 1024, logRetainBytes: 128 * 1024 } };
   const world = new World({ seed: 67, nodes: 1, config });
   let taken = 0;

@@ -16,7 +16,7 @@ for (const [changes, pauseMs] of [
   // Short enough that failing over to another node would require reauthentication there too.
   [80, 150],
 ] as const) {
-  test(`a quiet watch goes on though the password of its user is changed every ${pauseMs} ms`, () =>
+  test(`an idle watch continues when its user's password changes every ${pauseMs} ms`, () =>
     watchAcrossPasswordChanges(changes, pauseMs));
 }
 

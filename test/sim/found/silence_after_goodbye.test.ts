@@ -33,7 +33,7 @@ async function writeToStoppingLeader(world: World, afterwards: () => Promise<voi
   return failure;
 }
 
-test('a call that a node owed when it said goodbye ends in its time though the node falls silent', async () => {
+test('a pending call times out on schedule when its node sends GOAWAY and then hangs', async () => {
   const world = new World({ seed: 3, nodes: 3 });
   await world.run(async () => {
     const failure = await writeToStoppingLeader(world, () => world.sleep(3_000));
@@ -43,7 +43,7 @@ test('a call that a node owed when it said goodbye ends in its time though the n
   world.close();
 });
 
-test('a client that is closed ends its calls on connections whose nodes have said goodbye', async () => {
+test('closing the client ends calls on connections that have received GOAWAY', async () => {
   const world = new World({ seed: 3, nodes: 3 });
   await world.run(async () => {
     const failure = await writeToStoppingLeader(world, async () => {

@@ -50,7 +50,7 @@ async function withOneReachableNode(body: (world: World, store: Store) => Promis
   world.close();
 }
 
-test('an idle client is told of those who take the places of all whom it knows', async () => {
+test('an idle client learns the new members when all members that it knows are replaced', async () => {
   const world = new World({ seed: 21083, nodes: 3 });
   await world.run(async () => {
     await world.start();
@@ -63,7 +63,7 @@ test('an idle client is told of those who take the places of all whom it knows',
   world.close();
 });
 
-test('so is a client that can reach only one of them', () =>
+test('a client that reaches only one node learns the new members when all are replaced', () =>
   withOneReachableNode(async (world, store) => {
     // Replace node 1 last, so that it can report the new members to the client.
     for (const id of [2, 3]) await replaceMember(world, id);
@@ -72,7 +72,7 @@ test('so is a client that can reach only one of them', () =>
     assert.is(await store.get('key'), undefined);
   }));
 
-test('a watcher that can reach only one of them is told of what is written afterwards', () =>
+test('a watcher that reaches only one node gets later writes when all members are replaced', () =>
   withOneReachableNode(async (world, store) => {
     const seen: number[] = [];
     void (async () => {

@@ -10,7 +10,7 @@ import { World } from '../../../src/sim/world.ts';
 import { encodePut } from '../../../src/wire/commands/command_codec.ts';
 import { test } from '../../suite.ts';
 
-test('a transfer of leadership ends when its node does', async () => {
+test('a pending leadership transfer ends when its node stops', async () => {
   const world = new World({ seed: 3, nodes: 3 });
   await world.run(async () => {
     await world.start();

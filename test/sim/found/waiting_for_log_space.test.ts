@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert';
 import { World } from '../../../src/sim/world.ts';
 import { test } from '../../suite.ts';
 
-test('a leader that waits for room in its log waits, and does not ask without end', async () => {
+test('a leader waits for log space without busy-looping', async () => {
   const world = new World({ seed: 158, nodes: 1 });
   await world.run(async () => {
     await world.start();

@@ -66,7 +66,7 @@ async function count(seed: number, add: Add): Promise<Counted> {
 
 const SEEDS = 20;
 
-test('the naive lock loses an addition', async () => {
+test('a lock without fencing loses an update in the example simulation', async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const { added, stored } = await count(seed, addNaively);
     if (stored < added) return;
@@ -74,14 +74,14 @@ test('the naive lock loses an addition', async () => {
   assert.unreachable('the simulator found nothing');
 });
 
-test('the fenced lock loses none', async () => {
+test('a lock with fencing loses no update in the example simulation', async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const { added, unknown, stored } = await count(seed, addFenced);
     assert.ok(stored >= added && stored <= added + unknown, `seed ${seed}: ${stored} stored of ${added}`);
   }
 });
 
-test('the page shows this code', () => {
+test('the manual shows the current code of the lock simulation example', () => {
   const root = join(dirname(fileURLToPath(import.meta.url)), '..', '..', '..', '..');
   const page = readFileSync(join(root, 'docs', 'guide', 'testing_your_app.md'), 'utf8');
   const source = readFileSync(join(root, 'test', 'sim', 'your_app', 'locks.ts'), 'utf8');

@@ -7,7 +7,7 @@ import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { DurableMark } from '../../../src/storage/log/segments/durable_mark.ts';
 import { test } from '../../suite.ts';
 
-test('the newest mark is read back from either slot', async () => {
+test("reads the newest record of the log's synced position from either of its two slots", async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-mark-'));
   const read = () => DurableMark.read(new NodeDisk(), join(directory, 'log'));
   try {

@@ -22,7 +22,7 @@ async function segmentCount(disk: MemoryDisk): Promise<number> {
   return (await disk.list(LOG_PATH)).length;
 }
 
-test('a new log is empty', async () => {
+test('starts a new Raft log with no entries', async () => {
   const log = await openLog(new MemoryDisk());
   assert.is(log.firstIndex(), 1);
   assert.is(log.lastIndex(), 0);
@@ -32,7 +32,7 @@ test('a new log is empty', async () => {
   await log.close();
 });
 
-test('entries of every kind and size, and the hard state, come back after reopening', async () => {
+test('restores entries of every kind and size, and the hard state, when the log is reopened', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   const all: Entry[] = [
@@ -60,7 +60,7 @@ test('entries of every kind and size, and the hard state, come back after reopen
   assert.equal(await verifyLog(disk, LOG_PATH), []);
 });
 
-test('entries stops at maxBytes but gives one at least, from the cache and from the disk', async () => {
+test('reads log entries up to maxBytes, but at least one, from the cache and from disk', async () => {
   for (const cacheBytes of [1, 1e6]) {
     const log = await openLog(new MemoryDisk(), { cacheBytes });
     await log.append(HARD_STATE, entries(1, 20, 1, 100), true);
@@ -69,14 +69,14 @@ test('entries stops at maxBytes but gives one at least, from the cache and from 
     assert.is(log.entries(1, 21, 299).length, 2);
     assert.is(log.entries(3, 21, 300).length, 3);
     assert.is(log.entries(5, 8, 1e6).length, 3);
-    assert.throws(() => log.entries(0, 1, 1), /asked of a log/);
-    assert.throws(() => log.entries(2, 2, 1), /asked of a log/);
-    assert.throws(() => log.entries(1, 22, 1), /asked of a log/);
+    assert.throws(() => log.entries(0, 1, 1), /outside the log's range/);
+    assert.throws(() => log.entries(2, 2, 1), /outside the log's range/);
+    assert.throws(() => log.entries(1, 22, 1), /outside the log's range/);
     await log.close();
   }
 });
 
-test('an entry at or below the last index replaces it and all that follows', async () => {
+test('replaces the log suffix when an entry is appended at or below the last index', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   await log.append(HARD_STATE, entries(1, 60, 1), true);
@@ -92,7 +92,7 @@ test('an entry at or below the last index replaces it and all that follows', asy
   assert.equal(contents(await openLog(disk)), before);
 });
 
-test('what does not fit the log is refused, and nothing of it is taken', async () => {
+test('rejects an invalid append and leaves the log unchanged', async () => {
   const log = await openLog(new MemoryDisk());
   await log.append({ term: 5, vote: 1, commit: 0 }, entries(1, 3, 4), true);
   const isInternal = (error: unknown): boolean => error instanceof KvError && error.code === 'INTERNAL';
@@ -111,7 +111,7 @@ test('what does not fit the log is refused, and nothing of it is taken', async (
   await log.close();
 });
 
-test('fsync: appends made while a sync runs share the next one, and promises resolve in order', async () => {
+test('groups appends made during an fsync into the next one and resolves them in order', async () => {
   let hold: Promise<void> | undefined;
   const disk = new MemoryDisk({ delay: (operation) => (operation === 'sync' ? hold : undefined) });
   const log = await openLog(disk, { segmentSizeBytes: 1 << 20, preallocateBytes: 1 << 16 });
@@ -142,7 +142,7 @@ test('fsync: appends made while a sync runs share the next one, and promises res
   await log.close();
 });
 
-test('fsync: an acknowledged append survives the loss of everything unsynced; mustSync false is not waited for', async () => {
+test('keeps acknowledged appends in a power cut, and skips the wait when mustSync is false', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   await log.append(HARD_STATE, entries(1, 5, 1), true);
@@ -156,7 +156,7 @@ test('fsync: an acknowledged append survives the loss of everything unsynced; mu
   assert.equal(again.hardState, HARD_STATE);
 });
 
-test('os: done as soon as it is written: a crash of the process loses nothing', async () => {
+test('acknowledges an append once written and survives a process crash with durability "os"', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { durability: 'os' });
   assert.is(log.append(HARD_STATE, entries(1, 5, 1), true), undefined);
@@ -166,7 +166,7 @@ test('os: done as soon as it is written: a crash of the process loses nothing', 
   assert.equal(again.hardState, HARD_STATE);
 });
 
-test('relaxed: done at once, written within relaxedFlushMs or when much waits, and a vote is written at once', async () => {
+test('defers log writes by at most relaxedFlushMs, except votes, with durability "relaxed"', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, {
@@ -197,7 +197,7 @@ test('relaxed: done at once, written within relaxedFlushMs or when much waits, a
   assert.equal(contents(await openLog(disk)), all);
 });
 
-test('a commit index that moves alone is written along with later entries, when idle, and at the close', async () => {
+test('persists a changed commit index with the next entries, when idle, or on close', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ports, segmentSizeBytes: 1 << 22, preallocateBytes: 1 << 20 });
@@ -220,7 +220,7 @@ test('a commit index that moves alone is written along with later entries, when 
   assert.is((await openLog(disk)).hardState.commit, 13);
 });
 
-test('an idle log comes to rest: one mark, and no timer left', async () => {
+test('stops all disk operations and timers when the log is idle', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ports });
@@ -233,7 +233,7 @@ test('an idle log comes to rest: one mark, and no timer left', async () => {
   await log.close();
 });
 
-test('a log fills segment after segment, and cut removes whole ones from the front', async () => {
+test('rolls over to new log segments and removes whole ones when the prefix is truncated', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   for (let i = 1; i <= 200; i++)
@@ -265,7 +265,7 @@ test('a log fills segment after segment, and cut removes whole ones from the fro
   assert.equal(await verifyLog(disk, LOG_PATH), []);
 });
 
-test('reset begins the log anew after an index, above or below the old end, and keeps the hard state', async () => {
+test('resets the log to start after any index and keeps the hard state', async () => {
   for (const index of [3, 500]) {
     const disk = new MemoryDisk();
     const log = await openLog(disk);
@@ -290,7 +290,7 @@ test('reset begins the log anew after an index, above or below the old end, and 
   }
 });
 
-test('an append larger than a segment makes a larger segment', async () => {
+test('creates a larger log segment when an append exceeds the segment size', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   await log.append(HARD_STATE, [entry(1, 1, 30_000)], true);
@@ -301,7 +301,7 @@ test('an append larger than a segment makes a larger segment', async () => {
   assert.equal(contents(await openLog(disk)), before);
 });
 
-test('a closed log refuses appends, cuts and resets; closing twice is fine', async () => {
+test('rejects appends, truncations and resets when the log is closed, and allows a second close', async () => {
   const log = await openLog(new MemoryDisk());
   await Promise.all([log.close(), log.close()]);
   const isClosed = (error: unknown): boolean => error instanceof KvError && error.code === 'CLOSED';
@@ -319,7 +319,7 @@ test('a closed log refuses appends, cuts and resets; closing twice is fine', asy
   assert.is(log.hasSpace(1), false);
 });
 
-test('files with other names in the directory are left alone', async () => {
+test('leaves unrelated files in the log directory alone', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory(LOG_PATH);
   for (const name of ['notes.txt', '0000000000000000-00000000.log', 'ffffffffffffffff-00000000.log']) {
@@ -330,7 +330,7 @@ test('files with other names in the directory are left alone', async () => {
   assert.is((await disk.list(LOG_PATH)).filter((name) => !/^0{15}1-/.test(name)).length >= 3, true);
 });
 
-test('on a real disk: appends in every mode, reopened', async () => {
+test('restores appended entries from a real disk in every durability mode', async () => {
   const root = mkdtempSync(join(tmpdir(), 'kvorum-log-'));
   try {
     for (const durability of ['fsync', 'os', 'relaxed'] satisfies Durability[]) {
@@ -410,7 +410,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 2, arbitrary: fc.record({ type: fc.constant('reopen' as const), clean: fc.boolean() }) },
 );
 
-test('random appends, truncations, cuts, resets and reopenings agree with a model', async () => {
+test('the log matches a model under random appends, truncations, resets and reopens', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(step, { minLength: 5, maxLength: 40 }),
@@ -477,7 +477,7 @@ test('random appends, truncations, cuts, resets and reopenings agree with a mode
   );
 });
 
-test('opening a path that is a file fails as a storage failure', async () => {
+test('reports a storage failure when the log path is a file', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/data');
   await (await disk.open(LOG_PATH, 'create')).close();

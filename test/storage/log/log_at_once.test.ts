@@ -20,7 +20,7 @@ function sharedBufferEntries(): (index: number, term: number, sizeBytes?: number
   };
 }
 
-test('entries of both ways stand in one log, through segments, cuts and a restart', async () => {
+test('keeps synchronous and asynchronous appends in one log across truncation and restart', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, OPTIONS);
   const made = sharedBufferEntries();
@@ -60,7 +60,7 @@ test('entries of both ways stand in one log, through segments, cuts and a restar
   await again.close();
 });
 
-test('it is refused where written is not enough, while something waits, and after the close', async () => {
+test('declines a synchronous append when fsync is required, an append waits, or the log is closed', async () => {
   const synced = await openLog(new MemoryDisk(), { ...OPTIONS, durability: 'fsync' });
   assert.is(synced.tryAppendSync(entry(1, 1)), false);
   assert.is(synced.lastIndex(), 0);
@@ -74,7 +74,7 @@ test('it is refused where written is not enough, while something waits, and afte
   await Promise.resolve(large).catch((error: unknown) => assert.instance(error, KvError));
 });
 
-test('relaxed: a copy is taken, and is in the log after the close', async () => {
+test('copies a synchronous append and persists it on close with durability "relaxed"', async () => {
   const disk = new MemoryDisk();
   const options = { ...OPTIONS, durability: 'relaxed' as const };
   const log = await openLog(disk, options);
@@ -105,7 +105,7 @@ test('relaxed: a copy is taken, and is in the log after the close', async () => 
   await broken.close();
 });
 
-test('an entry that does not follow is refused, and a failed write ends the log', async () => {
+test('rejects an out-of-sequence synchronous append, and fails the log when a write fails', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, OPTIONS);
   await log.append(HARD_STATE, [entry(1, 1)], true);
@@ -128,7 +128,7 @@ test('an entry that does not follow is refused, and a failed write ends the log'
   await log.close();
 });
 
-test('large appends go on while the next segment is made, and it is ready when they need it', async () => {
+test('continues large appends while the next log segment is being prepared', async () => {
   let directorySync: Promise<void> | undefined;
   let finishSync = () => {};
   const disk = new MemoryDisk({

@@ -163,7 +163,7 @@ async function crashAtEveryOperation(rule: LossRule): Promise<void> {
 }
 
 for (const rule of LOSS_RULES) {
-  test(`a crash at any operation that loses by the rule '${rule}' loses nothing acknowledged`, () =>
+  test(`keeps acknowledged log entries after a crash at any disk operation (loss rule '${rule}')`, () =>
     crashAtEveryOperation(rule));
 }
 
@@ -190,7 +190,7 @@ async function crashThroughout(
   }
 }
 
-test('large appends are written past the preallocated zeros, and a crash at any operation loses nothing acknowledged', async () => {
+test('keeps acknowledged entries after any crash when appends outgrow the preallocated space', async () => {
   const options = { segmentSizeBytes: 40_000, preallocateBytes: 512 };
   const run = async (disk: MemoryDisk, witness: DurabilityOracle): Promise<void> => {
     const log = await openLog(disk, options);
@@ -207,7 +207,7 @@ test('large appends are written past the preallocated zeros, and a crash at any 
   await crashThroughout(run, clean.operations, options);
 });
 
-test('a crash at any operation of a log that recycles its segments loses nothing, and revives no stale entry', async () => {
+test('loses no entry and revives no stale one after any crash when log segments are recycled', async () => {
   const options = { segmentSizeBytes: 12_000, preallocateBytes: 512 };
   const run = async (disk: MemoryDisk, witness: DurabilityOracle): Promise<void> => {
     const log = await openLog(disk, options);
@@ -226,7 +226,7 @@ test('a crash at any operation of a log that recycles its segments loses nothing
   await crashThroughout(run, clean.operations, options);
 });
 
-test('crashes of crashes: recovery itself may be cut off anywhere', async () => {
+test('recovers the log when the recovery itself crashes at any point', async () => {
   const total = await countOperations();
   const random = seeded(7);
   for (let run = 0; run < 250; run++) {
@@ -251,7 +251,7 @@ test('crashes of crashes: recovery itself may be cut off anywhere', async () => 
   }
 });
 
-test('os: after a power cut the log is a valid one, whatever was lost', async () => {
+test('opens a valid log after a power cut with durability "os"', async () => {
   for (let seed = 1; seed <= 150; seed++) {
     const random = seeded(seed);
     const disk = new MemoryDisk();
@@ -278,7 +278,7 @@ class NoDirectorySyncDisk extends MemoryDisk {
   }
 }
 
-test('a missing directory sync would be caught', async () => {
+test('the log crash test detects a missing directory fsync', async () => {
   const disk = new NoDirectorySyncDisk();
   const witness = new DurabilityOracle();
   const log = await openLog(disk);
@@ -294,7 +294,7 @@ test('a missing directory sync would be caught', async () => {
   assert.match(noticed, /forgetful: term 0/);
 });
 
-test('the first name of a log is durable before anything is acknowledged', async () => {
+test('syncs the name of the first log file before acknowledging any append', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   await log.append({ term: 1, vote: 1, commit: 0 }, [], true);

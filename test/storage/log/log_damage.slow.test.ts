@@ -115,14 +115,14 @@ async function flipEveryByte(finish: 'crash' | 'idle' | 'close'): Promise<{ lost
   return { lost, refused };
 }
 
-test('a flip of any byte after a crash: refused with its place, harmless, or in the last unsealed append', async () => {
+test('detects any harmful byte flip in a crashed log, except in the last append', async () => {
   const { lost, refused } = await flipEveryByte('crash');
   assert.ok(refused > 1500, `only ${refused} refused`);
   // One ambiguity remains: corruption in an acknowledged but unsealed append looks like a torn write.
   assert.ok(lost > 0 && lost <= LAST_RECORD_BYTES + HEADER_BYTES, `${lost} lost`);
 });
 
-test('after an idle second, and after an orderly close, no flip of any byte loses anything silently', async () => {
+test('never loses data silently to a byte flip when the log was idle or closed cleanly', async () => {
   for (const finish of ['idle', 'close'] as const) {
     const { lost } = await flipEveryByte(finish);
     assert.is(lost, 0, finish);
@@ -142,7 +142,7 @@ async function logWithTail(): Promise<{ image: SegmentImage; start: number; tail
   return { image: (await imageOf(disk))[0]!, start, tail };
 }
 
-test('the tail cut or zeroed at every offset: every record wholly before it is there, and the log goes on', async () => {
+test('keeps all complete records when the log tail is truncated or zeroed at any offset', async () => {
   const { image, start, tail } = await logWithTail();
   // End offsets of the hard state of term 2 and of the three entries.
   const ends = [start + recordBytes(8)];
@@ -179,7 +179,7 @@ test('the tail cut or zeroed at every offset: every record wholly before it is t
   }
 });
 
-test('acknowledged data cut off a sealed or closed log, or one with later segments, is refused where that can be proved', async () => {
+test('refuses to open the log when it can prove that acknowledged entries were truncated', async () => {
   for (const finish of ['crash', 'idle', 'close'] as const) {
     const images = await multiSegmentLog(finish);
     for (let offset = HEADER_BYTES; offset < images[0]!.bytes.length - 200; offset += 8) {
@@ -191,7 +191,7 @@ test('acknowledged data cut off a sealed or closed log, or one with later segmen
   }
 });
 
-test('a segment missing at the front or in the middle is refused', async () => {
+test('refuses to open the log when its first or a middle segment is missing', async () => {
   const images = await multiSegmentLog('crash');
   for (const missing of [0, 1]) {
     const opened = await tryOpen(await diskOf(images.filter((_, i) => i !== missing)));
@@ -199,7 +199,7 @@ test('a segment missing at the front or in the middle is refused', async () => {
   }
 });
 
-test('after a cut the front is still watched over: a missing segment is refused', async () => {
+test('detects a missing first segment after the log prefix was truncated', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, OPTIONS);
   for (let i = 1; i <= 60; i++) await log.append(HARD_STATE, [entry(i, 1, 30)], true);
@@ -213,7 +213,7 @@ test('after a cut the front is still watched over: a missing segment is refused'
   assert.match(opened.message, /missing/);
 });
 
-test('a reset log whose header is damaged is not taken for a new one', async () => {
+test('does not mistake a reset log for a new one when its header is corrupt', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, OPTIONS);
   await log.append(HARD_STATE, [entry(1, 1)], true);
@@ -225,7 +225,7 @@ test('a reset log whose header is damaged is not taken for a new one', async () 
   }
 });
 
-test('a log in a newer format is refused as such', async () => {
+test('refuses to open a log and names the reason when its format is newer', async () => {
   const { crc32 } = await import('../../../src/storage/crc32.ts');
   const images = await multiSegmentLog('close');
   const { name, bytes } = images[0]!;
@@ -237,7 +237,7 @@ test('a log in a newer format is refused as such', async () => {
   assert.ok(opened instanceof KvError && opened.code === 'UNSUPPORTED_VERSION');
 });
 
-test('bytes of another segment are never valid, wherever they turn up', async () => {
+test('reports CORRUPT when a log segment contains records of another segment', async () => {
   const images = await multiSegmentLog('crash');
   const [first, second] = [images[0]!, images[1]!];
   // Simulate a misdirected write: records of the second segment overwrite those of the first.
@@ -248,7 +248,7 @@ test('bytes of another segment are never valid, wherever they turn up', async ()
   assert.is(opened.details['offset'], HEADER_BYTES);
 });
 
-test('bit rot under an open log ends at the reader as CORRUPT with its place', async () => {
+test('fails a read with CORRUPT and the location when an open log is corrupted on disk', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { ...OPTIONS, cacheBytes: 1 });
   for (let i = 1; i <= 30; i++) await log.append(HARD_STATE, [entry(i, 1, 30)], true);
@@ -262,13 +262,13 @@ test('bit rot under an open log ends at the reader as CORRUPT with its place', a
       error instanceof KvError && error.code === 'CORRUPT' && error.details['offset'] === offset,
   );
   disk.damage(`${LOG_PATH}/${name}`, offset + 16, 4);
-  assert.throws(() => log.entries(2, 3, 1e6), /is not where it was written/);
+  assert.throws(() => log.entries(2, 3, 1e6), /does not match the expected entry/);
   const file = await disk.open(`${LOG_PATH}/${name}`, 'open');
   await file.truncate(offset + 10);
-  assert.throws(() => log.entries(2, 3, 1e6), /ends within an entry/);
+  assert.throws(() => log.entries(2, 3, 1e6), /end of file in a log entry/);
 });
 
-test('verifyLog reports every damaged place and changes nothing', async () => {
+test('verifyLog reports every corrupt location without modifying the log', async () => {
   const images = await multiSegmentLog('close');
   assert.equal(await verifyLog(await diskOf(images), LOG_PATH), []);
   const twice = withFlip(withFlip(images, 0, HEADER_BYTES + 60, 1), 0, HEADER_BYTES + 400, 1);
@@ -288,7 +288,7 @@ test('verifyLog reports every damaged place and changes nothing', async () => {
   );
 });
 
-test('verifyLog sees blank headers, missing records and segments, and a torn tail for what it is', async () => {
+test('verifyLog identifies blank headers, missing records, missing segments and a torn tail', async () => {
   const images = await multiSegmentLog('close');
   const problems = async (changed: SegmentImage[]): Promise<string[]> =>
     (await verifyLog(await diskOf(changed), LOG_PATH)).map(
@@ -300,7 +300,7 @@ test('verifyLog sees blank headers, missing records and segments, and a torn tai
       bytes: i === file ? bytes.slice().fill(value, from, to) : bytes,
     }));
   assert.match((await problems(change(1, 0, HEADER_BYTES, 0))).join(), /blank segment header/);
-  assert.match((await problems(change(0, HEADER_BYTES, HEADER_BYTES + 48, 0))).join(), /records missing/);
+  assert.match((await problems(change(0, HEADER_BYTES, HEADER_BYTES + 48, 0))).join(), /records are missing/);
   assert.match((await problems(images.slice(1))).join(), /damage: .*missing/);
   const crashed = await multiSegmentLog('crash');
   const used = crashed.findLastIndex(({ bytes }) => bytes[0] !== 0);
@@ -316,7 +316,7 @@ test('verifyLog sees blank headers, missing records and segments, and a torn tai
   assert.ok(!(opened instanceof KvError) && opened.lastIndex() === 29);
 });
 
-test('garbage behind the end of the log is cleared before anything is appended over it', async () => {
+test('clears garbage after the end of the log before appending', async () => {
   const images = await multiSegmentLog('close');
   const used = images.findLastIndex(({ bytes }) => bytes[0] !== 0);
   const garbage = images.map(({ name, bytes }, i) => {
@@ -331,7 +331,7 @@ test('garbage behind the end of the log is cleared before anything is appended o
   assert.ok(cleared.subarray(cleared.length - 60).every((byte) => byte === 0));
 });
 
-test('random bytes in a segment file are refused or cut, never believed', async () => {
+test('rejects or truncates a log segment when it contains random bytes', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory(LOG_PATH);
   const ports = new VirtualPorts(3);

@@ -32,7 +32,7 @@ async function assertPoisoned(log: SegmentedLog): Promise<void> {
   await log.close();
 }
 
-test('a failed fsync rejects all that wait for it, poisons the log and is never tried again', async () => {
+test('rejects all waiting appends, fails the log and never retries when an fsync fails', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { segmentSizeBytes: 1 << 20, preallocateBytes: 1 << 16 });
   const failures = collectFailures(log);
@@ -55,7 +55,7 @@ test('a failed fsync rejects all that wait for it, poisons the log and is never 
   assert.is(log.entries(1, 2, 100).length, 1, 'reading goes on');
 });
 
-test('no file is closed under an operation that still runs on it', async () => {
+test('never closes a log file while an operation on it is running', async () => {
   const running = new Map<string, number>();
   const closedEarly: string[] = [];
   class WatchedDisk extends MemoryDisk {
@@ -101,7 +101,7 @@ test('no file is closed under an operation that still runs on it', async () => {
   }
 });
 
-test('a process that comes back after a failed fsync makes durable again what the page cache only shows', async () => {
+test('rewrites log data found only in the page cache when restarting after a failed fsync', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk);
   await log.append(HARD_STATE, [entry(1, 1)], true);
@@ -116,7 +116,7 @@ test('a process that comes back after a failed fsync makes durable again what th
   assert.equal(third.hardState, { term: 2, vote: 3, commit: 0 });
 });
 
-test('a failed log is closed only when the sync under way has ended', async () => {
+test('waits for a running fsync before closing a failed log', async () => {
   let hold: Promise<void> | undefined;
   let release = (): void => undefined;
   const disk = new MemoryDisk({ delay: (operation) => (operation === 'sync' ? hold : undefined) });
@@ -140,7 +140,7 @@ test('a failed log is closed only when the sync under way has ended', async () =
   await close;
 });
 
-test('a failed write poisons the log in every mode', async () => {
+test('fails the log permanently when a write fails, in every durability mode', async () => {
   for (const durability of ['fsync', 'os', 'relaxed'] satisfies Durability[]) {
     const disk = new MemoryDisk();
     const ports = new VirtualPorts();
@@ -168,7 +168,7 @@ test('a failed write poisons the log in every mode', async () => {
   }
 });
 
-test('a failure at any operation of an append, a cut or a reset ends in STORAGE_FAILED, once, and reopening finds what was acknowledged', async () => {
+test('reports STORAGE_FAILED once and keeps acknowledged entries when any log operation fails', async () => {
   const run = async (disk: MemoryDisk, acknowledged: { last: number }, seen: KvError[]): Promise<void> => {
     const log = await openLog(disk, { segmentSizeBytes: 1024, preallocateBytes: 512 });
     log.onFailure = (error) => seen.push(error);
@@ -209,7 +209,7 @@ test('a failure at any operation of an append, a cut or a reset ends in STORAGE_
   }
 });
 
-test('a full disk: no room is promised, hard states still go through, and it heals', async () => {
+test('reports no space for entries but still saves the hard state while the disk is full', async () => {
   const disk = new MemoryDisk({ capacityBytes: 24 * 1024 });
   const ports = new VirtualPorts();
   const options = { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 };
@@ -241,7 +241,7 @@ test('a full disk: no room is promised, hard states still go through, and it hea
   assert.is(again.hardState.term, 12);
 });
 
-test('hasSpace itself tries again when a second has passed', async () => {
+test('retries allocating log space when hasSpace is called a second after a failure', async () => {
   const disk = new MemoryDisk({ capacityBytes: 5000 });
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 });
@@ -254,7 +254,7 @@ test('hasSpace itself tries again when a second has passed', async () => {
   await log.close();
 });
 
-test('an append that found no room waits for it, in order, and is refused by the close when none comes', async () => {
+test('queues appends in order while the disk is full and rejects them when the log closes', async () => {
   const disk = new MemoryDisk({ capacityBytes: 9000 });
   const ports = new VirtualPorts();
   const options = { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 };
@@ -282,7 +282,7 @@ test('an append that found no room waits for it, in order, and is refused by the
   assert.is(again.lastIndex(), 3);
 });
 
-test('a batch that waits for room is given up by a reset, which takes its place', async () => {
+test('drops an append that waits for disk space when the log is reset', async () => {
   const disk = new MemoryDisk({ capacityBytes: 9000 });
   const log = await openLog(disk, { segmentSizeBytes: 8192, preallocateBytes: 4096 });
   await log.append(HARD_STATE, [entry(1, 1)], true);
@@ -302,7 +302,7 @@ test('a batch that waits for room is given up by a reset, which takes its place'
   assert.is((await openLog(disk)).lastIndex(), 51);
 });
 
-test('no space to begin a log, or to reopen it, is NO_SPACE or nothing at all, never a failure for good', async () => {
+test('fails with NO_SPACE to create a log on a full disk, but reopens an existing one', async () => {
   const tiny = new MemoryDisk({ capacityBytes: 10 });
   assert.is((await failureOf(() => openLog(tiny))).code, 'NO_SPACE');
   tiny.capacityBytes = 1 << 20;

@@ -71,7 +71,7 @@ async function assertRejected(disk: MemoryDisk, file: string, context: string): 
 }
 
 for (const durability of ['fsync', 'os', 'relaxed'] as const) {
-  test(`any file of the log that is gone after an orderly close is missed (${durability})`, async () => {
+  test(`detects any missing log file after a clean close (durability ${durability})`, async () => {
     const whole = await diskWithClosedLog(durability);
     const files = await usedFiles(whole);
     assert.ok(files.length >= 2);
@@ -91,7 +91,7 @@ for (const durability of ['fsync', 'os', 'relaxed'] as const) {
     );
   });
 
-  test(`a newest file that was cut between two records, or to nothing, is missed (${durability})`, async () => {
+  test(`detects a newest log file that is emptied or truncated between records (${durability})`, async () => {
     const whole = await diskWithClosedLog(durability);
     const newest = (await usedFiles(whole)).at(-1)!;
     const ends = await recordEnds(whole, newest);
@@ -108,7 +108,7 @@ for (const durability of ['fsync', 'os', 'relaxed'] as const) {
   });
 }
 
-test('two files that changed places are refused, also the only one and the spare one', async () => {
+test('refuses to open the log when two of its files were swapped', async () => {
   const swap = async (disk: MemoryDisk, a: string, b: string): Promise<void> => {
     await disk.rename(a, '/data/between');
     await disk.rename(b, a);
@@ -129,7 +129,7 @@ test('two files that changed places are refused, also the only one and the spare
   await assertRejected(small, used!, 'the only one');
 });
 
-test('after a power cut, too, a newest file is missed that had been there for a while', async () => {
+test('detects a missing newest log file after a power cut when the file was not brand new', async () => {
   const newestLost = async (disk: MemoryDisk, context: string): Promise<void> => {
     disk.crash('none', () => 0);
     const newest = (await usedFiles(disk)).at(-1)!;
@@ -162,7 +162,7 @@ test('after a power cut, too, a newest file is missed that had been there for a 
   await assertRejected(idle, only!, 'since it was idle');
 });
 
-test('nothing speaks against a log whose entries were replaced by fewer, cut, or begun anew after a snapshot', async () => {
+test('reports no lost entries when the log was shortened, truncated or reset by a snapshot', async () => {
   for (const how of ['replaced', 'cut', 'reset'] as const) {
     for (const crash of [false, true]) {
       const disk = await diskWithClosedLog();
@@ -191,7 +191,7 @@ class SlowSyncDisk extends MemoryDisk {
   }
 }
 
-test('the mark never claims what was not synced: a power cut that takes all of that leaves a log that opens', async () => {
+test('opens the log after a power cut because its recorded end never exceeds the synced data', async () => {
   for (const durability of ['fsync', 'os', 'relaxed'] as const) {
     for (let cut = 1; cut <= 60; cut++) {
       const disk = new SlowSyncDisk();
@@ -211,7 +211,7 @@ test('the mark never claims what was not synced: a power cut that takes all of t
   }
 });
 
-test('a mark that is damaged, cut short or missing says nothing, and keeps no log from opening', async () => {
+test('opens the log when the record of its synced position is corrupt, truncated or missing', async () => {
   const whole = await diskWithClosedLog();
   const newest = (await usedFiles(whole)).at(-1)!;
   for (let offset = 0; offset < 1024; offset++) {
@@ -234,7 +234,7 @@ test('a mark that is damaged, cut short or missing says nothing, and keeps no lo
   assert.is(log.lastIndex(), 30);
 });
 
-test('a full disk leaves the mark as it was', async () => {
+test("keeps the old record of the log's synced position when the disk is full", async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { segmentSizeBytes: 1 << 16, preallocateBytes: 1 << 14 });
   await disk.remove(DURABLE_MARK_PATH);

@@ -20,7 +20,7 @@ const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 const LARGE_SEGMENTS = { segmentSizeBytes: 4 * MIB, preallocateBytes: 4096 };
 
 for (const durability of ['fsync', 'os'] satisfies Durability[]) {
-  test(`an append that finds the disk full although there was ample room waits, and is written in its place (${durability})`, async () => {
+  test(`retries a log append in order when the disk fills up unexpectedly (${durability})`, async () => {
     const disk = new MemoryDisk();
     const ports = new VirtualPorts();
     const log = await openLog(disk, { ...LARGE_SEGMENTS, durability, ports });
@@ -56,7 +56,7 @@ for (const durability of ['fsync', 'os'] satisfies Durability[]) {
   });
 }
 
-test('an entry that was refused at once for want of room never turns up again', async () => {
+test('never restores a log entry that was rejected for lack of disk space', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ...LARGE_SEGMENTS, durability: 'os', ports });
@@ -73,7 +73,7 @@ test('an entry that was refused at once for want of room never turns up again', 
   assert.is((await openLog(disk, LARGE_SEGMENTS)).lastIndex(), 20);
 });
 
-test('small unsynced appends extend the file in steps, and wait if the disk has no room for the next one', async () => {
+test('grows the log file in steps for small unsynced appends and waits when the disk is full', async () => {
   const disk = new MemoryDisk();
   const ports = new VirtualPorts();
   const options = { segmentSizeBytes: 4 * MIB, preallocateBytes: MIB, durability: 'os', ports } as const;
@@ -95,7 +95,7 @@ test('small unsynced appends extend the file in steps, and wait if the disk has 
   assert.is((await openLog(disk, options)).lastIndex(), 505);
 });
 
-test('a disk that copies on write and has no room even for what was taken ahead is waited for as well', async () => {
+test('waits for space when a full copy-on-write disk rejects a write to preallocated space', async () => {
   const disk = new MemoryDisk();
   disk.copyOnWrite = true;
   const ports = new VirtualPorts();
@@ -146,7 +146,7 @@ async function resetWithRetry(log: SegmentedLog, index: number, term: number): P
 }
 
 for (const copyOnWrite of [false, true]) {
-  test(`room that goes before any operation of the disk, and comes back, costs nothing but time (copy on write: ${copyOnWrite})`, async () => {
+  test(`loses no log entry when the disk is briefly full at any step (copy on write: ${copyOnWrite})`, async () => {
     const options = { segmentSizeBytes: 2048, preallocateBytes: 1024 };
     const run = async (at: number): Promise<number> => {
       const disk = new MemoryDisk();
@@ -186,7 +186,7 @@ for (const copyOnWrite of [false, true]) {
   });
 }
 
-test('a disk that takes room to remove a file is asked again with the next cut', async () => {
+test('retries removing a log segment at the next truncation when removal fails with NO_SPACE', async () => {
   class CrampedDisk extends MemoryDisk {
     refuses = false;
     override remove(path: string): Promise<void> {
@@ -210,7 +210,7 @@ test('a disk that takes room to remove a file is asked again with the next cut',
   assert.is((await openLog(disk)).firstIndex(), first);
 });
 
-test('a sync that reports the full disk ends the log, is not tried again, and loses nothing that was acknowledged', async () => {
+test('fails the log without a retry or data loss when an fsync reports a full disk', async () => {
   const run = async (nth: number): Promise<boolean> => {
     const disk = new MemoryDisk();
     const log = await openLog(disk, { segmentSizeBytes: 2048, preallocateBytes: 1024 });
@@ -231,7 +231,7 @@ test('a sync that reports the full disk ends the log, is not tried again, and lo
     await settle();
     if (ended !== undefined) {
       assert.is(ended.details['diskError'], 'NO_SPACE');
-      assert.match(ended.message, /[Mm]ake room/, `sync ${nth}: ${ended.message}`);
+      assert.match(ended.message, /Free disk space/, `sync ${nth}: ${ended.message}`);
     }
     disk.crash('all', () => 0);
     const again = await openLog(disk);

@@ -25,7 +25,7 @@ import { EntryPositions, TermRuns } from '../../../src/storage/log/segments/segm
 import { test } from '../../suite.ts';
 import { contents, entries, entry, LOG_PATH, openLog } from './log_fixture.ts';
 
-test('tens of thousands of entries: the tables grow, shrink at both ends and stay right', async () => {
+test('keeps the log index correct when tens of thousands of entries are added and truncated', async () => {
   const disk = new MemoryDisk();
   const options = {
     segmentSizeBytes: 1 << 18,
@@ -46,7 +46,7 @@ test('tens of thousands of entries: the tables grow, shrink at both ends and sta
   assert.equal(contents(await openLog(disk, options)), before);
 });
 
-test('positions: growing after drops keeps what is there; look-ups by position find the edges', () => {
+test('keeps the file positions of log entries when their table grows after a truncation', () => {
   const table = new EntryPositions();
   table.reset(1);
   for (let i = 1; i <= 1024; i++) table.push(i * 10, i);
@@ -68,7 +68,7 @@ test('positions: growing after drops keeps what is there; look-ups by position f
   assert.equal([table.first, table.next], [900, 900]);
 });
 
-test('the cache: a ring that grows, evicts the oldest, and forgets what is cut off at either end', () => {
+test('the log entry cache grows, evicts the oldest entries and drops truncated ones', () => {
   const cache = new EntryCache();
   cache.reset(10);
   for (let i = 10; i < 5000; i++) cache.push(entry(i, 1, 4));
@@ -88,7 +88,7 @@ test('the cache: a ring that grows, evicts the oldest, and forgets what is cut o
   assert.is(cache.first, 6000);
 });
 
-test('term runs answer for every index over truncations and drops', () => {
+test('returns the term of every log index after prefix and suffix truncations', () => {
   const runs = new TermRuns();
   const terms = new Map<number, number>();
   for (let i = 1; i <= 100; i++) {
@@ -106,7 +106,7 @@ test('term runs answer for every index over truncations and drops', () => {
   assert.is(runs.at(5), 0);
 });
 
-test('names: sequence and salt come back; anything else is no segment', () => {
+test('parses the sequence and salt from a log segment name and rejects other names', () => {
   const name = segmentName(0x1234, 0xdeadbeef);
   assert.is(name.name, '0000000000001234-deadbeef.log');
   assert.equal(parseSegmentName(name.name), name);
@@ -120,7 +120,7 @@ test('names: sequence and salt come back; anything else is no segment', () => {
   }
 });
 
-test('numbers of 64 bits: up to the safe integers, and refused beyond', () => {
+test('round-trips 64-bit numbers up to the largest safe integer and rejects larger ones', () => {
   const view = new DataView(new ArrayBuffer(8));
   for (const value of [0, 1, 0xffffffff, 0x100000000, Number.MAX_SAFE_INTEGER]) {
     writeU64(view, 0, value);
@@ -144,7 +144,7 @@ const HEADER: SegmentHeader = {
   commit: 0,
 };
 
-test('a header with a valid checksum and impossible contents is damaged', () => {
+test('reports a log header as corrupt when its fields are invalid despite a valid checksum', () => {
   const seed = crc32('x');
   const bytes = encodeHeader(HEADER, seed);
   assert.equal(decodeHeader(bytes, seed), HEADER);
@@ -197,21 +197,21 @@ async function forgedLog(write: (encoder: RecordEncoder) => void): Promise<KvErr
   );
 }
 
-test('valid records that contradict each other are damage', async () => {
+test('reports the log as corrupt when valid records contradict each other', async () => {
   const eight = new Uint8Array(8);
   const cases: [RegExp, (encoder: RecordEncoder) => void][] = [
-    [/does not belong/, (e) => e.entry(entry(2, 1))],
-    [/does not belong/, (e) => e.entry(entry(0, 1))],
+    [/follows entry \d+: out of sequence/, (e) => e.entry(entry(2, 1))],
+    [/follows entry \d+: out of sequence/, (e) => e.entry(entry(0, 1))],
     [
-      /term below/,
+      /lower term/,
       (e) => {
         e.entry(entry(1, 3));
         e.entry(entry(2, 2));
       },
     ],
-    [/the term goes back/, (e) => e.record(KIND_HARD_STATE, 0, 0, eight)],
-    [/wrong length/, (e) => e.record(KIND_HARD_STATE, 0, 5, new Uint8Array(3))],
-    [/outside of the log/, (e) => e.record(KIND_CUT, 7, 1, eight)],
+    [/the term decreases/, (e) => e.record(KIND_HARD_STATE, 0, 0, eight)],
+    [/invalid length/, (e) => e.record(KIND_HARD_STATE, 0, 5, new Uint8Array(3))],
+    [/outside the log/, (e) => e.record(KIND_CUT, 7, 1, eight)],
   ];
   for (const [message, write] of cases) {
     const result = await forgedLog(write);
@@ -221,7 +221,7 @@ test('valid records that contradict each other are damage', async () => {
   assert.is(await forgedLog((e) => e.entry(entry(1, 1))), 1);
 });
 
-test('an entry replaced below the start of what is still there needs the cut that says so', async () => {
+test('reopens a truncated log when its newest segment replaces entries of a removed one', async () => {
   const disk = new MemoryDisk();
   const log = await openLog(disk, { segmentSizeBytes: 1024, preallocateBytes: 512 });
   for (let i = 1; i <= 30; i++) await log.append({ term: 1, vote: 1, commit: 0 }, [entry(i, 1, 30)], true);
@@ -237,7 +237,7 @@ test('an entry replaced below the start of what is still there needs the cut tha
   await again.close();
 });
 
-test('the encoder: a batch larger than its scratch memory comes out whole', () => {
+test('encodes a whole batch of log entries when it exceeds the scratch buffer', () => {
   const encoder = new RecordEncoder();
   encoder.begin(1, 0);
   const many = entries(1, 300, 1, 3000);

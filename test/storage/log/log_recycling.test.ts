@@ -28,7 +28,7 @@ async function cutLog(disk: MemoryDisk, sizeBytes = 2000) {
   return { log, ports };
 }
 
-test('four obsolete files are kept, later segments take them, and the rest go after five seconds', async () => {
+test('keeps four obsolete log segments for reuse and deletes unused ones after five seconds', async () => {
   const disk = new MemoryDisk();
   const { log, ports } = await cutLog(disk);
   assert.is((await names(disk, '.recycled')).length, 4);
@@ -40,7 +40,7 @@ test('four obsolete files are kept, later segments take them, and the rest go af
   assert.is(ports.pendingTimers, 0);
 });
 
-test('nothing is kept under small synced appends, or on a disk with little room', async () => {
+test('recycles no log segment when synced appends are small or disk space is low', async () => {
   for (const [disk, sizeBytes] of [
     [new MemoryDisk(), 200],
     [new MemoryDisk({ capacityBytes: 100 * 1024 * 1024 }), 2000],
@@ -52,7 +52,7 @@ test('nothing is kept under small synced appends, or on a disk with little room'
   }
 });
 
-test('synced appends that still get zeros ahead recycle files from 8 KiB on', async () => {
+test('recycles preallocated log segments when synced appends are 8 KiB or larger', async () => {
   for (const [sizeBytes, kept] of [
     [6000, 0],
     [10_000, 4],
@@ -73,7 +73,7 @@ test('synced appends that still get zeros ahead recycle files from 8 KiB on', as
   }
 });
 
-test('a close leaves no kept file and no stale record; after a crash they are a torn tail', async () => {
+test('removes recycled log data on close, and truncates it as a torn tail after a crash', async () => {
   for (const crashes of [false, true]) {
     const disk = new MemoryDisk();
     const { log } = await cutLog(disk);
@@ -94,7 +94,7 @@ test('a close leaves no kept file and no stale record; after a crash they are a 
   }
 });
 
-test('an append to a recycled file overwrites its last page whole, so the kernel need not read it', async () => {
+test('overwrites whole pages of a recycled log segment so the kernel need not read them', async () => {
   const options = { segmentSizeBytes: 100_000, preallocateBytes: 4096 };
   const disk = new MemoryDisk();
   const log = await openLog(disk, options);
@@ -115,7 +115,7 @@ test('an append to a recycled file overwrites its last page whole, so the kernel
   await log.close();
 });
 
-test('damage in a recycled segment is refused, and is all that a check reports', async () => {
+test('detects corruption in a recycled log segment and does not report its stale records', async () => {
   const disk = new MemoryDisk();
   const { log } = await cutLog(disk);
   // Larger entries than before end each segment earlier, in the middle of a stale record.
@@ -130,7 +130,7 @@ test('damage in a recycled segment is refused, and is all that a check reports',
   assert.is(await openLog(disk, OPTIONS).catch((error) => error.code), 'CORRUPT');
 });
 
-test('a copy-on-write disk that fills up at any step of recycling delays appends, and loses none', async () => {
+test('delays appends but loses none when a copy-on-write disk fills during segment recycling', async () => {
   for (let step = 1; step <= 30; step++) {
     const disk = new MemoryDisk();
     const { log, ports } = await cutLog(disk);

@@ -39,7 +39,7 @@ async function damageEntry(disk: MemoryDisk, { data }: Entry): Promise<void> {
   assert.unreachable('the log does not hold the entry');
 }
 
-test('keeps a prefix and reports the rest, whichever word of the log is damaged', async () => {
+test('salvages a prefix of the log and reports the rest when any word of it is corrupt', async () => {
   const batches = [entries(1, 12, 1, 200), entries(13, 20, 1, 200), [noop(21, 2)], entries(22, 40, 2, 200)];
   const [whole, all, flushed] = [await logOf(batches), batches.flat(), 18];
   const lostCounts: number[] = [];
@@ -64,7 +64,7 @@ test('keeps a prefix and reports the rest, whichever word of the log is damaged'
   assert.is(lostCounts.filter((count) => count > 0).length, (21 * 240) / 8);
 });
 
-test('does not join a replaced entry to the entries of a later leader', async () => {
+test("never joins a replaced entry to a later leader's entries when salvaging the log", async () => {
   const disk = await logOf([entries(1, 5, 1), entries(5, 7, 2)]);
   await damageEntry(disk, entry(5, 2));
   const { kept, lostEntries } = await salvaged(disk, 2);
@@ -72,7 +72,7 @@ test('does not join a replaced entry to the entries of a later leader', async ()
   assert.is(lostEntries, 2);
 });
 
-test('keeps the entries after a damaged no-op with a mark, unless it has replaced an entry', async () => {
+test('salvages the entries after a corrupt no-op entry unless it replaced another entry', async () => {
   const marked = { ...noop(5, 2), data: new TextEncoder().encode('the mark') };
   for (const [last, keptCount] of [
     [4, 5],
@@ -84,19 +84,19 @@ test('keeps the entries after a damaged no-op with a mark, unless it has replace
   }
 });
 
-test('keeps the entries that replace a damaged one', async () => {
+test('salvages the log entries that replaced a corrupt one', async () => {
   const disk = await logOf([entries(1, 6, 1), entries(5, 7, 2)]);
   await damageEntry(disk, entry(5, 1));
   const { kept, lostEntries } = await salvaged(disk, 2);
   assert.equal([kept, lostEntries], [[...entries(3, 4, 1), ...entries(5, 7, 2)], 0]);
 });
 
-test('keeps nothing of a log that a snapshot has replaced', async () => {
+test('salvages no entries when a snapshot has replaced the log', async () => {
   const { kept, lostEntries } = await salvaged(await logOf([entries(1, 6, 1)]), 4, 2);
   assert.equal([kept, lostEntries], [[], 0]);
 });
 
-test('keeps the entries after the flushed one when that is damaged', async () => {
+test('salvages the later log entries when the last flushed entry is corrupt', async () => {
   const replaced = await logOf([entries(1, 5, 1), entries(5, 7, 2)]);
   await damageEntry(replaced, entry(5, 2));
   assert.equal((await salvaged(replaced, 5, 2)).kept, entries(6, 7, 2));

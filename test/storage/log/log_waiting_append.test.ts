@@ -15,7 +15,7 @@ const MIB = 1024 * 1024;
 const HARD_STATE = { term: 1, vote: 1, commit: 0 };
 
 for (const segmentSizeBytes of [64 * 1024, 4 * MIB]) {
-  test(`a large append gets its room in a few writes, with segments of ${segmentSizeBytes} bytes`, async () => {
+  test(`preallocates for a large append in a few writes when segments have ${segmentSizeBytes} bytes`, async () => {
     const disk = new MemoryDisk({ capacityBytes: 16 * MIB });
     const log = await openLog(disk, { segmentSizeBytes, preallocateBytes: 4096 });
     await log.append(HARD_STATE, [entry(1, 1)], true);
@@ -28,7 +28,7 @@ for (const segmentSizeBytes of [64 * 1024, 4 * MIB]) {
   });
 }
 
-test('an append that came after a reset on a full disk is written when there is room, though nobody asks again', async () => {
+test('writes an append queued after a log reset on a full disk as soon as space is free', async () => {
   const disk = new MemoryDisk({ capacityBytes: 9000 });
   const ports = new VirtualPorts();
   const log = await openLog(disk, { ports, segmentSizeBytes: 8192, preallocateBytes: 4096 });
@@ -50,7 +50,7 @@ test('an append that came after a reset on a full disk is written when there is 
   await log.close();
 });
 
-test('retries an append on a full disk when the retry timer fires early', async () => {
+test('retries a log append on a full disk when the retry timer fires early', async () => {
   const disk = new MemoryDisk({ capacityBytes: 9000 });
   const time = new TestTime();
   const ports = time.ports();

@@ -11,7 +11,7 @@ function createEpochs(readers: number) {
   return { words, epochs, readers: Array.from({ length: readers }, (_, i) => new EpochReader(words, i)) };
 }
 
-test('what nobody reads is freed at once', () => {
+test('frees retired shared memory at once when no reader thread is active', () => {
   const { epochs } = createEpochs(2);
   let freed = 0;
   epochs.retire(() => freed++);
@@ -19,7 +19,7 @@ test('what nobody reads is freed at once', () => {
   assert.is(epochs.retiredCount, 0);
 });
 
-test('what a reader may see waits until it leaves; one that came later does not count', () => {
+test('frees retired memory when the earlier readers leave, without waiting for later ones', () => {
   const { epochs, readers } = createEpochs(2);
   let freed = 0;
   readers[0]!.enter();
@@ -34,7 +34,7 @@ test('what a reader may see waits until it leaves; one that came later does not 
   assert.is(freed, 1, 'reader 1 entered after the retirement');
 });
 
-test('a reader that enters again and again holds nothing of before', () => {
+test('frees retired memory when its reader has left and entered a new epoch', () => {
   const { epochs, readers } = createEpochs(1);
   let freed = 0;
   readers[0]!.enter();
@@ -45,7 +45,7 @@ test('a reader that enters again and again holds nothing of before', () => {
   assert.is(freed, 1);
 });
 
-test('a dead reader is forgotten', () => {
+test('frees retired memory when the reader that held it has died', () => {
   const { epochs, readers } = createEpochs(1);
   let freed = 0;
   readers[0]!.enter();
@@ -54,7 +54,7 @@ test('a dead reader is forgotten', () => {
   assert.is(freed, 1);
 });
 
-test('the counter goes round', () => {
+test('reclaims shared memory correctly when the epoch counter wraps around', () => {
   const { words, epochs, readers } = createEpochs(1);
   for (const start of [2 ** 31 - 2, -2]) {
     Atomics.store(words, 0, start);
@@ -74,7 +74,7 @@ test('the counter goes round', () => {
   }
 });
 
-test('of many readers only those that are expected are looked at', () => {
+test('checks only registered reader threads before reclaiming memory', () => {
   const words = new Int32Array(new SharedArrayBuffer(4 * epochWords(5)));
   const epochs = new Epochs(words, 5, 0);
   assert.not.ok(epochs.hasActiveReaders());
@@ -90,14 +90,14 @@ test('of many readers only those that are expected are looked at', () => {
   assert.ok(epochs.canReclaim(stamp));
 });
 
-test('too few words are refused', () => {
+test('rejects an epoch buffer that is too small for its readers', () => {
   assert.throws(
     () => new Epochs(new Int32Array(epochWords(2)), 3),
     (error: unknown) => error instanceof KvError && error.code === 'INTERNAL',
   );
 });
 
-test('never freed while a reader that saw it is inside, always freed once all have left', () => {
+test('frees retired memory exactly when all readers that could see it have left', () => {
   const step = fc.oneof(
     fc.record({ kind: fc.constant('enter' as const), reader: fc.nat(2) }),
     fc.record({ kind: fc.constant('leave' as const), reader: fc.nat(2) }),

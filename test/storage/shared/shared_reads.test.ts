@@ -16,7 +16,7 @@ import { test } from '../../suite.ts';
 import { AsyncTree } from '../async_tree.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 
-test('revisions are published whole, also where the high word changes, and never go back', () => {
+test('publishes 64-bit revisions to reader threads atomically and monotonically', () => {
   const writer = new ControlWriter(1);
   const reader = new ControlReader(writer.buffer);
   assert.is(reader.visibleRevision, 0);
@@ -33,7 +33,7 @@ test('revisions are published whole, also where the high word changes, and never
   assert.is(reader.compactRevision, 2 ** 53 - 2);
 });
 
-test('lists are read as they were published; one that is too long tells nothing', () => {
+test('gives reader threads the published memtable list, or an empty one when it is too long', () => {
   const writer = new ControlWriter(2);
   const reader = new ControlReader(writer.buffer);
   const ids: number[] = [];
@@ -58,7 +58,7 @@ test('lists are read as they were published; one that is too long tells nothing'
   );
 });
 
-test('impossible numbers of readers, and two threads for one reader, are refused', () => {
+test('rejects an invalid reader count and a second thread on one reader slot', () => {
   for (const readers of [0, -1, 1.5, 61])
     assert.is(
       codeOfSync(() => new SharedReads(readers)),
@@ -147,7 +147,7 @@ async function flushed(trial: Fixture): Promise<void> {
   while (trial.engine.stats().frozenMemtables > 0) await new Promise((resolve) => setImmediate(resolve));
 }
 
-test('a reader sees every entry when it was applied, across rotations, and whoever came late too', async () => {
+test('shows each applied entry to early and late reader threads across memtable rotations', async () => {
   const trial = await createFixture();
   const open = hold(trial.tree);
   const early = trial.attach(0);
@@ -169,7 +169,7 @@ test('a reader sees every entry when it was applied, across rotations, and whoev
   assert.is(early.compactRevision, 7);
 });
 
-test('a memtable is not used again while a reader is inside, not even when that thread hangs; it is when the thread has ended', async () => {
+test('recycles a memtable only after its reader thread has left or exited', async () => {
   const trial = await createFixture();
   const [stuck, other] = [trial.attach(0), trial.attach(1)];
   const value = trial.put('a', 10);
@@ -191,7 +191,7 @@ test('a memtable is not used again while a reader is inside, not even when that 
   assert.is(trial.shared.memories, 2, 'the active one and the pooled one; the others were dropped');
 });
 
-test('readers hear of memories that are not used any more', async () => {
+test("notifies reader threads when a memtable's memory is no longer used", async () => {
   const trial = await createFixture();
   const messages: MemoryMessage[] = [];
   const attachment = trial.shared.attach(0, (message) => messages.push(message));

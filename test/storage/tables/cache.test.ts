@@ -63,7 +63,7 @@ class BlockEntries {
   }
 }
 
-test('the bound holds, frames never overlap, and what an entry points to is its own', () => {
+test('keeps the block cache within its limit and never overlaps cached blocks', () => {
   const random = seeded(1);
   const sizes = [100, 4096, 5000, 16_384, 70_000, 256 * 1024, 256 * 1024 + 1];
   const count = 300;
@@ -102,13 +102,13 @@ test('the bound holds, frames never overlap, and what an entry points to is its 
   entries.memory.free(entries.base, count * ENTRY_BYTES);
 });
 
-test('a cache without room takes nothing', () => {
+test('caches no block when the block cache has no capacity', () => {
   const entries = new BlockEntries(10, 4095, () => 4096);
   for (let round = 0; round < 5; round++) for (let i = 0; i < 10; i++) assert.is(entries.touch(i), false);
   assert.is(entries.cache.admissions, 0);
 });
 
-test('reading much once does not push out what is read often', () => {
+test('keeps hot blocks cached when a large scan reads many blocks once', () => {
   const frames = 200;
   const count = 20_000;
   const entries = new BlockEntries(count, frames * BLOCK_BYTES, () => 4000);
@@ -133,7 +133,7 @@ test('reading much once does not push out what is read often', () => {
   assert.ok(hits > 900, `${hits} of 1000`);
 });
 
-test('skewed reads: the cache serves most of them', () => {
+test('serves most reads from the block cache when the workload is skewed', () => {
   const count = 10_000;
   const entries = new BlockEntries(count, (count / 10) * BLOCK_BYTES, () => 4096);
   const random = seeded(4);
@@ -145,7 +145,7 @@ test('skewed reads: the cache serves most of them', () => {
   assert.ok(hits / 30_000 > 0.55, `${hits / 30_000}`);
 });
 
-test('frames that readers may look at are not reused, and bound what the cache takes', () => {
+test('does not reuse evicted cache memory while readers may see it, and bounds that memory', () => {
   const frames = 64;
   const entries = new BlockEntries(1000, frames * BLOCK_BYTES, () => 4096);
   const { memory } = entries;
@@ -165,7 +165,7 @@ test('frames that readers may look at are not reused, and bound what the cache t
   assert.ok(entries.word(frames + 29, FRAME_OFFSET) !== 0, 'and admission goes on');
 });
 
-test('a frame that was never shown can be given back', () => {
+test('frees a block cache reservation when it is cancelled before use', () => {
   const entries = new BlockEntries(3, 10 * BLOCK_BYTES, () => 4096);
   const frame = entries.cache.admit(entries.at(1));
   assert.ok(frame > 0);
@@ -175,7 +175,7 @@ test('a frame that was never shown can be given back', () => {
   assert.is(entries.cache.frames, 0);
 });
 
-test('many slow reads send the next ones to the pool; single ones do not', () => {
+test('moves table reads to the thread pool after many slow reads, but not after one', () => {
   const ports = new SteppedPorts();
   const budget = new ReadBudget(ports.clock);
   const read = (ms: number, bytes = 4096): void => {
@@ -200,7 +200,7 @@ test('many slow reads send the next ones to the pool; single ones do not', () =>
   assert.ok(budget.warm, 'and forgiven');
 });
 
-test('while files are cold, reads hold the thread up for a few percent of the time', () => {
+test('blocks the thread for only a few percent of the time when table files are cold', () => {
   const ports = new SteppedPorts();
   const budget = new ReadBudget(ports.clock);
   let slowMs = 0;
@@ -218,7 +218,7 @@ test('while files are cold, reads hold the thread up for a few percent of the ti
   assert.ok(slowMs / 100_000 > 0.01, `${slowMs / 1000} %`);
 });
 
-test('the automatic cache takes a quarter of the memory, and stops growing while memory is short', () => {
+test('sizes the block cache to a quarter of the memory and stops growing when memory is low', () => {
   let availableBytes = 50 * MIB;
   const { blockCacheBytes, cacheMayGrow } = automaticCache({
     limitBytes: 800 * MIB,
@@ -236,7 +236,7 @@ test('the automatic cache takes a quarter of the memory, and stops growing while
   assert.is(automaticCache({ ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
 });
 
-test('lets the automatic cache grow on macOS when the system reports little free memory', () => {
+test('lets the auto-sized block cache grow on macOS when the system reports little free memory', () => {
   const { platform } = process;
   const { freemem } = os;
   try {
@@ -254,17 +254,17 @@ test('lets the automatic cache grow on macOS when the system reports little free
   }
 });
 
-test('cached blocks make way for filters and indexes', () => {
+test('evicts cached data blocks to fit Bloom filters and indexes', () => {
   const entries = new BlockEntries(5_000, 16 * MIB, () => 4096, { maximumBytes: 16 * MIB });
   for (let i = 0; i < 5_000; i++) entries.touch(i);
   assert.is(entries.memory.allocate(2 * MIB), 0);
   assert.ok(entries.memory.mustAllocate(2 * MIB) > 0);
   entries.cache.reserveForMetadata(6 * MIB);
   assert.is(entries.cache.usedBytes, 4 * MIB);
-  assert.throws(() => entries.memory.mustAllocate(20 * MIB), /no memory for/);
+  assert.throws(() => entries.memory.mustAllocate(20 * MIB), /cannot allocate/);
 });
 
-test('blocks of any size take little more memory than their payloads, also after many evictions', () => {
+test('keeps the memory overhead of the block cache low for any block size after many evictions', () => {
   const sizeOf = (i: number): number => 2_100 + ((i * 7_919) % 1_996);
   const count = 30_000;
   const entries = new BlockEntries(count, 40 * MIB, sizeOf);

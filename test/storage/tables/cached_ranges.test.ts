@@ -66,7 +66,7 @@ for (const [cacheBytes, compression, valueBytes] of [
   [32 * KIB, 'none', 2_000],
   [4096 * KIB, 'none', 60],
 ] as const) {
-  test(`random ranges answer as the model does: cache of ${cacheBytes} B, ${compression}, values to ${valueBytes} B`, async () => {
+  test(`random range reads match a model (cache ${cacheBytes} B, ${compression}, values up to ${valueBytes} B)`, async () => {
     const disk = await makeDisk();
     const random = seeded(cacheBytes + 1);
     const below = (count: number) => Math.floor(random() * count);
@@ -95,7 +95,7 @@ for (const [cacheBytes, compression, valueBytes] of [
   });
 }
 
-test('a short range is read from the disk once, and a long one leaves only its head in the cache', async () => {
+test('caches all blocks of a short range read but only the first blocks of a long one', async () => {
   const disk = await makeDisk();
   const { check, slow, set } = await openScanner(
     disk,
@@ -112,7 +112,7 @@ test('a short range is read from the disk once, and a long one leaves only its h
   assert.ok(set.stats().cacheBytes < 256 * KIB, `${set.stats().cacheBytes} bytes are cached`);
 });
 
-test('a range steps over the old versions of a key without reading them, in its head and after it', async () => {
+test('skips the old versions of a key without reading them during a range read', async () => {
   const disk = await makeDisk();
   const versions = Array.from({ length: 3_000 }, (_, i) =>
     recordOf(key(1_201), 1_000 + i, new Uint8Array(KIB)),
@@ -135,7 +135,7 @@ test('a range steps over the old versions of a key without reading them, in its 
   check({ ...ALL, revision: 2_000, reverse: true });
 });
 
-test('blocks that are too large for the head, and files that are cold, are left to the scanner', async () => {
+test('hands a range read to the asynchronous scanner when blocks are large or files are cold', async () => {
   const disk = await makeDisk();
   const large = recordOf(key(31), 999, new Uint8Array(200 * KIB).fill(7));
   const { check, slow, scanner, set } = await openScanner(
@@ -156,7 +156,7 @@ test('blocks that are too large for the head, and files that are cold, are left 
   assert.is(set.stats().readsNow, readsNow);
 });
 
-test('a caller that changes the bytes of a page does not change a later one', async () => {
+test('keeps later scan pages intact when the caller modifies a returned page', async () => {
   const disk = await makeDisk();
   const { check } = await openScanner(disk, await oneTable(disk, filled(1_000, 50)), 1024 * KIB);
   for (const request of [{ ...ALL, limit: 600 }, ...Array(3).fill({ ...ALL, start: key(3 * 595), limit: 3 })])

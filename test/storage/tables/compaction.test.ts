@@ -59,7 +59,7 @@ async function outcomeOf(job: MergeJobOptions): Promise<{ error: unknown; names:
   return { error, names: await job.disk.list(DIRECTORY) };
 }
 
-test('compaction keeps exactly what a plain reading of the rules keeps, cut between keys', async () => {
+test('compaction keeps the same records as a reference model and splits tables between keys', async () => {
   const random = seeded(21);
   for (let round = 0; round < 30; round++) {
     const lab = new MergeLab({
@@ -95,7 +95,7 @@ test('compaction keeps exactly what a plain reading of the rules keeps, cut betw
   }
 });
 
-test('versions of one key are never cut apart', async () => {
+test('never splits the versions of one key across tables in a compaction', async () => {
   const lab = new MergeLab({ tableSizeBytes: 1_000, blockSizeBytes: 128 });
   const many = (key: string, count: number, from: number) =>
     Array.from({ length: count }, (_, i) => plainRecord(key, from + i, new Uint8Array(40)));
@@ -114,7 +114,7 @@ test('versions of one key are never cut apart', async () => {
   );
 });
 
-test('when everything goes, nothing is written', async () => {
+test('writes no table when a compaction drops every record', async () => {
   const lab = new MergeLab();
   const inputs = [
     await lab.writeRun([tombstone(bytes('a'), 9)]),
@@ -126,7 +126,7 @@ test('when everything goes, nothing is written', async () => {
   assert.is((await readAll(lab, kept)).length, 2);
 });
 
-test('records of every size go through: longest keys, largest values', async () => {
+test('compacts records with the longest keys and the largest values', async () => {
   const lab = new MergeLab({ blockSizeBytes: 4096, compression: 'lz4', tableSizeBytes: 4 * 1024 * 1024 });
   const random = seeded(4);
   const noise = new Uint8Array(8 * 1024 * 1024).map(() => Math.floor(random() * 256));
@@ -153,7 +153,7 @@ test('records of every size go through: longest keys, largest values', async () 
   }
 });
 
-test('the pace is kept about every 256 KiB, and the job ends when it is cancelled, leaving nothing', async () => {
+test('throttles a compaction about every 256 KiB and leaves no file when it is cancelled', async () => {
   const lab = new MergeLab({ tableSizeBytes: 300_000 });
   const value = new Uint8Array(1_000);
   const run = Array.from({ length: 3_000 }, (_, i) =>
@@ -180,7 +180,7 @@ test('the pace is kept about every 256 KiB, and the job ends when it is cancelle
   }
 });
 
-test('a disk that fails ends the job, whatever it was doing; what was written is removed', async () => {
+test('aborts a compaction and removes its output when any disk operation fails', async () => {
   const lab = new MergeLab({ tableSizeBytes: 20_000 });
   const { runs } = randomHistory(seeded(2), { runs: 3, writesPerRun: 400 });
   const inputs: TableInfo[][] = [];
@@ -199,7 +199,7 @@ test('a disk that fails ends the job, whatever it was doing; what was written is
   }
 });
 
-test('damage in an input is named, wherever it is', async () => {
+test('names the corrupt input table when a compaction reads corruption at any position', async () => {
   const lab = new MergeLab();
   const { runs } = randomHistory(seeded(8), { runs: 2, writesPerRun: 300 });
   const inputs: TableInfo[][] = [];
@@ -239,10 +239,10 @@ test('damage in an input is named, wherever it is', async () => {
   other.writeSync([another], 0);
   const misplaced = await outcomeOf(jobOf(lab, [[{ ...victim, fileBytes: another.length }]]));
   assert.ok(misplaced.error instanceof KvError && misplaced.error.code === 'CORRUPT');
-  assert.match(misplaced.error.message, 'the file is table');
+  assert.match(misplaced.error.message, 'file number mismatch');
 });
 
-test('merges use one memory, which they do not lengthen; a job that failed keeps its own', async () => {
+test('reuses one fixed-size buffer across compactions, but not that of a failed one', async () => {
   const lab = new MergeLab({ compression: 'lz4' });
   const { runs } = randomHistory(seeded(8), { runs: 4, writesPerRun: 400, maxValueBytes: 2_000 });
   const inputs: TableInfo[][] = [];

@@ -39,11 +39,11 @@ async function bytesAfterMerge(capacityBytes: number): Promise<number> {
   return sizeBytes;
 }
 
-test('stores the blocks uncompressed, however much they grow', async () => {
+test('writes uncompressed blocks in a compaction when the disk has ample space', async () => {
   assert.ok((await bytesAfterMerge(100 * PLAIN_BYTES)) > PLAIN_BYTES);
 });
 
-test('keeps the blocks compressed when the disk could not hold them otherwise', async () => {
+test('keeps blocks compressed in a compaction when they would not fit on the disk otherwise', async () => {
   assert.ok((await bytesAfterMerge(PLAIN_BYTES / 2)) < PLAIN_BYTES / 10);
 });
 

@@ -25,7 +25,7 @@ function fitWithin(store: SimulatedStore, freeBytes: number): (picked: Compactio
   return (picked) => (picked.kind === 'move' ? picked : fitToFreeSpace(store.levels, picked, OPTIONS, fits));
 }
 
-test('property: with room for two tables a store on paper compacts all that it would with any room', () => {
+test('compacts a simulated LSM tree fully when the free space fits only two tables', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
       const random = seeded(seed);
@@ -50,7 +50,7 @@ test('property: with room for two tables a store on paper compacts all that it w
   );
 });
 
-test('two keys of three are deleted where there is room for two tables: their room comes back', () => {
+test('reclaims the space of deleted keys when the free space fits only two tables', () => {
   const store = new SimulatedStore();
   const put = (key: number, dead: boolean): Cell => ({ key, revision: ++store.revision, dead });
   for (let flush = 0; flush < 30; flush++) {

@@ -83,7 +83,7 @@ const shapes = [
   { keys: 40, versions: 4, valueBytes: 50_000 },
 ];
 
-test('a flush holds what the memtable holds, and changes nothing below its top', async () => {
+test('flushes all records of a memtable without modifying its data', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-flush-'));
   try {
     let seed = 1;
@@ -117,7 +117,7 @@ test('a flush holds what the memtable holds, and changes nothing below its top',
   }
 });
 
-test('outputs are cut near the size that was asked for, between different keys', async () => {
+test('splits flush output near the target table size and only between keys', async () => {
   const disk = new MemoryDisk();
   const memtable = new Memtable({ sizeBytes: 8 * MIB });
   fill(memtable, 5, { keys: 600, versions: 20, valueBytes: 400 });
@@ -133,13 +133,13 @@ test('outputs are cut near the size that was asked for, between different keys',
   assert.equal(formatRecords(await recordsOf(disk, '', tables)), expected(memtable, 0));
 });
 
-test('a flush of nothing writes nothing', async () => {
+test('writes no table when an empty memtable is flushed', async () => {
   const disk = new MemoryDisk();
   assert.equal(await flush(disk, '', new Memtable({ sizeBytes: MIB })), []);
   assert.equal(await disk.list(''), []);
 });
 
-test('the largest values and the longest keys are flushed, in their order', async () => {
+test('flushes the largest values and the longest keys in order', async () => {
   const disk = new MemoryDisk();
   const memtable = new Memtable({ sizeBytes: MIB });
   for (let i = 0; i < 4; i++) {
@@ -150,7 +150,7 @@ test('the largest values and the longest keys are flushed, in their order', asyn
   assert.equal(formatRecords(await recordsOf(disk, '', tables)), expected(memtable, 0));
 });
 
-test('a memtable whose memory is at its maximum is flushed all the same', async () => {
+test('flushes a memtable whose memory has reached its maximum size', async () => {
   for (const maximumBytes of [1 * MIB, 2 * MIB]) {
     const disk = new MemoryDisk();
     const memtable = new Memtable({ sizeBytes: MIB - 100 * KIB, maximumBytes });
@@ -180,7 +180,7 @@ test('a memtable whose memory is at its maximum is flushed all the same', async 
   }
 });
 
-test('wherever the disk or the pace stops a flush, the error is told and no file stays', async () => {
+test('reports the error and leaves no file when a flush fails or is cancelled at any step', async () => {
   const memtable = new Memtable({ sizeBytes: 8 * MIB });
   fill(memtable, 9, { keys: 300, versions: 10, valueBytes: 400 });
   const options = { ...OPTIONS, tableSizeBytes: 100 * KIB };
@@ -207,7 +207,7 @@ test('wherever the disk or the pace stops a flush, the error is told and no file
   }
 });
 
-test('the pace hears of every byte of blocks', async () => {
+test('reports every flushed block byte to the rate limiter', async () => {
   const memtable = new Memtable({ sizeBytes: 8 * MIB });
   fill(memtable, 10, { keys: 500, versions: 10, valueBytes: 1000 });
   const disk = new MemoryDisk();
@@ -225,7 +225,7 @@ async function* pages(records: readonly StoredRecord[], size: number): AsyncGene
   for (let at = 0; at < records.length; at += size) yield records.slice(at, at + size);
 }
 
-test('tables from records: the same records, cut between keys', async () => {
+test('builds tables from a record stream without loss and splits them between keys', async () => {
   const disk = new MemoryDisk();
   const records = edgeCaseRecords(seeded(4), { keys: 500, versions: 9, valueBytes: 600 });
   for (const compression of ['none', 'lz4'] as const)
@@ -259,7 +259,7 @@ test('tables from records: the same records, cut between keys', async () => {
   assert.equal(await disk.list(''), []);
 });
 
-test('records that are out of order or impossible are refused, and no table stays', async () => {
+test('rejects unordered or invalid records and leaves no table file', async () => {
   const base: StoredRecord = {
     key: Uint8Array.of(2),
     value: new Uint8Array(9),
@@ -301,7 +301,7 @@ test('records that are out of order or impossible are refused, and no table stay
   }
 });
 
-test('flushes of a memtable that is used again and again do not lengthen its memory', async () => {
+test("does not grow a recycled memtable's memory when it is flushed repeatedly", async () => {
   const memtable = new Memtable({ sizeBytes: MIB, build: 'debug' });
   const lengths: number[] = [];
   for (let round = 0; round < 6; round++) {

@@ -32,7 +32,7 @@ function problemOf<T>(decoded: Decoded<T>): string {
   return decoded.ok ? 'none' : decoded.problem;
 }
 
-test('names of tables are read as they are written, and nothing else is one', () => {
+test('round-trips table file names and rejects other names', () => {
   for (const fileNumber of [0, 42, 9_999_999_999, 10_000_000_000, Number.MAX_SAFE_INTEGER]) {
     const name = tablePath('d', fileNumber).slice(2);
     assert.equal(parseTableName(name), { fileNumber, finished: true });
@@ -55,7 +55,7 @@ test('names of tables are read as they are written, and nothing else is one', ()
     assert.is(parseTableName(name), undefined, name);
 });
 
-test('a separator lies between the keys it separates, and is no longer than the one before it', () => {
+test('picks an index separator between two keys that is no longer than the first key', () => {
   fc.assert(
     fc.property(anyKey, anyKey, (a, b) => {
       const [last, next] = compareKeys(a, b) <= 0 ? [a, b] : [b, a];
@@ -89,27 +89,27 @@ const properties = {
   largestKey: Uint8Array.of(1, 2),
 };
 
-test('properties come back, and impossible ones are refused', () => {
+test('round-trips table properties and rejects invalid ones', () => {
   const section = encodeProperties(properties);
   assert.equal(unwrap(decodeProperties(section)), properties);
   const wrong: [Partial<typeof properties>, RegExp][] = [
-    [{ keyCount: 0 }, /contradict/],
-    [{ keyCount: 11 }, /contradict/],
-    [{ tombstoneCount: 11 }, /contradict/],
-    [{ blockCount: 0 }, /number of blocks/],
-    [{ blockCount: 11 }, /number of blocks/],
+    [{ keyCount: 0 }, /inconsistent/],
+    [{ keyCount: 11 }, /inconsistent/],
+    [{ tombstoneCount: 11 }, /inconsistent/],
+    [{ blockCount: 0 }, /block count/],
+    [{ blockCount: 11 }, /block count/],
     [{ smallestRevision: -1 }, /out of range/],
     [{ largestRevision: 0.5 }, /out of range/],
     [{ dataBytes: Number.NaN }, /out of range/],
-    [{ largestRevision: 3 }, /wrong order/],
-    [{ largestKey: Uint8Array.of(0) }, /wrong order/],
-    [{ smallestKey: new Uint8Array(0) }, /impossible length/],
-    [{ largestKey: new Uint8Array(70_000) }, /impossible length/],
+    [{ largestRevision: 3 }, /greater than its largest/],
+    [{ largestKey: Uint8Array.of(0) }, /greater than its largest/],
+    [{ smallestKey: new Uint8Array(0) }, /invalid .*length/],
+    [{ largestKey: new Uint8Array(70_000) }, /invalid .*length/],
   ];
   for (const [change, expected] of wrong)
     assert.match(problemOf(decodeProperties(encodeProperties({ ...properties, ...change }))), expected);
   const long = sealSection(Buffer.concat([section, Buffer.alloc(1)]));
-  assert.match(problemOf(decodeProperties(long)), /another length/);
+  assert.match(problemOf(decodeProperties(long)), /length .*does not match/);
 });
 
 const footer = {
@@ -124,26 +124,26 @@ const footer = {
   sectionsCrc: 0xdeadbeef,
 };
 
-test('a footer comes back, and one whose sections do not fit is refused', () => {
+test('round-trips a table footer and rejects one whose sections do not fit', () => {
   assert.equal(unwrap(decodeFooter(encodeFooter(footer), 351)), footer);
   const wrong: [Partial<typeof footer>, RegExp][] = [
-    [{ filterOffset: 99 }, /follow each other/],
-    [{ filterOffset: 0, filterLength: 172 }, /follow each other/],
-    [{ filterLength: 0, indexOffset: 100 }, /follow each other/],
-    [{ indexLength: 61 }, /follow each other/],
-    [{ propertiesLength: 54 }, /follow each other/],
-    [{ fileBytes: 352 }, /its footer says 352 B/],
+    [{ filterOffset: 99 }, /not contiguous/],
+    [{ filterOffset: 0, filterLength: 172 }, /not contiguous/],
+    [{ filterLength: 0, indexOffset: 100 }, /not contiguous/],
+    [{ indexLength: 61 }, /not contiguous/],
+    [{ propertiesLength: 54 }, /not contiguous/],
+    [{ fileBytes: 352 }, /the footer says 352$/],
     [{ fileNumber: -1 }, /out of range/],
     [{ fileNumber: 0.5 }, /out of range/],
   ];
   for (const [change, expected] of wrong)
     assert.match(problemOf(decodeFooter(encodeFooter({ ...footer, ...change }), 351)), expected);
-  assert.match(problemOf(decodeFooter(encodeFooter(footer), 350)), /the file has 350 B/);
-  assert.match(problemOf(decodeFooter(encodeFooter(footer).subarray(1), 351)), /cut off/);
-  assert.match(problemOf(decodeFooter(new Uint8Array(64), 351)), /does not end like a table/);
+  assert.match(problemOf(decodeFooter(encodeFooter(footer), 350)), /size mismatch: 350 bytes/);
+  assert.match(problemOf(decodeFooter(encodeFooter(footer).subarray(1), 351)), /truncated footer/);
+  assert.match(problemOf(decodeFooter(new Uint8Array(64), 351)), /bad magic number/);
 });
 
-test('a footer of another version, or with something in its reserved bytes, is refused', () => {
+test('rejects a table footer with another version or non-zero reserved bytes', () => {
   const at = (where: number, value: number): string => {
     const bytes = encodeFooter(footer);
     bytes[where] = value;
@@ -151,7 +151,7 @@ test('a footer of another version, or with something in its reserved bytes, is r
     bytes.set(crc.subarray(52), 52);
     return problemOf(decodeFooter(bytes, 351));
   };
-  assert.match(at(36, 2), /format version 2 is unknown/);
+  assert.match(at(36, 2), /unsupported format version 2/);
   for (const where of [38, 44, 48, 51]) assert.match(at(where, 1), /reserved/);
 });
 
@@ -163,7 +163,7 @@ function sampleIndex(): IndexBuilder {
   return index;
 }
 
-test('an index comes back', () => {
+test('round-trips a table index', () => {
   const view = unwrap(decodeIndex(sampleIndex().encode(), 180));
   assert.is(view.count, 3);
   assert.equal([...view.separator(2)], [9, 9]);
@@ -178,34 +178,34 @@ test('an index comes back', () => {
   assert.match(problemOf(decodeIndex(large.encode(), 60_000)), /out of order/);
 });
 
-test('an index that contradicts itself is refused', () => {
+test('rejects an inconsistent table index', () => {
   const change = (block: number, field: number, value: number): string => {
     const section = sampleIndex().encode();
     new DataView(section.buffer).setUint32(8 + 40 * block + field, value, true);
     return problemOf(decodeIndex(sealSection(section), 180));
   };
   assert.is(change(1, INDEX_ENTRY.keyOffset, 1), 'none');
-  assert.match(change(1, INDEX_ENTRY.keyOffset, 0), /keys of the index do not follow/);
-  assert.match(change(1, INDEX_ENTRY.keyLength, 0), /impossible length/);
-  assert.match(change(2, INDEX_ENTRY.keyLength, 3), /impossible length/);
-  assert.match(change(2, INDEX_ENTRY.keyLength, 1), /keys that no block uses/);
-  assert.match(change(1, INDEX_ENTRY.offset, 104), /blocks of the index do not follow/);
-  assert.match(change(1, INDEX_ENTRY.length, 51), /blocks of the index do not follow/);
-  assert.match(change(2, INDEX_ENTRY.length, 5), /impossible length/);
-  assert.match(change(2, INDEX_ENTRY.length, 24), /do not reach to the filter/);
-  assert.match(change(2, INDEX_ENTRY.length, 0xffffffff), /impossible length/);
-  assert.match(change(1, INDEX_ENTRY.rawLength, 15), /impossible length/);
-  assert.match(change(1, INDEX_ENTRY.rawLength, 2 ** 24), /impossible length/);
+  assert.match(change(1, INDEX_ENTRY.keyOffset, 0), /key offsets .* not contiguous/);
+  assert.match(change(1, INDEX_ENTRY.keyLength, 0), /invalid .*length/);
+  assert.match(change(2, INDEX_ENTRY.keyLength, 3), /invalid .*length/);
+  assert.match(change(2, INDEX_ENTRY.keyLength, 1), /unused key bytes/);
+  assert.match(change(1, INDEX_ENTRY.offset, 104), /block offsets .* not contiguous/);
+  assert.match(change(1, INDEX_ENTRY.length, 51), /block offsets .* not contiguous/);
+  assert.match(change(2, INDEX_ENTRY.length, 5), /invalid .*length/);
+  assert.match(change(2, INDEX_ENTRY.length, 24), /do not end at .* filter/);
+  assert.match(change(2, INDEX_ENTRY.length, 0xffffffff), /invalid .*length/);
+  assert.match(change(1, INDEX_ENTRY.rawLength, 15), /invalid .*length/);
+  assert.match(change(1, INDEX_ENTRY.rawLength, 2 ** 24), /invalid .*length/);
   assert.match(change(1, INDEX_ENTRY.largestRevision + 4, 0x7ff00000), /out of range/);
   assert.match(change(1, INDEX_ENTRY.cacheFrame, 1), /reserved/);
   assert.match(change(1, INDEX_ENTRY.cacheWord, 1), /reserved/);
   const count = sampleIndex().encode();
   new DataView(count.buffer).setUint32(0, 0x7fffffff, true);
-  assert.match(problemOf(decodeIndex(sealSection(count), 180)), /another length/);
-  assert.match(problemOf(decodeIndex(sealSection(new Uint8Array(12)), 0)), /too short/);
+  assert.match(problemOf(decodeIndex(sealSection(count), 180)), /length .*does not match/);
+  assert.match(problemOf(decodeIndex(sealSection(new Uint8Array(12)), 0)), /truncated/);
 });
 
-test('a filter comes back, and one of another length is refused', () => {
+test('round-trips a Bloom filter and rejects one of the wrong length', () => {
   const bits = Uint8Array.from({ length: 128 }, (_, i) => i);
   const section = Buffer.concat(encodeFilter(bits));
   const decoded = unwrap(decodeFilter(section));
@@ -213,12 +213,12 @@ test('a filter comes back, and one of another length is refused', () => {
   assert.is(Buffer.compare(decoded.bits, bits), 0);
   section[0] = 3;
   assert.match(problemOf(decodeFilter(section)), /checksum/);
-  assert.match(problemOf(decodeFilter(sealSection(section))), /another length/);
-  assert.match(problemOf(decodeFilter(sealSection(new Uint8Array(8)))), /too short/);
+  assert.match(problemOf(decodeFilter(sealSection(section))), /length .*does not match/);
+  assert.match(problemOf(decodeFilter(sealSection(new Uint8Array(8)))), /truncated/);
   assert.equal([filterBlocks(0, 10), filterBlocks(51, 10), filterBlocks(52, 10)], [1, 1, 2]);
 });
 
-test('no bytes make a decoder throw, and no flipped bit is missed', () => {
+test('table decoders never throw on arbitrary bytes and detect every flipped bit', () => {
   const sections: [Uint8Array, (bytes: Uint8Array) => Decoded<unknown>][] = [
     [encodeProperties(properties), decodeProperties],
     [encodeFooter(footer), (bytes) => decodeFooter(bytes, 351)],
@@ -307,7 +307,7 @@ const keyShapes: readonly ((i: number) => Buffer)[] = [
   (i) => Buffer.concat([Buffer.alloc(300, 0x61), Buffer.from(String(i)), Buffer.alloc(9)]),
 ];
 
-test('a filter of ten bits a key knows its keys, and takes about one foreign key in a hundred for one of them', () => {
+test('a Bloom filter with 10 bits per key has no false negatives and about 1% false positives', () => {
   const count = 12_000;
   const blocks = filterBlocks(count, 10);
   const memory = createWasmMemory(8 * 1024 * 1024, 16 * 1024 * 1024);

@@ -27,7 +27,7 @@ const span = (smallest: string, largest: string) => ({
   largestKey: bytes(largest),
 });
 
-test('flushes come into level 0, newest first, and count as runs', () => {
+test('adds flushed tables to level 0, newest first, and counts each flush as a sorted run', () => {
   const first = tableInfo('a', 'm');
   const second = [tableInfo('b', 'c'), tableInfo('d', 'z')];
   const levels = Levels.empty.withFlush([first], 0).withFlush(second, 7).withFlush([], 8);
@@ -45,7 +45,7 @@ test('flushes come into level 0, newest first, and count as runs', () => {
   assert.is(Levels.empty.all().length, 0, 'the value before has not changed');
 });
 
-test('a change takes tables out wherever they are and puts others in order where it says', () => {
+test('removes tables from any level and inserts new ones in order when an edit is applied', () => {
   const upper = placedTable('c', 'e');
   const left = placedTable('a', 'b');
   const right = placedTable('f', 'g');
@@ -56,12 +56,12 @@ test('a change takes tables out wherever they are and puts others in order where
   assert.is(after.level(1).length, 0);
   assert.is(after.deepest(), 2);
   assert.equal(levels.level(1), [upper]);
-  assert.throws(() => after.withChange({ removed: [upper], added: [], level: 1 }), /not there/);
+  assert.throws(() => after.withChange({ removed: [upper], added: [], level: 1 }), /not in the LSM tree/);
   const moved = levels.withChange({ removed: [left], added: [left], level: 3 });
   assert.equal(moved.level(3), [left]);
 });
 
-test('whatever breaks an invariant is refused', () => {
+test('rejects an edit that breaks an invariant of the LSM levels', () => {
   const table = placedTable('a', 'c');
   const wrong: [PlacedTable[][], RegExp][] = [
     [[[], [placedTable('a', 'c'), placedTable('c', 'd')]], /overlap/],
@@ -71,10 +71,10 @@ test('whatever breaks an invariant is refused', () => {
       [[placedTable('a', 'c', { flushSequence: 2 }), placedTable('b', 'd', { flushSequence: 3 })]],
       /newest first/,
     ],
-    [[[], [placedTable('b', 'a')]], /end before/],
+    [[[], [placedTable('b', 'a')]], /greater than its largest key/],
     [[[table], [table]], /twice/],
-    [[[placedTable('a', 'b', { flushSequence: 10 })]], /flush 10/],
-    [[[], [placedTable('a', 'b', { flushSequence: 0 })]], /flush 0/],
+    [[[placedTable('a', 'b', { flushSequence: 10 })]], /flush sequence number 10/],
+    [[[], [placedTable('a', 'b', { flushSequence: 0 })]], /flush sequence number 0/],
   ];
   for (const [lists, message] of wrong) {
     assert.throws(
@@ -86,7 +86,7 @@ test('whatever breaks an invariant is refused', () => {
   assert.throws(() => Levels.of([[]], 1), /1 levels/);
 });
 
-test('overlaps include both ends', () => {
+test('includes both end keys when finding overlapping tables', () => {
   const levels = levelsOf([
     [placedTable('a', 'z', { flushSequence: 2 }), placedTable('k', 'k')],
     [placedTable('b', 'd'), placedTable('f', 'h'), placedTable('k', 'm')],
@@ -106,7 +106,7 @@ test('overlaps include both ends', () => {
   assert.equal([hull.smallestKey, hull.largestKey], [bytes('b'), bytes('m')]);
 });
 
-test('property: overlap queries by search agree with looking at every table', () => {
+test('finds the same overlapping tables by binary search as by a linear scan', () => {
   const number = fc.integer({ min: 0, max: 200 });
   fc.assert(
     fc.property(fc.uniqueArray(number, { minLength: 2, maxLength: 40 }), number, number, (cuts, a, b) => {

@@ -43,7 +43,7 @@ async function compareWithModel(set: TableSet, built: BuiltLevels, random: () =>
   }
 }
 
-test('answers are those of the model, with every size of the cache and of blocks', async () => {
+test('table lookups match a model with any cache size and block size', async () => {
   const random = seeded(11);
   const disk = await makeDisk();
   const built = await buildLevels(disk, 'tables', random, {
@@ -66,7 +66,7 @@ test('answers are those of the model, with every size of the cache and of blocks
   }
 });
 
-test('blocks of a few entries, compressed blocks, both builds', async () => {
+test('looks up keys in tiny and compressed blocks, in the debug and release builds', async () => {
   const random = seeded(12);
   for (const build of ['release', 'debug'] as const) {
     for (const options of [
@@ -92,7 +92,7 @@ test('blocks of a few entries, compressed blocks, both builds', async () => {
   }
 });
 
-test('keys that are hard: extensions, shared beginnings, long ones, the ends of the byte range', async () => {
+test('looks up keys with shared prefixes, long keys and keys with extreme byte values', async () => {
   for (const seed of [1, 2, 3]) {
     const random = seeded(seed);
     const disk = await makeDisk();
@@ -110,7 +110,7 @@ test('keys that are hard: extensions, shared beginnings, long ones, the ends of 
   }
 });
 
-test('the versions of a key over many blocks: old ones are found without reading the newer blocks', async () => {
+test('finds an old version of a key without reading the blocks of its newer versions', async () => {
   const disk = await makeDisk();
   const value = new Uint8Array(300).fill(7);
   const records: StoredRecord[] = [recordOf('a', 1, value), recordOf('z', 2, value)];
@@ -131,7 +131,7 @@ test('the versions of a key over many blocks: old ones are found without reading
   await set.close();
 });
 
-test('absent keys are answered by bounds and filters alone', async () => {
+test('answers lookups of absent keys from key bounds and Bloom filters alone', async () => {
   const random = seeded(14);
   const disk = await makeDisk();
   const built = await buildLevels(disk, 'tables', random, {
@@ -162,7 +162,7 @@ test('absent keys are answered by bounds and filters alone', async () => {
   await set.close();
 });
 
-test('large values and keys, plain and compressed, are never cached past their bound', async () => {
+test('keeps the block cache within its limit when keys and values are large', async () => {
   for (const compression of ['none', 'lz4'] as const) {
     const disk = await makeDisk();
     const random = seeded(15);
@@ -191,7 +191,7 @@ test('large values and keys, plain and compressed, are never cached past their b
   }
 });
 
-test('answers own their values', async () => {
+test('returns a private copy of the value from a table lookup', async () => {
   const disk = await makeDisk();
   const records = [
     recordOf('a', 1, new Uint8Array(100).fill(1)),
@@ -209,7 +209,7 @@ test('answers own their values', async () => {
   await set.close();
 });
 
-test('blocks are found by key, for cursors', async () => {
+test('finds the table block for a key when a cursor seeks', async () => {
   const random = seeded(17);
   const disk = await makeDisk();
   const records = edgeCaseRecords(random, { keys: 300, versions: 4, valueBytes: 200 });
@@ -236,7 +236,7 @@ test('blocks are found by key, for cursors', async () => {
   await set.close();
 });
 
-test('reads that wait for the disk give the same answers, whatever is asked and changed meanwhile', async () => {
+test('returns correct results from lookups that wait for the disk during other reads and changes', async () => {
   const random = seeded(18);
   const inner = await makeDisk();
   const built = await buildLevels(inner, 'tables', random, {

@@ -111,7 +111,7 @@ function entryAt(block: number): number {
   return INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES;
 }
 
-test('an index that does not hold together does not open', async () => {
+test('refuses to open a table when its index is inconsistent', async () => {
   const { info, problemsOf } = await makeTable('none');
   const { opened, problems } = await problemsOf(() => {});
   assert.is(opened, true);
@@ -120,19 +120,19 @@ test('an index that does not hold together does not open', async () => {
     forged.index.setUint32(at, change(forged.index.getUint32(at, true)) >>> 0, true);
   const last = info.blockCount - 1;
   const checks: [(forged: ForgedTable) => void, RegExp][] = [
-    [set32(0, (count) => count + 1), /another length/],
-    [set32(4, (length) => length + 1), /another length/],
-    [set32(entryAt(1), (keyOffset) => keyOffset + 1), /keys of the index do not follow/],
-    [set32(entryAt(1), () => 0xffffffff), /keys of the index do not follow/],
-    [set32(entryAt(0) + 4, () => 0), /keys of the index do not follow/],
-    [set32(entryAt(0) + 4, () => 0xfffffff0), /keys of the index do not follow/],
-    [set32(entryAt(last) + 4, (length) => length - 1), /keys of the index do not follow|largest key/],
-    [set32(entryAt(1) + 8, (offset) => offset + 1), /blocks of the index do not follow/],
-    [set32(entryAt(2) + 12, () => 0xffffff00), /blocks of the index do not follow/],
-    [set32(entryAt(last) + 12, (length) => length - 1), /blocks of the index do not follow/],
-    [set32(entryAt(1) + 28, () => 8), /impossible length/],
-    [set32(entryAt(1) + 28, () => 0x7fffffff), /impossible length/],
-    [set32(entryAt(1) + 28, (length) => length - 1), /impossible length/],
+    [set32(0, (count) => count + 1), /length .*does not match/],
+    [set32(4, (length) => length + 1), /length .*does not match/],
+    [set32(entryAt(1), (keyOffset) => keyOffset + 1), /key offsets .* not contiguous/],
+    [set32(entryAt(1), () => 0xffffffff), /key offsets .* not contiguous/],
+    [set32(entryAt(0) + 4, () => 0), /key offsets .* not contiguous/],
+    [set32(entryAt(0) + 4, () => 0xfffffff0), /key offsets .* not contiguous/],
+    [set32(entryAt(last) + 4, (length) => length - 1), /key offsets .* not contiguous|largest key/],
+    [set32(entryAt(1) + 8, (offset) => offset + 1), /block offsets .* not contiguous/],
+    [set32(entryAt(2) + 12, () => 0xffffff00), /block offsets .* not contiguous/],
+    [set32(entryAt(last) + 12, (length) => length - 1), /block offsets .* not contiguous/],
+    [set32(entryAt(1) + 28, () => 8), /invalid .*length/],
+    [set32(entryAt(1) + 28, () => 0x7fffffff), /invalid .*length/],
+    [set32(entryAt(1) + 28, (length) => length - 1), /invalid .*length/],
     [(forged) => forged.index.setFloat64(entryAt(1) + 16, 1e9, true), /revision of the index/],
     [(forged) => forged.index.setFloat64(entryAt(1) + 16, Number.NaN, true), /revision of the index/],
     [set32(entryAt(1) + 32, () => 65_536), /reserved field/],
@@ -152,7 +152,7 @@ test('an index that does not hold together does not open', async () => {
   );
 });
 
-test('sections of another table are not taken for this one', async () => {
+test('rejects a table that contains sections of another table', async () => {
   const { problemsOf } = await makeTable('none');
   await assertRejected(
     problemsOf,
@@ -160,11 +160,11 @@ test('sections of another table are not taken for this one', async () => {
       // Make the filter declare the wrong block count.
       new DataView(file.buffer).setUint32(footer.filterOffset, 7, true);
     },
-    /filter has another length/,
+    /filter length does not match/,
   );
 });
 
-test('blocks that make no sense are found when they are read', async () => {
+test('detects a malformed table block when it is read', async () => {
   const { problemsOf } = await makeTable('none');
   const random = seeded(6);
   const seen = new Set<string>();
@@ -187,18 +187,18 @@ test('blocks that make no sense are found when they are read', async () => {
     for (const problem of problems) seen.add(problem);
   }
   const all = [...seen].join('; ');
-  assert.match(all, /makes no sense/);
+  assert.match(all, /despite a valid checksum/);
   assert.match(all, /cannot be decompressed/);
-  assert.match(all, /compressed in an unknown way/);
+  assert.match(all, /unknown block compression type/);
 });
 
-test('compressed blocks that lie about themselves', async () => {
+test('detects a compressed table block that is undecodable or has the wrong length', async () => {
   const { problemsOf } = await makeTable('lz4');
   for (const cacheBytes of [0, 65_536]) {
     const changes: [(file: Uint8Array, offset: number, length: number) => void, RegExp][] = [
       [(file, offset) => (file[offset] = file[offset]! ^ 1), /cannot be decompressed/],
       [(file, offset, length) => file.fill(0xff, offset + 4, offset + length - 5), /cannot be decompressed/],
-      [(file, offset, length) => (file[offset + length - 5] = 0), /another length than the index says/],
+      [(file, offset, length) => (file[offset + length - 5] = 0), /length does not match the index/],
     ];
     for (const [change, why] of changes) {
       const { problems } = await problemsOf(

@@ -83,14 +83,14 @@ const repetitive = fc
   )
   .map((parts) => new Uint8Array(Buffer.concat(parts)));
 
-test('what was compressed comes back, and fits exactly', () => {
+test('round-trips data through LZ4 into a buffer of exactly the original size', () => {
   fc.assert(
     fc.property(repetitive, (bytes) => void roundTrip(bytes)),
     { numRuns: 300 },
   );
 });
 
-test('sizes at the edges of lengths and offsets come back', () => {
+test('round-trips LZ4 data at the boundaries of match lengths and offsets', () => {
   const random = seeded(1);
   for (const length of [
     0, 1, 4, 5, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 64, 254, 255, 269, 270, 271, 272, 273, 524, 525, 4096,
@@ -102,7 +102,7 @@ test('sizes at the edges of lengths and offsets come back', () => {
   }
 });
 
-test('text shrinks, noise does not grow beyond the bound, and 8 MiB work', () => {
+test('LZ4 shrinks text, bounds the growth of random data and handles 8 MiB', () => {
   const text = Buffer.from(
     Array.from({ length: 100 }, (_, i) => `{"id":${i},"name":"user ${i}","active":true}`).join(','),
   );
@@ -115,13 +115,13 @@ test('text shrinks, noise does not grow beyond the bound, and 8 MiB work', () =>
   assert.is(Buffer.compare(decompress('release', packed, large.length)!, large), 0);
 });
 
-test('a known block of the format is read', () => {
+test('decompresses a known LZ4 reference block', () => {
   // The literals "abcd", a 12-byte match at offset 4, then the literals "hello".
   const block = Uint8Array.of(0x48, 97, 98, 99, 100, 4, 0, 0x50, ...Buffer.from('hello'));
   assert.is(Buffer.from(decompress('debug', block, 100)!).toString(), 'abcdabcdabcdabcdhello');
 });
 
-test('malformed blocks are refused', () => {
+test('rejects malformed LZ4 blocks', () => {
   const wrong: [string, number[]][] = [
     ['nothing', []],
     ['literals that are not there', [0x30, 1, 2]],
@@ -138,7 +138,7 @@ test('malformed blocks are refused', () => {
       assert.is(decompress(build, Uint8Array.from(bytes), 300), undefined, name);
 });
 
-test('no bytes make the decompressor leave its bounds', () => {
+test('keeps the LZ4 decompressor within its buffers for any input', () => {
   const token = fc.constantFrom(0x00, 0x0f, 0x10, 0x1f, 0x4f, 0xf0, 0xff, 0x80);
   const hostile = fc.array(
     fc.oneof(token, fc.constantFrom(0, 1, 2, 3, 7, 8, 9, 255), fc.integer({ min: 0, max: 255 })),
@@ -152,7 +152,7 @@ test('no bytes make the decompressor leave its bounds', () => {
   );
 });
 
-test('flipped bits give other bytes or a refusal, never more', () => {
+test('LZ4 returns other bytes or an error, and never overruns, when input bits are flipped', () => {
   const random = seeded(3);
   const bytes = Buffer.from('some words that come again, some words that come again and again. '.repeat(20));
   const packed = compress('release', bytes, compressBound(bytes.length))!;

@@ -85,7 +85,7 @@ function forgeManifest(change: (view: DataView, bytes: Uint8Array) => void): Uin
   return bytes;
 }
 
-test('every field comes back', () => {
+test('round-trips every field of the manifest', () => {
   const read = decodeManifest(encodeManifest(SAMPLE), 'FILE');
   assert.equal(read, SAMPLE);
   const empty: Manifest = {
@@ -100,14 +100,14 @@ test('every field comes back', () => {
   assert.equal(decodeManifest(encodeManifest(emptyState), 'FILE'), emptyState);
 });
 
-test('keys and state own their bytes', () => {
+test('copies keys and state out of the input buffer when decoding a manifest', () => {
   const bytes = encodeManifest(SAMPLE);
   const read = decodeManifest(bytes, 'FILE');
   bytes.fill(0);
   assert.equal(read, SAMPLE);
 });
 
-test('property: any tables come back', () => {
+test('round-trips a manifest with any set of tables', () => {
   const count = fc.nat(2 ** 32);
   const fact = fc.record({
     records: fc.integer({ min: 1, max: 2 ** 32 - 1 }),
@@ -141,7 +141,7 @@ test('property: any tables come back', () => {
   );
 });
 
-test('every flipped bit and every cut is noticed', () => {
+test('detects every flipped bit and every truncation of the manifest', () => {
   const bytes = encodeManifest(SAMPLE);
   for (let at = 0; at < bytes.length; at++) {
     const damaged = new Uint8Array(bytes);
@@ -161,39 +161,39 @@ test('every flipped bit and every cut is noticed', () => {
   longer.set(bytes);
   assert.match(
     problemOf(() => decodeManifest(longer, 'FILE')),
-    /the file has/,
+    /file size mismatch/,
   );
 });
 
-test('no number is believed, even under a right checksum', () => {
+test('rejects invalid manifest fields despite a valid checksum', () => {
   const firstTable = 80 + 9;
   const wrong: [string, (view: DataView, bytes: Uint8Array) => void, RegExp][] = [
     ['reserved', (view) => view.setUint16(10, 1, true), /reserved/],
-    ['flag', (view) => view.setUint32(12, 2, true), /neither 0 nor 1/],
-    ['applied, but not', (view) => view.setUint32(12, 0, true), /there is none/],
+    ['flag', (view) => view.setUint32(12, 2, true), /expected 0 or 1/],
+    ['applied, but not', (view) => view.setUint32(12, 0, true), /flag is not set/],
     ['sequence', (view) => view.setUint32(16, 0, true), /out of range/],
     ['past 2^53', (view) => view.setUint32(36, 2 ** 31, true), /out of range/],
-    ['state length', (view) => view.setUint32(72, 2 ** 31, true), /longer than the file/],
-    ['tables', (view) => view.setUint32(76, 2 ** 31, true), /more tables/],
-    ['fewer tables', (view) => view.setUint32(76, 3, true), /bytes follow/],
-    ['one table too many', (view) => view.setUint32(76, 5, true), /cut off|more tables/],
+    ['state length', (view) => view.setUint32(72, 2 ** 31, true), /exceeds? the file size/],
+    ['tables', (view) => view.setUint32(76, 2 ** 31, true), /table count/],
+    ['fewer tables', (view) => view.setUint32(76, 3, true), /unexpected bytes/],
+    ['one table too many', (view) => view.setUint32(76, 5, true), /truncated|table count/],
     ['level', (view) => view.setUint32(firstTable, 7, true), /level 7/],
-    ['order of levels', (view) => view.setUint32(firstTable, 3, true), /comes after/],
-    ['blocks', (view) => view.setUint32(firstTable + 4, 0, true), /0 blocks/],
-    ['more blocks than records', (view) => view.setUint32(firstTable + 4, 101, true), /101 blocks/],
-    ['key length', (view) => view.setUint32(firstTable + 8, 0, true), /0 bytes/],
-    ['key length', (view) => view.setUint32(firstTable + 12, 70_000, true), /70000 bytes/],
-    ['key length', (view) => view.setUint32(firstTable + 12, 60_000, true), /longer than the file/],
+    ['order of levels', (view) => view.setUint32(firstTable, 3, true), /out of order after level/],
+    ['blocks', (view) => view.setUint32(firstTable + 4, 0, true), /block count 0/],
+    ['more blocks than records', (view) => view.setUint32(firstTable + 4, 101, true), /block count 101/],
+    ['key length', (view) => view.setUint32(firstTable + 8, 0, true), /key length 0/],
+    ['key length', (view) => view.setUint32(firstTable + 12, 70_000, true), /key length 70000/],
+    ['key length', (view) => view.setUint32(firstTable + 12, 60_000, true), /exceeds? the file size/],
     ['file number', (view) => view.setUint32(firstTable + 16, 0, true), /out of range/],
     ['file number', (view) => view.setUint32(firstTable + 16, 1_000_000, true), /out of range/],
     ['twice', (view) => view.setUint32(firstTable + 16, 40, true), /twice/],
     ['file bytes', (view) => view.setUint32(firstTable + 24, 2 ** 31, true), /out of range/],
-    ['flush', (view) => view.setUint32(firstTable + 32, 6, true), /flush 6/],
+    ['flush', (view) => view.setUint32(firstTable + 32, 6, true), /flush sequence number 6/],
     ['revisions', (view) => view.setUint32(firstTable + 48, 1001, true), /out of range/],
     ['keys', (view) => view.setUint32(firstTable + 72, 101, true), /out of range/],
     ['tombstones', (view) => view.setUint32(firstTable + 80, 101, true), /out of range/],
     ['reserved', (view) => view.setUint32(firstTable + 100, 1, true), /reserved/],
-    ['key order', (_, bytes) => bytes.set(bytesOf('z'), firstTable + 112), /end before/],
+    ['key order', (_, bytes) => bytes.set(bytesOf('z'), firstTable + 112), /greater than its largest key/],
   ];
   for (const [what, change, problem] of wrong)
     assert.match(
@@ -203,7 +203,7 @@ test('no number is believed, even under a right checksum', () => {
     );
 });
 
-test('a manifest of a later release is told from a damaged one', () => {
+test('distinguishes a manifest of a later release from a corrupt one', () => {
   const codeOf = (bytes: Uint8Array): string => {
     try {
       decodeManifest(bytes, 'FILE');
@@ -225,7 +225,7 @@ test('a manifest of a later release is told from a damaged one', () => {
   assert.is(codeOf(flipped), 'CORRUPT', 'all but the version is that of today');
 });
 
-test('what could not be read back is not written', () => {
+test('refuses to write a manifest that could not be read back', () => {
   const wrong = manifestOf([[placedTable('a', 'b', { keyCount: 101, fileNumber: 5 })]]);
   assert.throws(
     () => encodeManifest(wrong),
@@ -241,7 +241,7 @@ async function diskWith(manifest: Manifest): Promise<MemoryDisk> {
   return disk;
 }
 
-test('a crash at any operation of a replacement leaves the old or the new manifest, whole', async () => {
+test('keeps the complete old or new manifest after a crash at any step of replacing it', async () => {
   const next = manifestOf([[placedTable('q', 'r', { fileNumber: 77, flushSequence: 5 })]], { sequence: 4 });
   for (const rule of LOSS_RULES) {
     let operations = 0;
@@ -266,7 +266,7 @@ test('a crash at any operation of a replacement leaves the old or the new manife
   }
 });
 
-test('a failure says whether it may be tried again', async () => {
+test('distinguishes retryable from fatal errors when replacing the manifest fails', async () => {
   const next = manifestOf([], { sequence: 4 });
   const outcome = async (arm: (disk: MemoryDisk) => void): Promise<string> => {
     const disk = await diskWith(SAMPLE);
@@ -297,7 +297,7 @@ test('a failure says whether it may be tried again', async () => {
   assert.ok(error instanceof KvError && error.code === 'STORAGE_FAILED');
 });
 
-test('what an earlier attempt left is no obstacle; a missing manifest is none', async () => {
+test('overwrites a leftover temporary manifest, and returns undefined for a missing one', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/tree');
   assert.is(await readManifest(disk, '/tree'), undefined);

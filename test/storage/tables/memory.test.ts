@@ -17,7 +17,7 @@ import { test } from '../../suite.ts';
 
 const MIB = 1024 * 1024;
 
-test('random allocations never overlap, and all merge back', () => {
+test('never overlaps random arena allocations and coalesces them when they are freed', () => {
   const step = fc.record({ kind: fc.integer({ min: 0, max: 9 }), size: fc.integer({ min: 1, max: 70 }) });
   fc.assert(
     fc.property(fc.array(step, { minLength: 20, maxLength: 200 }), fc.nat(), (steps, seed) => {
@@ -60,7 +60,7 @@ test('random allocations never overlap, and all merge back', () => {
   );
 });
 
-test('allocations leave no gaps, and take the smallest hole that fits', () => {
+test('packs arena allocations without gaps and picks the smallest free block that fits', () => {
   const units = new ExtentAllocator();
   units.extend(64);
   assert.equal(
@@ -76,7 +76,7 @@ test('allocations leave no gaps, and take the smallest hole that fits', () => {
   );
 });
 
-test('memory grows, and its bytes stay', () => {
+test('keeps the contents of the table memory when it grows', () => {
   const memory = new TableMemory('debug');
   const first = memory.allocate(100);
   memory.u8[first] = 42;
@@ -91,7 +91,7 @@ test('memory grows, and its bytes stay', () => {
   assert.is(memory.arenaBytes, arenaBytes, 'what was given back serves the same again');
 });
 
-test('memory that cannot grow says so', () => {
+test('reports a failure when the table memory cannot grow', () => {
   const memory = new TableMemory('debug', 3 * MIB);
   assert.is(memory.allocate(4 * MIB), 0);
   // The remaining memory is smaller than the usual growth step.
@@ -106,7 +106,7 @@ test('memory that cannot grow says so', () => {
   assert.is(thrown instanceof KvError && thrown.code, 'UNAVAILABLE');
 });
 
-test('what is retired is reused only when every reader has moved on', () => {
+test('reuses retired table memory only after every reader has left its epoch', () => {
   const memory = new TableMemory('debug');
   const a = memory.addReader();
   const b = memory.addReader();
@@ -140,7 +140,7 @@ test('what is retired is reused only when every reader has moved on', () => {
   assert.is(used(), 0);
 });
 
-test('epochs go on past the end of their numbers', () => {
+test('reclaims table memory correctly when the epoch counter wraps around', () => {
   const memory = new TableMemory('debug');
   const { reader } = memory.addReader();
   memory.i32[65536 >>> 2] = 2 ** 31 - 2;
@@ -159,11 +159,11 @@ test('epochs go on past the end of their numbers', () => {
   assert.is.not(memory.i32[(65536 + 64 * (1 + reader)) >>> 2], 0, 'never the word of one that reads nothing');
 });
 
-test('places of readers are used again', () => {
+test('reuses the slot of a reader thread after it is removed', () => {
   const memory = new TableMemory('debug');
   const places = Array.from({ length: MAX_READERS }, () => memory.addReader());
   assert.is(new Set(places.map(({ scratch }) => scratch)).size, MAX_READERS);
-  assert.throws(() => memory.addReader(), /too many threads/);
+  assert.throws(() => memory.addReader(), /too many reader threads/);
   memory.epochOf(places[5]!.reader).enter();
   memory.retire(memory.allocate(UNIT_BYTES), UNIT_BYTES);
   assert.is(memory.retiredBytes, UNIT_BYTES);
@@ -172,7 +172,7 @@ test('places of readers are used again', () => {
   const again = memory.addReader();
   assert.is(again.reader, places[5]!.reader);
   memory.removeReader(places[5]!);
-  assert.throws(() => memory.addReader(), /too many threads/, 'the old place is not the new one');
+  assert.throws(() => memory.addReader(), /too many reader threads/, 'the old place is not the new one');
 });
 
 test.run();

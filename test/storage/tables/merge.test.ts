@@ -59,7 +59,7 @@ async function gatherAll(
 
 const MIB = 1024 * 1024;
 
-test('every consumer agrees with a plain model, window by window, full region by full region', async () => {
+test('merges tables like a reference model for every consumer, across buffer boundaries', async () => {
   const random = seeded(5);
   const memory = new MergeMemory('debug');
   for (let round = 0; round < 25; round++) {
@@ -122,7 +122,7 @@ test('every consumer agrees with a plain model, window by window, full region by
   }
 });
 
-test('a merge of nothing is at its end', async () => {
+test('ends a merge at once when it has no input', async () => {
   const memory = new MergeMemory('debug');
   const cursor = new MergeCursor(memory, [], boundsOf({}), (input) => input.fillSync());
   assert.equal(
@@ -136,7 +136,7 @@ test('a merge of nothing is at its end', async () => {
   );
 });
 
-test('records that come out of order are damage, not output', async () => {
+test('reports corruption when the input records of a merge are out of order', async () => {
   const memory = new MergeMemory('debug');
   const lab = new MergeLab();
   // Build a run whose two tables are out of order.
@@ -171,7 +171,7 @@ test('records that come out of order are damage, not output', async () => {
   }
 });
 
-test('tables that follow each other are one run', () => {
+test('merges consecutive tables as one sorted run', () => {
   const bytes = (text: string) => new TextEncoder().encode(text);
   const info = (smallest: string, largest: string) => ({
     fileNumber: 1,
@@ -191,7 +191,7 @@ test('tables that follow each other are one run', () => {
   assert.equal(shape([info('a', 'c'), info('d', 'f'), info('b', 'c'), info('c', 'd')]), [2, 1, 1]);
 });
 
-test('merge memories are used again, up to a bound of bytes; the largest go first', () => {
+test('reuses merge buffers up to a byte limit and frees the largest first', () => {
   const pool = new MergeMemoryPool(20 * MIB, 'debug');
   const memories = [pool.acquire(), pool.acquire(), pool.acquire()];
   for (const memory of memories) pool.release(memory);

@@ -51,13 +51,13 @@ function disjointTables(count: number, from = 0, bytes = 1_000): PlacedTable[] {
   );
 }
 
-test('nothing is picked while everything is in order', () => {
+test('picks no compaction when all levels are within their targets', () => {
   assert.is(pick(Levels.empty), undefined);
   const three = [3, 2, 1].map((flushSequence) => placedTable('a', 'z', { flushSequence }));
   assert.is(pick(levelsOf([three, [placedTable('a', 'z')]])), undefined);
 });
 
-test('level 0 is due at four runs: all that overlaps goes together, with what lies below', () => {
+test('compacts overlapping level 0 tables with the level below when level 0 has four runs', () => {
   const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('c', 'p', { flushSequence }));
   const below = [placedTable('a', 'b'), placedTable('d', 'e'), placedTable('p', 'q'), placedTable('r', 's')];
   const deeper = [placedTable('a', 'm'), placedTable('o', 'z')];
@@ -72,7 +72,7 @@ test('level 0 is due at four runs: all that overlaps goes together, with what li
   );
 });
 
-test('the tables of a flush are one run, and tables hang together through others', () => {
+test('treats one flush as one sorted run and compacts transitively overlapping tables together', () => {
   const wide = [placedTable('a', 'd', { flushSequence: 4 }), placedTable('f', 'k', { flushSequence: 4 })];
   const bridge = placedTable('c', 'g', { flushSequence: 3 });
   const low = placedTable('j', 'n', { flushSequence: 2 });
@@ -82,7 +82,7 @@ test('the tables of a flush are one run, and tables hang together through others
   assert.equal(merge.inputs, [wide, [bridge], [low], [under[0]!]]);
 });
 
-test('a load in key order is never rewritten', () => {
+test('never rewrites tables when keys are loaded in order', () => {
   let levels = Levels.empty;
   let moves = 0;
   for (let i = 0; i < 400; i++) {
@@ -102,7 +102,7 @@ test('a load in key order is never rewritten', () => {
   for (const score of levelScores(levels, OPTIONS)) assert.ok(score <= 1);
 });
 
-test('a table that would lie over too much two levels down is rewritten in pieces instead of moved', () => {
+test('splits a table instead of moving it when it overlaps too much data two levels down', () => {
   const sparse = [4, 3, 2, 1].map((flushSequence) =>
     placedTable(
       flushSequence === 4 ? '000' : `9${flushSequence}`,
@@ -121,7 +121,7 @@ test('a table that would lie over too much two levels down is rewritten in piece
   assert.is(expectMerge(pick(levelsOf([small, [], level2]))).tableSizeBytes, 250);
 });
 
-test('a level past its target sends down the table with the least below it per byte', () => {
+test('compacts the table with the least overlap per byte when a level exceeds its target', () => {
   const level1 = disjointTables(30);
   const level2 = [
     placedTable('000a', '005c'),
@@ -141,7 +141,7 @@ test('a level past its target sends down the table with the least below it per b
   assert.equal(move?.kind === 'move' && move.tables, level1.slice(6, 10));
 });
 
-test('targets follow the data and share the growth', () => {
+test('derives level size targets from the data size, with equal growth between levels', () => {
   assert.is(lastLevelFor(16_000, OPTIONS), 1);
   assert.is(lastLevelFor(16_001, OPTIONS), 2);
   assert.is(lastLevelFor(Number.MAX_SAFE_INTEGER, OPTIONS), 6);
@@ -154,7 +154,7 @@ test('targets follow the data and share the growth', () => {
   assert.is(shrunk[1], 4_000, 'never below the base');
 });
 
-test('what waits is measured in bytes to rewrite', () => {
+test('measures the compaction backlog in bytes to rewrite', () => {
   assert.is(pendingCompactionBytes(Levels.empty, OPTIONS), 0);
   assert.is(pendingCompactionBytes(levelsOf([[], disjointTables(10)]), OPTIONS), 0);
   const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('a', 'z', { flushSequence }));
@@ -163,7 +163,7 @@ test('what waits is measured in bytes to rewrite', () => {
   assert.ok(over > 10_000 && over < 60_000, String(over));
 });
 
-test('garbage is estimated from what compaction has newly passed', () => {
+test('estimates the garbage in a table from the revisions compacted since it was written', () => {
   const facts = { recordCount: 100, keyCount: 20, smallestRevision: 1, largestRevision: 1_000 };
   const table = placedTable('a', 'b', facts);
   assert.is(garbageShare(table, 0, true), 0);
@@ -179,7 +179,7 @@ test('garbage is estimated from what compaction has newly passed', () => {
   assert.is(garbageShare(dead, 1_000, true), 0.5);
 });
 
-test('tables full of superseded versions are rewritten where they are when nothing lies below', () => {
+test('rewrites a table of superseded versions in place when no table lies below it', () => {
   const stale = placedTable('c', 'd', { keyCount: 10 });
   const levels = levelsOf([[], [placedTable('a', 'b'), stale, placedTable('e', 'f')]]);
   assert.is(pick(levels), undefined, 'nothing may go yet');
@@ -190,7 +190,7 @@ test('tables full of superseded versions are rewritten where they are when nothi
   assert.is(pick(levels, 1_000, new Set([stale.info.fileNumber])), undefined);
 });
 
-test('tombstones are carried down over what they delete when that pays', () => {
+test('compacts tombstones into the level below when that frees enough space', () => {
   const tombs = placedTable('c', 'd', { tombstoneCount: 100, fileBytes: 100 });
   const large = placedTable('c', 'd', { fileBytes: 1_000 });
   const merge = expectMerge(pick(levelsOf([[], [tombs], [large]]), 1_000));
@@ -211,7 +211,7 @@ test('tombstones are carried down over what they delete when that pays', () => {
   assert.is(fromLevel0.level, 1);
 });
 
-test('many small neighbours become one table', () => {
+test('merges many small adjacent tables into one', () => {
   const small = disjointTables(9, 0, 100);
   const merge = expectMerge(pick(levelsOf([[], [...small, ...disjointTables(2, 20)]])));
   assert.is(merge.reason, 'fragments');
@@ -221,7 +221,7 @@ test('many small neighbours become one table', () => {
   assert.is(pick(levelsOf([[], small]), 0, new Set([small[4]!.info.fileNumber])), undefined);
 });
 
-test('damaged tables, and what cannot go without them, are left alone', () => {
+test('picks no compaction that needs a corrupt table', () => {
   const runs = [4, 3, 2, 1].map((flushSequence) => placedTable('c', 'p', { flushSequence }));
   const apart = placedTable('x', 'z', { flushSequence: 1 });
   const below = [placedTable('d', 'e'), placedTable('y', 'zz')];
@@ -235,7 +235,7 @@ test('damaged tables, and what cannot go without them, are left alone', () => {
   assert.equal(expectMerge(only).inputs[0], [level1[29]]);
 });
 
-test('property: a store on paper keeps its answers, comes to rest, and drops what it may', () => {
+test('compaction of a simulated LSM tree preserves reads, terminates and drops garbage', () => {
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 50, max: 3_000 }), (seed, keys) => {
       const random = seeded(seed);
@@ -258,7 +258,7 @@ test('property: a store on paper keeps its answers, comes to rest, and drops wha
   );
 });
 
-test('random overwrites are written about as often as expected', () => {
+test('keeps write amplification near the expected value under random overwrites', () => {
   const random = seeded(5);
   const store = new SimulatedStore();
   let flushed = 0;
@@ -277,7 +277,7 @@ test('random overwrites are written about as often as expected', () => {
   assert.ok(bytes < 15_000 * 1.7, `${bytes} B for 15000 B that are live`);
 });
 
-test('deleting everything leaves next to nothing', () => {
+test('leaves almost no table data when all keys are deleted', () => {
   const store = new SimulatedStore();
   for (let flush = 0; flush < 40; flush++) {
     store.flush(
@@ -319,7 +319,7 @@ function hotFlushes(count: number, more = {}): PlacedTable[] {
   ).reverse();
 }
 
-test('hot keys: only the flushes whose history has expired are merged', () => {
+test('merges only the flushes whose history has expired when a few keys are overwritten often', () => {
   for (const count of [3, 4]) {
     const flushes = hotFlushes(count);
     assert.equal(expectMerge(pick(levelsOf([flushes]), 150)).inputs, [[flushes.at(-1)]]);
@@ -327,7 +327,7 @@ test('hot keys: only the flushes whose history has expired are merged', () => {
   assert.is(pick(levelsOf([hotFlushes(2)]), 90), undefined, 'the rest of the first flush expires soon');
 });
 
-test('history is rewritten where waiting would hold back space or let level 0 grow', () => {
+test('compacts unexpired history when waiting would hold disk space or let level 0 grow', () => {
   const runsOf = (compaction: Compaction | undefined): number => expectMerge(compaction).inputs.length;
   assert.is(runsOf(pick(levelsOf([hotFlushes(2)]), 150)), 2, 'no newer flush exists');
   assert.is(runsOf(pick(levelsOf([hotFlushes(2, { tombstoneCount: 1 })]), 90)), 2, 'a tombstone');
@@ -340,7 +340,7 @@ test('history is rewritten where waiting would hold back space or let level 0 gr
   assert.is(runsOf(pick(levelsOf([hotFlushes(4, { keyCount: 90 })]), 150)), 4, 'little garbage');
 });
 
-test('expired tombstones do not wait for the history in another table of their flush', () => {
+test('compacts expired tombstones even when another table of their flush holds live history', () => {
   const revisions = (smallestRevision: number, largestRevision: number) => ({
     smallestRevision,
     largestRevision,

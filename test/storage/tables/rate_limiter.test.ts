@@ -23,12 +23,12 @@ async function throughput(limiter: RateLimiter, ports: SteppedPorts, seconds: nu
   return taken / seconds;
 }
 
-test('without a rate everything passes at once', () => {
+test('never delays a caller when the rate limiter has no rate', () => {
   const limiter = new RateLimiter(new SteppedPorts());
   for (let i = 0; i < 100; i++) assert.is(limiter.take(1e9), undefined);
 });
 
-test('a rate holds over time', async () => {
+test('holds the throughput to the rate limit over time', async () => {
   const ports = new SteppedPorts();
   const limiter = new RateLimiter(ports);
   limiter.setRate(1_000_000);
@@ -36,7 +36,7 @@ test('a rate holds over time', async () => {
   assert.ok(rate > 950_000 && rate < 1_060_000, String(rate));
 });
 
-test('those who wait are served in order and feel a new rate at once', async () => {
+test('serves callers of the rate limiter in order and applies a new rate at once', async () => {
   const ports = new SteppedPorts();
   const limiter = new RateLimiter(ports);
   limiter.setRate(1_000);
@@ -54,7 +54,7 @@ test('those who wait are served in order and feel a new rate at once', async () 
   assert.is(limiter.bytesPerSecond, Number.POSITIVE_INFINITY);
 });
 
-test('idle time is worth a short burst only', async () => {
+test('allows only a short burst after the rate limiter was idle', async () => {
   const ports = new SteppedPorts();
   const limiter = new RateLimiter(ports);
   limiter.setRate(1_000_000);
@@ -65,7 +65,7 @@ test('idle time is worth a short burst only', async () => {
   limiter.release();
 });
 
-test('after release nobody waits', async () => {
+test('stops delaying callers when the rate limiter is released', async () => {
   const ports = new SteppedPorts();
   const limiter = new RateLimiter(ports);
   limiter.setRate(1);
@@ -78,7 +78,7 @@ test('after release nobody waits', async () => {
   assert.is(ports.timerCount, 0);
 });
 
-test('the rate grows with urgency until there is none', () => {
+test('raises the compaction rate limit with urgency until it is unlimited', () => {
   assert.is(compactionRate(0, 100), 100);
   assert.is(compactionRate(0.25, 100), 250);
   assert.is(compactionRate(0.5, 100), Number.POSITIVE_INFINITY);

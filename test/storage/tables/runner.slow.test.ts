@@ -103,7 +103,7 @@ async function flushAndMerge(runner: JobRunner, directory: string): Promise<void
   assert.ok(bad instanceof DiskError && bad.code === 'NOT_FOUND' && bad.path.includes('77'));
 }
 
-test('both runners do the same work', async () => {
+test('writes the same tables on a worker thread as on the main thread', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/t');
   const inline = InlineRunner.timeSliced(disk, realPorts());
@@ -122,7 +122,7 @@ test('both runners do the same work', async () => {
   });
 });
 
-test('an idle thread stops, one with a job does not, and the next job starts another', async () => {
+test('stops the compaction thread only when idle and starts a new one for the next job', async () => {
   await onRealDisk(async (directory) => {
     const threads: Worker[] = [];
     const onWorker = (worker: Worker) => threads.push(worker);
@@ -144,7 +144,7 @@ test('an idle thread stops, one with a job does not, and the next job starts ano
   });
 });
 
-test('prefaulting changes no byte of a memory that is written meanwhile', async () => {
+test('changes no byte when memory is prefaulted while it is being written', async () => {
   await onRealDisk(async (directory) => {
     const runner = new WorkerRunner();
     const memory = createWasmMemory(1024 * 1024, 1024 * 1024);
@@ -161,11 +161,11 @@ test('prefaulting changes no byte of a memory that is written meanwhile', async 
   });
 });
 
-test('a runner that never ran anything closes', async () => {
+test('closes a compaction runner that never ran a job', async () => {
   await new WorkerRunner().close();
 });
 
-test('a flush is not held up by a merge: the merge waits for it', async () => {
+test('pauses a running compaction so that a flush is not delayed', async () => {
   const disk = new MemoryDisk();
   await disk.makeDirectory('/t');
   const order: string[] = [];
@@ -197,13 +197,13 @@ test('a flush is not held up by a merge: the merge waits for it', async () => {
   assert.ok(stepsDuring <= 1, `${stepsDuring} steps of the merge while a flush was under way`);
 });
 
-test('a job that writes more tables than its numbers allow is stopped', async () => {
+test('aborts a job that writes more tables than it has file numbers for', async () => {
   const next = fileNumberAllocator({ first: 7, count: 2 });
   assert.equal([next(), next()], [7, 8]);
   assert.throws(next, (error: unknown) => error instanceof KvError && error.code === 'INTERNAL');
 });
 
-test('errors cross to another thread with what they say', () => {
+test('preserves the details of an error passed from the compaction thread', () => {
   const inner = new DiskError('NO_SPACE', '/some/file', 'full', new Error('ENOSPC'));
   const error = new KvError('CORRUPT', 'damaged', { details: { file: 'f', offset: 3 }, cause: inner });
   const crossed = deserializeError(structuredClone(serializeError(error)));
@@ -224,7 +224,7 @@ test('errors cross to another thread with what they say', () => {
   assert.ok(length < 10, 'chains are cut');
 });
 
-test('a thread that dies fails its jobs and all later ones', async () => {
+test('fails current and later jobs when the compaction thread dies', async () => {
   await onRealDisk(async (directory) => {
     const dying: [string, string][] = [
       [
@@ -250,7 +250,7 @@ test('a thread that dies fails its jobs and all later ones', async () => {
   });
 });
 
-test('where no thread can be started, tables are written on this one', async () => {
+test('writes tables on the main thread when no worker thread can be started', async () => {
   await onRealDisk(async (directory) => {
     const warnings: string[] = [];
     const warned = (warning: Error): number => warnings.push(warning.message);
@@ -269,7 +269,7 @@ test('where no thread can be started, tables are written on this one', async () 
   });
 });
 
-test('a tree whose thread died says so at the next flush, and reads go on', async () => {
+test('fails the next flush but still serves reads when the compaction thread has died', async () => {
   await onRealDisk(async (directory) => {
     const disk = new NodeDisk();
     const path = join(directory, 'tree');
@@ -296,7 +296,7 @@ test('a tree whose thread died says so at the next flush, and reads go on', asyn
   });
 });
 
-test('a real disk, a thread, many flushes and compactions: all there after a restart, and closing in the middle is clean', async () => {
+test('keeps all data on a real disk when closed amid threaded flushes and compactions', async () => {
   await onRealDisk(async (directory) => {
     const disk = new NodeDisk();
     const path = join(directory, 'tree');
@@ -320,7 +320,7 @@ test('a real disk, a thread, many flushes and compactions: all there after a res
   });
 });
 
-test('the thread leaves the stdout of the program as it is', async () => {
+test("leaves the program's stdout untouched when the compaction thread runs", async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-test-'));
   const script = fileURLToPath(new URL('./stdout_writer.js', import.meta.url));
   // Larger than any pipe buffer, so a single write completes only if it blocks until the reader catches up.
@@ -342,7 +342,7 @@ test('the thread leaves the stdout of the program as it is', async () => {
   }
 });
 
-test('what the thread says comes out on stderr', async () => {
+test('forwards the output of the compaction thread to stderr', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-test-'));
   const thread = join(directory, 'thread.mjs');
   const program = join(directory, 'program.mjs');

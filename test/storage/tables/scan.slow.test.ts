@@ -97,7 +97,7 @@ const nextPageRequest = (page: ScanPage, request: ScanRequest): ScanRequest => {
   return request.reverse ? { ...request, end: last } : { ...request, start: keyAfter(last) };
 };
 
-test('scans and versions agree with a plain model, warm and cold, with every option', async () => {
+test('table scans and version listings match a model with any option, cached or not', async () => {
   const random = seeded(31);
   for (let round = 0; round < 12; round++) {
     const lab = new MergeLab({
@@ -124,7 +124,7 @@ test('scans and versions agree with a plain model, warm and cold, with every opt
   }
 });
 
-test('pages of any size, one after the other, give the whole, reading each block about once', async () => {
+test('returns a whole range in pages of any size and reads each block about once', async () => {
   const lab = new MergeLab({ blockSizeBytes: 1024 });
   const shape = { runs: 4, writesPerRun: 2_000, maxValueBytes: 300 };
   const { model, scanner } = await historyScanner(lab, 3, shape, 300);
@@ -156,7 +156,7 @@ test('pages of any size, one after the other, give the whole, reading each block
   scanner.close();
 });
 
-test('a look at the next record between two pages does not make the scan start anew', async () => {
+test('does not restart a scan when the next record is peeked between two pages', async () => {
   const lab = new MergeLab({ blockSizeBytes: 512 });
   const { model, scanner } = await historyScanner(lab, 9, { runs: 3, writesPerRun: 1_500 });
   for (const reverse of [false, true]) {
@@ -176,7 +176,7 @@ test('a look at the next record between two pages does not make the scan start a
   scanner.close();
 });
 
-test('pages that begin within the one before, as the engine asks for them, go on all the same', async () => {
+test('continues a scan without rereading blocks when a page starts inside the previous one', async () => {
   const lab = new MergeLab({ blockSizeBytes: 512 });
   const { model, scanner } = await historyScanner(lab, 9, { runs: 3, writesPerRun: 1_500 });
   const random = seeded(1);
@@ -201,7 +201,7 @@ test('pages that begin within the one before, as the engine asks for them, go on
   scanner.close();
 });
 
-test('versions go on after the last one, whatever of a page was used', async () => {
+test('continues a version listing without rereading blocks when a page was partly consumed', async () => {
   const lab = new MergeLab({ blockSizeBytes: 256 });
   const { model, scanner } = await historyScanner(lab, 10, { runs: 3, writesPerRun: 1_000 });
   const random = seeded(2);
@@ -223,7 +223,7 @@ test('versions go on after the last one, whatever of a page was used', async () 
   scanner.close();
 });
 
-test('versions above a revision are found without reading the blocks below it', async () => {
+test('lists the versions above a revision without reading older blocks', async () => {
   const lab = new MergeLab({ blockSizeBytes: 512 });
   const old = Array.from({ length: 2_000 }, (_, i) =>
     plainRecord(`k${i + 10_000}`, i + 1, new Uint8Array(50)),
@@ -242,7 +242,7 @@ test('versions above a revision are found without reading the blocks below it', 
   scanner.close();
 });
 
-test('records own their bytes: later pages do not change earlier ones', async () => {
+test('keeps the records of earlier scan pages unchanged when later pages are read', async () => {
   const lab = new MergeLab();
   const { model, scanner } = await historyScanner(lab, 12, { runs: 2, writesPerRun: 500 });
   const { records } = await pagesOf(scanner, { ...FULL_SCAN, limit: 5 }, nextPageRequest);
@@ -254,7 +254,7 @@ test('records own their bytes: later pages do not change earlier ones', async ()
   for (const { key } of records) assert.not((key.buffer as ArrayBufferLike) instanceof SharedArrayBuffer);
 });
 
-test('long keys, large values, keys whose versions span many blocks: both ways, at every revision', async () => {
+test('scans long keys, large values and multi-block histories both ways at every revision', async () => {
   const lab = new MergeLab({ blockSizeBytes: 256, compression: 'lz4' });
   const long = (fill: number) => new Uint8Array(65_537).fill(fill);
   const large = new Uint8Array(600_000).fill(7);
@@ -308,7 +308,7 @@ test('long keys, large values, keys whose versions span many blocks: both ways, 
   assert.is(lab.pins, 0);
 });
 
-test('an empty range and an empty set show nothing', async () => {
+test('returns no records when the scanned range or the table set is empty', async () => {
   const lab = new MergeLab();
   const { scanner } = await scannerOver(lab, [], 1);
   assert.equal(await scanner.scan(FULL_SCAN), { records: [], more: false });
@@ -319,7 +319,7 @@ test('an empty range and an empty set show nothing', async () => {
   assert.equal(await scanner.versions({ ...ALL_VERSIONS, ...empty }), { records: [], more: false });
 });
 
-test('a warm set answers at once, a cold one later; long pages make way for others', async () => {
+test('scans cached tables synchronously, cold ones asynchronously, and yields on long pages', async () => {
   const lab = new MergeLab({ blockSizeBytes: 4096, tableSizeBytes: 2 ** 30 });
   const value = new Uint8Array(1_000);
   const run = Array.from({ length: 6_000 }, (_, i) => plainRecord(`k${i + 10_000}`, i + 1, value));
@@ -347,7 +347,7 @@ test('a warm set answers at once, a cold one later; long pages make way for othe
   scanner.close();
 });
 
-test('reads that turn out slow go to the thread pool, also while point reads are quick', async () => {
+test('moves slow scan reads to the thread pool even when point reads are fast', async () => {
   const lab = new MergeLab({ blockSizeBytes: 4096 });
   const run = Array.from({ length: 3_000 }, (_, i) =>
     plainRecord(`k${i + 10_000}`, i + 1, new Uint8Array(1_000)),
@@ -373,7 +373,7 @@ test('reads that turn out slow go to the thread pool, also while point reads are
   assert.not(scanner.scan({ ...few, start: bytes('k11') }) instanceof Promise);
 });
 
-test('open scans are few, are dropped after a while and when the tables change', async () => {
+test('limits open scan cursors and drops them on a timeout or when the tables change', async () => {
   const lab = new MergeLab();
   const { scanner, ports } = await historyScanner(lab, 14, { runs: 2, writesPerRun: 900 });
   const begin = (start: number) =>
@@ -400,7 +400,7 @@ test('open scans are few, are dropped after a while and when the tables change',
   assert.throws(() => scanner.scan(FULL_SCAN), /closed/);
 });
 
-test('scans use memories again, however often the tables change and however many scans run', async () => {
+test('reuses scan buffers however many scans run and however often the tables change', async () => {
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { scanner } = await historyScanner(lab, 17, { runs: 3, writesPerRun: 300 });
   for (let round = 0; round < 20; round++) {
@@ -418,7 +418,7 @@ test('scans use memories again, however often the tables change and however many
   scanner.close();
 });
 
-test('a page that spans a change of the tables is whole, and its scan does not go on', async () => {
+test('completes a scan page and then closes its cursor when the tables change during the read', async () => {
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { model, scanner } = await historyScanner(lab, 15, { runs: 3, writesPerRun: 900 });
   lab.warm = false;
@@ -431,7 +431,7 @@ test('a page that spans a change of the tables is whole, and its scan does not g
   assert.is(lab.pins, 0);
 });
 
-test('very many scans at the same time wait their turn; closing ends them', async () => {
+test('queues excess concurrent scans and ends them when the scanner closes', async () => {
   const lab = new MergeLab({}, { delay: () => new Promise((resolve) => setImmediate(resolve)) });
   const { model, scanner } = await historyScanner(lab, 16, { runs: 2, writesPerRun: 300 });
   lab.warm = false;

@@ -31,7 +31,7 @@ const FULL_SCAN: ScanRequest = {
 };
 const applied = { index: 1, term: 1, state: new Uint8Array(0) };
 
-test('every byte of every block is guarded', async () => {
+test('detects corruption of any byte of any table block during a scan', async () => {
   const lab = new MergeLab({ blockSizeBytes: 200, compression: 'lz4' });
   const run = Array.from({ length: 40 }, (_, i) =>
     plainRecord(`key ${i + 100}`, i + 1, new Uint8Array(40).fill(i)),
@@ -57,7 +57,7 @@ test('every byte of every block is guarded', async () => {
   assert.equal(formatRecords((await scanner.scan(FULL_SCAN)).records), formatRecords(run));
 });
 
-test('a file that ends within a block, and an index that cannot be, are damage', async () => {
+test('reports corruption when a table file ends inside a block or its index is invalid', async () => {
   const lab = new MergeLab();
   const run = Array.from({ length: 200 }, (_, i) => plainRecord(`key ${i + 100}`, i + 1, new Uint8Array(40)));
   const [info] = await lab.writeRun(run);
@@ -81,16 +81,16 @@ test('a file that ends within a block, and an index that cannot be, are damage',
     assert.ok(error instanceof KvError && error.code === 'CORRUPT');
     return String(error.details['problem']);
   };
-  assert.match(await problemWith({ length: () => 3 }), 'cannot be');
-  assert.match(await problemWith({ length: () => 2 ** 30 }, 2 ** 31), 'cannot be');
-  assert.match(await problemWith({ offset: () => 2 ** 31 }), 'cannot be');
-  assert.match(await problemWith({ blockCrc: () => 1 }), 'not the one that the index names');
-  assert.match(await problemWith({ rawLength: () => 1 }), 'stored in an unknown way');
+  assert.match(await problemWith({ length: () => 3 }), 'invalid block offset or length');
+  assert.match(await problemWith({ length: () => 2 ** 30 }, 2 ** 31), 'invalid block offset or length');
+  assert.match(await problemWith({ offset: () => 2 ** 31 }), 'invalid block offset or length');
+  assert.match(await problemWith({ blockCrc: () => 1 }), 'checksum does not match the index');
+  assert.match(await problemWith({ rawLength: () => 1 }), 'or block length mismatch');
   const beyond = { offset: () => info!.fileBytes - 60, count: 1 };
-  assert.match(await problemWith({ ...beyond, length: () => 100 }, 2 ** 30), 'ends within a block');
+  assert.match(await problemWith({ ...beyond, length: () => 100 }, 2 ** 30), 'truncated block');
 });
 
-test('blocks whose checksum is right but whose bytes are nonsense end a scan, at worst', async () => {
+test('at worst fails the scan when a block has a valid checksum but garbage content', async () => {
   for (const compression of ['none', 'lz4'] as const) {
     const lab = new MergeLab({ blockSizeBytes: 300, compression });
     const run = Array.from({ length: 12 }, (_, i) =>
@@ -141,7 +141,7 @@ test('blocks whose checksum is right but whose bytes are nonsense end a scan, at
   }
 });
 
-test('a snapshot gives what compaction would keep, page by page, while others read', async () => {
+test('streams the records that compaction would keep into a snapshot during other reads', async () => {
   const random = seeded(3);
   for (const delayed of [false, true]) {
     const lab = new MergeLab(
@@ -179,7 +179,7 @@ test('a snapshot gives what compaction would keep, page by page, while others re
   }
 });
 
-test('a snapshot released while a page is read lets go when the page has come; damage is told', async () => {
+test('releases a snapshot only after its pending page read, and reports corruption', async () => {
   const lab = new MergeLab();
   const run = Array.from({ length: 2_000 }, (_, i) =>
     plainRecord(`key ${i + 10_000}`, i + 1, new Uint8Array(400)),
@@ -188,7 +188,7 @@ test('a snapshot released while a page is read lets go when the page has come; d
   await lab.open([infos]);
   const snapshot = new TablesSnapshot({ pinned: lab.pinRuns(), applied, compactRevision: 0, build: 'debug' });
   const page = snapshot.next(1_000);
-  assert.throws(() => snapshot.next(1_000), /before the one before/);
+  assert.throws(() => snapshot.next(1_000), /before the previous call finished/);
   snapshot.release();
   assert.is(lab.pins, 1);
   assert.is((await page).length, 3);
@@ -202,7 +202,7 @@ test('a snapshot released while a page is read lets go when the page has come; d
   assert.is(lab.pins, 0);
 });
 
-test('over a set of tables: the same answers, damage is told to the set, files close when the last pin goes', async () => {
+test('scans a table set, reports corruption to it and closes files when the last pin is released', async () => {
   const lab = new MergeLab();
   const { model, runs } = randomHistory(seeded(6), { runs: 3, writesPerRun: 400 });
   const infos = [];
@@ -240,7 +240,7 @@ test('over a set of tables: the same answers, damage is told to the set, files c
   for (const read of [() => scanner.scan(FULL_SCAN), () => pins.readHead(FULL_SCAN, true)]) {
     const error = await thrownBy(read);
     assert.ok(error instanceof KvError && error.code === 'CORRUPT');
-    assert.equal(damages.splice(0), [`${victim.fileNumber}: the checksum of a block is wrong`]);
+    assert.equal(damages.splice(0), [`${victim.fileNumber}: block checksum mismatch`]);
   }
   await scanner.scan({ ...FULL_SCAN, start: Uint8Array.of(0), end: victim.smallestKey, limit: 1 });
   scanner.close();

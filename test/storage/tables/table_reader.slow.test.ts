@@ -89,7 +89,7 @@ function assertSameAsTree(tree: TablesTree, reader: TableReader, newest: number)
 }
 
 for (const settings of [{}, { blockCacheBytes: 0 }, { compression: 'lz4', blockCacheBytes: 0 }] as const) {
-  test(`gives what the tree gives, through flushes and compactions (${JSON.stringify(settings)})`, () =>
+  test(`a reader thread matches the LSM tree across flushes and compactions (${JSON.stringify(settings)})`, () =>
     withTree(settings, async ({ tree, flush }) => {
       const place = tree.shared.addReader();
       const reader = new TableReader(place);
@@ -109,7 +109,7 @@ for (const settings of [{}, { blockCacheBytes: 0 }, { compression: 'lz4', blockC
     }));
 }
 
-test('blocks that a reader had to read from files are in the cache soon after', () =>
+test('caches a block soon after a reader thread had to read it from a file', () =>
   withTree({ blockCacheBytes: 4 << 20 }, async ({ tree, flush }) => {
     const newest = await flush(2_000);
     await tree.settled();
@@ -131,7 +131,7 @@ test('blocks that a reader had to read from files are in the cache soon after', 
     tree.shared.removeReader(place);
   }));
 
-test('leaves a read to the tree when it traps on a stale memory size', () =>
+test('falls back to the main thread when a reader thread traps on a stale memory size', () =>
   withTree({}, async ({ tree, flush }) => {
     const newest = await flush(300);
     const reader = new TableReader(tree.shared.addReader());
@@ -148,7 +148,7 @@ test('leaves a read to the tree when it traps on a stale memory size', () =>
     reader.close();
   }));
 
-test('leaves to the tree what is too large, gone, or damaged', () =>
+test('falls back to the main thread when a reader thread finds oversized, missing or corrupt data', () =>
   withTree({ blockCacheBytes: 0, levelBaseBytes: 1 << 20 }, async ({ tree, directory, flush }) => {
     const memtable = new Memtable({ sizeBytes: 1 << 20 });
     memtable.put(Buffer.from('large'), new Uint8Array(200_000).fill(3), 1, 1, 1, 0, 0, 0n, 0);
@@ -187,7 +187,7 @@ test('leaves to the tree what is too large, gone, or damaged', () =>
     reader.close();
   }));
 
-test('keeps no file of a table that was replaced', () =>
+test("closes a reader thread's table file when the table was replaced", () =>
   withTree({ blockCacheBytes: 0 }, async ({ tree, directory, flush }) => {
     const reader = new TableReader(tree.shared.addReader());
     let newest = 0;

@@ -61,7 +61,7 @@ async function coldSet(disk: MemoryDisk, tables: TableInfo[], levels: number[][]
   return { set, slow, ports };
 }
 
-test('a publication shows new levels at once and closes what is named no more', async () => {
+test('shows newly published LSM levels at once and closes the tables they no longer list', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 50, 100));
   const b = await writeTable(disk, 'tables', 2, someRecords(25, 50, 500));
@@ -93,7 +93,7 @@ test('a publication shows new levels at once and closes what is named no more', 
   assert.equal(closed, [1, 2]);
 });
 
-test('levels that are out of order are refused', async () => {
+test('rejects LSM levels whose tables are out of order', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 3, 100));
   const b = await writeTable(disk, 'tables', 2, someRecords(3, 3, 500));
@@ -108,7 +108,7 @@ test('levels that are out of order are refused', async () => {
   await set.close();
 });
 
-test('a pin keeps files readable; releasing twice is once', async () => {
+test('keeps pinned table files readable and ignores a second release of the pin', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 50, 100));
   const set = makeSet(disk);
@@ -153,7 +153,7 @@ test('a pin keeps files readable; releasing twice is once', async () => {
   await set.close();
 });
 
-test('a table that is not published after all can be discarded', async () => {
+test('discards a table that was opened but never published', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 5, 100));
   const set = makeSet(disk);
@@ -167,7 +167,7 @@ test('a table that is not published after all can be discarded', async () => {
   await set.close();
 });
 
-test('a closed set says so', async () => {
+test('rejects calls when the table set is closed', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 5, 100));
   const set = makeSet(disk);
@@ -185,7 +185,7 @@ test('a closed set says so', async () => {
     assert.is(await codeOf(run), 'CLOSED');
 });
 
-test('closing while an open is on its way closes that file too', async () => {
+test('closes a table file that is still being opened when the table set closes', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 5, 100));
   const slow = new SlowDisk(disk, new SteppedPorts());
@@ -200,7 +200,7 @@ test('closing while an open is on its way closes that file too', async () => {
   assert.is(slow.openFiles, 0);
 });
 
-test('reads that wait keep their table open, and are answered from the version that they began in', async () => {
+test('keeps a table open for pending reads and answers them from the version they began in', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 200, 100));
   const { set, slow } = await coldSet(disk, [a], [[1]], 0);
@@ -221,7 +221,7 @@ test('reads that wait keep their table open, and are answered from the version t
   assert.is(slow.openFiles, 0);
 });
 
-test('reads of one block at one time share one read', async () => {
+test('shares one disk read among concurrent reads of the same block', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 200, 100));
   for (const cacheBytes of [0, 1024 * KIB]) {
@@ -241,7 +241,7 @@ test('reads of one block at one time share one read', async () => {
   }
 });
 
-test('reads go through the thread pool while the disk is slow, and come back', async () => {
+test('reads through the thread pool while the disk is slow, and inline once it is fast again', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 500, 100));
   const { set, slow, ports } = await coldSet(disk, [a], [[1]], 0);
@@ -256,7 +256,7 @@ test('reads go through the thread pool while the disk is slow, and come back', a
   await set.close();
 });
 
-test('a failed read is told to everybody who waits, and the next one is tried again', async () => {
+test('reports a failed block read to all its waiters and retries on the next read', async () => {
   const disk = await makeDisk();
   const a = await writeTable(disk, 'tables', 1, someRecords(0, 200, 100));
   const { set, slow } = await coldSet(disk, [a], [[1]], 1024 * KIB);
@@ -294,7 +294,7 @@ async function checkAllReads(
   return { wrong, corrupt };
 }
 
-test('a flipped byte anywhere is found: never a wrong answer', async () => {
+test('never returns a wrong result when any byte of a table is flipped', async () => {
   for (const compression of ['none', 'lz4'] as const) {
     const disk = await makeDisk();
     const records = someRecords(0, 60, 100, 30);
@@ -336,7 +336,7 @@ test('a flipped byte anywhere is found: never a wrong answer', async () => {
   }
 });
 
-test('a file that is cut off, another file, and what the manifest says otherwise', async () => {
+test('rejects a table file that is truncated, swapped or at odds with the manifest', async () => {
   const disk = await makeDisk();
   const records = someRecords(0, 60, 100);
   const info = await writeTable(disk, 'tables', 1, records);
@@ -358,18 +358,18 @@ test('a file that is cut off, another file, and what the manifest says otherwise
   await refused({ recordCount: 1 }, /number of records/);
   // Give the table another table's file name.
   await disk.rename(FILE_1, tablePath('tables', 9));
-  await refused({ fileNumber: 9 }, /says that it is table 1/);
+  await refused({ fileNumber: 9 }, /the footer says table 1/);
   await disk.rename(tablePath('tables', 9), FILE_1);
   const short = await disk.open(FILE_1, 'open');
   await short.truncate(20);
   await short.close();
-  await refused({ fileBytes: 20 }, /cut off/);
+  await refused({ fileBytes: 20 }, /truncated footer/);
   const set = makeSet(disk);
   assert.is(await codeOf(() => set.openTable({ ...info, fileNumber: 77 })), 'NOT_FOUND');
   await set.close();
 });
 
-test('a stale or misdirected block has a right checksum and is found all the same', async () => {
+test('detects a stale or misdirected table block despite its valid checksum', async () => {
   const disk = await makeDisk();
   // Values of equal length produce blocks of equal length.
   const records = someRecords(0, 300, 1000, 64);
@@ -393,18 +393,18 @@ test('a stale or misdirected block has a right checksum and is found all the sam
   const { wrong, corrupt } = await checkAllReads(set, records);
   assert.is(wrong, 0);
   assert.ok(corrupt > 0);
-  assert.match(found[0]!.problem, /not the one that the index names/);
+  assert.match(found[0]!.problem, /checksum does not match the index/);
   assert.is(found[0]!.offset, index.offset(to));
   // Truncate the file while it is open.
   await writer.truncate(index.offset(1) + 3);
   found.length = 0;
   assert.ok((await checkAllReads(set, records)).corrupt > 0);
-  assert.ok(found.some(({ problem }) => /ends within a block/.test(problem)));
+  assert.ok(found.some(({ problem }) => /truncated block/.test(problem)));
   await writer.close();
   await set.close();
 });
 
-test('another thread reads by the same code, in a scratch of its own', async () => {
+test('reads tables from another thread with its own scratch memory', async () => {
   const disk = await makeDisk();
   const records = someRecords(0, 200, 100);
   const info = await writeTable(disk, 'tables', 1, records);
@@ -439,7 +439,7 @@ test('another thread reads by the same code, in a scratch of its own', async () 
   await set.close();
 });
 
-test('memory of closed tables and evicted blocks is used again', async () => {
+test('reuses the memory of closed tables and evicted blocks', async () => {
   const disk = await makeDisk();
   const infos: TableInfo[] = [];
   for (let i = 1; i <= 4; i++) {

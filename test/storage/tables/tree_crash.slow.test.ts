@@ -48,7 +48,7 @@ async function runUntilCrash(disk: MemoryDisk, operation: number): Promise<numbe
   return acknowledged;
 }
 
-test('a power cut anywhere in flushes and compactions', async () => {
+test('recovers the LSM tree after a power cut at any point of a flush or compaction', async () => {
   let cuts = 0;
   for (let operation = 1; ; operation += operation < 40 ? 1 : 5) {
     const rule = LOSS_RULES[operation % LOSS_RULES.length]!;
@@ -73,7 +73,7 @@ test('a power cut anywhere in flushes and compactions', async () => {
   assert.ok(cuts > 60, `${cuts} cuts`);
 });
 
-test('a power cut anywhere in an install leaves the old content or the new', async () => {
+test('keeps the old or the new data after a power cut at any point of a snapshot installation', async () => {
   const old = records(0, 300, 1);
   const next = records(100, 500, 1_000);
   async function* stream(list: readonly StoredRecord[]): AsyncGenerator<StoredRecord[], void, void> {

@@ -40,7 +40,7 @@ async function fill(tree: TablesTree, flushes: number, from = 1): Promise<Stored
   return all;
 }
 
-test('a flush without space fails with NO_SPACE, leaves nothing behind, and can be repeated', async () => {
+test('fails a flush with NO_SPACE, leaves no file and allows a retry when the disk is full', async () => {
   const disk = new MemoryDisk();
   const tree = await openTestTree({ disk });
   await tree.flush(runOf(records(0, 100, 1)), stateAt(1));
@@ -62,7 +62,7 @@ test('a flush without space fails with NO_SPACE, leaves nothing behind, and can 
   await tree.close();
 });
 
-test('a compaction without space is given up in silence, and tried again later', async () => {
+test('abandons a compaction silently and retries later when the disk is full', async () => {
   const ports = new SteppedPorts();
   const disk = new MemoryDisk();
   const tree = await openTestTree({ disk, ports });
@@ -93,7 +93,7 @@ test('a compaction without space is given up in silence, and tried again later',
   await tree.close();
 });
 
-test('space that runs out in the middle of a compaction takes nothing with it', async () => {
+test('loses no data when the disk fills up in the middle of a compaction', async () => {
   // A disk that reports free space even when it is full.
   class Boastful extends MemoryDisk {
     override async spaceLeftBytes(): Promise<number> {
@@ -119,7 +119,7 @@ test('space that runs out in the middle of a compaction takes nothing with it', 
   await tree.close();
 });
 
-test('a failed sync is final: nothing is written any more, reads go on, and a restart finds what was durable', async () => {
+test('stops writes, serves reads and keeps durable data when a table fsync fails', async () => {
   for (let sync = 1; sync <= 4; sync++) {
     const disk = new MemoryDisk();
     const tree = await openTestTree({ disk });
@@ -143,7 +143,7 @@ test('a failed sync is final: nothing is written any more, reads go on, and a re
   }
 });
 
-test('a compaction whose sync fails ends writing, too', async () => {
+test('stops all writes when an fsync fails during a compaction', async () => {
   const disk = new MemoryDisk();
   const tree = await openTestTree({ disk });
   await fill(tree, 3);
@@ -161,7 +161,7 @@ test('a compaction whose sync fails ends writing, too', async () => {
   await again.close();
 });
 
-test('files that no manifest names are removed at open; files of others are not', async () => {
+test('removes orphaned table files on open and leaves unrelated files alone', async () => {
   const disk = new MemoryDisk();
   let tree = await openTestTree({ disk });
   await tree.flush(runOf(records(0, 50, 1)), stateAt(1));
@@ -176,7 +176,7 @@ test('files that no manifest names are removed at open; files of others are not'
   await tree.close();
 });
 
-test('a missing manifest or table is damage, not an empty tree', async () => {
+test('reports corruption instead of an empty store when the manifest or a table is missing', async () => {
   const disk = new MemoryDisk();
   const tree = await openTestTree({ disk });
   await tree.flush(runOf(records(0, 50, 1)), stateAt(1));
@@ -194,7 +194,7 @@ test('a missing manifest or table is damage, not an empty tree', async () => {
   assert.match((await verifyTree(disk, PATH)).damages[0]!.problem, 'missing');
 });
 
-test('damage met by a read fails that read, is told, and leaves the others alone; the table is never compacted', async () => {
+test('fails only the reads that hit a corrupt table, reports it and never compacts it', async () => {
   const disk = new MemoryDisk();
   let told: Error[] = [];
   const tree = await openTestTree({ disk, settings: { blockCacheBytes: 0 } });
@@ -249,7 +249,7 @@ test('damage met by a read fails that read, is told, and leaves the others alone
   await tree.close();
 });
 
-test('damage met by a compaction is told, and the tree lives on', async () => {
+test('reports corruption found by a compaction and keeps the LSM tree running', async () => {
   const disk = new MemoryDisk();
   const told: Error[] = [];
   const tree = await openTestTree({ disk });
@@ -290,7 +290,7 @@ class BlockingRunner implements JobRunner {
   }
 }
 
-test('flushes go on during a compaction; closing gives it up and leaves no trace of it', async () => {
+test('flushes during a compaction, and aborts the compaction cleanly on close', async () => {
   const disk = new MemoryDisk();
   const runner = new BlockingRunner(disk);
   const tree = await openTestTree({ disk, runner });
@@ -318,7 +318,7 @@ test('flushes go on during a compaction; closing gives it up and leaves no trace
   await again.close();
 });
 
-test('an install during a compaction wins; closing ends an install', async () => {
+test('lets a snapshot installation override a running compaction, and aborts it on close', async () => {
   const disk = new MemoryDisk();
   const runner = new BlockingRunner(disk);
   const tree = await openTestTree({ disk, runner });
@@ -354,7 +354,7 @@ test('an install during a compaction wins; closing ends an install', async () =>
   await again.close();
 });
 
-test('a snapshot keeps its files while it is read; closing the tree ends it', async () => {
+test('keeps table files while a snapshot reads them, and ends the snapshot on close', async () => {
   const disk = new MemoryDisk();
   const tree = await openTestTree({ disk });
   await fill(tree, 3);
@@ -376,7 +376,7 @@ test('a snapshot keeps its files while it is read; closing the tree ends it', as
   assert.is(await outcome(Promise.resolve().then(() => other.next(1_000))), 'CLOSED');
 });
 
-test('the statistics tell of levels, amplification and pressure', async () => {
+test('reports levels, amplification and write pressure in the LSM tree statistics', async () => {
   const disk = new MemoryDisk();
   const runner = new BlockingRunner(disk);
   const tree = await openTestTree({ disk, runner });
@@ -413,7 +413,7 @@ test('the statistics tell of levels, amplification and pressure', async () => {
   await tree.close();
 });
 
-test('compaction alone gives the space of deleted keys back, and a load in key order is written once', async () => {
+test('reclaims the space of deleted keys by compaction, and writes ordered keys only once', async () => {
   const disk = new MemoryDisk();
   const tree = await openTestTree({ disk });
   for (let index = 1; index <= 20; index++)
@@ -431,7 +431,7 @@ test('compaction alone gives the space of deleted keys back, and a load in key o
   await tree.close();
 });
 
-test('a flush drops what compaction allows, and says so in the manifest', async () => {
+test('drops compacted versions during a flush and records that in the manifest', async () => {
   const disk = new MemoryDisk();
   let tree = await openTestTree({ disk });
   const list = [

@@ -76,7 +76,7 @@ async function replace(disk: Disk, bytes: Uint8Array): Promise<void> {
 
 const problems = (damages: TableDamage[]): string[] => damages.map(({ problem }) => problem);
 
-test('nothing is said of sound tables', async () => {
+test('reports no finding when verifying intact tables', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'kvorum-verify-'));
   try {
     for (const [disk, place] of [
@@ -102,7 +102,7 @@ test('nothing is said of sound tables', async () => {
   }
 });
 
-test('every flipped byte is found (every fifth of a compressed table), and told where it is and whose keys it may concern', async () => {
+test('table verification finds flipped bytes and reports their location and affected keys', async () => {
   for (const compression of ['none', 'lz4'] as const) {
     const disk = new MemoryDisk();
     const info = await build(disk, '', someRecords(1, 9), { ...OPTIONS, blockSizeBytes: 200, compression });
@@ -128,7 +128,7 @@ test('every flipped byte is found (every fifth of a compressed table), and told 
   }
 });
 
-test('a file that is cut off, longer, empty or missing is found', async () => {
+test('table verification detects a truncated, extended, empty or missing file', async () => {
   const disk = new MemoryDisk();
   const info = await build(disk, '', someRecords(2));
   const whole = await disk.readFile(PATH);
@@ -139,7 +139,7 @@ test('a file that is cut off, longer, empty or missing is found', async () => {
   await replace(disk, Buffer.concat([whole, Buffer.alloc(1)]));
   assert.is((await verifyTable(disk, PATH)).length, 1);
   await replace(disk, Buffer.concat([Buffer.alloc(1), whole]));
-  assert.match(problems(await verifyTable(disk, PATH)).join(), /its footer says/);
+  assert.match(problems(await verifyTable(disk, PATH)).join(), /bytes, the footer says/);
   await disk.remove(PATH);
   const [missing] = await verifyTable(disk, PATH, info);
   assert.match(missing!.problem, /cannot be opened/);
@@ -147,7 +147,7 @@ test('a file that is cut off, longer, empty or missing is found', async () => {
   assert.is((await verifyTable(disk, PATH))[0]!.keyRange, undefined);
 });
 
-test('a part that cannot be read is told, and the rest is checked', async () => {
+test('reports an unreadable part of a table and verifies the rest', async () => {
   const disk = new MemoryDisk();
   const records = edgeCaseRecords(seeded(3), { keys: 900, versions: 6, valueBytes: 1500 });
   const info = await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 4096 });
@@ -176,7 +176,7 @@ function withBadSector(disk: MemoryDisk, at: number): Disk {
   return new Proxy(disk, { get: (inner, name) => (name === 'open' ? open : Reflect.get(inner, name)) });
 }
 
-test('a bad sector costs one block', async () => {
+test('reports only one block as lost when a table has a bad sector', async () => {
   const disk = new MemoryDisk();
   const info = await build(disk, '', someRecords(4, 300));
   const { index } = await readTable(disk, PATH, decoder);
@@ -188,7 +188,7 @@ test('a bad sector costs one block', async () => {
   }
 });
 
-test('the pace is told of all that is read, and may stop it', async () => {
+test('passes all bytes that table verification reads to the rate limiter, which may cancel it', async () => {
   const disk = new MemoryDisk();
   await build(disk, '', someRecords(5, 300));
   const { footer } = await readTable(disk, PATH, decoder);
@@ -312,17 +312,17 @@ const mutations: [string, Mutation, RegExp][] = [
   [
     'a crc of the index',
     changedRow(3, (row) => Object.assign(row, { crc: row.crc ^ 1 })),
-    /another checksum than the index/,
+    /checksum does not match the index/,
   ],
   [
     'a separator too low',
     changedRow(3, (row, rows) => Object.assign(row, { separator: rows[2]!.separator })),
-    /behind its separator/,
+    /greater than its separator/,
   ],
   [
     'a separator too high',
     changedRow(3, (row, rows) => Object.assign(row, { separator: rows[4]!.separator })),
-    /separator before it/,
+    /separator key of the previous block/,
   ],
   [
     'a largest revision',
@@ -337,7 +337,7 @@ const mutations: [string, Mutation, RegExp][] = [
       row.rawLength = row.length - 5;
       row.separator = next!.separator;
     }),
-    /its checksum is wrong|another checksum/,
+    /: checksum mismatch|its checksum does not match/,
   ],
   [
     'a count of records',
@@ -359,16 +359,16 @@ const mutations: [string, Mutation, RegExp][] = [
       sealSection(parts.filter);
       return undefined;
     },
-    /the filter does not know/,
+    /missing from the Bloom filter/,
   ],
-  ['an order of sections', () => ({ sectionsCrc: 5 }), /do not belong together/],
-  ['a file number', () => ({ fileNumber: 2 }), /the file is table 2, expected: 1/],
+  ['an order of sections', () => ({ sectionsCrc: 5 }), /combined checksum of the sections/],
+  ['a file number', () => ({ fileNumber: 2 }), /the footer says table 2, expected 1/],
   ['a count of restarts', changedByte(2, -4, 0xff), /malformed/],
-  ['a restart', changedByte(2, -8, 0x04), /search does not find|malformed/],
+  ['a restart', changedByte(2, -8, 0x04), /lookup does not find|malformed/],
 ];
 
 for (const [name, lie, expected] of mutations)
-  test(`a lie with a right checksum is found: ${name}`, async () => {
+  test(`detects a forged table field despite a valid checksum: ${name}`, async () => {
     const disk = new MemoryDisk();
     await build(disk, '', someRecords(6));
     const parts = partsOf(await disk.readFile(PATH));
@@ -380,7 +380,7 @@ for (const [name, lie, expected] of mutations)
     assert.match(problems(damages).join('; '), expected);
   });
 
-test('any change of a payload whose checksums were made right is found, or is another sound record', async () => {
+test('detects a changed block with recomputed checksums unless it still holds valid records', async () => {
   const disk = new MemoryDisk();
   await build(disk, '', someRecords(6));
   const whole = await disk.readFile(PATH);
@@ -401,7 +401,7 @@ test('any change of a payload whose checksums were made right is found, or is an
   assert.ok(found > 30 && found < 200, `${found}`);
 });
 
-test('blocks in another order, twice or under an unknown compression are found', async () => {
+test('detects table blocks that are reordered, duplicated or of an unknown compression', async () => {
   const disk = new MemoryDisk();
   await build(disk, '', someRecords(6));
   const whole = await disk.readFile(PATH);
@@ -422,22 +422,22 @@ test('blocks in another order, twice or under an unknown compression are found',
     }),
   );
   await replace(disk, assemble(parts));
-  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /come before those of the block before/);
+  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /out of order with the previous block/);
 
   const again = partsOf(whole);
   again.blocks[a.offset + a.length - 5] = 9;
   fixBlockChecksum(again, 2);
   await replace(disk, assemble(again));
-  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /compression 9 is unknown/);
+  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /unknown compression type 9/);
 
   const unpacked = partsOf(whole);
   unpacked.blocks[a.offset + a.length - 5] = 1;
   fixBlockChecksum(unpacked, 2);
   await replace(disk, assemble(unpacked));
-  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /another length than the index says/);
+  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /length does not match the index/);
 });
 
-test('a compressed block that does not decompress is found', async () => {
+test('detects a compressed table block that does not decompress', async () => {
   const disk = new MemoryDisk();
   await build(disk, '', someRecords(6), { ...OPTIONS, compression: 'lz4' });
   const parts = partsOf(await disk.readFile(PATH));
@@ -448,15 +448,15 @@ test('a compressed block that does not decompress is found', async () => {
   parts.blocks[rows[block]!.offset + 4] = 0;
   fixBlockChecksum(parts, block);
   await replace(disk, assemble(parts));
-  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /cannot be decompressed/);
+  assert.match(problems(await verifyTable(disk, PATH)).join('; '), /decompression failed/);
 });
 
-test('what the manifest says otherwise is told, field by field', async () => {
+test('reports each field in which a table differs from the manifest', async () => {
   const disk = new MemoryDisk();
   const info = await build(disk, '', someRecords(8));
   const wrong: [Partial<TableInfo>, RegExp][] = [
-    [{ fileNumber: 9 }, /expected: 9/],
-    [{ fileBytes: 9 }, /the manifest says 9 B/],
+    [{ fileNumber: 9 }, /expected 9/],
+    [{ fileBytes: 9 }, /bytes, the manifest says 9\b/],
     [{ recordCount: 9 }, /recordCount/],
     [{ keyCount: 9 }, /keyCount/],
     [{ tombstoneCount: 99 }, /tombstoneCount/],
@@ -474,7 +474,7 @@ test('what the manifest says otherwise is told, field by field', async () => {
   }
 });
 
-test('findings end at a thousand', async () => {
+test('stops table verification after 1,000 findings', async () => {
   const disk = new MemoryDisk();
   const records = edgeCaseRecords(seeded(3), { keys: 900, versions: 9, valueBytes: 100 });
   await build(disk, '', records, { ...OPTIONS, blockSizeBytes: 64 });

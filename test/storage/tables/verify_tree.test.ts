@@ -18,7 +18,7 @@ const specimen = await buildTreeImage(TABLES_TREE, options, new Workload(3, 8, 6
 const tables = [...specimen.files.keys()].filter((file) => file.endsWith('.kvt'));
 const MANIFEST = `${TREE_PATH}/MANIFEST`;
 
-test('a sound tree has no findings, and the progress counts its tables', async () => {
+test('reports no finding for an intact LSM tree and counts its tables as progress', async () => {
   assert.ok(tables.length > 2);
   const seen: number[] = [];
   const report = await verifyTree(specimen.disk, TREE_PATH, (done, total) => {
@@ -35,7 +35,7 @@ test('a sound tree has no findings, and the progress counts its tables', async (
   );
 });
 
-test('damage to several tables is told for each, with the keys that it concerns', async () => {
+test('reports each corrupt table with its affected keys when several are corrupt', async () => {
   const disk = specimen.disk.fork();
   for (const file of tables) disk.damage(file, 3, 0x10);
   const { damages } = await verifyTree(disk, TREE_PATH);
@@ -47,7 +47,7 @@ test('damage to several tables is told for each, with the keys that it concerns'
   }
 });
 
-test('a table that is missing is damage; files that no manifest names are notes', async () => {
+test('reports a missing table as corruption and an orphaned file as a note', async () => {
   const disk = specimen.disk.fork();
   await disk.remove(tables[0]!);
   for (const path of [
@@ -76,7 +76,7 @@ test('a table that is missing is damage; files that no manifest names are notes'
   );
 });
 
-test('a manifest that is damaged or gone is damage; a tree that was never opened is not', async () => {
+test('reports a corrupt or missing manifest, unless the LSM tree was never opened', async () => {
   const damaged = specimen.disk.fork();
   damaged.damage(MANIFEST, 30, 1);
   const report = await verifyTree(damaged, TREE_PATH);
@@ -93,7 +93,7 @@ test('a manifest that is damaged or gone is damage; a tree that was never opened
   assert.equal(empty, { files: 0, damages: [], notes: [], applied: undefined });
 });
 
-test('a manifest that cannot be read is told as damage', async () => {
+test('reports an unreadable manifest as corruption', async () => {
   const disk = specimen.disk.fork();
   disk.failRead(1);
   const { damages } = await verifyTree(disk, TREE_PATH);

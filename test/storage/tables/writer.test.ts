@@ -90,7 +90,7 @@ const shapes = [
   { keys: 60, versions: 4, valueBytes: 30_000 },
 ];
 
-test('what was written is read again, whatever the records, block sizes, compression and way of writing', async () => {
+test('round-trips a table with any records, block size, compression and write method', async () => {
   let seed = 1;
   await onBothDisks(async (disk, directory) => {
     for (const shape of shapes)
@@ -138,7 +138,7 @@ function checkBlocks(table: Awaited<ReturnType<typeof readTable>>, blockSizeByte
   });
 }
 
-test('the longest key and the largest value lie in blocks of their own, compressed or not', async () => {
+test('stores the longest key and the largest value in their own blocks, compressed or not', async () => {
   const disk = new MemoryDisk();
   const record = (key: Uint8Array, value: Uint8Array): StoredRecord => ({
     key,
@@ -172,7 +172,7 @@ test('the longest key and the largest value lie in blocks of their own, compress
   }
 });
 
-test('a builder cuts between different keys only', () => {
+test('splits tables only between different keys', () => {
   const builder = makeBuilder(4096, 'debug');
   const record = (key: number, modRevision: number): StoredRecord => ({
     key: Uint8Array.of(key),
@@ -199,7 +199,7 @@ test('a builder cuts between different keys only', () => {
   assert.is(builder.addRecord(record(2, 8)), ADDED);
 });
 
-test('a builder is full when its region is, and goes on after it was drained', () => {
+test('pauses the table builder when its buffer is full and resumes after it is drained', () => {
   const builder = makeBuilder(256, 'debug', 1024);
   let full = 0;
   for (let i = 0; i < 100; i++) {
@@ -224,7 +224,7 @@ test('a builder is full when its region is, and goes on after it was drained', (
   assert.ok(full > 8);
 });
 
-test('records out of order are found by the debug build', () => {
+test('detects unordered records when the debug build writes a table', () => {
   const builder = makeBuilder(4096, 'debug');
   const record = {
     key: Uint8Array.of(2),
@@ -248,7 +248,7 @@ test('records out of order are found by the debug build', () => {
   );
 });
 
-test('wherever the disk fails, the error is told and no file stays', async () => {
+test('reports the error and leaves no table file when any disk operation fails', async () => {
   const records = edgeCaseRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   const whole = new MemoryDisk();
   await writeTable(whole, '', records, OPTIONS);
@@ -264,7 +264,7 @@ test('wherever the disk fails, the error is told and no file stays', async () =>
     }
 });
 
-test('a table fails with any of its syncs, also with one that ran while the next blocks were built', async () => {
+test('fails a table write when any fsync fails, including a background one', async () => {
   const records = edgeCaseRecords(seeded(3), { keys: 1, versions: 1, valueBytes: 10 }).flatMap((record) =>
     Array.from({ length: 130 }, (_, n) => ({ ...record, key: Uint8Array.of(n), value: new Uint8Array(1e5) })),
   );
@@ -281,7 +281,7 @@ test('a table fails with any of its syncs, also with one that ran while the next
   }
 });
 
-test('a full disk is told as NO_SPACE and no file stays', async () => {
+test('reports NO_SPACE and leaves no table file when the disk is full', async () => {
   const records = edgeCaseRecords(seeded(3), { keys: 200, versions: 5, valueBytes: 2000 });
   for (const capacityBytes of [0, 1000, 300_000]) {
     const disk = new MemoryDisk({ capacityBytes });
@@ -291,7 +291,7 @@ test('a full disk is told as NO_SPACE and no file stays', async () => {
   }
 });
 
-test('an abandoned table leaves no file; what an earlier attempt left is written over', async () => {
+test('removes the file of an abandoned table and overwrites one left by an earlier attempt', async () => {
   const disk = new MemoryDisk();
   const left = await disk.open('t-0000000007.kvt.tmp', 'create');
   left.writeSync([new Uint8Array(1000)], 0);
@@ -308,7 +308,7 @@ test('an abandoned table leaves no file; what an earlier attempt left is written
   assert.equal(await disk.list(''), ['t-0000000007.kvt.tmp']);
 });
 
-test('impossible options and a table without records are refused', async () => {
+test('rejects invalid table options and a table without records', async () => {
   const disk = new MemoryDisk();
   for (const wrong of [
     { blockSizeBytes: 10 },

@@ -87,7 +87,7 @@ function modelSeek(
   return [2, undefined];
 }
 
-test('a block holds its records, and a search finds each at each revision, in both builds', () => {
+test('finds each record of a block at each revision, in the debug and release builds', () => {
   let seed = 1;
   for (const build of ['debug', 'release'] as const)
     for (const blockSizeBytes of [64, 500, 4096, 60_000])
@@ -124,7 +124,7 @@ test('a block holds its records, and a search finds each at each revision, in bo
       }
 });
 
-test('a block ends at 1024 entries and at 16 KiB of keys', () => {
+test('ends a table block at 1024 entries or at 16 KiB of keys', () => {
   const record = (key: Uint8Array, modRevision: number): StoredRecord => ({
     key,
     value: new Uint8Array(0),
@@ -194,7 +194,7 @@ function assertStaysInBounds(payload: Uint8Array): void {
     for (let i = 0; i < 64; i++) assert.is(u8[guard + i], 0xa7, `written at ${guard + i}`);
 }
 
-test('damaged and hostile payloads are refused or read within bounds', () => {
+test('rejects a corrupt or crafted block, or reads it without leaving its bounds', () => {
   const records = edgeCaseRecords(seeded(5), { keys: 60, versions: 3, valueBytes: 20 });
   const { payload } = packBlock(records, 2000, 'debug');
   const random = seeded(6);

@@ -28,7 +28,7 @@ const smallTableOptions = (subject: TreeSubject): TreeOptions => ({
 });
 
 for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
-  test(`${subject.name}: damage to every byte is told or does no harm`, async () => {
+  test(`${subject.name}: reports corruption or returns correct data when any byte is flipped`, async () => {
     const specimen = await buildTreeImage(subject, smallTableOptions(subject), new Workload(6, 6, 25));
     const files = [...specimen.files].sort(([, a], [, b]) => a.length - b.length);
     const until = performance.now() + BUDGET_MS;

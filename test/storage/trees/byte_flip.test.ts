@@ -25,7 +25,7 @@ const smallTableOptions = (subject: TreeSubject): TreeOptions => ({
 });
 
 for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
-  test(`${subject.name}: damage is told or does no harm`, async () => {
+  test(`${subject.name}: reports corruption or returns correct data when files are corrupted`, async () => {
     const specimen = await buildTreeImage(subject, smallTableOptions(subject), new Workload(4, 9, 40));
     const kinds = new Map<string, string[]>();
     for (const file of specimen.files.keys()) {
@@ -48,7 +48,7 @@ for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   });
 }
 
-test('a tree that does not look at checksums is found out', async () => {
+test('the corruption test catches an LSM tree that ignores checksums', async () => {
   // This subject's offline checker never reports corruption, so the harness must fail.
   const blind: TreeSubject = { ...TABLES_TREE, check: async () => [] };
   const specimen = await buildTreeImage(blind, {}, new Workload(4, 5, 40));

@@ -26,7 +26,7 @@ for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   const cuts = await recordCrashPoints(subject, subject.smallOptions, workload);
   const order = spreadOrder(cuts.length);
 
-  test(`${subject.name}: a power cut at every operation of a small work, by every rule, with none left out`, async () => {
+  test(`${subject.name}: recovers from a power cut at every step of a small workload, in every loss mode`, async () => {
     const small = { ...trial, workload: SMALL_WORKLOAD };
     const all = await recordCrashPoints(subject, subject.smallOptions, SMALL_WORKLOAD);
     for (const [r, rule] of LOSS_RULES.entries())
@@ -35,7 +35,7 @@ for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
     assert.ok(all.length > 100, `${all.length} operations: too few to show anything`);
   });
 
-  test(`${subject.name}: a power cut at every operation, by every rule, as far as time allows`, async () => {
+  test(`${subject.name}: recovers from as many power cut points and loss modes as time allows`, async () => {
     const until = performance.now() + BUDGET_MS;
     let met = 0;
     let recoveries = 0;
@@ -50,7 +50,7 @@ for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   });
 
   for (const fault of ['EIO', 'ENOSPC', 'power'] as const) {
-    test(`${subject.name}: ${fault} at every operation`, async () => {
+    test(`${subject.name}: recovers from a fault (${fault}) at as many disk operations as time allows`, async () => {
       const until = performance.now() + BUDGET_MS / 3;
       let met = 0;
       for (const at of order) {

@@ -24,14 +24,14 @@ for (const subject of selectedSubjects(DISK_PORT_SUBJECTS)) {
   const trial = { subject, options: subject.smallOptions, workload };
   const cuts = await recordCrashPoints(subject, subject.smallOptions, workload);
 
-  test(`${subject.name}: power cuts`, async () => {
+  test(`${subject.name}: recovers from power cuts at sampled disk operations`, async () => {
     assert.ok(cuts.length > 20, `${cuts.length} operations: too few to show anything`);
     for (const [i, at] of spreadOrder(cuts.length).slice(0, CRASH_SAMPLES).entries())
       await checkCrashPoint(trial, cuts[at - 1]!, LOSS_RULES[i % LOSS_RULES.length]!, i, i % 6 === 0 ? 3 : 0);
   });
 
   for (const fault of ['EIO', 'ENOSPC', 'power'] as const) {
-    test(`${subject.name}: ${fault}`, async () => {
+    test(`${subject.name}: recovers when a fault (${fault}) is injected at sampled disk operations`, async () => {
       for (const [i, at] of spreadOrder(cuts.length)
         .slice(0, Math.ceil(CRASH_SAMPLES / 5))
         .entries())
@@ -64,7 +64,7 @@ async function crashWithSkippedOps(lazy: Partial<Disk>): Promise<string> {
   return 'nothing';
 }
 
-test('a tree that does not sync directories, or leaves files behind, is found out', async () => {
+test('the crash test catches an LSM tree that skips directory fsyncs or leaks files', async () => {
   assert.match(await crashWithSkippedOps({ syncDirectory: async () => undefined }), 'durable is');
   assert.match(await crashWithSkippedOps({ remove: async () => undefined }), 'files left behind');
 });

@@ -36,12 +36,12 @@ const LOW_SPACE_TREE: TreeSubject = {
   },
 };
 
-test('random programs agree with the model', async () => {
+test('the LSM tree matches a model under random operations when disk space is low', async () => {
   for (let seed = 1; seed <= SEEDS; seed++)
     await runSeed([LOW_SPACE_TREE], seed, { operations: 25, writes: 250, huge: false }, 2);
 });
 
-test('a power cut in the middle of a compaction in parts loses nothing', async () => {
+test('loses no data when the power fails during a compaction split up by low disk space', async () => {
   const options = LOW_SPACE_TREE.smallOptions;
   const workload = new Workload(1, 12, 150);
   const cuts = await recordCrashPoints(LOW_SPACE_TREE, options, workload);

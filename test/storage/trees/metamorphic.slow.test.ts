@@ -12,7 +12,7 @@ const BUDGET_MS = timeBudgetMs(20_000, 'KVORUM_TREE_MS');
 const FIRST_SEED = Number(process.env['KVORUM_TREE_SEED'] ?? firstSeed());
 
 for (const subject of await availableSubjects()) {
-  test(`${subject.name}: long random programs agree with the model`, async () => {
+  test(`${subject.name}: matches a model under long random operation sequences`, async () => {
     const until = performance.now() + BUDGET_MS;
     let seeds = 0;
     for (; performance.now() < until; seeds++) {

@@ -19,14 +19,14 @@ const SIZE = { operations: 25, writes: 250, huge: false };
 const subjects = await availableSubjects();
 
 for (const subject of subjects) {
-  test(`${subject.name}: random programs agree with the model`, async () => {
+  test(`${subject.name}: matches a model under random operation sequences`, async () => {
     const only = process.env['KVORUM_TREE_SEED'];
     const seeds = only === undefined ? Array.from({ length: SEEDS }, (_, i) => i + 1) : [Number(only)];
     for (const seed of seeds) await runSeed([subject], seed, SIZE, 2);
   });
 }
 
-test('a failing program is made small', async () => {
+test('shrinks a failing random operation sequence to a small one', async () => {
   const program = randomProgram(7, SIZE);
   const isBad = (candidate: readonly Operation[]): boolean => {
     const compact = candidate.findIndex((operation) => operation.type === 'compact');
@@ -41,7 +41,7 @@ test('a failing program is made small', async () => {
   assert.is((await shrink(program, async () => false, 10)).length, program.length);
 });
 
-test('a tree that forgets is found out', async () => {
+test('the model test catches an LSM tree that loses data', async () => {
   const forgetful: TreeSubject = {
     ...TABLES_TREE,
     open: async (...args) => {
@@ -64,7 +64,7 @@ test('a tree that forgets is found out', async () => {
   );
 });
 
-test('the program that KVORUM_TREE_PROGRAM holds', async () => {
+test('replays the operation sequence in KVORUM_TREE_PROGRAM when that variable is set', async () => {
   const text = process.env['KVORUM_TREE_PROGRAM'];
   if (text === undefined) return;
   const { subject, options, program } = JSON.parse(text);

@@ -107,9 +107,9 @@ export function fromJson(
   onUnknown?: UnknownField,
   depth = 0,
 ): GenericMessage {
-  if (depth > MAX_NESTING) throw invalidFieldError(type.name, `nested more than ${MAX_NESTING} deep`);
+  if (depth > MAX_NESTING) throw invalidFieldError(type.name, `nesting exceeds ${MAX_NESTING} levels`);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
-    throw invalidFieldError(type.name, 'not an object');
+    throw invalidFieldError(type.name, 'expected an object');
   const message: GenericMessage = { ...type.defaults };
   for (const { name, repeated } of type.fields) if (repeated) message[name] = [];
   const given: string[] = [];
@@ -121,7 +121,7 @@ export function fromJson(
       continue;
     }
     const rival = given.find((other) => other === field.name || field.oneofSiblings.includes(other));
-    if (rival !== undefined) throw invalidFieldError(name, `not together with ${rival}`);
+    if (rival !== undefined) throw invalidFieldError(name, `conflicts with ${rival}`);
     given.push(field.name);
     message[field.name] = fieldFromJson(field, value, (nested, item) =>
       fromJson(nested, item, onUnknown, depth + 1),
@@ -154,7 +154,7 @@ type Decode = (type: AnyMessageType, json: unknown) => GenericMessage;
 
 function fieldFromJson(field: NamedField, value: unknown, decode: Decode): unknown {
   if (!field.repeated) return valueFromJson(field, value, decode);
-  if (!Array.isArray(value)) throw invalidFieldError(field.name, 'not a list');
+  if (!Array.isArray(value)) throw invalidFieldError(field.name, 'expected an array');
   return value.map((item) => valueFromJson(field, item, decode));
 }
 
@@ -162,13 +162,13 @@ function valueFromJson(field: NamedField, value: unknown, decode: Decode): unkno
   if (field.message !== undefined) return decode(field.message(), value);
   switch (field.kind) {
     case 'bytes':
-      if (typeof value !== 'string') throw invalidFieldError(field.name, 'not base64');
+      if (typeof value !== 'string') throw invalidFieldError(field.name, 'invalid base64');
       return new Uint8Array(decodeBase64(field.name, value));
     case 'string':
-      if (typeof value !== 'string') throw invalidFieldError(field.name, 'not a string');
+      if (typeof value !== 'string') throw invalidFieldError(field.name, 'expected a string');
       return value;
     case 'bool':
-      if (typeof value !== 'boolean') throw invalidFieldError(field.name, 'not a truth value');
+      if (typeof value !== 'boolean') throw invalidFieldError(field.name, 'expected a boolean');
       return value;
     case 'enum':
       return enumFromJson(field, value);
@@ -181,7 +181,7 @@ function enumFromJson(field: NamedField, value: unknown): number {
   if (typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 31) return value;
   const values = field.enumType?.values ?? {};
   if (typeof value !== 'string' || !Object.hasOwn(values, value)) {
-    throw invalidFieldError(field.name, 'not one of its values');
+    throw invalidFieldError(field.name, 'unknown enum value');
   }
   return values[value]!;
 }
@@ -189,10 +189,11 @@ function enumFromJson(field: NamedField, value: unknown): number {
 function integerFromJson(field: NamedField, value: unknown): number | bigint {
   const text = typeof value === 'number' ? String(value) : value;
   if (typeof text !== 'string' || !INTEGER.test(text))
-    throw invalidFieldError(field.name, 'not a whole number');
+    throw invalidFieldError(field.name, 'expected an integer');
   const big = BigInt(text);
   const [least, most] = LIMITS[field.kind] ?? [0n, 0n];
-  if (big < least || big > most) throw invalidFieldError(field.name, 'out of its range');
+  if (big < least || big > most)
+    throw invalidFieldError(field.name, `integer out of range (${least} to ${most})`);
   if (field.kind === 'bigInt64' || field.kind === 'bigUint64') return big;
   // Clamp to a safe integer, as the binary decoder does. No real revision gets that large.
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, Number(big)));

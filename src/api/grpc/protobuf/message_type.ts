@@ -134,13 +134,13 @@ export class MessageType<T extends object> implements AnyMessageType {
   }
 
   decodeFrom(reader: WireReader, depth: number): GenericMessage {
-    if (depth > MAX_NESTING) throw malformedMessage(`nested more than ${MAX_NESTING} deep`);
+    if (depth > MAX_NESTING) throw malformedMessage(`nesting exceeds ${MAX_NESTING} levels`);
     const message = this.#empty();
     while (reader.at < reader.end) {
       reader.countValue();
       const tag = reader.varint32();
       const field = this.#byNumber[tag >>> 3];
-      if (tag >>> 3 === 0) throw malformedMessage('field 0');
+      if (tag >>> 3 === 0) throw malformedMessage('invalid field number 0');
       if (field === undefined) reader.skip(tag & 7);
       else if (tag === field.tag) {
         if (field.oneofSiblings.length > 0)
@@ -183,7 +183,7 @@ function wireTypeOf(field: Field<unknown>): number {
 
 function listOf(message: GenericMessage, name: string): unknown[] {
   const list = message[name];
-  if (!Array.isArray(list)) throw new TypeError(`${name} is no list`);
+  if (!Array.isArray(list)) throw new TypeError(`field ${name} must be an array`);
   return list;
 }
 
@@ -224,9 +224,9 @@ function readScalar(reader: WireReader, kind: FieldKind): unknown {
 function readPacked(reader: WireReader, field: NamedField, type: number, message: GenericMessage): void {
   if (!field.repeated || type !== WIRE_BYTES || wireTypeOf(field) !== WIRE_VARINT) {
     if (type === WIRE_FIXED64 || type === WIRE_FIXED32 || type === WIRE_VARINT || type === WIRE_BYTES) {
-      throw malformedMessage(`field ${field.name} has wire type ${type}`);
+      throw malformedMessage(`field ${field.name} has the wrong wire type ${type}`);
     }
-    throw malformedMessage(`wire type ${type}`);
+    throw malformedMessage(`unsupported wire type ${type}`);
   }
   const list = listOf(message, field.name);
   const outer = reader.enter();
@@ -253,7 +253,7 @@ export function isZero(value: unknown): boolean {
 }
 
 function writeList(out: ByteOutput, field: NamedField, value: unknown): void {
-  if (!Array.isArray(value)) throw new TypeError(`${field.name} is no list`);
+  if (!Array.isArray(value)) throw new TypeError(`field ${field.name} must be an array`);
   if (wireTypeOf(field) === WIRE_BYTES) {
     for (const item of value) writeValue(out, field, item);
     return;
@@ -272,7 +272,8 @@ function writeValue(out: ByteOutput, field: NamedField, value: unknown): void {
     return;
   }
   const start = beginNested(out);
-  if (typeof value !== 'object' || value === null) throw new TypeError(`${field.name} is no message`);
+  if (typeof value !== 'object' || value === null)
+    throw new TypeError(`field ${field.name} must be a message`);
   field.message().encodeGeneric(out, value);
   endNested(out, start);
 }
@@ -322,7 +323,8 @@ function writeScalar(out: ByteOutput, field: NamedField, value: unknown): void {
       out.text(value);
       return;
     default:
-      if (!(value instanceof Uint8Array)) throw new TypeError(`${field.name} has no value of its kind`);
+      if (!(value instanceof Uint8Array))
+        throw new TypeError(`field ${field.name} has a value of the wrong type`);
       out.varint(value.length);
       out.bytes(value);
   }

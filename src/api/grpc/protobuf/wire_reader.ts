@@ -57,7 +57,7 @@ export class WireReader {
       return first;
     }
     this.#varint();
-    if (this.#high !== 0) throw malformedMessage('a length above 32 bits');
+    if (this.#high !== 0) throw malformedMessage('length exceeds 32 bits');
     return this.#low;
   }
 
@@ -108,7 +108,7 @@ export class WireReader {
     try {
       return strictUtf8.decode(bytes);
     } catch (cause) {
-      throw new KvError('PROTOCOL', 'malformed message: text that is not UTF-8', { cause });
+      throw new KvError('PROTOCOL', 'malformed message: invalid UTF-8', { cause });
     }
   }
 
@@ -134,17 +134,17 @@ export class WireReader {
       this.at += length;
     } else if (type === WIRE_FIXED64) this.#skipBytes(8);
     else if (type === WIRE_FIXED32) this.#skipBytes(4);
-    else throw malformedMessage(`wire type ${type}`);
+    else throw malformedMessage(`unsupported wire type ${type}`);
   }
 
   #length(): number {
     const length = this.varint32();
-    if (length > this.end - this.at) throw malformedMessage('cut off');
+    if (length > this.end - this.at) throw malformedMessage('unexpected end of input');
     return length;
   }
 
   #skipBytes(size: number): void {
-    if (size > this.end - this.at) throw malformedMessage('cut off');
+    if (size > this.end - this.at) throw malformedMessage('unexpected end of input');
     this.at += size;
   }
 
@@ -152,7 +152,7 @@ export class WireReader {
     let low = 0;
     let high = 0;
     for (let shift = 0; shift < 70; shift += 7) {
-      if (this.at >= this.end) throw malformedMessage('cut off');
+      if (this.at >= this.end) throw malformedMessage('unexpected end of input');
       const byte = this.#bytes[this.at++]!;
       const bits = byte & 127;
       if (shift < 28) low |= bits << shift;
@@ -166,6 +166,6 @@ export class WireReader {
         return;
       }
     }
-    throw malformedMessage('a number of more than ten bytes');
+    throw malformedMessage('varint exceeds 10 bytes');
   }
 }

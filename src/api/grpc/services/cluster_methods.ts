@@ -1,8 +1,8 @@
 /**
  * etcd's Cluster service, which lists and changes members.
  *
- * A member's client URL is the address of its client door, which accepts both gRPC and Kvorum's own protocol
- * (docs/internals/decisions/0017).
+ * A member's client URL is the address of its client listener, which accepts both gRPC and Kvorum's own
+ * protocol (docs/internals/decisions/0017).
  */
 import { natsNameOf, splitPeerAddress } from '../../../foundation/address.ts';
 import type { Caller } from '../../../service/caller.ts';

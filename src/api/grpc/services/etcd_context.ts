@@ -17,7 +17,7 @@ import type { CallContext, IdentityGetter, Method, ServiceTable } from '../metho
 import type { GrpcError } from '../status.ts';
 
 /**
- * The etcd API version that this door implements, which is not Kvorum's version. Clients use it for feature
+ * The etcd API version that Kvorum implements, not its own version number. Clients use it for feature
  * detection; Patroni, for example, selects its URL paths by it.
  */
 export const ETCD_VERSION = '3.5.13';
@@ -78,7 +78,8 @@ export class ResponseHeaders {
  */
 export function callOptionsOf(service: Service, context: CallContext): CallOptions {
   const getIdentity = context.asker ?? identifyCaller(service, context);
-  if (getIdentity instanceof Promise) throw new KvError('UNAVAILABLE', 'the token is being checked');
+  if (getIdentity instanceof Promise)
+    throw new KvError('UNAVAILABLE', 'token verification is still in progress; retry');
   return optionsOf(context, getIdentity);
 }
 

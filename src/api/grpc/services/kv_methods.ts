@@ -249,7 +249,7 @@ function isEmptyRange(key: Uint8Array, end: Uint8Array | undefined): boolean {
 }
 
 function unexpectedResultError(result: CommandResult): KvError {
-  return new KvError('INTERNAL', `a write was answered with '${result.type}'`);
+  return new KvError('INTERNAL', `unexpected write result '${result.type}'`);
 }
 
 const SCRATCH_BYTES = 512 * 1024;
@@ -431,7 +431,7 @@ async function splitRange(
 
 function partialDeleteError(error: unknown, deleted: number): unknown {
   if (!(error instanceof KvError)) return error;
-  return new KvError(error.code, `${deleted} keys were deleted, then: ${error.message}`, {
+  return new KvError(error.code, `range delete failed after deleting ${deleted} keys: ${error.message}`, {
     maybeApplied: true,
     details: error.details,
     cause: error,

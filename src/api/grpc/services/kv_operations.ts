@@ -175,6 +175,6 @@ function responseOf(result: OperationResult): ResponseOp {
       });
     case 'touch':
     case 'increment':
-      throw new TypeError(`etcd has no ${result.type}`);
+      throw new TypeError(`the etcd API has no ${result.type} operation`);
   }
 }

@@ -1,4 +1,4 @@
-/** Assembles all services and methods of the etcd door. */
+/** Assembles all services and methods of the etcd API. */
 import type { Ports } from '../../../foundation/ports.ts';
 import type { Method, ServiceTable } from '../method.ts';
 import { authService } from './auth_methods.ts';

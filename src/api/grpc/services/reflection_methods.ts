@@ -47,7 +47,7 @@ function reflectionService(
         ? [...files().values()].find(({ symbols }) => symbols.has(symbol ?? ''))
         : files().get(name);
     if (file === undefined) {
-      const error_message = 'there is no such file, symbol or extension';
+      const error_message = 'file, symbol or extension not found';
       return { error_response: ErrorResponse.create({ error_code: CODE.NOT_FOUND, error_message }) };
     }
     const file_descriptor_proto = withDependencies(file, files()).map(({ bytes }) => bytes);

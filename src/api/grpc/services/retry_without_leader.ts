@@ -5,7 +5,7 @@
  * Invariants:
  * - A call is retried only if it definitely had no effect.
  * - Retries stop at the client's deadline or etcd's request timeout, or when the client disconnects or the
- *   door closes.
+ *   listener closes.
  */
 import { backoffOrThrow } from '../../../client/recipes/retry_backoff.ts';
 import { type ErrorCode, KvError } from '../../../foundation/errors.ts';

@@ -20,7 +20,7 @@ const Increment = component(
     by: z.int().default(1),
     ttlMs: count
       .optional()
-      .describe('The key expires after this time; 0: never. By default it keeps its expiry.'),
+      .describe('Time to live in milliseconds; 0 means no expiry. By default the key keeps its expiry.'),
     keepTtl: z.boolean().optional().describe('Applies ttlMs only to a new key.'),
   }),
 );
@@ -29,9 +29,9 @@ export const INCREMENT_ROUTE: Route = jsonRoute({
   operationId: 'increment',
   method: 'POST',
   path: '/v1/increment',
-  summary: 'Adds to a whole number that stands as decimal text; a missing key counts as 0.',
+  summary: 'Increments an integer stored as decimal text. A missing key counts as 0.',
   body: Increment,
-  answer: component('Sum', z.object({ value: z.int().describe('After the addition.') })),
+  answer: component('Sum', z.object({ value: z.int().describe('The value after the increment.') })),
   async handle({ api, request, options, body }) {
     const { service, counters, limits } = api;
     const key = body.keyEncoding === undefined ? Buffer.from(body.key) : decodeBase64('key', body.key);

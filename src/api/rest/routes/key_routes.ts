@@ -55,18 +55,18 @@ const PAGE_BYTES = 1024 * 1024;
 const PAGE_QUERY = {
   ...RANGE_QUERY,
   ...READ_QUERY,
-  limit: wholeNumber.optional().describe(`Entries of a page, at most ${PAGE_RECORDS}.`),
+  limit: wholeNumber.optional().describe(`Entries per page, at most ${PAGE_RECORDS}.`),
   reverse: flag,
   keysOnly: flag,
-  cursor: z.string().optional().describe('That of the page before.'),
+  cursor: z.string().optional().describe('The cursor returned with the previous page.'),
 };
 
 const Page = component(
   'Page',
   z.object({
-    revision: revision.describe('The one that all pages show.'),
+    revision: revision.describe('The revision at which all pages are read.'),
     entries: z.array(Entry),
-    cursor: z.string().optional().describe('Gives the next page; missing on the last.'),
+    cursor: z.string().optional().describe('Cursor for the next page; absent on the last page.'),
   }),
 );
 
@@ -75,7 +75,7 @@ const Page = component(
  *
  * Invariant: all pages of a listing are read at the same revision, which the cursor carries.
  *
- * Returns a `Page` as JSON. It fits the door's limit unless a single entry is too long.
+ * Returns a `Page` as JSON. It fits the listener's limit unless a single entry is too long.
  */
 async function readPage(
   { service, maxBodyBytes }: RouteDependencies,
@@ -88,7 +88,7 @@ async function readPage(
   if (from !== undefined && query.revision && query.revision !== from.revision)
     throw new KvError(
       'INVALID_ARGUMENT',
-      `revision is ${query.revision}, but the cursor is of ${from.revision}`,
+      `revision ${query.revision} does not match the cursor's revision ${from.revision}`,
     );
   const range = remainingRange(rangeOf(query), from?.key, reverse);
   const read = from === undefined ? readOptionsOf(query) : pinned(from.revision);
@@ -117,7 +117,7 @@ function remainingRange({ start, end }: KeyRange, last: Uint8Array | undefined, 
   if (compareKeys(last, start) < 0 || compareKeys(last, end) >= 0)
     throw new KvError(
       'INVALID_ARGUMENT',
-      'the cursor is of another range: repeat the bounds of the first page',
+      'the cursor belongs to a different range: use the same bounds as for the first page',
     );
   return reverse ? { start, end: last } : { start: keyAfter(last), end };
 }
@@ -127,7 +127,7 @@ const pinned = (revision: number) => ({ level: 'sequential', minRevision: revisi
 function parseCursor(text: string): { readonly revision: number; readonly key: Uint8Array } {
   const [, revision, key] = /^(\d{1,15})\.([\w-]+)$/.exec(text) ?? [];
   if (revision === undefined || key === undefined)
-    throw new KvError('INVALID_ARGUMENT', 'the cursor is none that this store gave');
+    throw new KvError('INVALID_ARGUMENT', 'invalid cursor: pass the cursor of the previous page unchanged');
   return { revision: Number(revision), key: Buffer.from(key, 'base64url') };
 }
 
@@ -163,13 +163,13 @@ export const KEY_ROUTES: readonly Route[] = [
     operationId: 'listKeys',
     method: 'GET',
     path: KV_PATH,
-    summary: 'Lists keys in order, page by page; or reads the one that is named.',
+    summary: 'Lists keys in order with pagination, or reads a single key.',
     query: { ...KEY_IN_QUERY, ...PAGE_QUERY },
     headers: CONDITIONS,
     responses: [
       {
         status: 200,
-        description: 'A page; or the value of the key',
+        description: 'A page of entries, or the value of the key',
         content: { [JSON_TYPE]: Page, [BYTES_TYPE]: undefined },
       },
     ],
@@ -177,7 +177,7 @@ export const KEY_ROUTES: readonly Route[] = [
       const key = requestedKey(call);
       if (key !== undefined) return readKey(call, key, call);
       if (call.headers['if-match'] !== undefined)
-        throw new KvError('INVALID_ARGUMENT', 'a list of keys takes no if-match header');
+        throw new KvError('INVALID_ARGUMENT', 'the if-match header is not supported when listing keys');
       const page = await readPage(call.api, call.query, call.options);
       call.answer.send(200, JSON_TYPE, page);
     },
@@ -204,18 +204,17 @@ function readRoute(method: Method, { name, path, inPath, inQuery }: KeyLocation)
     operationId: `${method.toLowerCase()}${name}`,
     method,
     path,
-    summary:
-      method === 'GET' ? 'Reads the value of a key, byte for byte.' : 'The same as GET, without the value.',
+    summary: method === 'GET' ? 'Returns the raw value of a key.' : 'The same as GET, without the value.',
     inPath,
     query: { ...inQuery, ...READ_QUERY },
     headers: CONDITIONS,
     responses: [
       {
         status: 200,
-        description: 'The value; as JSON with all there is to the key',
+        description: 'The raw value, or JSON with the value and its metadata',
         content: { [BYTES_TYPE]: undefined, [JSON_TYPE]: Entry },
       },
-      { status: 304, description: 'The client has this value', content: {} },
+      { status: 304, description: 'Not modified', content: {} },
     ],
     handle: (call) => readKey(call, requireKey(call), call),
   });
@@ -259,10 +258,10 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
       inPath,
       query: {
         ...inQuery,
-        ttl: duration('ttl').optional().describe('The key expires after this time.'),
+        ttl: duration('ttl').optional().describe('Time to live of the key.'),
         keepTtl: flag.describe('An existing key keeps its expiry; ttl applies only to a new one.'),
         appendRevision: flag.describe('Appends the revision of the write to the key, as 16 digits.'),
-        lease: leaseId.optional().describe('The key goes with this lease.'),
+        lease: leaseId.optional().describe('The lease to attach the key to.'),
       },
       headers: CONDITIONS,
       bytes: 'The value',
@@ -274,7 +273,10 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         const key = storedKey(requireKey(call));
         const condition = conditionOf(key, headers);
         if (appendRevision && condition !== undefined)
-          throw new KvError('INVALID_ARGUMENT', 'appendRevision creates a key, so it takes no condition');
+          throw new KvError(
+            'INVALID_ARGUMENT',
+            'appendRevision creates a new key and cannot be combined with a condition',
+          );
         const operation = {
           type: 'put',
           key,
@@ -349,7 +351,7 @@ function headersOf(record: StoredRecord, revision: number): HttpHeaders {
 }
 
 const keyNotFound = (revision: number): KvError =>
-  new KvError('NOT_FOUND', 'there is no such key', { details: { revision } });
+  new KvError('NOT_FOUND', 'key not found', { details: { revision } });
 
 const WEIGHT = /;\s*q=([\d.]+)/;
 

@@ -20,7 +20,10 @@ const LEASES = '/v1/leases';
 const LEASE = `${LEASES}/{lease}`;
 const PATH_PARAMS = { lease: leaseId };
 
-const Lease = component('Lease', z.object({ lease: leaseText, ttlMs: count.describe('All of its time.') }));
+const Lease = component(
+  'Lease',
+  z.object({ lease: leaseText, ttlMs: count.describe('The granted TTL in milliseconds.') }),
+);
 
 export const LEASE_ROUTES: readonly Route[] = [
   jsonRoute({
@@ -42,7 +45,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     isKeyed: true,
     query: {
       ttl: duration('ttl'),
-      id: leaseId.optional().describe('The id that it is to have; missing: the store chooses one.'),
+      id: leaseId.optional().describe('The requested lease ID. By default the store chooses one.'),
     },
     answer: Lease,
     async handle({ api, options, id, query }) {
@@ -60,7 +63,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     operationId: 'getLease',
     method: 'GET',
     path: LEASE,
-    summary: 'Shows what is left of a lease, and its keys.',
+    summary: 'Returns the remaining TTL of a lease and its attached keys.',
     inPath: PATH_PARAMS,
     answer: component('LeaseState', z.object({ ...Lease.shape, remainingMs: count, keys: z.array(KeyName) })),
     async handle({ api, options, path: { lease } }) {
@@ -73,7 +76,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     operationId: 'revokeLease',
     method: 'DELETE',
     path: LEASE,
-    summary: 'Ends a lease and deletes its keys.',
+    summary: 'Revokes a lease and deletes its keys.',
     isKeyed: true,
     inPath: PATH_PARAMS,
     answer: WriteResponse,
@@ -87,7 +90,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     operationId: 'keepLeaseAlive',
     method: 'POST',
     path: `${LEASE}/keep-alive`,
-    summary: 'Gives a lease its whole time again.',
+    summary: 'Renews a lease, resetting its TTL.',
     inPath: PATH_PARAMS,
     answer: Lease,
     async handle({ api, options, path: { lease } }) {
@@ -99,4 +102,4 @@ export const LEASE_ROUTES: readonly Route[] = [
 ];
 
 const leaseNotFound = (lease: bigint): KvError =>
-  new KvError('LEASE_NOT_FOUND', `there is no lease ${textOf(lease)}`);
+  new KvError('LEASE_NOT_FOUND', `lease ${textOf(lease)} not found`);

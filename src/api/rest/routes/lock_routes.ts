@@ -25,19 +25,21 @@ import { duration, keyInPath, leaseId } from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route, type RoutedRequest } from '../routing/route.ts';
 
 const ACQUIRE_QUERY = {
-  ttl: duration('ttl').optional().describe('Of the lease that the place is held with; missing: a minute.'),
-  lease: leaseId.optional().describe('A lease to hold the place with, in place of a new one.'),
+  ttl: duration('ttl')
+    .optional()
+    .describe('TTL of the new lease that holds the lock or leadership. Default: 1 minute.'),
+  lease: leaseId.optional().describe('An existing lease to use instead of a new one.'),
   wait: duration('wait', 0)
     .optional()
-    .describe('While others hold it; 0: not at all; missing: as long as the client waits.'),
+    .describe('Maximum time to wait; 0 means do not wait. By default, waits until the client disconnects.'),
 };
 
 const Holder = component(
   'Place',
   z.object({
-    lease: leaseText.describe('Keep it alive, or the place is lost.'),
+    lease: leaseText.describe('Keep this lease alive, or the lock or leadership is lost.'),
     ...KeyName.shape,
-    revision: revision.describe('Grows with every holder: a fencing token.'),
+    revision: revision.describe('A fencing token that increases with each new holder.'),
   }),
 );
 
@@ -54,7 +56,7 @@ async function acquire(
   value: Uint8Array,
 ): Promise<z.input<typeof Holder>> {
   if (ttl !== undefined && lease !== undefined)
-    throw new KvError('INVALID_ARGUMENT', 'a place has either a lease, or a ttl for a new one');
+    throw new KvError('INVALID_ARGUMENT', 'specify either lease or ttl, not both');
   const cancellation = new LazySignal();
   call.answer.onAborted(() => cancellation.clientGone());
   call.answer.onGoingAway(() => cancellation.closing());
@@ -83,7 +85,7 @@ function contenderOf(
 async function leaveQueue(call: Request, name: Uint8Array, lease: bigint): Promise<{ revision: number }> {
   const { done, revision } = await dequeueLease(contenderOf(call).store, queueOf(name), lease);
   if (done) return { revision };
-  throw new KvError('NOT_FOUND', `the lease ${textOf(lease)} has no place there`);
+  throw new KvError('NOT_FOUND', `lease ${textOf(lease)} neither holds nor waits for this lock or election`);
 }
 
 const LOCK = '/v1/locks/{name}';
@@ -95,7 +97,7 @@ export const LOCK_ROUTES: readonly Route[] = [
     operationId: 'lock',
     method: 'POST',
     path: LOCK,
-    summary: 'Takes a lock, when those who came before have released it.',
+    summary: 'Acquires a lock. Waiters acquire it in arrival order.',
     inPath: PATH_PARAMS,
     query: ACQUIRE_QUERY,
     answer: Holder,
@@ -114,14 +116,14 @@ export const LOCK_ROUTES: readonly Route[] = [
 ];
 
 const ELECTION = '/v1/elections/{name}';
-const VALUE_DESCRIPTION = 'What the leader says of itself';
+const VALUE_DESCRIPTION = 'The value that the leader publishes';
 
 export const ELECTION_ROUTES: readonly Route[] = [
   jsonRoute({
     operationId: 'campaign',
     method: 'POST',
     path: ELECTION,
-    summary: 'Campaigns: answers when the client leads.',
+    summary: 'Campaigns in an election and responds once the client is the leader.',
     inPath: PATH_PARAMS,
     query: ACQUIRE_QUERY,
     bytes: VALUE_DESCRIPTION,
@@ -132,12 +134,13 @@ export const ELECTION_ROUTES: readonly Route[] = [
     operationId: 'getElectionLeader',
     method: 'GET',
     path: ELECTION,
-    summary: 'Shows who leads.',
+    summary: 'Returns the current leader of an election.',
     inPath: PATH_PARAMS,
     answer: Entry,
     async handle(call) {
       const { record, revision } = await readQueueHead(contenderOf(call).store, queueOf(call.path.name));
-      if (record === undefined) throw new KvError('NOT_FOUND', 'nobody leads', { details: { revision } });
+      if (record === undefined)
+        throw new KvError('NOT_FOUND', 'the election has no leader', { details: { revision } });
       return entryJson(record);
     },
   }),
@@ -145,7 +148,7 @@ export const ELECTION_ROUTES: readonly Route[] = [
     operationId: 'proclaim',
     method: 'PUT',
     path: ELECTION,
-    summary: 'Has the leader say something else of itself.',
+    summary: 'Updates the value of the election leader.',
     inPath: PATH_PARAMS,
     query: { lease: leaseId },
     bytes: VALUE_DESCRIPTION,
@@ -159,14 +162,14 @@ export const ELECTION_ROUTES: readonly Route[] = [
         const { done, revision } = await setEntryValue(store, entry, call.request.body);
         if (done) return { revision };
       }
-      throw new KvError('NOT_ELECTED', 'the lease is not that of the leader');
+      throw new KvError('NOT_ELECTED', 'the lease does not belong to the election leader');
     },
   }),
   jsonRoute({
     operationId: 'resign',
     method: 'DELETE',
     path: ELECTION,
-    summary: 'Resigns, or gives up a campaign.',
+    summary: 'Resigns leadership or cancels a campaign.',
     inPath: PATH_PARAMS,
     query: { lease: leaseId },
     answer: WriteResponse,

@@ -17,9 +17,9 @@ const PEER_ADDRESS_SYNTAX = 'HOST:PORT or nats://NAME, several separated by comm
 const peerAddress = z
   .string()
   .refine(isPeerAddress, PEER_ADDRESS_SYNTAX)
-  .describe(`${PEER_ADDRESS_SYNTAX}, for the other members.`);
-const clientAddress = z.string().refine(isAddress, 'HOST:PORT').describe('HOST:PORT, for clients.');
-const leader = count.describe('0: not known.');
+  .describe(`Peer address: ${PEER_ADDRESS_SYNTAX}.`);
+const clientAddress = z.string().refine(isAddress, 'HOST:PORT').describe('Client address: HOST:PORT.');
+const leader = count.describe("The leader's ID, or 0 if unknown.");
 
 const Member = component(
   'Member',
@@ -29,10 +29,12 @@ const Member = component(
     clientAddress: z.string(),
     role: z.enum(['voter', 'learner']),
     leader: z.boolean(),
-    matchIndex: count.optional().describe('How far its log is; only the leader knows.'),
+    matchIndex: count
+      .optional()
+      .describe("The member's last replicated log index. Only the leader reports it."),
   }),
 );
-const clusterId = z.string().describe('Decimal, 64 bits.');
+const clusterId = z.string().describe('The 64-bit cluster ID in decimal.');
 const Members = component('Members', z.object({ clusterId, leader, members: z.array(Member) }));
 
 export const MEMBER_ROUTES: readonly Route[] = [
@@ -49,7 +51,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     operationId: 'addMember',
     method: 'POST',
     path: MEMBERS,
-    summary: 'Adds a member that has no vote yet.',
+    summary: 'Adds a member as a learner.',
     body: component('NewMember', z.strictObject({ peerAddress, clientAddress })),
     answer: component('AddedMember', z.object({ id: count, clusterId, members: z.array(Member) })),
     handle: ({ api, options, body }) => api.service.memberAdd(body, options),
@@ -58,7 +60,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     operationId: 'promoteMember',
     method: 'POST',
     path: `${MEMBER}/promote`,
-    summary: 'Gives a member a vote, once it has caught up.',
+    summary: 'Promotes a learner to a voter once it has caught up.',
     inPath: PATH_PARAMS,
     answer: Members,
     handle: ({ api, options, path }) => api.service.memberPromote(path.id, options),
@@ -67,7 +69,7 @@ export const MEMBER_ROUTES: readonly Route[] = [
     operationId: 'updateMember',
     method: 'PUT',
     path: MEMBER,
-    summary: 'Tells the others where a member is reached from now on.',
+    summary: 'Updates the address of a member.',
     inPath: PATH_PARAMS,
     body: component(
       'MovedMember',
@@ -89,8 +91,10 @@ export const MEMBER_ROUTES: readonly Route[] = [
     operationId: 'moveLeader',
     method: 'POST',
     path: '/v1/leader',
-    summary: 'Hands leadership over.',
-    query: { to: wholeNumber.optional().describe('A member; missing: the leader chooses.') },
+    summary: 'Transfers leadership to another member.',
+    query: {
+      to: wholeNumber.optional().describe('ID of the target member. By default the leader chooses one.'),
+    },
     answer: component('Leader', z.object({ leader })),
     handle: async ({ api, options, query }) => ({
       leader: await api.service.moveLeader(query.to ?? 0, options),

@@ -10,7 +10,7 @@ import { jsonRoute, type ParsedParams, type Route } from '../routing/route.ts';
 
 const PATH = '/v1/quotas';
 const PREFIX = {
-  prefix: RANGE_QUERY.prefix.describe('Empty: all keys.'),
+  prefix: RANGE_QUERY.prefix.describe('The key prefix. An empty prefix covers all keys.'),
   prefixBase64: RANGE_QUERY.prefixBase64,
 };
 const limit = wholeNumber.optional();
@@ -20,8 +20,10 @@ const Quota = z.object({
   prefixEncoding: encoding,
   maxBytes: count,
   maxKeys: count,
-  maxRequestsPerSecond: count.describe('At each node.'),
-  counted: z.boolean().describe('false: what lies there is being counted, and the limits do not hold yet.'),
+  maxRequestsPerSecond: count.describe('Request rate limit per node.'),
+  counted: z
+    .boolean()
+    .describe('False while existing keys are being counted and the limits are not yet enforced.'),
   bytes: count,
   keys: count,
 });
@@ -31,7 +33,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     operationId: 'listQuotas',
     method: 'GET',
     path: PATH,
-    summary: 'Lists quotas with what they hold; a limit of 0 is none.',
+    summary: 'Lists quotas and their usage. A limit of 0 means unlimited.',
     answer: component('Quotas', z.object({ revision, quotas: z.array(Quota) })),
     async handle({ api, options }) {
       const { revision, quotas } = await api.service.quotas.list(options);
@@ -46,7 +48,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     operationId: 'setQuota',
     method: 'PUT',
     path: PATH,
-    summary: 'Sets the limits of a prefix; those that are missing are none.',
+    summary: 'Sets the quota of a prefix. Omitted limits are unlimited.',
     query: { ...PREFIX, maxBytes: limit, maxKeys: limit, maxRequestsPerSecond: limit },
     answer: WriteResponse,
     async handle({ api, options, query }) {
@@ -59,7 +61,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
     operationId: 'removeQuota',
     method: 'DELETE',
     path: PATH,
-    summary: 'Removes the limits of a prefix.',
+    summary: 'Removes the quota of a prefix.',
     query: PREFIX,
     answer: WriteResponse,
     async handle({ api, options, query }) {
@@ -74,6 +76,7 @@ export const QUOTA_ROUTES: readonly Route[] = [
  */
 function prefixOf(query: ParsedParams<typeof PREFIX>): Uint8Array {
   const given = bytesOf(query, 'prefix');
-  if (given === undefined) throw new KvError('INVALID_ARGUMENT', 'a quota needs a prefix: ?prefix=user/');
+  if (given === undefined)
+    throw new KvError('INVALID_ARGUMENT', 'missing prefix parameter, for example ?prefix=user/');
   return storedKey(given);
 }

@@ -12,7 +12,7 @@ export const SESSION_ROUTES: readonly Route[] = [
     operationId: 'openSession',
     method: 'POST',
     path: SESSIONS,
-    summary: 'Opens a session for writes that may be repeated.',
+    summary: 'Opens a session for idempotent writes.',
     answer: component('Session', z.object({ session: count })),
     async handle({ api, options }) {
       const { session } = await write(api.service, { type: 'openSession' }, 'session', options);
@@ -23,7 +23,7 @@ export const SESSION_ROUTES: readonly Route[] = [
     operationId: 'closeSession',
     method: 'DELETE',
     path: `${SESSIONS}/{session}`,
-    summary: 'Closes a session; its answers are forgotten.',
+    summary: 'Closes a session and discards its cached responses.',
     inPath: { session: wholeNumber },
     answer: WriteResponse,
     async handle({ api, options, path: { session } }) {

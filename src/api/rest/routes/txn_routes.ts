@@ -27,9 +27,9 @@ const RELATIONS = ['=', '!=', '>', '<'] as const;
 const text = z.string().optional();
 const flag = z.boolean().optional();
 const number = count.optional();
-const ttlMs = count.describe('Milliseconds; 0: never expires.');
+const ttlMs = count.describe('Time to live in milliseconds; 0 means no expiry.');
 const KEY = { key: z.string(), keyEncoding: encoding };
-const PREVIOUS = { prevKv: flag.describe('Shows what was there before.') };
+const PREVIOUS = { prevKv: flag.describe('Returns the previous key-value pair.') };
 const SELECTION = {
   ...{
     key: text,
@@ -71,15 +71,19 @@ const Compare = component(
         prefixEncoding: encoding,
       },
       op: z.enum(RELATIONS).optional().describe('Default: ='),
-      is: z.enum(RELATIONS).optional().meta({ deprecated: true, description: 'Use op.' }),
+      is: z.enum(RELATIONS).optional().meta({ deprecated: true, description: 'Deprecated: use `op`.' }),
       ...{ value: text, valueEncoding: encoding, exists: flag },
       ...{ version: number, modRevision: number, createRevision: number },
       unchangedSince: number.describe('Holds if the keys are as they were at this revision.'),
-      lease: z.string().transform(comparedLease).optional().describe('Hexadecimal; 0: none.'),
+      lease: z
+        .string()
+        .transform(comparedLease)
+        .optional()
+        .describe('Lease ID in hexadecimal; 0 means no lease.'),
     })
     .transform(decodeBase64Fields)
     .describe(
-      'Names keys, and one of value, exists, version, modRevision, createRevision, lease and unchangedSince.',
+      'A key or range, and one target to compare: value, exists, version, modRevision, createRevision, lease or unchangedSince.',
     ),
 );
 const TXN = { compare: z.array(Compare).optional(), then: nested, else: nested.optional() };
@@ -194,8 +198,8 @@ const TxnResponseSchema = component(
   'TxnAnswer',
   z.object({
     revision,
-    succeeded: z.boolean().describe('Whether all comparisons held: `then` was run, not `else`.'),
-    results: z.array(Result).describe('One for each operation that was run.'),
+    succeeded: z.boolean().describe('True if all comparisons succeeded and `then` ran; false if `else` ran.'),
+    results: z.array(Result).describe('One result per executed operation.'),
   }),
 );
 
@@ -206,7 +210,7 @@ export const TXN_ROUTES: readonly Route[] = [
     operationId: 'txn',
     method: 'POST',
     path: '/v1/txn',
-    summary: 'Compares, and runs one of two lists of operations, at one revision.',
+    summary: 'Evaluates the comparisons, then runs `then` or `else` atomically.',
     isKeyed: true,
     body: Txn,
     answer: TxnResponseSchema,
@@ -216,7 +220,7 @@ export const TXN_ROUTES: readonly Route[] = [
     operationId: 'batch',
     method: 'POST',
     path: '/v1/batch',
-    summary: 'Puts and deletes keys at one revision.',
+    summary: 'Puts and deletes keys atomically.',
     isKeyed: true,
     body: Batch,
     answer: TxnResponseSchema,

@@ -26,22 +26,22 @@ const STREAM_TYPE = 'text/event-stream';
 export const WATCH_QUERY = {
   ...KEY_IN_QUERY,
   ...RANGE_QUERY,
-  from: wholeNumber.optional().describe('The first revision that is wanted; missing: from now on.'),
-  previous: flag.describe('Shows what each change replaced.'),
+  from: wholeNumber.optional().describe('The revision to start from. By default only new changes are sent.'),
+  previous: flag.describe('Includes the previous key-value pair in each event.'),
 };
 const RESUME_HEADERS = {
   'last-event-id': z
     .string()
     .transform(revisionAfter)
     .optional()
-    .describe('The last message that was seen, as browsers send it when they reconnect.'),
+    .describe('ID of the last event received. Browsers send it when they reconnect.'),
 };
 
 export const WATCH_ROUTE: Route = route({
   operationId: 'watch',
   method: 'GET',
   path: '/v1/watch',
-  summary: 'Sends changes as they happen: one message for each revision.',
+  summary: 'Streams changes, one message per revision.',
   query: WATCH_QUERY,
   headers: RESUME_HEADERS,
   responses: [{ status: 200, description: 'Server-sent events', content: { [STREAM_TYPE]: undefined } }],
@@ -148,7 +148,7 @@ function revisionAfter(last: string): number | undefined {
   if (last === '') return undefined;
   const revision = Number(last);
   if (!/^\d+$/.test(last) || !Number.isSafeInteger(revision + 1))
-    throw new HttpProblem(400, 'Last-Event-ID is the revision of the last message');
+    throw new HttpProblem(400, 'invalid Last-Event-ID: expected the revision of the last event received');
   return revision + 1;
 }
 

@@ -22,7 +22,7 @@ export function component<Schema extends z.ZodType>(id: string, schema: Schema):
 export const count = z.int().min(0);
 export const revision = count.describe('The revision of the store.');
 /** A companion field that marks a string as base64-encoded bytes. */
-export const encoding = z.literal('base64').optional().describe('Set where the bytes are no UTF-8.');
+export const encoding = z.literal('base64').optional().describe('Set if the bytes are not valid UTF-8.');
 /** A boolean query parameter. It is true if present without a value. */
 export const flag = z
   .stringbool({ truthy: ['', '1', 'true', 'yes', 'on'], falsy: ['0', 'false', 'no', 'off'] })
@@ -38,12 +38,12 @@ export const Entry = component(
   'Entry',
   z.object({
     ...KeyName.shape,
-    value: z.string().optional().describe('Missing where only keys were asked for.'),
+    value: z.string().optional().describe('Absent if only keys were requested.'),
     valueEncoding: encoding,
     createRevision: count,
     modRevision: count,
-    version: count.describe('Writes since the key was created.'),
-    expiresAtMs: count.optional().describe('Milliseconds since 1970.'),
+    version: count.describe('Number of writes since the key was created.'),
+    expiresAtMs: count.optional().describe('Unix time in milliseconds.'),
     lease: leaseText.optional(),
   }),
 );
@@ -53,9 +53,12 @@ export const Problem = component(
   z.object({
     status: z.int(),
     detail: z.string(),
-    code: z.string().optional().describe('See docs/reference/errors.md; PRECONDITION_FAILED for 412.'),
+    code: z
+      .string()
+      .optional()
+      .describe('Error code from docs/reference/errors.md, or PRECONDITION_FAILED for status 412.'),
     retryable: z.boolean().optional().describe('The same request may succeed later.'),
-    maybeApplied: z.boolean().optional().describe('The write may have taken effect all the same.'),
+    maybeApplied: z.boolean().optional().describe('The write may have been applied despite the error.'),
   }),
 );
 

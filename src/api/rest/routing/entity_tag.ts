@@ -28,12 +28,14 @@ export const CONDITIONS = {
     .string()
     .transform((text) => parseTags(text, 'strong'))
     .optional()
-    .describe('Answers 412 unless the key has one of these entity tags; `*`: unless it exists.'),
+    .describe('Returns 412 unless the key has one of these ETags. `*` matches any existing key.'),
   'if-none-match': z
     .string()
     .transform((text) => parseTags(text, 'weak'))
     .optional()
-    .describe('Answers a read with 304 and a write with 412 for one of these entity tags; `*`: for any.'),
+    .describe(
+      'If the key has one of these ETags, a read returns 304 and a write 412. `*` matches any existing key.',
+    ),
 };
 export type Conditions = ParsedParams<typeof CONDITIONS>;
 
@@ -44,7 +46,10 @@ export const formatEtag = (revision: number): string => `"${revision}"`;
 function parseTags(text: string, comparison: 'strong' | 'weak'): Tags {
   if (text.trim() === ANY) return ANY;
   if (!TAG_LIST.test(text))
-    throw new HttpProblem(400, 'If-Match and If-None-Match take entity tags in quotes, such as "7", or *');
+    throw new HttpProblem(
+      400,
+      'invalid If-Match or If-None-Match header: expected quoted ETags, such as "7", or *',
+    );
   return [...text.matchAll(TAG)]
     .filter(([, weak, tag = '']) => REVISION.test(tag) && (weak === undefined || comparison === 'weak'))
     .map(([, , tag]) => Number(tag))
@@ -77,7 +82,10 @@ export function conditionOf(key: Uint8Array, headers: Conditions): WriteConditio
   });
   const noneOf = (revisions: readonly number[]): Compare[] => {
     if (revisions.length > MAX_TAGS)
-      throw new HttpProblem(400, `a write has ${revisions.length} entity tags, allowed: at most ${MAX_TAGS}`);
+      throw new HttpProblem(
+        400,
+        `too many ETags in a conditional write: ${revisions.length}, the limit is ${MAX_TAGS}`,
+      );
     return revisions.map((revision) => compare('!=', revision));
   };
   const oneOf = (revisions: readonly number[]): WriteCondition =>
@@ -93,6 +101,8 @@ export function conditionOf(key: Uint8Array, headers: Conditions): WriteConditio
 
 /** @param record the key's current record, if it exists */
 export function preconditionFailed(record: StoredRecord | undefined): HttpProblem {
-  if (record === undefined) return new HttpProblem(412, 'there is no such key');
-  return new HttpProblem(412, `the key is at revision ${record.modRevision}`, { etag: etagOf(record) });
+  if (record === undefined) return new HttpProblem(412, 'key not found');
+  return new HttpProblem(412, `precondition failed: the key is at revision ${record.modRevision}`, {
+    etag: etagOf(record),
+  });
 }

@@ -56,14 +56,17 @@ function orNoJson<T>(read: () => T): T {
   try {
     return read();
   } catch (error) {
-    throw new HttpProblem(400, `${BODY_LABEL} is no JSON: ${error instanceof Error ? error.message : ''}`);
+    throw new HttpProblem(
+      400,
+      `${BODY_LABEL} is not valid JSON: ${error instanceof Error ? error.message : ''}`,
+    );
   }
 }
 
 /** Counts list items and field names, and rejects lone surrogates, which UTF-8 cannot encode. */
 function checkValues(value: unknown, seen: { readonly names: Set<string>; itemsLeft: number }): void {
   if (typeof value === 'string' && !value.isWellFormed())
-    throw invalidArgument(`${BODY_LABEL} holds half a character, such as a cut emoji`);
+    throw invalidArgument(`${BODY_LABEL} contains an unpaired UTF-16 surrogate, such as a truncated emoji`);
   if (typeof value !== 'object' || value === null) return;
   if (Array.isArray(value)) {
     seen.itemsLeft -= value.length;

@@ -30,7 +30,7 @@ const base64 = text
     (input): Uint8Array => decodeBase64('a parameter that ends in Base64', input.replaceAll(' ', '+')),
   )
   .optional()
-  .describe('The same in base64url, for any bytes.');
+  .describe('The base64url form of the parameter, for binary data.');
 
 export const wholeNumber = text
   .refine((input) => /^\d+$/.test(input) && Number.isSafeInteger(Number(input)), 'a whole number')
@@ -41,13 +41,13 @@ export const wholeNumber = text
 export function duration(name: string, minMs = 1) {
   return text
     .transform((input) => parseDurationMs(name, input, minMs))
-    .meta({ description: 'A time with its unit, or milliseconds.', example: '30s' });
+    .meta({ description: 'A duration with a unit, or a number of milliseconds.', example: '30s' });
 }
 
 /** A lease id in hexadecimal, as responses and the CLI print it. */
 export const leaseId = text
   .transform(parseLeaseId)
-  .meta({ description: 'Up to 16 hexadecimal digits, not 0.', example: 'c0ffee' });
+  .meta({ description: 'Lease ID: up to 16 hexadecimal digits, not 0.', example: 'c0ffee' });
 
 /** @throws HttpProblem */
 function parseLeaseId(input: string): bigint {
@@ -59,14 +59,16 @@ function parseLeaseId(input: string): bigint {
   );
 }
 
-export const keyInPath = text.transform(decodePathKey).describe('Percent-encoded UTF-8; slashes may stay.');
+export const keyInPath = text
+  .transform(decodePathKey)
+  .describe('Percent-encoded UTF-8. Slashes need no encoding.');
 
 /** @throws HttpProblem */
 function decodePathKey(path: string): Uint8Array {
   try {
     return Buffer.from(decodeURIComponent(path));
   } catch {
-    throw new HttpProblem(400, 'the path is not percent-encoded UTF-8; ?keyBase64= takes any key');
+    throw new HttpProblem(400, 'the path is not percent-encoded UTF-8; use ?keyBase64= for binary keys');
   }
 }
 
@@ -78,7 +80,7 @@ export const RANGE_QUERY = {
   prefixBase64: base64,
   start: utf8,
   startBase64: base64,
-  end: utf8.describe('The first key that is not meant.'),
+  end: utf8.describe('End of the range, exclusive.'),
   endBase64: base64,
 };
 
@@ -92,7 +94,7 @@ type BytesParams = { readonly [Name in BytesName | `${BytesName}Base64`]?: Uint8
 export function bytesOf(query: BytesParams, name: BytesName): Uint8Array | undefined {
   const [plain, encoded] = [query[name], query[`${name}Base64`]];
   if (plain === undefined || encoded === undefined) return plain ?? encoded;
-  throw invalidArgument(`a request has either ${name} or ${name}Base64`);
+  throw invalidArgument(`specify either ${name} or ${name}Base64, not both`);
 }
 
 /**
@@ -104,7 +106,7 @@ export function singleKeyOf(query: BytesParams, rangeOnly: readonly string[]): U
   const key = bytesOf(query, 'key');
   const other = key && rangeOnly.find((name) => Reflect.get(query, name));
   if (other === undefined) return key;
-  throw invalidArgument(`either a key is named, or a range: remove key or ${other}`);
+  throw invalidArgument(`specify either a key or a range: remove key or ${other}`);
 }
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -118,7 +120,7 @@ export function rangeOf(query: ParsedParams<typeof RANGE_QUERY>): KeyRange {
       end: end === undefined || end.length === 0 ? USER_SPACE_END : storedKey(end),
     };
   if (start !== undefined || end !== undefined)
-    throw invalidArgument('a range has either a prefix, or start and end');
+    throw invalidArgument('specify either prefix or start and end, not both');
   const stored = storedKey(prefix);
   return { start: stored, end: prefixEnd(stored) ?? USER_SPACE_END };
 }
@@ -127,7 +129,7 @@ export function rangeOf(query: ParsedParams<typeof RANGE_QUERY>): KeyRange {
 export const READ_QUERY = {
   level: z.enum(LEVELS).optional(),
   revision: wholeNumber.optional().describe('Reads the store as of this revision.'),
-  at: text.optional().describe('Reads the store as of this date, or milliseconds since 1970.'),
+  at: text.optional().describe('Reads the store as of this time: a date or Unix time in milliseconds.'),
 };
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -142,7 +144,7 @@ export function readOptionsOf({
   const atTimeMs = lacksZone ? Number.NaN : parseReadTimeMs(at);
   if (!Number.isSafeInteger(atTimeMs) || revision !== 0)
     throw invalidArgument(
-      'at is a date with its zone (2026-05-01T12:00Z) or milliseconds since 1970, and not together with revision',
+      'parameter "at" must be a date with a time zone (2026-05-01T12:00Z) or Unix time in milliseconds, and cannot be combined with revision',
     );
   return { level, minRevision: 0, revision: 0, atTimeMs };
 }

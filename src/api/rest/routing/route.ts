@@ -29,7 +29,7 @@ export const JSON_TYPE = 'application/json';
 export const BYTES_TYPE = 'application/octet-stream';
 
 /** Parameters of every route. */
-export const COMMON_QUERY = { strict: flag.describe('Refuses unknown parameters and fields.') };
+export const COMMON_QUERY = { strict: flag.describe('Rejects unknown parameters and fields.') };
 
 export type Method = 'GET' | 'HEAD' | 'PUT' | 'POST' | 'DELETE';
 /** Parameter schemas by name. Each parses a string from the request. */
@@ -44,9 +44,9 @@ export interface RouteDependencies {
   readonly limits: Limits & StoreLimits;
   readonly ports: Ports;
   readonly counters: Counters;
-  /** The door name that calls are attributed to. Default: rest. */
+  /** The API name that calls are attributed to. Default: rest. */
   readonly name?: ApiName | undefined;
-  /** The longest body that the door can send, if it has a limit. */
+  /** The longest body that the listener can send, if it has a limit. */
   readonly maxBodyBytes?: (() => number) | undefined;
 }
 
@@ -217,7 +217,7 @@ export function parseParams<S extends Shape>(
 }
 
 function missingParamMessage(name: string, schema: z.ZodType): string {
-  return `the request needs ?${name}=${schema.meta()?.['example'] ?? '...'}`;
+  return `missing query parameter: add ?${name}=${schema.meta()?.['example'] ?? '...'}`;
 }
 
 /** Path parameters that may contain slashes. */
@@ -256,13 +256,13 @@ export class RouteTable {
       if (route === undefined) throw notAllowed(method, path, [...byMethod.keys()]);
       return { route, path: new Map(names.map((name, at) => [name, match[at + 1] ?? ''])) };
     }
-    throw new HttpProblem(404, `there is nothing at ${path}`);
+    throw new HttpProblem(404, `no route for ${path}`);
   }
 }
 
 export function notAllowed(method: string, path: string, allowed: readonly string[]): HttpProblem {
   const allow = allowed.join(', ');
-  return new HttpProblem(405, `${method} is not for ${path}, allowed: ${allow}`, { allow });
+  return new HttpProblem(405, `method ${method} is not allowed for ${path}, allowed: ${allow}`, { allow });
 }
 
 function pathRoutes(route: Route): PathRoutes {
@@ -315,17 +315,18 @@ class UnreadInput {
   check(request: HttpRequest, strict: boolean | undefined): void {
     const { path, query, search, body } = request;
     if (NOT_ASCII.test(path) || (search !== undefined && NOT_ASCII.test(search)))
-      throw invalidArgument('the URL has characters beyond ASCII: percent-encode them as UTF-8');
+      throw invalidArgument('the URL contains non-ASCII characters: percent-encode them as UTF-8');
     for (const [name, value] of query) {
       this.#query.checkName(name, value, strict);
       if (!this.#query.names.includes(name)) continue;
       if (value !== query.get(name)) throw invalidArgument(`${name} is given twice, with different values`);
       // The parser replaces invalid bytes, so different keys would become one.
       if (value.includes('\ufffd') && !isPercentEncodedUtf8(search ?? ''))
-        throw invalidArgument(`${name} is not percent-encoded UTF-8; ${name}Base64 takes any bytes`);
+        throw invalidArgument(`${name} is not percent-encoded UTF-8; use ${name}Base64 for binary data`);
     }
     for (const name of this.#refusedHeaders)
-      if (request.header(name) !== undefined) throw invalidArgument(`${this.#call} takes no ${name} header`);
+      if (request.header(name) !== undefined)
+        throw invalidArgument(`${this.#call} does not support the ${name} header`);
     if (this.#body === undefined || body.length === 0) return;
     for (const [name, value] of fieldsOf(body.toString('utf8', 0, MAX_EXAMINED_BYTES)))
       this.#body.checkName(name, value, strict);
@@ -366,5 +367,5 @@ export function writeIdFromHeader(request: HttpRequest, isKeyed: boolean, limits
   const key = request.header(IDEMPOTENCY_HEADER);
   if (key === undefined || READ_METHODS.has(request.method)) return NO_WRITE_ID;
   if (isKeyed) return writeIdOf(key, limits.maxSessionResults);
-  throw new KvError('INVALID_ARGUMENT', `${request.method} ${request.path} takes no Idempotency-Key`);
+  throw new KvError('INVALID_ARGUMENT', `${request.method} ${request.path} does not support Idempotency-Key`);
 }

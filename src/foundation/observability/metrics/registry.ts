@@ -96,7 +96,8 @@ export class MetricsRegistry implements Metrics {
 
   alias(oldName: string, name: string): void {
     const current = this.#definitions.get(name);
-    if (current === undefined) throw new TypeError(`${oldName} can't stand for ${name}, which is not there`);
+    if (current === undefined)
+      throw new TypeError(`cannot register ${oldName} as an alias of the unknown metric ${name}`);
     this.#define({ name: oldName, help: `Old name of ${name}.`, type: 'gauge', read: current.read });
   }
 
@@ -130,9 +131,9 @@ export class MetricsRegistry implements Metrics {
 
   #define(definition: Definition): void {
     const { name, help } = definition;
-    if (!NAME_PATTERN.test(name)) throw new TypeError(`${name} is no name for a metric`);
+    if (!NAME_PATTERN.test(name)) throw new TypeError(`invalid metric name: ${name}`);
     if (help === '') throw new TypeError(`the metric ${name} has no help text`);
-    if (this.#definitions.has(name)) throw new TypeError(`the metric ${name} is there already`);
+    if (this.#definitions.has(name)) throw new TypeError(`the metric ${name} is already registered`);
     this.#definitions.set(name, definition);
   }
 }

@@ -34,7 +34,8 @@ export class AuthGate {
    * @throws KvError USER_EMPTY if there is no identity, UNAUTHENTICATED if it is stale or expired
    */
   userOf(identity: Identity | undefined): string {
-    if (identity === undefined) throw new KvError('USER_EMPTY', 'nobody is named, and rights are enforced');
+    if (identity === undefined)
+      throw new KvError('USER_EMPTY', 'authentication is enabled, but the request has no credentials');
     const refusal = this.#validateIdentity(identity);
     if (refusal?.code === 'USER_EMPTY')
       throw new KvError(refusal.code, refusal.message, { details: { reason: 'unknownCertificateUser' } });
@@ -47,7 +48,7 @@ export class AuthGate {
     if (generation === UNKNOWN_USER_GENERATION)
       return {
         code: 'USER_EMPTY',
-        message: `the client certificate names ${user}, who is no user, and rights are enforced`,
+        message: `authentication is enabled, but user ${user} of the client certificate does not exist`,
       };
     if (this.auth.user(user)?.generation !== generation)
       return { code: 'UNAUTHENTICATED', message: 'the user or the password has changed: authenticate again' };
@@ -56,7 +57,7 @@ export class AuthGate {
     if (isKeyWithdrawn?.())
       return {
         code: 'UNAUTHENTICATED',
-        message: 'the signing key of the token was withdrawn: authenticate again',
+        message: 'the signing key of the token was revoked: authenticate again',
       };
     return undefined;
   }
@@ -108,7 +109,7 @@ export class AuthGate {
     const user = this.userOf(identity);
     const action = CALLS[call].needs;
     if (user === '' || hasAction(this.auth.permissionsOf(user), action)) return;
-    const message = `permission denied: this needs the action ${action}, or the role root`;
+    const message = `permission denied: requires the admin action ${action} or the root role`;
     throw new KvError('PERMISSION_DENIED', message);
   }
 
@@ -236,7 +237,7 @@ export function refuseEscalation(
   switch (change.type) {
     case 'enable':
     case 'disable':
-      return rootRequired('switches enforcement');
+      return rootRequired('enable or disable authentication');
     case 'userAdd':
       return undefined;
     case 'userDelete':
@@ -259,11 +260,11 @@ export function refuseEscalation(
 }
 
 function refuseRootUser(auth: AuthTable, user: string): Refusal | undefined {
-  return auth.permissionsOf(user).root ? rootRequired('changes users who have the role root') : undefined;
+  return auth.permissionsOf(user).root ? rootRequired('change a user who has the root role') : undefined;
 }
 
 function refuseRootRole(role: string): Refusal | undefined {
-  return role === ROOT ? rootRequired('changes, grants or revokes the role root') : undefined;
+  return role === ROOT ? rootRequired('change, grant or revoke the root role') : undefined;
 }
 
 function refuseRole(auth: AuthTable, caller: UserPermissions, role: string): Refusal | undefined {
@@ -278,10 +279,13 @@ function refuseExtraActions(caller: UserPermissions, target: UserPermissions): R
 }
 
 function rootRequired(operation: string): Refusal {
-  return { code: 'PERMISSION_DENIED', message: `permission denied: only who has the role root ${operation}` };
+  return {
+    code: 'PERMISSION_DENIED',
+    message: `permission denied: the root role is required to ${operation}`,
+  };
 }
 
 function missingAction(action: AdminAction): Refusal {
-  const message = `permission denied: who does not have the action ${action} cannot give or take over it`;
+  const message = `permission denied: you need the admin action ${action} to grant it, or to manage a user who has it`;
   return { code: 'PERMISSION_DENIED', message };
 }

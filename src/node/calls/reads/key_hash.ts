@@ -89,7 +89,7 @@ export async function hashRange(
 }
 
 function compactedError(requested: number, compactRevision: number): KvError {
-  const message = `history below revision ${compactRevision} is compacted: a hash that counts from ${requested} on cannot be given`;
+  const message = `cannot hash history from revision ${requested}: revisions below ${compactRevision} have been compacted`;
   return new KvError('COMPACTED', message, { details: { compactRevision } });
 }
 

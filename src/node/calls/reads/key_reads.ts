@@ -144,7 +144,8 @@ export class KeyReads {
     const { storeClock, waiters } = this.#replica;
     const aheadMs = atTimeMs - storeClock.estimateMs();
     if (aheadMs <= 0 || aheadMs > MAX_CLOCK_SKEW_MS) return this.#awaitConsistency(request, options);
-    const timeoutError = (): KvError => new KvError('TIMEOUT', `the time ${atTimeMs} has not come in time`);
+    const timeoutError = (): KvError =>
+      new KvError('TIMEOUT', `timed out waiting for the store clock to reach the requested time ${atTimeMs}`);
     return waiters
       .until(() => storeClock.estimateMs() >= atTimeMs, this.#replica.deadline(options), timeoutError)
       .then(() => this.#awaitConsistency(request, options));
@@ -157,7 +158,10 @@ export class KeyReads {
       return this.#readIndex();
     }
     if (this.#replica.raft.leader === 0)
-      throw new KvError('NO_LEADER', 'this node has heard of no quorum for an election timeout');
+      throw new KvError(
+        'NO_LEADER',
+        'no leader: this node has had no contact with a quorum for an election timeout',
+      );
     const stallCount = this.#options.stallCount();
     if (
       stallCount === this.#confirmedStalls &&
@@ -177,7 +181,7 @@ export class KeyReads {
     const { stateMachine, waiters } = this.#replica;
     if (stateMachine.revision >= request.minRevision) return undefined;
     const timeoutError = (): KvError =>
-      new KvError('TIMEOUT', `this node has not reached revision ${request.minRevision} in time`);
+      new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${request.minRevision}`);
     return waiters.until(
       () => stateMachine.revision >= request.minRevision,
       this.#replica.deadline(options),
@@ -296,7 +300,7 @@ function revisionToRead(
   if (revision > store.revision) {
     throw new KvError(
       'FUTURE_REVISION',
-      `revision ${revision} does not exist yet; the store is at ${store.revision}`,
+      `revision ${revision} does not exist yet; the current revision is ${store.revision}`,
     );
   }
   if (revision < store.compactRevision)
@@ -309,16 +313,21 @@ function revisionOfTime(
   store: StateMachine,
   clock: Pick<StoreClock, 'estimateMs'>,
 ): number {
-  if (revision !== 0) throw new KvError('INVALID_ARGUMENT', 'a read names either a revision or a time');
+  if (revision !== 0)
+    throw new KvError('INVALID_ARGUMENT', 'a read cannot specify both a revision and a time');
   if (atTimeMs > clock.estimateMs()) {
-    throw new KvError('FUTURE_REVISION', `the time ${atTimeMs} has not come yet`, { details: { atTimeMs } });
+    throw new KvError('FUTURE_REVISION', `the requested time ${atTimeMs} is in the future`, {
+      details: { atTimeMs },
+    });
   }
   const found = store.revisionAt(atTimeMs);
-  if (found === undefined) throw compactedError(`nothing is known any more of the time ${atTimeMs}`, store);
+  if (found === undefined) throw compactedError(`history at time ${atTimeMs} has been compacted`, store);
   return found;
 }
 
 function compactedError(what: string, { compactRevision }: StateMachine): KvError {
   const details = { compactRevision };
-  return new KvError('COMPACTED', `${what}; ${compactRevision} is the oldest`, { details });
+  return new KvError('COMPACTED', `${what}; the oldest available revision is ${compactRevision}`, {
+    details,
+  });
 }

@@ -36,7 +36,7 @@ export class LogPages {
     const hold = this.#hold;
     const { from, archived, reader } = request;
     if (from < 1 || archived >= from || !/^[\w.-]+$/.test(reader) || reader.length > MAX_READER_LENGTH)
-      throw new KvError('INVALID_ARGUMENT', 'malformed question for log entries');
+      throw new KvError('INVALID_ARGUMENT', 'malformed request for log entries');
     checkOpen();
     hold.recordProgress(reader, archived);
     if (applier.appliedIndex === from - 1) await this.#awaitNextEntry(request, options?.timeoutMs);
@@ -50,7 +50,7 @@ export class LogPages {
 
   async #awaitNextEntry({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
     const { waiters, applier, clock } = this.#replica;
-    const timeoutError = new KvError('TIMEOUT', 'nothing was written');
+    const timeoutError = new KvError('TIMEOUT', 'timed out waiting for a new log entry');
     const deadlineMs = clock.monotonicMs() + Math.min(waitMs, timeoutMs, MAX_WAIT_MS);
     try {
       await waiters.until(
@@ -160,7 +160,10 @@ export class ArchiveHold {
     const maxBytes = Math.min(this.#options.maxBytes, spareBytes());
     const isTooLong = sizeBytes > maxBytes;
     if (isTooLong && !this.#isTooLong)
-      warn('the log is cut before it is archived: the backup will have a gap', { sizeBytes, maxBytes });
+      warn('truncating log entries that are not archived yet: the continuous backup will have a gap', {
+        sizeBytes,
+        maxBytes,
+      });
     this.#isTooLong = isTooLong;
     if (isTooLong) return undefined;
     return Math.min(...[...this.#readers.values()].map(({ archived }) => archived));
@@ -179,7 +182,7 @@ export class ArchiveHold {
         if (!(error instanceof DiskError)) throw error;
         // Not fatal: without the marker, the only risk is truncating unarchived entries after a restart.
         this.#isMarked = isWanted;
-        this.#options.warn('the mark of a continuous backup could not be changed', { error });
+        this.#options.warn('failed to update the marker file of the continuous backup', { error });
       },
     );
   }

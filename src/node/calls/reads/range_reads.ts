@@ -194,7 +194,7 @@ export class RangeReads {
       slice ??= new TimeSlice(this.#ports);
       await slice.yieldToIo();
       if (this.#ports.clock.monotonicMs() > deadlineMs) {
-        throw new KvError('TIMEOUT', 'the range was not read to its end in time');
+        throw new KvError('TIMEOUT', 'the range read timed out');
       }
     }
   }
@@ -268,7 +268,7 @@ function totalRecordBytes(records: readonly StoredRecord[]): number {
 }
 
 function tooLarge(maxBytes: number): KvError {
-  const message = `the range holds more than the ${maxBytes} bytes that an answer may have: give a limit, or scan it`;
+  const message = `the range exceeds the response limit of ${maxBytes} bytes: set a limit, or use a scan`;
   return new KvError('REQUEST_TOO_LARGE', message, { details: { limitBytes: maxBytes } });
 }
 

@@ -101,14 +101,14 @@ export class Watches {
     const { start, end, fromRevision, prevKv, filters } = request;
     // History is read in the background, where the engine's refusal of such a bound would stop the node.
     if (Math.max(start.length, end?.length ?? 0) > MAX_KEY_BYTES + 2)
-      throw new KvError('KEY_TOO_LARGE', `the bounds of a watch may have ${MAX_KEY_BYTES} bytes`);
+      throw new KvError('KEY_TOO_LARGE', `the start or end key of the watch exceeds ${MAX_KEY_BYTES} bytes`);
     const sink: WatchSink = {
       deliver: (batch) => {
         try {
           return consumer.deliver(batch);
         } catch (cause) {
           this.#report(cause);
-          this.#hub.fail(id, new KvError('INTERNAL', 'the events could not be delivered', { cause }));
+          this.#hub.fail(id, new KvError('INTERNAL', 'failed to deliver watch events', { cause }));
           return false;
         }
       },
@@ -173,7 +173,7 @@ export class Watches {
     if (this.#closed) return;
     this.#closed = true;
     this.#progressTimer.cancel();
-    const stopping = new KvError('UNAVAILABLE', 'the node is stopping: watch on from another one');
+    const stopping = new KvError('UNAVAILABLE', 'the node is stopping: resume the watch on another node');
     this.#hub.endAll(reason?.(false) ?? stopping);
     this.#open.clear();
   }
@@ -232,7 +232,7 @@ export class Watches {
     if (this.#options.isSingleNode()) return cause;
     return new KvError(
       'UNAVAILABLE',
-      `history is damaged here (${cause.message}): watch on from another node`,
+      `history is corrupt on this node (${cause.message}): resume the watch on another node`,
       {
         cause,
       },
@@ -342,6 +342,9 @@ export class AuthWatches {
     } catch (error) {
       return asError(error);
     }
-    return new KvError('UNAVAILABLE', 'this node was behind: watch on from another one');
+    return new KvError(
+      'UNAVAILABLE',
+      'this node checked the watch against outdated permissions: resume the watch on another node',
+    );
   }
 }

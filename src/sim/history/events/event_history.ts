@@ -263,7 +263,7 @@ export class EventHistory {
       (known.createRevision !== 0 && createRevision !== 0 && known.createRevision !== createRevision) ||
       (known.version !== 0 && version !== 0 && known.version !== version);
     if (differs) {
-      this.collector.add(`two accounts of key ${known.key} at revision ${known.revision} differ`, {
+      this.collector.add(`conflicting observations of key ${known.key} at revision ${known.revision}`, {
         revision: known.revision,
         key: known.key,
         [known.source]: describeVersion(known),

@@ -61,7 +61,10 @@ export function checkCompactions(
         (one) => one.invokedMs < settledMs && revisionOf(one) > atRevision,
       );
       if (!mayBeCompacted)
-        violations.add(`read ${id} was refused with COMPACTED, which nobody asked for`, details);
+        violations.add(
+          `read ${id} was refused with COMPACTED, but no such compaction was requested`,
+          details,
+        );
     }
   }
   return violations.list;

@@ -147,7 +147,7 @@ class ContentionCheck {
     const own = entries.find((entry) => entry.key === key && entry.fence === fence);
     if (own === undefined) {
       if (this.#history.covers(fence, fence))
-        this.#violations.add(`${what} by ${key} of revision ${fence}, which nobody put`, details);
+        this.#violations.add(`${what} by ${key} of revision ${fence}, which no client wrote`, details);
       return;
     }
     this.#checked++;
@@ -156,7 +156,7 @@ class ContentionCheck {
     );
     if (predecessor !== undefined)
       this.#violations.add(
-        `${what} with token ${fence} while ${predecessor.key} of token ${predecessor.fence} stood in front`,
+        `${what} with token ${fence} while ${predecessor.key} of token ${predecessor.fence} was ahead in the queue`,
         {
           ...details,
           front: predecessor.fence,
@@ -215,7 +215,7 @@ class ContentionCheck {
       );
       if (queued !== undefined)
         this.#violations.add(
-          `nobody was said to lead ${line}, and ${queued.key} of token ${queued.fence} was there`,
+          `${line} was reported to have no leader, but ${queued.key} of token ${queued.fence} was queued`,
           {
             line,
             askedMs,
@@ -224,14 +224,17 @@ class ContentionCheck {
         );
       return;
     }
-    this.#checkLeader(line, leader, `somebody was told who leads ${line}`);
+    this.#checkLeader(line, leader, `a client was shown the leader of ${line}`);
     const entry = entries.find(({ key, fence }) => key === leader.key && fence === leader.fence);
     if (entry?.gone === true && this.#timeBounds.notAfter(entry.end) < askedMs)
-      this.#violations.add(`${leader.key} was said to lead ${line}, and had gone before that was asked`, {
-        line,
-        fence: leader.fence,
-        askedMs,
-      });
+      this.#violations.add(
+        `${leader.key} was reported as the leader of ${line}, but was deleted before the request`,
+        {
+          line,
+          fence: leader.fence,
+          askedMs,
+        },
+      );
   }
 
   #checkObserver({ line, client, leaders }: LeadersSeen): void {
@@ -262,7 +265,7 @@ class ContentionCheck {
         : published.type === 'put' && published.value === value
     )
       return;
-    this.#violations.add(`${what}: "${value}" at revision ${revision}, which it had not said`, {
+    this.#violations.add(`${what}: "${value}" at revision ${revision}, which it had not proclaimed`, {
       line: queue,
       key,
       fence,

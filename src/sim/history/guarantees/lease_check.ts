@@ -83,11 +83,11 @@ export function checkTtlPeriods(
     const earlyMs = seenExpiredMs === undefined ? 0 : early(period, seenExpiredMs, options);
     if (earlyMs > 0) {
       const details = { ttlMs, beganFromMs, seenExpiredMs: seenExpiredMs ?? 0 };
-      violations.add(`${name} expired ${Math.ceil(earlyMs)} ms before its time`, details);
+      violations.add(`${name} expired ${Math.ceil(earlyMs)} ms early`, details);
     }
     if (seenAliveMs !== undefined && late(period, seenAliveMs, options)) {
       const details = { ttlMs, beganToMs, seenAliveMs };
-      violations.add(`${name} outlived its time by more than ${options.graceMs} ms`, details);
+      violations.add(`${name} outlived its TTL by more than ${options.graceMs} ms`, details);
     }
   }
   return violations.list;

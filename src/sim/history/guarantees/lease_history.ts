@@ -275,7 +275,7 @@ function checkRemainingTtl(
   const maxMs = Math.max(0, ttlMs - Math.max(0, invokedMs - beganToMs - lostMs) + TTL_QUERY_TOLERANCE_MS);
   if (remainingMs >= minMs && remainingMs <= maxMs) return;
   found.add(
-    `lease ${id} is said to have ${Math.round(remainingMs)} ms left of ${ttlMs} ms, and must have ${Math.round(minMs)} to ${Math.round(maxMs)}`,
+    `lease ${id} reports ${Math.round(remainingMs)} ms left of ${ttlMs} ms, expected ${Math.round(minMs)} to ${Math.round(maxMs)}`,
     { lease: id, operation: query.id, invokedMs, settledMs },
   );
 }

@@ -57,10 +57,7 @@ export function checkMaintenance(
       errorCode === 'QUOTA_EXCEEDED' &&
       !steps.some((step) => mayBeLimited(step, settledMs, changes))
     )
-      violations.add(
-        `${kind} ${id} was refused with QUOTA_EXCEEDED, and no quota is on what it puts`,
-        details,
-      );
+      violations.add(`${kind} ${id} was refused with QUOTA_EXCEEDED, but no quota covers its keys`, details);
   }
   return violations.list;
 }

@@ -134,7 +134,7 @@ class NestedCheck {
     for (const { key, type } of versions) {
       if (expected.some((write) => write.key === key)) continue;
       this.#violations.add(
-        `transaction ${id} did ${type} ${key} at revision ${revision}, and must not`,
+        `transaction ${id} made an unexpected ${type} of ${key} at revision ${revision}`,
         details,
       );
     }
@@ -168,9 +168,9 @@ class NestedCheck {
 /** Describes the first difference between two responses, or returns undefined if they match. */
 function differenceOf(expected: ModelTxnResult, answer: ModelTxnResult, path: string): string | undefined {
   if (expected.succeeded !== answer.succeeded)
-    return `${path}took its ${answer.succeeded ? 'then' : 'else'} branch, and must take the other`;
+    return `${path}took its ${answer.succeeded ? 'then' : 'else'} branch, expected the other`;
   if (expected.results.length !== answer.results.length)
-    return `${path}has ${answer.results.length} results, and must have ${expected.results.length}`;
+    return `${path}has ${answer.results.length} results, expected ${expected.results.length}`;
   for (let at = 0; at < expected.results.length; at++) {
     const difference = stepDifference(expected.results[at]!, answer.results[at]!, `${path}${at}: `);
     if (difference !== undefined) return difference;
@@ -186,7 +186,7 @@ function stepDifference(
   if (expected.type === 'txn' && answer.type === 'txn') return differenceOf(expected, answer, path);
   const expectedText = describeResult(expected);
   const actualText = describeResult(answer);
-  return expectedText === actualText ? undefined : `${path}says ${actualText}, and must say ${expectedText}`;
+  return expectedText === actualText ? undefined : `${path}returned ${actualText}, expected ${expectedText}`;
 }
 
 function describeResult(answer: ModelStepResult): string {

@@ -75,13 +75,13 @@ export function checkPermissions(
       const need = needs.find((one) => !permissions.mayHave(user, one, fromMs, toMs));
       if (need !== undefined)
         found.add(
-          `${operation.kind} ${id} was carried out, and ${user} had no right to ${need.to} ${need.area}`,
+          `${operation.kind} ${id} was carried out, but ${user} had no permission to ${need.to} ${need.area}`,
           details,
         );
     } else if (errorCode === 'PERMISSION_DENIED') {
       refused++;
       if (!needs.some((one) => permissions.mayLack(user, one, invokedMs, settledMs)))
-        found.add(`${operation.kind} ${id} was refused, and ${user} had every right to it`, details);
+        found.add(`${operation.kind} ${id} was refused, but ${user} had permission`, details);
     }
   }
   const context = { history, record, permissions, known, found };
@@ -122,11 +122,14 @@ function checkUnknownOutcomes(
     const toMs = known.notAfter(seen.revision);
     const need = requiredAccessOf(operation).find((one) => !permissions.mayHave(user, one, fromMs, toMs));
     if (need !== undefined)
-      found.add(`${operation.kind} ${id} took effect, and ${user} had no right to ${need.to} ${need.area}`, {
-        operation: id,
-        user,
-        revision: seen.revision,
-      });
+      found.add(
+        `${operation.kind} ${id} took effect, but ${user} had no permission to ${need.to} ${need.area}`,
+        {
+          operation: id,
+          user,
+          revision: seen.revision,
+        },
+      );
   }
 }
 
@@ -140,7 +143,7 @@ function checkWatcher(watcher: WatcherRecord, { record, permissions, known, foun
       const fromMs = Math.max(openedMs, known.notBefore(revision));
       if (permissions.mayHave(user, need, fromMs, atMs)) continue;
       found.add(
-        `watcher ${name} was told of ${key} at revision ${revision}, and ${user} had no right to it`,
+        `watcher ${name} received ${key} at revision ${revision}, but ${user} had no permission to read it`,
         { watcher: name, revision, fromMs, atMs },
       );
     }
@@ -150,7 +153,7 @@ function checkWatcher(watcher: WatcherRecord, { record, permissions, known, foun
     ended.code === 'PERMISSION_DENIED' &&
     !permissions.mayLack(user, need, openedMs, ended.atMs)
   )
-    found.add(`watcher ${name} was refused, and ${user} had every right to it`, {
+    found.add(`watcher ${name} was refused, but ${user} had permission`, {
       watcher: name,
       atMs: ended.atMs,
     });

@@ -75,7 +75,10 @@ function checkWritten(operation: OperationRecord, history: EventHistory, violati
       const putOperation = history.operationByValue.get(entry.value);
       const details = { operation: operation.id, level: operation.level, key: entry.key, value: entry.value };
       if (putOperation === undefined) {
-        violations.add(`${operation.level} read ${operation.id} shows a value that nobody wrote`, details);
+        violations.add(
+          `${operation.level} read ${operation.id} shows a value that was never written`,
+          details,
+        );
       } else if (putOperation.invokedMs > operation.settledMs) {
         violations.add(
           `${operation.level} read ${operation.id} shows a value before it was written`,

@@ -109,7 +109,7 @@ function checkKey(
     const writer = history.writers.get(revision);
     if (writer !== undefined) {
       if (!wroteVersion(writer, version)) {
-        found.add(`${version.type} of ${key} at revision ${revision}, which another write has`, {
+        found.add(`${version.type} of ${key} at revision ${revision}, which belongs to another write`, {
           key,
           revision,
           value: version.value ?? '?',
@@ -137,7 +137,7 @@ function checkKey(
     value = version.value ?? value;
   }
   if (unexplainedDeletes > unknown.maxDeletes(key)) {
-    found.add(`${key} was deleted more often than anybody asked for`, {
+    found.add(`${key} was deleted more often than requested`, {
       key,
       unexplained: unexplainedDeletes,
       ofUnknownOutcome: unknown.maxDeletes(key),
@@ -184,7 +184,7 @@ function recordAppliedRevision(
   if (hasOwnChecker(key)) return;
   const putter = history.operationByValue.get(value);
   if (putter === undefined) {
-    found.add(`${key} has a value that nobody wrote`, { key, revision, value });
+    found.add(`${key} has a value that was never written`, { key, revision, value });
     return;
   }
   if (history.writers.get(revision) !== undefined && history.writers.get(revision) !== putter) {

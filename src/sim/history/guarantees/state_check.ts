@@ -36,10 +36,7 @@ export class StateChecker {
     const version = this.history.versionAt(key, revision);
     if (entry === undefined) {
       if (version === undefined || version.type === 'delete' || this.mayBeGone(version, revision)) return;
-      found.add(
-        `${key} is missing at revision ${revision}: ${describeVersion(version)} has gone unseen`,
-        details,
-      );
+      found.add(`${key} is missing at revision ${revision}: ${describeVersion(version)} was missed`, details);
       return;
     }
     if (entry.key !== key) {
@@ -57,14 +54,14 @@ export class StateChecker {
     if (version === undefined) return;
     if (version.revision > entry.modRevision) {
       found.add(
-        `${key} at revision ${revision} shows revision ${entry.modRevision} ("${entry.value}"): ${describeVersion(version)} has gone unseen`,
+        `${key} at revision ${revision} shows revision ${entry.modRevision} ("${entry.value}"): ${describeVersion(version)} was missed`,
         details,
       );
     } else if (version.type === 'delete') {
       found.add(`${key} at revision ${revision} shows "${entry.value}", which was deleted`, details);
     } else if (version.value !== undefined && version.value !== entry.value) {
       found.add(
-        `${key} at revision ${revision} shows "${entry.value}", written was "${version.value}"`,
+        `${key} at revision ${revision} shows "${entry.value}", expected "${version.value}"`,
         details,
       );
     }
@@ -168,7 +165,7 @@ export function checkVersionNumbers(history: EventHistory, found: Violations): v
       const number = isCreate ? 1 : previous.version + 1;
       const created = isCreate ? version.revision : previous.createRevision;
       if (version.version !== number || version.createRevision !== created) {
-        found.add(`${key} at revision ${version.revision} counts wrongly`, {
+        found.add(`${key} at revision ${version.revision} has a wrong version or create revision`, {
           key,
           revision: version.revision,
           version: version.version,
@@ -182,5 +179,5 @@ export function checkVersionNumbers(history: EventHistory, found: Violations): v
 }
 
 function describeVersion(version: KeyVersion): string {
-  return `the ${version.type} of revision ${version.revision} (told by ${version.source})`;
+  return `the ${version.type} of revision ${version.revision} (reported by ${version.source})`;
 }

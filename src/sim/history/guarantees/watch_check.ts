@@ -88,7 +88,7 @@ function checkOrder(watcher: WatcherRecord, history: EventHistory, found: Violat
         found.add(`watcher ${name}: revision ${revision}, asked from ${fromRevision} on`, details);
       if (!inRange(key, start, end)) found.add(`watcher ${name}: ${key} is not in its range`, details);
       if (isFilteredOut(watcher, event.type))
-        found.add(`watcher ${name}: a ${event.type} of ${key}, which it did not want`, details);
+        found.add(`watcher ${name}: a ${event.type} of ${key}, which its filter excludes`, details);
       checkPrevious(event, name, history, found);
       checkEventOrigin(event, batch, name, history, found);
     }
@@ -108,7 +108,7 @@ function checkEventOrigin(
   if (event.type === 'put' && !hasOwnChecker(key)) {
     const putter = history.operationByValue.get(event.value);
     const details = { watcher: name, revision, key, value: event.value };
-    if (putter === undefined) found.add(`watcher ${name}: a value that nobody wrote`, details);
+    if (putter === undefined) found.add(`watcher ${name}: a value that was never written`, details);
     else if (putter.invokedMs > batch.atMs)
       found.add(`watcher ${name}: an event before its write was asked for`, details);
   }
@@ -182,13 +182,13 @@ function checkEnd(watcher: WatcherRecord, allowed: readonly string[], found: Vio
   if (ended === undefined || ended.how === 'cancelled') return;
   const details = { watcher: name, atMs: ended.atMs, code: ended.code };
   if (ended.how === 'silent') {
-    found.add(`watcher ${name} ended without a word`, details);
+    found.add(`watcher ${name} ended without an error`, details);
     return;
   }
   if (ended.code === 'COMPACTED') {
     const needed = Math.max(watcher.fromRevision, lastCovered(watcher) + 1);
     if (ended.compactRevision === 0) {
-      found.add(`watcher ${name} ended with COMPACTED and was not told from where on to watch`, details);
+      found.add(`watcher ${name} ended with COMPACTED but got no revision to resume from`, details);
     } else if (ended.compactRevision < needed) {
       found.add(
         `watcher ${name} needed revision ${needed} and was refused: compacted to ${ended.compactRevision}`,

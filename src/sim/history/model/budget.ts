@@ -49,6 +49,6 @@ export class Budget {
 export function reasonText(exhausted: Budget['exhausted'], limits: Limits): string {
   if (exhausted === 'time') return 'the time limit was reached';
   if (exhausted === 'configurations')
-    return `more than ${limits.maxConfigurations} configurations had to be held at once`;
+    return `the search exceeded ${limits.maxConfigurations} configurations in memory`;
   return `the limit of ${limits.maxSteps} steps was reached`;
 }

@@ -122,7 +122,8 @@ function eventOf(fields: Readonly<Record<string, unknown>>, line: number | undef
   const f = fields['f'] ?? undefined;
   if (f !== undefined && typeof f !== 'string')
     throw historyError(line, `\`f\` must be a string, and is ${formatField(f)}`);
-  if (f === undefined && type === 'invoke') throw historyError(line, 'an invoke needs `f`: what is done');
+  if (f === undefined && type === 'invoke')
+    throw historyError(line, 'an invoke needs `f`, the name of the operation');
   const key = fields['key'] ?? undefined;
   if (key !== undefined && typeof key !== 'string' && typeof key !== 'number')
     throw historyError(line, `\`key\` must be a string or a number, and is ${formatField(key)}`);
@@ -169,7 +170,7 @@ export function operationsOf(events: readonly HistoryEvent[], lines?: readonly n
       if (event.time < lastTime)
         throw historyError(
           line,
-          `time goes back from ${lastTime} (line ${lastTimeLine}) to ${event.time}: the lines must stand in the order in which things happened (sort them by time, or leave \`time\` out if the clocks do not agree)`,
+          `time goes back from ${lastTime} (line ${lastTimeLine}) to ${event.time}: the lines must be in chronological order (sort them by time, or leave \`time\` out if the clocks do not agree)`,
         );
       lastTime = event.time;
       lastTimeLine = line;
@@ -192,9 +193,9 @@ function begin(
   if (before !== undefined)
     throw historyError(
       line,
-      `process ${JSON.stringify(event.process)} begins \`${event.f}\` while its \`${before.f}\` of line ${before.invokeLine} has not ended: a process does one thing at a time`,
+      `process ${JSON.stringify(event.process)} begins \`${event.f}\` while its \`${before.f}\` of line ${before.invokeLine} has not ended: a process may have only one pending operation`,
     );
-  if (event.f === undefined) throw historyError(line, 'an invoke needs `f`: what is done');
+  if (event.f === undefined) throw historyError(line, 'an invoke needs `f`, the name of the operation');
   const operation: MutableOperation = {
     process: event.process,
     f: event.f,
@@ -224,7 +225,7 @@ function end(
   const operation = open.get(event.process);
   const who = `process ${JSON.stringify(event.process)}`;
   if (operation === undefined)
-    throw historyError(line, `\`${event.type}\` of ${who}, which has nothing under way`);
+    throw historyError(line, `\`${event.type}\` of ${who}, which has no pending operation`);
   if (event.f !== undefined && event.f !== operation.f)
     throw historyError(
       line,
@@ -280,7 +281,7 @@ export function casInputOf(operation: Operation): readonly [JsonValue, JsonValue
   if (!isList(input) || input.length !== 2)
     throw historyError(
       operation.invokeLine,
-      `the value of a cas is [from, to], and this is ${canonical(input)}`,
+      `the value of a cas must be [from, to], got ${canonical(input)}`,
     );
   return [input[0]!, input[1]!];
 }

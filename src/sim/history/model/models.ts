@@ -52,7 +52,7 @@ const WRITES = new Set(['write', 'put']);
 function unsupportedOperationError(operation: Operation, model: string, allowed: readonly string[]): KvError {
   return historyError(
     operation.invokeLine,
-    `\`${operation.f}\` is no operation of the model ${model}, which has ${allowed.join(', ')}`,
+    `\`${operation.f}\` is not an operation of the model ${model}, which has ${allowed.join(', ')}`,
   );
 }
 

@@ -141,7 +141,7 @@ function reasonOf(
         late === undefined
           ? ''
           : ` (process ${late.process} did later${late.invokeLine === undefined ? '' : `, line ${late.invokeLine}`})`;
-      return `${what}: nobody had begun to write ${value} by then${later}`;
+      return `${what}: no write of ${value} had started by then${later}`;
     }
   }
   if (states === undefined || states.length === 0) return `${what}: no order of these operations explains it`;

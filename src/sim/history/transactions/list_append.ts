@@ -120,7 +120,7 @@ function collectReads(txn: Txn, keys: Map<string, KeyHistory>, anomalies: TxnAno
     }
     if (value !== undefined && value !== null && !isList(value)) {
       // No transaction appends to this key. Otherwise the parser would have rejected this non-list read.
-      reportAnomaly(micro, 'which nobody wrote', 'unwritten-value');
+      reportAnomaly(micro, 'which was never written', 'unwritten-value');
       continue;
     }
     const elements = elementsOf(value);
@@ -174,7 +174,7 @@ function findReadAnomaly(
   for (const element of elements) {
     const append = appends.get(element);
     if (append === undefined)
-      return found('unwritten-value', `read ${element} in ${key}, which nobody appended`);
+      return found('unwritten-value', `read ${element} in ${key}, which was never appended`);
     if (append.txn.operation.outcome === 'fail')
       return found(
         'G1a',
@@ -217,11 +217,11 @@ function addEdges(
 ): void {
   const writers = order.map((element) => nodes.get(appends.get(element)!.txn)!);
   for (let i = 1; i < writers.length; i++)
-    graph.add(writers[i - 1]!, writers[i]!, 'ww', `${key}: ${order[i]} stands after its ${order[i - 1]}`);
+    graph.add(writers[i - 1]!, writers[i]!, 'ww', `${key}: ${order[i]} follows its ${order[i - 1]}`);
   // Unobserved appends follow all observed ones.
   const end = graph.addJunction();
   const last = writers[writers.length - 1];
-  if (last !== undefined) graph.add(last, end, 'ww', `${key}: nobody saw the next one's append`);
+  if (last !== undefined) graph.add(last, end, 'ww', `${key}: no read saw the next one's append`);
   const observed = new Set(order);
   for (const [element, { txn }] of appends) {
     const node = nodes.get(txn);

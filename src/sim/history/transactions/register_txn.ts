@@ -107,7 +107,8 @@ function collectReads(txn: Txn, versions: Versions, anomalies: TxnAnomaly[]): vo
     const others = [...version.writers].filter((writer) => writer !== txn);
     if (others.length > 0 || value === UNSET) continue;
     const { hidden } = version;
-    if (hidden === undefined || hidden === txn) reportAnomaly('unwritten-value', micro, 'which nobody wrote');
+    if (hidden === undefined || hidden === txn)
+      reportAnomaly('unwritten-value', micro, 'which was never written');
     else if (hidden.operation.outcome === 'fail')
       reportAnomaly('G1a', micro, `whose write failed (${describePosition(hidden.operation)})`, hidden);
     else

@@ -35,12 +35,12 @@ export function transactionsOf(operations: readonly Operation[]): Txn[] {
       if (kind === 'w' && lists.has(key))
         throw historyError(
           operation.invokeLine,
-          `key ${key} is written here and appended to elsewhere: it is either`,
+          `key ${key} is written here and appended to elsewhere: a key must be either a register or a list`,
         );
       if (kind === 'r' && lists.has(key) && value !== undefined && value !== null && !isList(value))
         throw historyError(
           operation.returnLine,
-          `key ${key} is appended to, so a read of it gives a list, and this is ${canonical(value)}`,
+          `key ${key} is appended to, so a read of it must return a list, got ${canonical(value)}`,
         );
     }
   return txns;
@@ -48,7 +48,7 @@ export function transactionsOf(operations: readonly Operation[]): Txn[] {
 
 function txnOf(operation: Operation): Txn {
   if (operation.f !== TXN)
-    throw historyError(operation.invokeLine, `\`${operation.f}\` is no operation of the model txn`);
+    throw historyError(operation.invokeLine, `\`${operation.f}\` is not an operation of the model txn`);
   const invoked =
     operation.input === undefined ? undefined : parseMicroOps(operation.input, operation.invokeLine);
   const completed =
@@ -61,7 +61,7 @@ function txnOf(operation: Operation): Txn {
   if (micros === undefined)
     throw historyError(operation.invokeLine, 'a txn needs a `value`: its list of reads and writes');
   if (operation.outcome === 'ok' && micros.some(({ kind, value }) => kind === 'r' && value === undefined))
-    throw historyError(operation.returnLine, 'an `ok` txn needs the `value` that says what its reads gave');
+    throw historyError(operation.returnLine, 'an `ok` txn needs a `value` with the results of its reads');
   return { operation, micros, writes: micros.some(({ kind }) => kind !== 'r') };
 }
 
@@ -86,7 +86,7 @@ function assertSame(invoked: readonly MicroOp[], completed: readonly MicroOp[], 
   if (invoked.map(shape).join() !== completed.map(shape).join())
     throw historyError(
       operation.returnLine,
-      `this txn ends with other reads and writes than it began with on line ${operation.invokeLine}`,
+      `this txn completes with different reads and writes than it was invoked with on line ${operation.invokeLine}`,
     );
 }
 

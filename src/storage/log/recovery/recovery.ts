@@ -165,7 +165,7 @@ export async function readLog(
   if (anomaly !== undefined && !(anomaly.offset === 0 && files[anomaly.at]!.header === 'blank')) {
     torn = { path: files[anomaly.at]!.path, offset: anomaly.offset, problem: anomaly.problem };
   } else if (dirtyTail && last !== undefined) {
-    torn = { path: last.file.path, offset: last.end, problem: 'bytes behind the last record' };
+    torn = { path: last.file.path, offset: last.end, problem: 'unexpected bytes after the last record' };
   }
   return { replay, files: all, segments, superseded, beyond, torn, dirtyTail };
 }
@@ -182,7 +182,7 @@ function lostTailError(
     return corruptLogError(
       `${path}/${segment}`,
       0,
-      `the file is missing, with ${offset} bytes that had been durable`,
+      `the log segment is missing; it held ${offset} synced bytes`,
     );
   }
   // If the anomaly is an unused file after the durable end, the lost data was in the previous file.
@@ -191,17 +191,13 @@ function lostTailError(
     return corruptLogError(anomaly.file.path, anomaly.offset, anomaly.problem);
   }
   const missing = position - (last?.endPosition ?? 0);
-  const problem = `${missing} bytes that had been durable are missing after this`;
+  const problem = `log truncated: ${missing} synced bytes are missing after this offset`;
   return corruptLogError(last?.file.path ?? `${path}/${segment}`, last?.end ?? 0, problem);
 }
 
 function checkStart(first: SegmentFile, replay: Replay): void {
   if (first.name.sequence > replay.lowestSequence) {
-    throw corruptLogError(
-      first.path,
-      0,
-      `segment ${replay.lowestSequence}, which comes before this one, is missing`,
-    );
+    throw corruptLogError(first.path, 0, `the preceding log segment ${replay.lowestSequence} is missing`);
   }
   if (!replay.finish()) {
     throw corruptLogError(first.path, 0, `entries after ${replay.startIndex} are missing`);
@@ -240,7 +236,7 @@ class LogScan {
           at: at - 1,
           offset: before.end,
           position,
-          problem: 'records or a segment missing after this',
+          problem: 'log records or a segment are missing after this offset',
         };
       }
       const problem = this.replay.next(header);
@@ -260,10 +256,10 @@ class LogScan {
       const found = reader.peek(offset) ?? (await reader.at(offset));
       if (found.type === 'blank') {
         // Zeros are a clean end only if the next header agrees or, in the last file, the whole tail is zero.
-        if (Number.isFinite(expectedEnd)) return { at, offset, position, problem: 'records missing' };
+        if (Number.isFinite(expectedEnd)) return { at, offset, position, problem: 'log records are missing' };
         if (await reader.isBlankFrom(offset)) return undefined;
         if (at + 1 < this.#files.length) return undefined;
-        return { at, offset, position, problem: 'bytes behind the last record' };
+        return { at, offset, position, problem: 'unexpected bytes after the last record' };
       }
       if (found.type === 'bad') return { at, offset, position, problem: found.problem };
       const problem = this.replay.record(found.header, found.data, position);
@@ -365,7 +361,7 @@ export class Replay {
   /** Applies the next segment's header. Returns a problem description if it contradicts earlier segments. */
   next(header: SegmentHeader): string | undefined {
     if (header.lastIndex !== this.lastIndex || header.lastTerm !== this.lastTerm) {
-      return `begins after entry ${header.lastIndex}, but entry ${this.lastIndex} is the last one before it`;
+      return `segment out of sequence: it begins after entry ${header.lastIndex}, but the previous segment ends at entry ${this.lastIndex}`;
     }
     if (header.startIndex > this.startIndex) {
       this.startIndex = header.startIndex;
@@ -388,14 +384,15 @@ export class Replay {
     this.closed = header.kind === KIND_CLOSE;
     if (header.kind <= KIND_LAST_ENTRY) return this.#entry(header, position);
     if (header.kind !== KIND_HARD_STATE && header.kind !== KIND_CUT) return undefined;
-    if (data.byteLength !== 8) return 'a mark of the wrong length';
+    if (data.byteLength !== 8) return 'invalid length of a hard state or truncation record';
     const value = readU64(new DataView(data.buffer, data.byteOffset, 8), 0);
     if (header.kind === KIND_HARD_STATE) {
-      if (header.term < this.hardState.term) return 'the term goes back';
+      if (header.term < this.hardState.term) return 'the term decreases in a hard state record';
       this.hardState = { term: header.term, vote: value, commit: header.index };
       return undefined;
     }
-    if (header.index < this.startIndex || header.index > this.lastIndex) return 'a cut outside of the log';
+    if (header.index < this.startIndex || header.index > this.lastIndex)
+      return 'the index of a truncation record is outside the log';
     this.startIndex = header.index;
     this.startTerm = header.term;
     this.lowestSequence = Math.max(this.lowestSequence, value);
@@ -405,11 +402,11 @@ export class Replay {
   #entry(header: RecordHeader, position: number): string | undefined {
     const { index, term } = header;
     if (index <= this.startIndex || index > this.lastIndex + 1) {
-      return `entry ${index} does not belong after entry ${this.lastIndex}`;
+      return `entry ${index} follows entry ${this.lastIndex}: out of sequence`;
     }
     const known = index === this.lastIndex + 1 || index > this.positions.first;
     const before = index === this.lastIndex + 1 ? this.lastTerm : known ? this.terms.at(index - 1) : 0;
-    if (term < before) return `entry ${index} has a term below the one before it`;
+    if (term < before) return `entry ${index} has a lower term than the previous entry`;
     this.positions.truncate(index);
     this.terms.truncate(index);
     this.positions.push(position, header.length);

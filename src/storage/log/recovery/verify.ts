@@ -82,7 +82,7 @@ async function checkSegment(segment: SegmentFile, end: number, found: LogDamage[
       continue;
     }
     const next = await reader.nextValid(offset, -1);
-    if (next >= 0) report(offset, record.type === 'bad' ? record.problem : 'records missing');
+    if (next >= 0) report(offset, record.type === 'bad' ? record.problem : 'log records are missing');
     else if (record.type === 'bad') report(offset, record.problem);
     if (next < 0) return;
     offset = next;

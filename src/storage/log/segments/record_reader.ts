@@ -83,7 +83,8 @@ export class RecordReader {
       const found = this.#inspect(offset);
       if (typeof found !== 'number') return found;
       await this.#load(offset, found);
-      if (!this.#covers(offset, found)) return invalidRecord('the file ends before its length');
+      if (!this.#covers(offset, found))
+        return invalidRecord('short read: the file is smaller than its reported size');
     }
   }
 
@@ -95,11 +96,11 @@ export class RecordReader {
     if (!this.#covers(offset, headBytes)) return headBytes;
     const at = offset - this.#windowOffset;
     if (isZero(this.#window.subarray(at, at + headBytes))) return BLANK;
-    if (left < RECORD_HEADER_BYTES) return invalidRecord('the file ends within a record header');
+    if (left < RECORD_HEADER_BYTES) return invalidRecord('truncated record header');
     const header = readRecordHeader(this.#view, at);
-    if (header === undefined) return invalidRecord('no record header here');
+    if (header === undefined) return invalidRecord('invalid record header');
     const sizeBytes = recordBytes(header.length);
-    if (sizeBytes > left) return invalidRecord('the file ends within a record');
+    if (sizeBytes > left) return invalidRecord('truncated record');
     if (!this.#covers(offset, sizeBytes)) return sizeBytes;
     const bytes = this.#window.subarray(at, at + sizeBytes);
     if (!recordIsValid(bytes, this.#seed))

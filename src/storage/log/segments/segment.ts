@@ -65,7 +65,7 @@ export function storageFailed(error: unknown): KvError {
   if (error instanceof KvError) return error;
   const message = messageOf(error);
   const details = error instanceof DiskError ? { file: error.path, diskError: error.code } : {};
-  return new KvError('STORAGE_FAILED', `the log failed: ${message}`, { cause: error, details });
+  return new KvError('STORAGE_FAILED', `Raft log I/O failed: ${message}`, { cause: error, details });
 }
 
 /**
@@ -75,7 +75,7 @@ export function storageFailed(error: unknown): KvError {
 export function syncFailed(error: unknown): KvError {
   if (!isNoSpace(error)) return storageFailed(error);
   const { message, code, details } = storageFailed(error);
-  const advice = 'what was written may be lost from the disk. Make room, and start the node again';
+  const advice = 'unsynced writes may be lost. Free disk space, then restart the node';
   return new KvError(code, `${message}; ${advice}`, { cause: error, details });
 }
 
@@ -90,7 +90,7 @@ export function isNoSpace(error: unknown): boolean {
 export function asOpenError(error: unknown): KvError {
   if (isNoSpace(error)) {
     const message = isError(error) ? error.message : 'no space left';
-    return new KvError('NO_SPACE', `no room for the log: ${message}`, { cause: error });
+    return new KvError('NO_SPACE', `no disk space for the Raft log: ${message}`, { cause: error });
   }
   return storageFailed(error);
 }

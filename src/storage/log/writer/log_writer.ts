@@ -175,7 +175,8 @@ export class LogWriter implements SealableLog {
     try {
       if (this.#tryWrite(false, this.#single, undefined, recordBytes(entry.data.length))) return true;
       // No retry overwrites the partial entry, so it could reappear after a restart.
-      if (this.#isTorn) throw new Error('the disk is full, and part of an entry cannot be taken back');
+      if (this.#isTorn)
+        throw new Error('the disk is full, and a partially written log entry cannot be rolled back');
       return false;
     } catch (error) {
       throw this.fail(error);
@@ -338,7 +339,11 @@ export class LogWriter implements SealableLog {
       segment.position = this.#current.endPosition;
       newStart = { ...start, lowestSequence: segment.sequence };
       if (!beginSegment(segment, this.#state, newStart, start, segment.position)) {
-        throw new DiskError('NO_SPACE', segment.file.path, `${segment.file.path}: no room for a header`);
+        throw new DiskError(
+          'NO_SPACE',
+          segment.file.path,
+          `${segment.file.path}: no disk space for a segment header`,
+        );
       }
     } catch (error) {
       if (!isNoSpace(error)) throw this.fail(error);
@@ -400,7 +405,9 @@ export class LogWriter implements SealableLog {
   async finish(): Promise<void> {
     for (this.drain(); this.#queue.length > 0 && !this.space.full; this.drain()) await this.space.settled();
     this.#rejectQueued(
-      new KvError('NO_SPACE', 'the log was closed before there was room', { maybeApplied: true }),
+      new KvError('NO_SPACE', 'the Raft log was closed while the write was waiting for disk space', {
+        maybeApplied: true,
+      }),
     );
     if (this.failure !== undefined) return;
     await this.commit.durable();
@@ -611,7 +618,11 @@ function beginSegment(
   if (outcome === 'refused') return false;
   // Recovery might accept the partial header as valid, so fail the log.
   if (outcome === 'torn') {
-    const error = new DiskError('NO_SPACE', file.path, `${file.path}: part of a header cannot be taken back`);
+    const error = new DiskError(
+      'NO_SPACE',
+      file.path,
+      `${file.path}: the disk is full, and a partially written segment header cannot be rolled back`,
+    );
     throw storageFailed(error);
   }
   segment.end = HEADER_BYTES;

@@ -282,7 +282,7 @@ export class SegmentSpace {
    */
   takeSpare(): Segment {
     const spare = this.spare;
-    if (spare === undefined) throw new Error('no spare segment');
+    if (spare === undefined) throw new Error('no preallocated log segment is available');
     this.spare = undefined;
     this.#current = spare;
     return spare;

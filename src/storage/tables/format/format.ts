@@ -152,11 +152,11 @@ export function encodeFilter(bits: Uint8Array): readonly [Uint8Array, Uint8Array
 
 /** Decodes a filter section into its block count and a view of its bits, which start at offset 4. */
 export function decodeFilter(section: Uint8Array): Decoded<{ blocks: number; bits: Uint8Array }> {
-  if (section.length < 4 + FILTER_BLOCK_BYTES + CRC_BYTES) return decodeFailure('the filter is too short');
-  if (!hasValidCrc(section)) return decodeFailure('the checksum of the filter is wrong');
+  if (section.length < 4 + FILTER_BLOCK_BYTES + CRC_BYTES) return decodeFailure('truncated Bloom filter');
+  if (!hasValidCrc(section)) return decodeFailure('Bloom filter checksum mismatch');
   const blocks = viewOf(section).getUint32(0, true);
   if (blocks * FILTER_BLOCK_BYTES !== section.length - 4 - CRC_BYTES)
-    return decodeFailure('the filter has another length than it says');
+    return decodeFailure('the Bloom filter length does not match its header');
   return { ok: true, value: { blocks, bits: section.subarray(4, section.length - CRC_BYTES) } };
 }
 
@@ -188,15 +188,15 @@ export function isCount(value: number): boolean {
 /** Decodes a properties section. The returned keys are copies. */
 export function decodeProperties(section: Uint8Array): Decoded<TableProperties> {
   if (section.length < PROPERTIES_FIXED_BYTES + CRC_BYTES)
-    return decodeFailure('the properties are too short');
-  if (!hasValidCrc(section)) return decodeFailure('the checksum of the properties is wrong');
+    return decodeFailure('truncated properties section');
+  if (!hasValidCrc(section)) return decodeFailure('properties checksum mismatch');
   const view = viewOf(section);
   const smallestLength = view.getUint32(40, true);
   const largestLength = view.getUint32(44, true);
   if (PROPERTIES_FIXED_BYTES + smallestLength + largestLength + CRC_BYTES !== section.length)
-    return decodeFailure('the properties have another length than they say');
+    return decodeFailure('the length of the properties section does not match its header');
   if (smallestLength === 0 || smallestLength > MAX_ENTRY_KEY_BYTES || largestLength > MAX_ENTRY_KEY_BYTES)
-    return decodeFailure('a bound of the table has an impossible length');
+    return decodeFailure("invalid length of the table's smallest or largest key");
   const largestAt = PROPERTIES_FIXED_BYTES + smallestLength;
   const properties = {
     recordCount: view.getUint32(0, true),
@@ -212,13 +212,13 @@ export function decodeProperties(section: Uint8Array): Decoded<TableProperties> 
   };
   const { recordCount, keyCount, blockCount, tombstoneCount, smallestRevision, largestRevision } = properties;
   if (!isCount(smallestRevision) || !isCount(largestRevision) || !isCount(properties.dataBytes))
-    return decodeFailure('a number in the properties is out of range');
+    return decodeFailure('a revision or size in the table properties is out of range');
   if (smallestRevision > largestRevision || compareKeys(properties.smallestKey, properties.largestKey) > 0)
-    return decodeFailure('the bounds of the table are in the wrong order');
+    return decodeFailure("the table's smallest key or revision is greater than its largest");
   if (keyCount === 0 || keyCount > recordCount || tombstoneCount > recordCount)
-    return decodeFailure('the counts of the table contradict each other');
+    return decodeFailure('inconsistent key, record and tombstone counts in the table properties');
   if (blockCount === 0 || blockCount > recordCount)
-    return decodeFailure('the table has an impossible number of blocks');
+    return decodeFailure('invalid block count in the table properties');
   return { ok: true, value: properties };
 }
 
@@ -260,19 +260,18 @@ function footerCrcMatches(footer: Uint8Array, version: number): boolean {
 }
 
 export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<TableFooter> {
-  if (bytes.length !== FOOTER_BYTES || fileBytes < FOOTER_BYTES)
-    return decodeFailure('the footer is cut off');
+  if (bytes.length !== FOOTER_BYTES || fileBytes < FOOTER_BYTES) return decodeFailure('truncated footer');
   for (let i = 0; i < MAGIC.length; i++)
-    if (bytes[MAGIC_AT + i] !== MAGIC[i]) return decodeFailure('the file does not end like a table');
+    if (bytes[MAGIC_AT + i] !== MAGIC[i]) return decodeFailure('not an SSTable: bad magic number');
   const view = viewOf(bytes);
   const version = view.getUint16(VERSION_AT, true);
   if (version !== FORMAT_VERSION) {
-    const unknown = decodeFailure(`format version ${version} is unknown (known: ${FORMAT_VERSION})`);
+    const unknown = decodeFailure(`unsupported format version ${version}, expected ${FORMAT_VERSION}`);
     const holdsWith = (other: number): boolean => footerCrcMatches(bytes, other);
     const isLater = isNewer({ found: version, known: FORMAT_VERSION, checksumMatches: holdsWith });
     return isLater ? { ...unknown, newerVersion: version } : unknown;
   }
-  if (!footerCrcMatches(bytes, version)) return decodeFailure('the checksum of the footer is wrong');
+  if (!footerCrcMatches(bytes, version)) return decodeFailure('footer checksum mismatch');
   const footer = {
     filterOffset: view.getUint32(0, true),
     filterLength: view.getUint32(4, true),
@@ -287,7 +286,7 @@ export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<Tabl
   if (view.getUint16(38, true) !== 0 || view.getUint32(44, true) !== 0 || view.getUint32(48, true) !== 0)
     return decodeFailure('a reserved field is not zero');
   if (footer.fileBytes !== fileBytes || fileBytes > MAX_TABLE_BYTES)
-    return decodeFailure(`the file has ${fileBytes} B, its footer says ${footer.fileBytes} B`);
+    return decodeFailure(`file size mismatch: ${fileBytes} bytes, the footer says ${footer.fileBytes}`);
   if (!isCount(footer.fileNumber)) return decodeFailure('the file number is out of range');
   if (
     footer.filterOffset === 0 ||
@@ -298,6 +297,6 @@ export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<Tabl
     footer.indexOffset + footer.indexLength !== footer.propertiesOffset ||
     footer.propertiesOffset + footer.propertiesLength + FOOTER_BYTES !== fileBytes
   )
-    return decodeFailure('the sections do not follow each other');
+    return decodeFailure('the section offsets in the footer are not contiguous');
   return { ok: true, value: footer };
 }

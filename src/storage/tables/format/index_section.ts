@@ -164,8 +164,8 @@ export class IndexView {
 /** Checks an index section whose blocks must fill the file's first `blocksEnd` bytes. */
 export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<IndexView> {
   if (section.length < INDEX_HEADER_BYTES + INDEX_ENTRY_BYTES + CRC_BYTES)
-    return decodeFailure('the index is too short');
-  if (!hasValidCrc(section)) return decodeFailure('the checksum of the index is wrong');
+    return decodeFailure('truncated block index');
+  if (!hasValidCrc(section)) return decodeFailure('index checksum mismatch');
   const view = viewOf(section);
   const count = view.getUint32(0, true);
   const keysLength = view.getUint32(4, true);
@@ -173,7 +173,7 @@ export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<Ind
     INDEX_HEADER_BYTES + count * INDEX_ENTRY_BYTES + keysLength + CRC_BYTES !== section.length ||
     count === 0
   )
-    return decodeFailure('the index has another length than it says');
+    return decodeFailure('the index length does not match its header');
   const index = new IndexView(section);
   let keyOffset = 0;
   let offset = 0;
@@ -181,19 +181,19 @@ export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<Ind
     const at = INDEX_HEADER_BYTES + block * INDEX_ENTRY_BYTES;
     const keyLength = view.getUint32(at + INDEX_ENTRY.keyLength, true);
     if (view.getUint32(at + INDEX_ENTRY.keyOffset, true) !== keyOffset)
-      return decodeFailure('the keys of the index do not follow each other');
+      return decodeFailure('the key offsets in the index are not contiguous');
     keyOffset += keyLength;
     if (keyLength === 0 || keyLength > MAX_ENTRY_KEY_BYTES || keyOffset > keysLength)
-      return decodeFailure('a key of the index has an impossible length');
+      return decodeFailure('invalid key length in the index');
     if (index.offset(block) !== offset)
-      return decodeFailure('the blocks of the index do not follow each other');
+      return decodeFailure('the block offsets in the index are not contiguous');
     const length = index.length(block);
     const rawLength = index.rawLength(block);
     offset += length;
     if (length <= TRAILER_BYTES || length > rawLength + TRAILER_BYTES || offset > blocksEnd)
-      return decodeFailure('a block of the index has an impossible length');
+      return decodeFailure('invalid block length in the index');
     if (rawLength < MIN_PAYLOAD_BYTES || rawLength > MAX_PAYLOAD_BYTES)
-      return decodeFailure('a payload of the index has an impossible length');
+      return decodeFailure('invalid uncompressed block length in the index');
     const largestRevision = index.largestRevision(block);
     if (!Number.isSafeInteger(largestRevision) || largestRevision < 0)
       return decodeFailure('a revision of the index is out of range');
@@ -205,7 +205,8 @@ export function decodeIndex(section: Uint8Array, blocksEnd: number): Decoded<Ind
     if (block > 0 && compareKeys(index.separator(block - 1), index.separator(block)) > 0)
       return decodeFailure('the keys of the index are out of order');
   }
-  if (keyOffset !== keysLength) return decodeFailure('the index has keys that no block uses');
-  if (offset !== blocksEnd) return decodeFailure('the blocks do not reach to the filter');
+  if (keyOffset !== keysLength) return decodeFailure('unused key bytes at the end of the index');
+  if (offset !== blocksEnd)
+    return decodeFailure('the data blocks do not end at the offset of the Bloom filter');
   return { ok: true, value: index };
 }

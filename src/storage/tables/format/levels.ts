@@ -67,12 +67,14 @@ export class Levels {
 
   /** @throws LevelsError when the lists break an invariant. */
   static of(levels: readonly (readonly PlacedTable[])[], flushSequence: number): Levels {
-    if (levels.length !== LEVEL_COUNT) throw new LevelsError(`${levels.length} levels, not ${LEVEL_COUNT}`);
+    if (levels.length !== LEVEL_COUNT)
+      throw new LevelsError(`the LSM tree has ${levels.length} levels, expected ${LEVEL_COUNT}`);
     const seen = new Set<number>();
     levels.forEach((tables, level) => {
       checkLevel(tables, level, flushSequence);
       for (const { info } of tables) {
-        if (seen.has(info.fileNumber)) throw new LevelsError(`table ${info.fileNumber} is there twice`);
+        if (seen.has(info.fileNumber))
+          throw new LevelsError(`table ${info.fileNumber} is listed twice in the LSM tree`);
         seen.add(info.fileNumber);
       }
     });
@@ -162,7 +164,8 @@ export class Levels {
       found += tables.length - remaining.length;
       return level === change.level ? sortLevel([...remaining, ...change.added], level) : remaining;
     });
-    if (found !== removed.size) throw new LevelsError('a compaction removes tables that are not there');
+    if (found !== removed.size)
+      throw new LevelsError('a compaction removes tables that are not in the LSM tree');
     return Levels.of(levels, this.flushSequence);
   }
 }
@@ -215,9 +218,11 @@ function checkLevel(tables: readonly PlacedTable[], level: number, flushSequence
   for (const table of tables) {
     const { info } = table;
     if (compareKeys(info.smallestKey, info.largestKey) > 0)
-      throw new LevelsError(`the keys of table ${info.fileNumber} end before they begin`);
+      throw new LevelsError(`the smallest key of table ${info.fileNumber} is greater than its largest key`);
     if (table.flushSequence > flushSequence || table.flushSequence < 1)
-      throw new LevelsError(`table ${info.fileNumber} is of flush ${table.flushSequence}`);
+      throw new LevelsError(
+        `table ${info.fileNumber} has invalid flush sequence number ${table.flushSequence}`,
+      );
     if (previous !== undefined) checkNeighbours(previous, table, level);
     previous = table;
   }
@@ -226,7 +231,8 @@ function checkLevel(tables: readonly PlacedTable[], level: number, flushSequence
 function checkNeighbours(before: PlacedTable, after: PlacedTable, level: number): void {
   const names = `tables ${before.info.fileNumber} and ${after.info.fileNumber} of level ${level}`;
   if (level === 0 && before.flushSequence !== after.flushSequence) {
-    if (before.flushSequence < after.flushSequence) throw new LevelsError(`${names} are not newest first`);
+    if (before.flushSequence < after.flushSequence)
+      throw new LevelsError(`${names} are not ordered newest first`);
     return;
   }
   if (compareKeys(before.info.largestKey, after.info.smallestKey) >= 0)

@@ -131,7 +131,7 @@ function checkReadable(bytes: Uint8Array): void {
     decodeManifest(bytes, MANIFEST_NAME);
   } catch (cause) {
     const problem = messageOf(cause);
-    throw new KvError('INTERNAL', `a manifest was made that could not be read back: ${problem}`, { cause });
+    throw new KvError('INTERNAL', `a newly encoded manifest failed validation: ${problem}`, { cause });
   }
 }
 
@@ -163,7 +163,7 @@ class ManifestReader {
     this.#checkFrame();
     const view = this.#view;
     const hasApplied = view.getUint32(12, true);
-    if (hasApplied > 1) throw this.#corrupt(12, 'a flag is neither 0 nor 1');
+    if (hasApplied > 1) throw this.#corrupt(12, 'invalid applied state flag: expected 0 or 1');
     const sequence = this.#u64(16, 1);
     const nextFileNumber = this.#u64(24, 1);
     const compactRevision = this.#u64(32);
@@ -173,12 +173,12 @@ class ManifestReader {
     const stateLength = view.getUint32(72, true);
     const tableCount = view.getUint32(76, true);
     if (stateLength > this.#end - HEADER_BYTES)
-      throw this.#corrupt(72, 'the applied state is longer than the file');
+      throw this.#corrupt(72, 'the length of the applied state exceeds the file size');
     if (hasApplied === 0 && (index !== 0 || term !== 0 || stateLength !== 0))
-      throw this.#corrupt(48, 'there is an applied state, and a flag that says there is none');
+      throw this.#corrupt(48, 'an applied state is present, but its flag is not set');
     this.#at = HEADER_BYTES + stateLength;
     if (tableCount > (this.#end - this.#at) / TABLE_FIXED_BYTES)
-      throw this.#corrupt(76, 'more tables are named than the file has room for');
+      throw this.#corrupt(76, 'the table count is too large for the file size');
     const state = this.#copy(HEADER_BYTES, this.#at);
     const levels = this.#levels(tableCount, flushSequence, nextFileNumber);
     const applied = hasApplied === 0 ? undefined : { index, term, state };
@@ -187,22 +187,22 @@ class ManifestReader {
 
   #checkFrame(): void {
     const { length } = this.#bytes;
-    if (length < HEADER_BYTES + CRC_BYTES) throw this.#corrupt(length, 'the file is cut off');
+    if (length < HEADER_BYTES + CRC_BYTES) throw this.#corrupt(length, 'truncated manifest');
     for (let i = 0; i < MAGIC.length; i++)
-      if (this.#bytes[i] !== MAGIC[i]) throw this.#corrupt(i, 'this is not a manifest');
+      if (this.#bytes[i] !== MAGIC[i]) throw this.#corrupt(i, 'not a manifest: bad magic number');
     const version = this.#view.getUint16(8, true);
     if (version !== VERSION) {
       const holdsWith = (other: number): boolean => this.#crcMatches(other);
       if (isNewer({ found: version, known: VERSION, checksumMatches: holdsWith }))
         throw newerFormatError(this.#file, 8, version, VERSION);
-      throw this.#corrupt(8, `format version ${version} is unknown (known: ${VERSION})`);
+      throw this.#corrupt(8, `unsupported format version ${version}, expected ${VERSION}`);
     }
     if (this.#view.getUint16(10, true) !== 0) throw this.#corrupt(10, 'a reserved field is not zero');
     const fileBytes = this.#u64(64);
     if (fileBytes !== length)
-      throw this.#corrupt(64, `the file has ${length} B, its header says ${fileBytes} B`);
+      throw this.#corrupt(64, `file size mismatch: ${length} bytes, the header says ${fileBytes}`);
     if (crc32(this.#bytes.subarray(0, this.#end)) !== this.#view.getUint32(this.#end, true))
-      throw this.#corrupt(this.#end, 'the checksum is wrong');
+      throw this.#corrupt(this.#end, 'checksum mismatch');
   }
 
   /** Returns whether the file's checksum matches when its version field is set to `version`. */
@@ -218,14 +218,14 @@ class ManifestReader {
     let last = 0;
     for (let i = 0; i < tableCount; i++) {
       const at = this.#at;
-      if (this.#end - at < TABLE_FIXED_BYTES) throw this.#corrupt(at, 'a table is cut off');
+      if (this.#end - at < TABLE_FIXED_BYTES) throw this.#corrupt(at, 'truncated table entry');
       const level = this.#view.getUint32(at, true);
       if (level >= LEVEL_COUNT || level < last)
-        throw this.#corrupt(at, `a table of level ${level} comes after one of level ${last}`);
+        throw this.#corrupt(at, `table level ${level} is out of range or out of order after level ${last}`);
       last = level;
       levels[level]!.push(this.#table(at, nextFileNumber));
     }
-    if (this.#at !== this.#end) throw this.#corrupt(this.#at, 'bytes follow the last table');
+    if (this.#at !== this.#end) throw this.#corrupt(this.#at, 'unexpected bytes after the last table entry');
     try {
       return Levels.of(levels, flushSequence);
     } catch (error) {
@@ -240,10 +240,10 @@ class ManifestReader {
     const largestLength = view.getUint32(at + 12, true);
     for (const length of [smallestLength, largestLength])
       if (length === 0 || length > MAX_STORED_KEY_BYTES)
-        throw this.#corrupt(at + 8, `a key has ${length} bytes`);
+        throw this.#corrupt(at + 8, `invalid key length ${length} in a table entry`);
     const keysAt = at + TABLE_FIXED_BYTES;
     if (smallestLength + largestLength > this.#end - keysAt)
-      throw this.#corrupt(at + 8, 'keys are longer than the file');
+      throw this.#corrupt(at + 8, 'the key lengths of a table entry exceed the file size');
     for (let i = 0; i < 16; i++)
       if (this.#bytes[at + 96 + i] !== 0) throw this.#corrupt(at + 96 + i, 'a reserved field is not zero');
     this.#at = keysAt + smallestLength + largestLength;
@@ -263,7 +263,10 @@ class ManifestReader {
       largestKey: this.#copy(keysAt + smallestLength, this.#at),
     };
     if (info.blockCount < 1 || info.blockCount > recordCount)
-      throw this.#corrupt(at + 4, `a table of ${recordCount} records has ${info.blockCount} blocks`);
+      throw this.#corrupt(
+        at + 4,
+        `invalid block count ${info.blockCount} for a table of ${recordCount} records`,
+      );
     return { info, flushSequence: this.#u64(at + 32), cleanedRevision: this.#u64(at + 40) };
   }
 
@@ -275,7 +278,7 @@ class ManifestReader {
   #u64(at: number, smallest = 0, largest = Number.MAX_SAFE_INTEGER): number {
     const value = this.#view.getUint32(at, true) + this.#view.getUint32(at + 4, true) * 0x100000000;
     if (value < smallest || value > largest)
-      throw this.#corrupt(at, `a number is out of range: ${value} is not within ${smallest} and ${largest}`);
+      throw this.#corrupt(at, `field value ${value} is out of range, allowed: ${smallest} to ${largest}`);
     return value;
   }
 

@@ -84,7 +84,10 @@ export function fileNumberAllocator({ first, count }: FileNumbers): () => number
   let next = first;
   return () => {
     if (next >= first + count)
-      throw new KvError('INTERNAL', `a job writes more than the ${count} tables that were expected of it`);
+      throw new KvError(
+        'INTERNAL',
+        `a flush or compaction needs more than its ${count} reserved SSTable file numbers`,
+      );
     return next++;
   };
 }

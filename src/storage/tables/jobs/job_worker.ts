@@ -51,7 +51,7 @@ class MergeControlProxy implements MergeControl {
 }
 
 const port = parentPort;
-if (port === null) throw new KvError('INTERNAL', 'job_worker.ts runs as a worker thread only');
+if (port === null) throw new KvError('INTERNAL', 'job_worker.ts must run as a worker thread');
 const runner = new InlineRunner({ disk: new NodeDisk(), blocking: true });
 const merges = new Map<number, MergeControlProxy>();
 

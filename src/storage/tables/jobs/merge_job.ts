@@ -295,13 +295,21 @@ export class InputTable implements TableSource {
     const sizeBytes = file.sizeBytes();
     const footerAt = sizeBytes - FOOTER_BYTES;
     if (sizeBytes !== fileBytes || footerAt < 0)
-      throw corruptFile(this.#path, sizeBytes, `the file has ${sizeBytes} B instead of ${fileBytes} B`);
+      throw corruptFile(
+        this.#path,
+        sizeBytes,
+        `file size mismatch: ${sizeBytes} bytes, expected ${fileBytes}`,
+      );
     const footer = this.#unwrap(
       decodeFooter(await this.#read(file, footerAt, FOOTER_BYTES), sizeBytes),
       footerAt,
     );
     if (footer.fileNumber !== fileNumber)
-      throw corruptFile(this.#path, footerAt, `the file is table ${footer.fileNumber}`);
+      throw corruptFile(
+        this.#path,
+        footerAt,
+        `file number mismatch: the footer says table ${footer.fileNumber}, expected ${fileNumber}`,
+      );
     const section = await this.#read(file, footer.indexOffset, footer.indexLength);
     const index = this.#unwrap(decodeIndex(section, footer.filterOffset), footer.indexOffset);
     return { file, index };
@@ -317,7 +325,7 @@ export class InputTable implements TableSource {
   async #read(file: ReadableFile, offset: number, length: number): Promise<Uint8Array> {
     const bytes = new Uint8Array(length);
     const count = this.#sync ? file.readSync(bytes, offset) : await file.read(bytes, offset);
-    if (count < length) throw corruptFile(this.#path, offset + count, 'the file ends too early');
+    if (count < length) throw corruptFile(this.#path, offset + count, 'unexpected end of file');
     return bytes;
   }
 

@@ -125,7 +125,7 @@ export class WorkerRunner implements JobRunner {
     control: MergeControl | undefined,
     runInline: () => Promise<TableInfo[]>,
   ): Promise<TableInfo[]> {
-    if (this.#closing) throw new KvError('CLOSED', 'the tree is closed');
+    if (this.#closing) throw new KvError('CLOSED', 'cannot read or write: the LSM tree is closed');
     if (this.#fatalError !== undefined) throw this.#fatalError;
     if (this.#lacksCode) await loadBundledCode();
     try {
@@ -215,7 +215,7 @@ export class WorkerRunner implements JobRunner {
 
   #failAllJobs(cause: unknown): void {
     const message = messageOf(cause);
-    this.#fatalError ??= new KvError('STORAGE_FAILED', `the thread that writes tables died: ${message}`, {
+    this.#fatalError ??= new KvError('STORAGE_FAILED', `the flush and compaction thread died: ${message}`, {
       cause,
     });
     for (const job of this.#jobs.values()) job.reject(this.#fatalError);
@@ -239,7 +239,7 @@ async function loadBundledCode(): Promise<void> {
 function warnInlineFallback(error: unknown): void {
   const problem = messageOf(error);
   process.emitWarning(
-    `tables are written on the store's own thread, no other could be started: ${problem}`,
+    `cannot start a worker thread, so flushes and compactions run on the store's thread: ${problem}`,
     'KvorumWarning',
   );
 }

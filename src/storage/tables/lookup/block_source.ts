@@ -124,12 +124,12 @@ export class BlockSource {
 
   #check(table: OpenTable, entry: number, stored: Uint8Array, bytesRead: number, crc: number): void {
     const { length } = stored;
-    if (bytesRead !== length) throw this.#damage(table, entry, 'the file ends within a block');
+    if (bytesRead !== length) throw this.#damage(table, entry, 'truncated block');
     const at = length - 4;
     const recorded = u32At(stored, at);
-    if (crc !== recorded) throw this.#damage(table, entry, 'the checksum of a block is wrong');
+    if (crc !== recorded) throw this.#damage(table, entry, 'block checksum mismatch');
     if (recorded !== this.#field(entry, INDEX_ENTRY.blockCrc))
-      throw this.#damage(table, entry, 'a block is not the one that the index names');
+      throw this.#damage(table, entry, 'the block checksum does not match the index');
   }
 
   /** Decompresses a stored block if needed, caches it if admitted, and returns its payload address. */
@@ -138,9 +138,9 @@ export class BlockSource {
     const compression = this.#memory.u8[place + length - TRAILER_BYTES]!;
     const packedLength = length - TRAILER_BYTES;
     if (compression !== STORED_PLAIN && compression !== STORED_LZ4)
-      throw this.#damage(table, entry, `a block is compressed in an unknown way (${compression})`);
+      throw this.#damage(table, entry, `unknown block compression type ${compression}`);
     if (compression === STORED_PLAIN && packedLength !== rawLength)
-      throw this.#damage(table, entry, 'a block has another length than the index says');
+      throw this.#damage(table, entry, 'the block length does not match the index');
     const frame = this.#cache.admit(entry);
     if (compression === STORED_PLAIN) {
       if (frame === 0) return place;

@@ -95,7 +95,7 @@ export class CachedRanges {
     this.#begin(runs.length, request);
     let status = this.#collect(request);
     if (status === MERGE_STATUS.needWindow) status = this.#collectLoading(request, isSync);
-    if (status === MERGE_STATUS.damaged) throw this.#blocks.damage('a block is malformed');
+    if (status === MERGE_STATUS.damaged) throw this.#blocks.damage('malformed block');
     if (status === MERGE_STATUS.disordered)
       throw this.#blocks.damage('the records of a block are out of order');
     const memory = this.#memory;

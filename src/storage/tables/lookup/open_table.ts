@@ -37,13 +37,13 @@ const FILTER_HEADER_BYTES = 4;
 const SLACK_BYTES = 16;
 const INDEX_PROBLEMS = [
   '',
-  'the keys of the index do not follow each other',
+  'the key offsets in the index are not contiguous',
   'the keys of the index are out of order',
-  'the blocks of the index do not follow each other',
-  'a block of the index has an impossible length',
+  'the block offsets in the index are not contiguous',
+  'invalid block length in the index',
   'a revision of the index is out of range',
   'a reserved field of the index is not zero',
-  'the index does not reach the largest key',
+  "the index does not cover the table's largest key",
 ] as const;
 
 export interface TableDamage {
@@ -140,10 +140,14 @@ async function loadTable(
   const properties = decodedOrThrow(file.path, footer.propertiesOffset, decodeProperties(propertiesSection));
   const difference = findMismatch(info, properties);
   if (difference !== undefined) {
-    throw corruptFile(file.path, footer.propertiesOffset, `the manifest says otherwise of the ${difference}`);
+    throw corruptFile(
+      file.path,
+      footer.propertiesOffset,
+      `the table's ${difference} does not match the manifest`,
+    );
   }
   if (footer.indexLength < INDEX_HEADER_BYTES + properties.blockCount * INDEX_ENTRY_BYTES + CRC_BYTES)
-    throw corruptFile(file.path, footer.indexOffset, 'the index is too short');
+    throw corruptFile(file.path, footer.indexOffset, 'truncated block index');
   const layout = layoutOf(footer, properties);
   const address = memory.mustAllocate(layout.bytes);
   try {
@@ -152,16 +156,19 @@ async function loadTable(
     await readExactly(file, filter, footer.filterOffset);
     await readExactly(file, index, footer.indexOffset);
     const { blocks } = decodedOrThrow(file.path, footer.filterOffset, decodeFilter(filter));
-    if (!hasValidCrc(index))
-      throw corruptFile(file.path, footer.indexOffset, 'the checksum of the index is wrong');
+    if (!hasValidCrc(index)) throw corruptFile(file.path, footer.indexOffset, 'index checksum mismatch');
     if (
       sectionsCrc(sectionCrc(filter), sectionCrc(index), sectionCrc(propertiesSection)) !== footer.sectionsCrc
     )
-      throw corruptFile(file.path, footer.fileBytes - FOOTER_BYTES, 'the sections are not of one table');
+      throw corruptFile(
+        file.path,
+        footer.fileBytes - FOOTER_BYTES,
+        'the combined checksum of the sections does not match the footer',
+      );
     const view = new IndexView(index);
     const keysLength = indexKeysLength(index, view.count);
     if (view.count !== properties.blockCount || keysLength < 0)
-      throw corruptFile(file.path, footer.indexOffset, 'the index has another length than it says');
+      throw corruptFile(file.path, footer.indexOffset, 'the index length does not match its header');
     writeTable(memory, address, layout, { ...info, ...properties }, blocks);
     const problem = memory.wasm.prepareIndex(address, keysLength, footer.filterOffset);
     if (problem !== 0) {
@@ -169,7 +176,7 @@ async function loadTable(
       throw corruptFile(
         file.path,
         footer.indexOffset + entryAt,
-        INDEX_PROBLEMS[problem & 7] ?? 'the index is wrong',
+        INDEX_PROBLEMS[problem & 7] ?? 'invalid block index',
       );
     }
     return new OpenTable({ ...info, ...properties }, file, { address, bytes: layout.bytes }, view, onDamage);
@@ -184,19 +191,27 @@ async function readFooter(file: ReadableFile, info: TableInfo): Promise<TableFoo
   const fileBytes = file.sizeBytes();
   const at = Math.max(0, fileBytes - FOOTER_BYTES);
   if (fileBytes !== info.fileBytes) {
-    throw corruptFile(file.path, at, `the file has ${fileBytes} B, the manifest says ${info.fileBytes} B`);
+    throw corruptFile(
+      file.path,
+      at,
+      `file size mismatch: ${fileBytes} bytes, the manifest says ${info.fileBytes}`,
+    );
   }
   const bytes = new Uint8Array(fileBytes - at);
   await readExactly(file, bytes, at);
   const footer = decodedOrThrow(file.path, at, decodeFooter(bytes, fileBytes));
   if (footer.fileNumber !== info.fileNumber)
-    throw corruptFile(file.path, at, `the file says that it is table ${footer.fileNumber}`);
+    throw corruptFile(
+      file.path,
+      at,
+      `file number mismatch: the footer says table ${footer.fileNumber}, expected ${info.fileNumber}`,
+    );
   return footer;
 }
 
 async function readExactly(file: ReadableFile, target: Uint8Array, offset: number): Promise<void> {
   if ((await file.read(target, offset)) !== target.length)
-    throw corruptFile(file.path, offset, 'the file ends within a section');
+    throw corruptFile(file.path, offset, 'unexpected end of file in a table section');
 }
 
 /** Returns the total length of the separators, or -1 if the header disagrees with the section length. */

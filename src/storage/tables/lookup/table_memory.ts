@@ -186,7 +186,7 @@ export class TableMemory extends TableViews {
     if (address !== 0) return address;
     throw new KvError(
       'UNAVAILABLE',
-      `no memory for ${bytes} bytes of tables: the filters and indexes of all tables and the block cache share ${this.maximumBytes} bytes. A smaller storage.blockCacheBytes makes room; a larger storage.blockSizeBytes makes the indexes of new tables smaller`,
+      `cannot allocate ${bytes} bytes: SSTable filters, indexes and the block cache share a limit of ${this.maximumBytes} bytes. Lower storage.blockCacheBytes, or raise storage.blockSizeBytes to shrink the indexes of new tables`,
       {
         details: { limit: this.maximumBytes, used: this.arenaBytes },
       },
@@ -235,7 +235,9 @@ export class TableMemory extends TableViews {
     let reader = 0;
     while (this.#readers[reader] !== undefined) reader++;
     if (reader >= MAX_READERS) {
-      throw new KvError('UNAVAILABLE', 'too many threads read tables', { details: { limit: MAX_READERS } });
+      throw new KvError('UNAVAILABLE', `too many reader threads: the limit is ${MAX_READERS}`, {
+        details: { limit: MAX_READERS },
+      });
     }
     const slot = { reader, scratch: this.mustAllocate(SCRATCH_BYTES) };
     this.#readers[reader] = slot;

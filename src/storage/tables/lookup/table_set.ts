@@ -123,7 +123,7 @@ export class TableSet {
     this.#checkOpen();
     const { fileNumber } = info;
     if (this.#tables.has(fileNumber) || this.#opening.has(fileNumber)) {
-      throw new KvError('INTERNAL', `table ${fileNumber} is open already`);
+      throw new KvError('INTERNAL', `SSTable ${fileNumber} is already open`);
     }
     this.#opening.add(fileNumber);
     this.#pendingOps++;
@@ -146,7 +146,8 @@ export class TableSet {
   /** Closes a table that was opened but will not be published. */
   discard(fileNumber: number): void {
     const table = this.#table(fileNumber);
-    if (table.refCount > 0) throw new KvError('INTERNAL', `table ${fileNumber} is in use`);
+    if (table.refCount > 0)
+      throw new KvError('INTERNAL', `cannot discard SSTable ${fileNumber}: it is in use`);
     this.#closeTable(table);
   }
 
@@ -332,21 +333,21 @@ export class TableSet {
 
   #table(fileNumber: number): OpenTable {
     const table = this.#tables.get(fileNumber);
-    if (table === undefined) throw new KvError('INTERNAL', `table ${fileNumber} is not open`);
+    if (table === undefined) throw new KvError('INTERNAL', `SSTable ${fileNumber} is not open`);
     return table;
   }
 
   #lookupTable(): OpenTable {
     const table = this.#byAddress.get(this.#scratch.table);
-    if (table === undefined) throw new KvError('INTERNAL', 'a look-up went into a table that is not open');
+    if (table === undefined)
+      throw new KvError('INTERNAL', 'a key lookup reached an SSTable that is not open');
     return table;
   }
 
   #finishLookup(status: number, key: Uint8Array): StoredRecord | undefined {
     try {
       if (status === MISSING) return undefined;
-      if (status === DAMAGED)
-        throw this.#damageOfBlock('a block makes no sense, though its checksum is right');
+      if (status === DAMAGED) throw this.#damageOfBlock('malformed block despite a valid checksum');
       return this.#scratch.record(key);
     } finally {
       this.#source.release();
@@ -430,7 +431,7 @@ export class TableSet {
 }
 
 function closedError(): KvError {
-  return new KvError('CLOSED', 'the tables are closed');
+  return new KvError('CLOSED', 'cannot read SSTables: the store is closed');
 }
 
 const HEADER_BYTES = 8;

@@ -93,7 +93,7 @@ export class MergeCursor {
       const result = consumer();
       const status = result & 0xff;
       if (status !== MERGE_STATUS.needWindow) {
-        if (status === MERGE_STATUS.damaged) throw this.#input(result).damaged('a block is malformed');
+        if (status === MERGE_STATUS.damaged) throw this.#input(result).damaged('malformed block');
         if (status === MERGE_STATUS.disordered)
           throw this.#input(result).damaged('the records of a block are out of order');
         return status;
@@ -140,7 +140,8 @@ export class MergeCursor {
 
   #input(result: number): MergeInput {
     const input = this.inputs[result >>> 8];
-    if (input === undefined) throw new KvError('INTERNAL', `a merge named input ${result >>> 8}`);
+    if (input === undefined)
+      throw new KvError('INTERNAL', `the merge iterator returned unknown input number ${result >>> 8}`);
     return input;
   }
 }

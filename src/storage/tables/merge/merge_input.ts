@@ -316,7 +316,7 @@ export class MergeInput {
         end <= this.#run[this.#tableIndex]!.info.fileBytes
       )
     )
-      throw this.#corrupt(block, 'the index names a block that cannot be');
+      throw this.#corrupt(block, 'invalid block offset or length in the index');
     return length;
   }
 
@@ -339,21 +339,19 @@ export class MergeInput {
       const block = this.#from + i;
       const start = this.#window + index.offset(block) - origin;
       const length = index.length(block);
-      if (start + length > this.#window + readBytes)
-        throw this.#corrupt(block, 'the file ends within a block');
+      if (start + length > this.#window + readBytes) throw this.#corrupt(block, 'truncated block');
       const payloadLength = length - TRAILER_BYTES;
       const at = start + length - 4;
       const crc = u32At(bytes, at);
-      if (checksum.of(start, length - 4) !== crc)
-        throw this.#corrupt(block, 'the checksum of a block is wrong');
+      if (checksum.of(start, length - 4) !== crc) throw this.#corrupt(block, 'block checksum mismatch');
       if (crc !== index.blockCrc(block))
-        throw this.#corrupt(block, 'a block is not the one that the index names');
+        throw this.#corrupt(block, 'the block checksum does not match the index');
       const entry = (this.#blockList >>> 2) + (reverse ? count - 1 - i : i) * (BLOCK_BYTES >>> 2);
       const rawLength = index.rawLength(block);
       const stored = bytes[at - 1]!;
       if (stored === STORED_LZ4) longest = Math.max(longest, rawLength);
       else if (stored !== STORED_PLAIN || payloadLength !== rawLength)
-        throw this.#corrupt(block, 'a block is stored in an unknown way');
+        throw this.#corrupt(block, 'unknown block compression type, or block length mismatch');
       words[entry] = start;
       words[entry + 1] = payloadLength;
       words[entry + 2] = rawLength;
@@ -367,7 +365,8 @@ export class MergeInput {
 
   /** Ensures that the decompression buffer holds at least `length` bytes. */
   #ensureRawCapacity(length: number): void {
-    if (length > MAX_PAYLOAD_BYTES) throw this.#corrupt(this.#from, 'the index names a block that cannot be');
+    if (length > MAX_PAYLOAD_BYTES)
+      throw this.#corrupt(this.#from, 'invalid block offset or length in the index');
     if (length <= this.#rawCapacity) return;
     this.#rawCapacity = Math.min(Math.max(2 * length, MIN_RAW_BYTES), MAX_PAYLOAD_BYTES);
     const raw = this.#memory.allocate(this.#rawCapacity);

@@ -91,7 +91,9 @@ export class MergeMemory {
     try {
       this.memory.grow(Math.max(missing, GROWTH_PAGES));
     } catch (cause) {
-      throw new KvError('UNAVAILABLE', `no memory for ${length} bytes of tables being merged`, { cause });
+      throw new KvError('UNAVAILABLE', `out of memory: cannot allocate ${length} bytes to merge SSTables`, {
+        cause,
+      });
     }
     this.#refreshViews();
   }

@@ -97,7 +97,8 @@ export class TableScanner {
   /** Like `scan`, but always synchronous, so it may block on the disk. */
   scanNow(request: ScanRequest): ScanPage {
     const page = this.#scan(request, true);
-    if (page instanceof Promise) throw new KvError('INTERNAL', 'a scan that must answer at once has to wait');
+    if (page instanceof Promise)
+      throw new KvError('INTERNAL', 'a synchronous scan of the SSTables returned a promise');
     return page;
   }
 
@@ -183,7 +184,7 @@ export class TableScanner {
     maxBytes: number,
     isSync: boolean,
   ): MaybePromise<ScanPage> {
-    if (this.#closed) throw new KvError('CLOSED', 'the tables are closed');
+    if (this.#closed) throw new KvError('CLOSED', 'cannot read SSTables: the store is closed');
     if (!isSync && this.#active >= MAX_ACTIVE)
       return new Promise<void>((resolve) => this.#waiting.push(resolve)).then(() =>
         this.#page(params, position, limit, maxBytes, isSync),
@@ -242,7 +243,7 @@ export class TableScanner {
   /** Reads an input's next window: synchronously in slices while files are warm, otherwise asynchronously. */
   #fill(scan: OpenScan, input: MergeInput): MaybePromise<void> {
     if (scan.isSync) return input.fillSync();
-    if (this.#closed) throw new KvError('CLOSED', 'the tables are closed');
+    if (this.#closed) throw new KvError('CLOSED', 'cannot read SSTables: the store is closed');
     if (!this.#isWarm()) return input.fillAsync();
     if (scan.budgetBytes <= 0)
       return new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve)).then(() => {

@@ -67,9 +67,12 @@ export class TablesSnapshot implements TreeSnapshot {
 
   /** @throws KvError CORRUPT with `file`, `offset` and `problem`; CLOSED once it is released */
   next(maxBytes: number): MaybePromise<StoredRecord[]> {
-    if (this.#released) throw new KvError('CLOSED', 'the snapshot was released');
+    if (this.#released) throw new KvError('CLOSED', 'cannot read from a snapshot that was released');
     if (this.#reading)
-      throw new KvError('INTERNAL', 'a page of a snapshot was asked for before the one before it came');
+      throw new KvError(
+        'INTERNAL',
+        'concurrent snapshot reads: next() was called before the previous call finished',
+      );
     if (this.#done) return [];
     this.#records = [];
     // A page that is not the last must not be empty.

@@ -364,6 +364,8 @@ function grow(memory: WasmMemory, bytes: number): void {
   try {
     memory.grow(Math.ceil(bytes / WASM_PAGE_BYTES));
   } catch (cause) {
-    throw new KvError('UNAVAILABLE', `no memory for ${bytes} bytes of tables being written`, { cause });
+    throw new KvError('UNAVAILABLE', `out of memory: cannot allocate ${bytes} bytes to write an SSTable`, {
+      cause,
+    });
   }
 }

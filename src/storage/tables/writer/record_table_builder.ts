@@ -76,9 +76,15 @@ class RecordValidator {
     const { key, modRevision } = record;
     const order = compareKeys(this.#key.subarray(0, this.#keyLength), key);
     if (order > 0 || (order === 0 && modRevision >= this.#modRevision))
-      throw new KvError('INTERNAL', `records for a table are out of order at revision ${modRevision}`);
+      throw new KvError(
+        'INTERNAL',
+        `cannot write the SSTable: records are out of order at revision ${modRevision}`,
+      );
     if (!isValidRecord(record))
-      throw new KvError('INTERNAL', `a record of revision ${modRevision} cannot be held by a table`);
+      throw new KvError(
+        'INTERNAL',
+        `cannot write the SSTable: the record at revision ${modRevision} has a field out of range`,
+      );
     if (order !== 0) {
       if (key.length > this.#key.length) this.#key = new Uint8Array(2 * key.length);
       this.#key.set(key);

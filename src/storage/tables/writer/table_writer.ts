@@ -58,11 +58,20 @@ interface PendingBlock {
 export function checkTableOptions(options: TableOptions): void {
   const { blockSizeBytes, bitsPerKey, tableSizeBytes } = options;
   if (!Number.isSafeInteger(blockSizeBytes) || blockSizeBytes < 64 || blockSizeBytes > 1024 * 1024)
-    throw new KvError('CONFIG_INVALID', `blocks of ${blockSizeBytes} B, allowed: 64 to 1048576`);
+    throw new KvError(
+      'CONFIG_INVALID',
+      `invalid block size of ${blockSizeBytes} bytes, allowed: 64 to 1048576`,
+    );
   if (!(bitsPerKey >= 1 && bitsPerKey <= 64))
-    throw new KvError('CONFIG_INVALID', `${bitsPerKey} filter bits a key, allowed: 1 to 64`);
+    throw new KvError(
+      'CONFIG_INVALID',
+      `invalid Bloom filter size of ${bitsPerKey} bits per key, allowed: 1 to 64`,
+    );
   if (!(tableSizeBytes > 0 && tableSizeBytes <= 2 ** 30))
-    throw new KvError('CONFIG_INVALID', `tables of ${tableSizeBytes} B, allowed: 1 to 1073741824`);
+    throw new KvError(
+      'CONFIG_INVALID',
+      `invalid SSTable size of ${tableSizeBytes} bytes, allowed: 1 to 1073741824`,
+    );
 }
 
 export class TableWriter {
@@ -150,7 +159,10 @@ export class TableWriter {
         ? this.#compressBlocks(builder, count)
         : this.#sealPlainBlocks(builder, count);
     if (this.fileBytes + region.length > MAX_TABLE_BYTES)
-      throw new KvError('INTERNAL', 'the versions of one key are more than a table can hold');
+      throw new KvError(
+        'INTERNAL',
+        `the versions of one key exceed the SSTable size limit of ${MAX_TABLE_BYTES} bytes`,
+      );
     this.#collectHashes(builder.hashes);
     const offset = this.fileBytes;
     this.fileBytes += region.length;
@@ -269,7 +281,7 @@ export class TableWriter {
       const pending = this.#pending;
       const builder = this.#builder;
       if (pending === undefined || builder === undefined)
-        throw new KvError('INTERNAL', 'a table without records was finished');
+        throw new KvError('INTERNAL', 'cannot finish an SSTable that has no records');
       this.#indexPending(pending, pending.lastKey);
       const properties = this.#properties(pending.lastKey);
       const parts = this.#sections(builder, encodeProperties(properties));
@@ -318,7 +330,10 @@ export class TableWriter {
     const propertiesOffset = indexOffset + index.length;
     const fileBytes = propertiesOffset + properties.length + FOOTER_BYTES;
     if (fileBytes > MAX_TABLE_BYTES)
-      throw new KvError('INTERNAL', 'the versions of one key are more than a table can hold');
+      throw new KvError(
+        'INTERNAL',
+        `the versions of one key exceed the SSTable size limit of ${MAX_TABLE_BYTES} bytes`,
+      );
     const footer = encodeFooter({
       filterOffset: this.fileBytes,
       filterLength,

@@ -19,10 +19,12 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   metrics.gauge('etcd_server_has_leader', '1 while the node knows a leader.', () =>
     Number(raft.leader !== 0),
   );
-  metrics.gauge('etcd_server_is_leader', '1 while the node leads.', () => Number(raft.role === 'leader'));
+  metrics.gauge('etcd_server_is_leader', '1 while the node is the leader.', () =>
+    Number(raft.role === 'leader'),
+  );
   metrics.counter(
     'etcd_server_leader_changes_seen_total',
-    'How often the node has seen another leader.',
+    'Number of leader changes seen.',
     () => readyLoop.leaderChanges,
   );
   metrics.counter(
@@ -32,7 +34,7 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   );
   metrics.gauge(
     'etcd_server_proposals_pending',
-    'Proposals that wait for their result.',
+    'Pending proposals.',
     () => proposals.pendingCount + forwarding.pendingWrites,
   );
   metrics.gauge(
@@ -46,25 +48,25 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
     () => applier.appliedIndex,
   );
   const dataBytes = metrics.perScrape(() => health.dataBytes);
-  metrics.gauge('etcd_mvcc_db_total_size_in_bytes', 'Bytes of the store.', dataBytes);
+  metrics.gauge('etcd_mvcc_db_total_size_in_bytes', 'Size of the store in bytes.', dataBytes);
   metrics.gauge(
     'etcd_mvcc_db_total_size_in_use_in_bytes',
-    'Bytes of the store: a defragmentation would free nothing.',
+    'Size of the store in use, in bytes; equal to the total size, as there is nothing to defragment.',
     dataBytes,
   );
   metrics.gauge(
     'etcd_debugging_mvcc_db_total_size_in_bytes',
-    'Bytes of the store, for older dashboards.',
+    'Size of the store in bytes, for older dashboards.',
     dataBytes,
   );
   metrics.histogram(
     'etcd_disk_wal_fsync_duration_seconds',
-    'How long the disk takes to make appended entries durable.',
+    'Latency of log fsyncs.',
     storage.log.syncSeconds,
   );
   metrics.histogram(
     'etcd_disk_backend_commit_duration_seconds',
-    'How long the disk takes to put new tables in force once they are written.',
+    'Latency of committing newly written tables to disk.',
     () => storage.engine.stats().tree.commitSeconds,
   );
   addPeerMetrics(metrics, () => replication.transport.traffic?.() ?? []);
@@ -78,10 +80,10 @@ function addPeerMetrics(metrics: Metrics, traffic: () => Iterable<PeerTrafficSta
     read: (one: PeerTrafficStats['traffic']) => Value,
   ): Sample<Value>[] =>
     peers().map((one) => ({ labels: { [label]: one.peer.toString(16) }, value: read(one.traffic) }));
-  metrics.counter('etcd_network_peer_received_bytes_total', 'Bytes from a member.', () =>
+  metrics.counter('etcd_network_peer_received_bytes_total', 'Bytes received from a member.', () =>
     byPeer('From', ({ receivedBytes }) => receivedBytes),
   );
-  metrics.counter('etcd_network_peer_sent_bytes_total', 'Bytes to a member.', () =>
+  metrics.counter('etcd_network_peer_sent_bytes_total', 'Bytes sent to a member.', () =>
     byPeer('To', ({ sentBytes }) => sentBytes),
   );
   metrics.counter(
@@ -89,10 +91,8 @@ function addPeerMetrics(metrics: Metrics, traffic: () => Iterable<PeerTrafficSta
     'Messages to a member that could not be sent.',
     () => byPeer('To', ({ failures }) => failures),
   );
-  metrics.histogram(
-    'etcd_network_peer_round_trip_time_seconds',
-    'Time between a message to a member and its answer.',
-    () => byPeer('To', ({ roundTripSeconds }) => roundTripSeconds),
+  metrics.histogram('etcd_network_peer_round_trip_time_seconds', 'Round-trip time to a member.', () =>
+    byPeer('To', ({ roundTripSeconds }) => roundTripSeconds),
   );
 }
 
@@ -100,21 +100,21 @@ export function addGrpcMetrics(metrics: Metrics, counts: GrpcCounts): void {
   const methods = [...counts.methods.values()];
   metrics.counter(
     'etcd_network_client_grpc_received_bytes_total',
-    'Bytes of messages from clients over gRPC.',
+    'Bytes received from gRPC clients.',
     () => counts.receivedBytes,
   );
   metrics.counter(
     'etcd_network_client_grpc_sent_bytes_total',
-    'Bytes of messages to clients over gRPC.',
+    'Bytes sent to gRPC clients.',
     () => counts.sentBytes,
   );
-  metrics.counter('grpc_server_started_total', 'Calls over gRPC that began.', () =>
+  metrics.counter('grpc_server_started_total', 'gRPC calls started.', () =>
     methods.map((method) => ({ labels: labelsOf(method), value: method.started })),
   );
-  metrics.counter('grpc_server_handled_total', 'Calls over gRPC that ended, by code.', () =>
+  metrics.counter('grpc_server_handled_total', 'gRPC calls completed, by code.', () =>
     methods.flatMap(handledSamples),
   );
-  metrics.histogram('grpc_server_handling_seconds', 'How long calls over gRPC took.', () =>
+  metrics.histogram('grpc_server_handling_seconds', 'Latency of gRPC calls.', () =>
     methods
       .filter(({ started }) => started > 0)
       .map((method) => ({ labels: labelsOf(method), value: method.seconds })),

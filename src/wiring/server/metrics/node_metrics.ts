@@ -10,13 +10,13 @@ const ALARM_TYPES: readonly AlarmType[] = ['nospace', 'corrupt'];
 
 /** Registers the metrics derived from `NodeStatus`. */
 export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): void {
-  metrics.gauge('kvorum_up', '1: the node answers.', () => 1);
+  metrics.gauge('kvorum_up', 'Always 1 while the node is up.', () => 1);
   metrics.gauge('kvorum_build_info', '1, with the version of Kvorum as a label.', () => [
     { labels: { version: status().version }, value: 1 },
   ]);
   metrics.gauge(
     'kvorum_healthy',
-    '1 while the node takes writes; 0 while its disk is full or damaged, or when it was removed.',
+    '1 while the node accepts writes; 0 while its disk is full or damaged, or when it was removed.',
     () => Number(status().health === 'ok'),
   );
   metrics.gauge('kvorum_uptime_seconds', 'Time since the node started.', () => status().uptimeMs / 1_000);
@@ -27,7 +27,7 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
   );
   metrics.gauge(
     'kvorum_compact_revision',
-    'Revision below which history may be gone.',
+    'Compaction revision; earlier history may be unavailable.',
     () => status().compactRevision,
   );
   metrics.gauge('kvorum_data_bytes', 'Bytes of tables, memtables and log.', () => status().dataBytes);
@@ -51,28 +51,28 @@ export function addStateMetrics(
   );
   metrics.gauge(
     'kvorum_clock_offset_seconds',
-    'Store clock minus wall clock. Beyond 2 either way, the node rejects reads at a time.',
+    'Store clock minus wall clock. Beyond 2 seconds either way, the node rejects point-in-time reads.',
     () => replication.clockCheck.status.offsetMs / 1_000,
   );
   metrics.gauge(
     'kvorum_disk_free_bytes',
-    'Room on the disk of the data directory.',
+    'Free disk space for the data directory.',
     () => diskReserve.freeBytes,
   );
   metrics.gauge(
     'kvorum_disk_reserve_in_use',
-    '1 while the node lives on the room that it keeps for a full disk.',
+    '1 while the node uses its reserved disk space because the disk is full.',
     () => Number(diskReserve.isExhausted),
   );
   metrics.gauge('kvorum_watches', 'Open watches.', () => watches.count);
   metrics.gauge(
     'kvorum_watches_behind',
-    'Watches that read history because they are behind.',
+    'Lagging watches that are catching up from history.',
     () => watches.laggingCount,
   );
   metrics.gauge(
     'kvorum_watch_queued_bytes',
-    'Bytes of events that watchers have not taken yet.',
+    'Bytes of events not yet consumed by watchers.',
     () => watches.queuedBytes,
   );
   metrics.gauge(
@@ -87,10 +87,8 @@ export function addStateMetrics(
     () => stateMachine.sessionCount,
   );
   metrics.gauge('kvorum_quotas', 'Prefixes with a quota.', () => stateMachine.quotas.list.length);
-  metrics.gauge(
-    'kvorum_quota_highest_use_ratio',
-    'Use of the quota that is nearest to its limit: 1 is full.',
-    () => highestUsageRatio(stateMachine.quotas.list),
+  metrics.gauge('kvorum_quota_highest_use_ratio', 'Highest usage ratio of any quota; 1 is full.', () =>
+    highestUsageRatio(stateMachine.quotas.list),
   );
 }
 
@@ -122,7 +120,7 @@ export function addCertificateMetrics(
 ): void {
   metrics.gauge(
     'kvorum_certificate_expiry_time_seconds',
-    'Earliest expiry of the chain, authorities and revocation lists, in seconds since 1970.',
+    'Earliest expiry of the certificate chain, CAs and revocation lists, in seconds since 1970.',
     () =>
       Object.entries(sources).flatMap(([use, credentials]): Sample<number>[] => {
         const earliest = credentials?.material.expiries[0];

@@ -37,9 +37,9 @@ export function addProcessMetrics(metrics: Metrics, ports: Ports): () => void {
     () => startedAtSeconds,
   );
   metrics.gauge('process_open_fds', 'Open file descriptors; on Linux only.', openFiles);
-  metrics.gauge('process_max_fds', 'Most file descriptors that may be open; on Linux only.', maxFiles);
+  metrics.gauge('process_max_fds', 'Maximum number of open file descriptors; on Linux only.', maxFiles);
   metrics.gauge('kvorum_heap_used_bytes', 'JavaScript heap in use.', () => memory().heapUsed);
-  metrics.gauge('kvorum_heap_total_bytes', 'JavaScript heap.', () => memory().heapTotal);
+  metrics.gauge('kvorum_heap_total_bytes', 'Total size of the JavaScript heap.', () => memory().heapTotal);
   metrics.gauge(
     'kvorum_external_memory_bytes',
     'Memory of buffers and WebAssembly outside of the JavaScript heap.',
@@ -80,11 +80,7 @@ function addDelayMetrics(metrics: Metrics, { clock, timers }: Ports): () => void
     delays.observe(Math.max(0, nowMs - lastMs - SAMPLE_INTERVAL_MS) / 1_000);
     lastMs = nowMs;
   });
-  metrics.histogram(
-    'kvorum_event_loop_delay_seconds',
-    'How late a timer runs because the event loop is busy.',
-    delays,
-  );
+  metrics.histogram('kvorum_event_loop_delay_seconds', 'Event loop lag.', delays);
   return () => timer.cancel();
 }
 

@@ -13,7 +13,7 @@ export function addRaftMetrics(metrics: Metrics, { storage, replication, forward
   const isLearner = (): boolean => isLearnerOrJoining(status().configuration, raft.id);
 
   metrics.gauge('kvorum_has_leader', '1 while the node knows a leader.', () => Number(raft.leader !== 0));
-  metrics.gauge('kvorum_is_leader', '1 while the node leads.', () => Number(raft.role === 'leader'));
+  metrics.gauge('kvorum_is_leader', '1 while the node is the leader.', () => Number(raft.role === 'leader'));
   metrics.gauge('kvorum_raft_role', '1 for the role that the node has, 0 for the others.', () =>
     ROLES.map((role) => ({
       labels: { role },
@@ -28,12 +28,12 @@ export function addRaftMetrics(metrics: Metrics, { storage, replication, forward
   ]);
   metrics.counter(
     'kvorum_raft_leader_changes_total',
-    'How often the node has seen another leader, or the same one again after there was none.',
+    'Number of leader changes seen, including the same leader after a period without one.',
     () => readyLoop.leaderChanges,
   );
   metrics.counter(
     'kvorum_raft_elections_total',
-    'Elections that this node has begun.',
+    'Elections started by this node.',
     () => raft.counts.elections,
   );
   metrics.gauge(
@@ -54,7 +54,7 @@ export function addRaftMetrics(metrics: Metrics, { storage, replication, forward
   );
   metrics.gauge(
     'kvorum_raft_peer_lag_entries',
-    'Entries that a member is not known to have; only the leader knows.',
+    'Replication lag of a member in entries; reported by the leader only.',
     () =>
       status().progress.map(({ id, match }) => ({
         labels: { peer: id },
@@ -63,27 +63,27 @@ export function addRaftMetrics(metrics: Metrics, { storage, replication, forward
   );
   metrics.counter(
     'kvorum_raft_proposals_committed_total',
-    'Commands that callers have waited for here, and that were committed.',
+    'Proposals made through this node that were committed.',
     () => proposals.committed,
   );
   metrics.counter(
     'kvorum_raft_proposals_failed_total',
-    'Commands that were not committed, or not in time, here or at the leader that they were forwarded to.',
+    'Proposals that failed or timed out, including those forwarded to the leader.',
     () => proposals.failed + forwarding.failedWrites,
   );
   metrics.gauge(
     'kvorum_raft_proposals_pending',
-    'Commands whose callers wait, here or at the leader that they were forwarded to.',
+    'Pending proposals, including those forwarded to the leader.',
     () => proposals.pendingCount + forwarding.pendingWrites,
   );
   metrics.counter(
     'kvorum_raft_read_rounds_total',
-    'Rounds that confirmed read indexes; one round serves all reads that wait.',
+    'ReadIndex confirmation rounds; one round serves all waiting reads.',
     () => raft.counts.readRounds,
   );
   metrics.counter(
     'kvorum_raft_snapshots_sent_total',
-    'Snapshots that this node has sent whole to another member.',
+    'Snapshots fully sent to other members.',
     () => raft.counts.snapshotsSent,
   );
   metrics.counter(
@@ -97,19 +97,15 @@ export function addRaftMetrics(metrics: Metrics, { storage, replication, forward
 
 function addLogMetrics(metrics: Metrics, log: NodeParts['storage']['log']): void {
   metrics.gauge('kvorum_log_bytes', 'Size of the log.', () => log.sizeBytes());
-  metrics.gauge('kvorum_log_segments', 'Files of the log.', () => log.segmentCount);
-  metrics.histogram(
-    'kvorum_log_fsync_duration_seconds',
-    'How long the disk takes to make appended entries durable.',
-    log.syncSeconds,
-  );
+  metrics.gauge('kvorum_log_segments', 'Number of log segment files.', () => log.segmentCount);
+  metrics.histogram('kvorum_log_fsync_duration_seconds', 'Latency of log fsyncs.', log.syncSeconds);
   metrics.histogram('kvorum_log_append_bytes', 'Bytes of one write to the log.', log.appendSizes);
 }
 
 function addApplyMetrics(metrics: Metrics, applier: NodeParts['replication']['applier']): void {
   metrics.histogram(
     'kvorum_apply_duration_seconds',
-    'How long it takes to apply the committed entries that are there at a time.',
+    'Latency of applying one batch of committed entries.',
     applier.runSeconds,
   );
   metrics.gauge(
@@ -127,10 +123,10 @@ export function addPeerMetrics(metrics: Metrics, { replication }: NodeParts): vo
   metrics.gauge('kvorum_peer_connected', '1 while this node is connected to a member.', () =>
     byPeer(({ isConnected }) => Number(isConnected)),
   );
-  metrics.counter('kvorum_peer_sent_bytes_total', 'Bytes of messages to a member.', () =>
+  metrics.counter('kvorum_peer_sent_bytes_total', 'Bytes sent to a member.', () =>
     byPeer(({ traffic }) => traffic.sentBytes),
   );
-  metrics.counter('kvorum_peer_received_bytes_total', 'Bytes of messages from a member.', () =>
+  metrics.counter('kvorum_peer_received_bytes_total', 'Bytes received from a member.', () =>
     byPeer(({ traffic }) => traffic.receivedBytes),
   );
   metrics.counter(
@@ -138,7 +134,7 @@ export function addPeerMetrics(metrics: Metrics, { replication }: NodeParts): vo
     'Messages to a member that were dropped because there was no connection, or its queue was full.',
     () => byPeer(({ traffic }) => traffic.failures),
   );
-  metrics.histogram('kvorum_peer_round_trip_seconds', 'Time between a ping to a member and its answer.', () =>
+  metrics.histogram('kvorum_peer_round_trip_seconds', 'Round-trip time to a member.', () =>
     byPeer(({ traffic }) => traffic.roundTripSeconds),
   );
 }
@@ -160,12 +156,12 @@ export function addMemberMetrics(
   );
   metrics.gauge(
     'kvorum_member_silent_seconds',
-    'How long a member has not answered the leader; absent for members that answer.',
+    'Time since an unresponsive member last answered the leader; absent for responsive members.',
     () => byPeer(({ silentMs }) => (silentMs === undefined ? undefined : silentMs / 1_000)),
   );
   metrics.gauge(
     'kvorum_member_replaced_in_seconds',
-    'When a spare will replace a silent member; absent where nobody is replaced.',
+    'When a spare will replace an unresponsive member; absent if no replacement is scheduled.',
     () => byPeer(({ replacedInMs }) => (replacedInMs === undefined ? undefined : replacedInMs / 1_000)),
   );
   metrics.gauge('kvorum_member_spare', '1 for learners that can replace a member.', () =>

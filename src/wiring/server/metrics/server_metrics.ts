@@ -82,15 +82,13 @@ class CallMetrics {
   }
 
   addTo(metrics: Metrics): void {
-    metrics.counter(
-      'kvorum_calls_total',
-      'Calls of clients that ended, by the code of their error, or OK.',
-      () => this.#counts(),
+    metrics.counter('kvorum_calls_total', 'Completed client calls, by error code or OK.', () =>
+      this.#counts(),
     );
-    metrics.gauge('kvorum_calls_running', 'Calls under way.', () =>
+    metrics.gauge('kvorum_calls_running', 'Calls in progress.', () =>
       this.#samples((method) => method.running),
     );
-    metrics.histogram('kvorum_call_duration_seconds', 'How long calls took.', () =>
+    metrics.histogram('kvorum_call_duration_seconds', 'Latency of calls.', () =>
       this.#samples((method) => method.seconds),
     );
   }

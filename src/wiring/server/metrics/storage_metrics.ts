@@ -11,13 +11,17 @@ const TREE_METRICS: readonly (readonly [name: string, kind: Kind, help: string])
   ['level0_runs', 'gauge', 'Flushes in level 0 that were not compacted yet.'],
   ['flushed_bytes', 'counter', 'Bytes written by flushes.'],
   ['compacted_bytes', 'counter', 'Bytes written by compactions.'],
-  ['write_amplification', 'gauge', 'Bytes written by flushes and compactions for each byte flushed.'],
-  ['space_amplification', 'gauge', 'Bytes of tables for each byte of them that is live, by estimate.'],
-  ['compactions', 'counter', 'Compactions that ended.'],
-  ['tables_moved', 'counter', 'Tables that went to the next level without being rewritten.'],
+  [
+    'write_amplification',
+    'gauge',
+    'Write amplification: bytes written by flushes and compactions per byte flushed.',
+  ],
+  ['space_amplification', 'gauge', 'Estimated space amplification: table bytes per live byte.'],
+  ['compactions', 'counter', 'Completed compactions.'],
+  ['tables_moved', 'counter', 'Tables moved to the next level without being rewritten.'],
   ['pending_compaction_bytes', 'gauge', 'Bytes that wait for compaction.'],
-  ['pressure', 'gauge', 'How far compaction is behind: writes are slowed above 0 and wait at 1.'],
-  ['damaged_tables', 'gauge', 'Tables in which damage was met.'],
+  ['pressure', 'gauge', 'Compaction pressure: writes are throttled above 0 and stall at 1.'],
+  ['damaged_tables', 'gauge', 'Tables in which corruption was detected.'],
   ['open_tables', 'gauge', 'Tables that are open.'],
   ['table_meta_bytes', 'gauge', 'Memory for filters and indexes of tables.'],
   ['block_cache_bytes', 'gauge', 'Memory for cached blocks.'],
@@ -35,7 +39,7 @@ export function addStorageMetrics(metrics: Metrics, readStats: () => EngineStats
   );
   metrics.gauge(
     'kvorum_storage_write_limit_bytes_per_second',
-    'What writes are slowed to; absent while they are not.',
+    'Throttled write rate; absent while writes are not throttled.',
     () => {
       const limit = stats().writeLimitBytesPerSecond;
       return Number.isFinite(limit) ? limit : undefined;
@@ -43,17 +47,17 @@ export function addStorageMetrics(metrics: Metrics, readStats: () => EngineStats
   );
   metrics.histogram(
     'kvorum_storage_flush_duration_seconds',
-    'How long the flush of a memtable takes.',
+    'Latency of memtable flushes.',
     () => stats().flushSeconds,
   );
   metrics.histogram(
     'kvorum_storage_commit_duration_seconds',
-    'How long the disk takes to put new tables in force once they are written.',
+    'Latency of committing newly written tables to disk.',
     (): Histogram | undefined => stats().tree.commitSeconds,
   );
   metrics.gauge(
     'kvorum_storage_tree_records',
-    'Records in tables: versions of keys, and deletes.',
+    'Records in tables: key versions and tombstones.',
     () => stats().tree.recordCount,
   );
   metrics.gauge('kvorum_storage_tree_bytes', 'Bytes of tables.', () => stats().tree.sizeBytes);

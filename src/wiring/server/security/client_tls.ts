@@ -50,7 +50,7 @@ export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
   // Without TLS, client certificates would silently never be requested.
   if (tls.mode === undefined && mode === 'off' && clientCertificates !== 'no')
     throw configError(
-      "clients' certificates are checked over TLS only, which needs tls.certFile and tls.keyFile",
+      'client certificates are verified over TLS only: set tls.certFile and tls.keyFile',
       tls.clientCertAuth === undefined ? 'tls.trustedCaFile' : 'tls.clientCertAuth',
     );
   // Without an explicit CA, any public CA could issue a certificate in any user's name.
@@ -60,7 +60,7 @@ export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
       'tls.clientCertAuth',
     );
   if (mode !== 'off' && crlFile !== undefined && clientCertificates === 'no')
-    throw configError('tls.crlFile is about certificates of clients, which nobody asks for', 'tls.crlFile');
+    throw configError('tls.crlFile is set, but client certificates are not requested', 'tls.crlFile');
   return { mode, clientCertificates };
 }
 
@@ -108,7 +108,7 @@ export function openClientTls(config: Config, ports: Ports, logger: Logger): Cli
     bounds.record('tls', summary, remoteAddress, refusal.message);
     if (name !== undefined) onRefused?.(name, remoteAddress, refusal.message);
   };
-  // The doors ask clients to reconnect, which a revoked one need not do.
+  // The listeners ask clients to reconnect, which a revoked one need not do.
   credentials.onChange(() => {
     for (const socket of authenticated) {
       if (!credentials.material.revocations.includesPeerOf(socket)) continue;
@@ -180,7 +180,7 @@ function checkPlaintext(mode: ClientTlsMode['mode']): CertificateCheck {
     mode === 'require'
       ? new KvError(
           'UNSUPPORTED',
-          'the node takes connections over TLS only: connect with tls or https://, on the command line with --certs-dir or --cacert',
+          'the node accepts connections over TLS only: connect with tls or https://, on the command line with --certs-dir or --cacert',
         )
       : undefined;
   return { name: undefined, refusal };
@@ -204,7 +204,7 @@ const HTTP2_PREFIX = 'PRI ';
 const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
 
 /**
- * Builds the response that rejects a client connection before it reaches a door, in the client's own
+ * Builds the response that rejects a client connection before it reaches an API, in the client's own
  * protocol.
  * @param head the first bytes that the client has sent
  */

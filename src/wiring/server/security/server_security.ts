@@ -90,14 +90,11 @@ function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): PeerTls
       peerTls.mode === undefined &&
       (caFile ?? crlFile ?? peerTls.allowedCn ?? peerTls.allowedHostname) !== undefined
     )
-      throw missingSettingError(
-        'certFile',
-        'other settings of peerTls are there, which have no effect without it',
-      );
+      throw missingSettingError('certFile', 'other peerTls settings are set and have no effect without it');
     return undefined;
   }
   for (const name of ['certFile', 'keyFile', 'trustedCaFile'] as const)
-    if (peerTls[name] === undefined) throw missingSettingError(name, `nodes need it for TLS between them`);
+    if (peerTls[name] === undefined) throw missingSettingError(name, 'it is required for TLS between nodes');
   const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
   const rules: PeerCertificateRules = peerTls;
   return {
@@ -146,7 +143,7 @@ export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, log
   );
   if (exposed.length === 0) return;
   logger.warn(
-    `other machines can connect without TLS to ${exposed.join(', ')}: name certificates (--cert-file, --peer-cert-file), or say --insecure if the network is trusted`,
+    `other machines can connect without TLS to ${exposed.join(', ')}: configure certificates (--cert-file, --peer-cert-file), or pass --insecure if the network is trusted`,
   );
 }
 
