@@ -51,7 +51,7 @@ const REJECTED_CASES: readonly [call: (loose: Loose) => unknown, says: string][]
   [(s) => s.put('a', 'x', { TTLms: 5 }), 'put has no option TTLms: use ttlMs'],
   [
     (s) => s.put('a', 'x', 1_000),
-    'put takes an object with ttlMs, keepTtl, appendRevision, lease, signal, timeoutMs; got a number',
+    'put takes an object with ttlMs, keepTtl, appendRevision, lease, ifAbsent, ifRevision, signal, timeoutMs; got a number',
   ],
   [(s) => s.batch([{ type: 'put', key: 'a', value: 'x', ttl: 5 }]), 'has no option ttl'],
   [(s) => s.touch('user/1', 5), 'touch takes an object'],

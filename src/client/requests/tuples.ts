@@ -18,10 +18,9 @@
  * - Only canonical encodings are decoded, so no two keys decode to the same tuple.
  */
 import { invalidArgument } from '../../foundation/errors.ts';
+import type { KeyPart, Tuple } from '../types/key_types.ts';
 
-export type KeyPart = Uint8Array | string | bigint | number | boolean;
-/** A key of several parts, such as `['users', 42]`. Parts sort by type in the order of `KeyPart`. */
-export type Tuple = readonly KeyPart[];
+export type { KeyPart, Tuple };
 
 const BYTES = 0x01;
 const STRING = 0x02;

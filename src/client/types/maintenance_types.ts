@@ -4,8 +4,8 @@
  */
 
 import type { AlarmType } from '../../kv/model/command.ts';
-import type { Tuple } from '../requests/tuples.ts';
 import type { CallOptions } from './call_types.ts';
+import type { Tuple } from './key_types.ts';
 
 type Prefix = string | Uint8Array | Tuple;
 

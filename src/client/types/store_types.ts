@@ -6,9 +6,9 @@
  */
 
 import type { ReadLevel } from '../../wire/messages/messages.ts';
-import type { KeyPart, Tuple } from '../requests/tuples.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
+import type { KeyPart, Tuple } from './key_types.ts';
 import type { ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 

@@ -74,7 +74,9 @@ test('open() applies its codec to values, including in getMany', async () => {
   );
   assert.equal(await store.getMany(['a', 'b']), [{ n: 1 }, undefined]);
   assert.equal(store.readers, []);
-  assert.equal((await knownWords((options) => store.getMany([], options))).sort(), ['signal', 'timeoutMs']);
+  const known = await knownWords((options) => store.getMany([], options));
+  assert.is(known.sort().join(' '), 'atTimeMs level revision signal timeoutMs');
+  assert.equal(await store.getMany(['a'], { revision: 1 }), [undefined]);
   await rejects(store.getMany(['a'], { signal: AbortSignal.abort() }), 'CANCELLED');
   await rejects(store.getMany('a' as never), 'INVALID_ARGUMENT');
 });

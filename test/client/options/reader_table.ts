@@ -20,7 +20,7 @@ export default async function crossReader(reader: Reader): Promise<number> {
     [reader, 'getEntry', ['a'], ''],
     [reader, 'snapshot', [], ''],
     [reader, 'at', [2], ''],
-    [reader, 'put', ['a', 'v'], 'appendRevision keepTtl lease signal timeoutMs ttlMs'],
+    [reader, 'put', ['a', 'v'], 'appendRevision ifAbsent ifRevision keepTtl lease signal timeoutMs ttlMs'],
     [reader, 'putSync', ['a', 'v'], 'timeoutMs ttlMs'],
     [reader, 'deleteSync', ['a'], 'timeoutMs'],
     [reader, 'scan', []],

@@ -1,5 +1,5 @@
 /** Every place where a store's calls take an object, and a sample value for every option. */
-import type { Store } from '../../../src/client/types/store_types.ts';
+import type { Store, Transaction } from '../../../src/client/types/store_types.ts';
 import { itemsOf, LEASE } from './world.ts';
 
 /** The arguments from the object on, unchecked as those of a JavaScript caller. */
@@ -26,6 +26,7 @@ export const SAMPLES: Readonly<Record<string, unknown>> = {
   ...{ level: 'eventual', revision: 4, atTimeMs: 1, fromRevision: 2, prevKv: true, compactRevision: 5 },
   ...{ value: 'other', ttlMs: 90_000, lease: LEASE, by: 5, id: 9n, keys: true, physical: true },
   ...{ maxBytes: 1_000, maxKeys: 1_000, maxRequestsPerSecond: 1_000, member: 5, byNode: true },
+  ...{ ifAbsent: true, ifRevision: 3, maxAttempts: 1, withState: true, cursor: 'of the first page' },
   ...{
     keepTtl: true,
     appendRevision: true,
@@ -103,6 +104,7 @@ const COMPARISONS = {
   createRevision: pair({ key: 'a', createRevision: 2 }, { createRevision: 3 }),
   lease: pair({ key: 'a', lease: 0n }, { lease: LEASE }),
   exists: pair({ key: 'a', exists: true }, { exists: false }),
+  unchangedSince: pair({ prefix: 'p/', unchangedSince: 7 }, { unchangedSince: 6 }),
 };
 
 /** The objects inside transactions and batches, which JSON bodies have too. */
@@ -128,9 +130,9 @@ export const BODY_SITES: readonly Site[] = [
   operation('batch', typed('delete', { key: 'a' })),
 ];
 
-async function watchedEvents(store: Store, ...rest: Rest): Promise<unknown> {
+async function watched(store: Store, watch: AsyncIterable<unknown>): Promise<unknown> {
   const keys = ['a', 'p/1', 'p/2', 'p/3', 'z', 'zzz'];
-  const events = itemsOf(store.watch(...rest), 2);
+  const events = itemsOf(watch, 2);
   const write = async (): Promise<void> => {
     await new Promise((resolve) => setImmediate(resolve));
     for (const value of ['1', '2']) await store.batch(keys.map((key) => ({ type: 'put', key, value })));
@@ -140,6 +142,24 @@ async function watchedEvents(store: Store, ...rest: Rest): Promise<unknown> {
   if (isRefused === undefined) await write();
   return events;
 }
+
+const WATCH_ENDS = { end: pair({}, { end: 'b' }), lt: pair({}, { lt: 'b' }), lte: pair({}, { lte: 'a' }) };
+
+/** Returns a change of `a` that another write overtakes the first time. */
+function conflictingOnce(store: Store): () => Promise<string> {
+  let runs = 0;
+  return async () => {
+    if (runs++ === 0) await store.put('a', 'overtaken');
+    return 'w';
+  };
+}
+
+const buffered = (
+  method: string,
+  call: (tx: Transaction, ...rest: Rest) => unknown,
+  more?: Partial<Site>,
+): Site =>
+  site(`Transaction.${method}`, (store, ...rest) => store.transaction((tx) => call(tx, ...rest)), more);
 
 function contention(
   name: string,
@@ -190,9 +210,34 @@ export const SITES: readonly Site[] = [
   site('Store.count', (store, ...rest) => store.count(...rest), {
     inert: ['reverse', 'sortOrder', 'sortTarget', 'keysOnly', 'withTotal', 'counted', 'countOnly'],
   }),
-  site('Store.watch', watchedEvents, {
-    pairs: { end: pair({}, { end: 'b' }), lt: pair({}, { lt: 'b' }), lte: pair({}, { lte: 'a' }) },
+  site('Store.watch', (store, ...rest) => watched(store, store.watch(...rest)), { pairs: WATCH_ENDS }),
+  site('Store.watchRevisions', (store, ...rest) => watched(store, store.watchRevisions(...rest)), {
+    // The history of `a` ends before the store's does.
+    pairs: { ...WATCH_ENDS, progressMs: pair({ key: 'a', fromRevision: 2 }, { progressMs: 10 }) },
   }),
+  site('Store.getMany', (store, ...rest) => store.getMany(['a', 'p/1'], ...rest)),
+  {
+    name: 'Store.page',
+    async prepare(store) {
+      const { cursor } = await store.page({ limit: 1 });
+      return (...rest) => {
+        if (Object(rest[0]).cursor === SAMPLES['cursor']) rest[0] = { cursor } as never;
+        return store.page(...rest);
+      };
+    },
+  },
+  site('Store.update', (store, ...rest) => store.update('a', conflictingOnce(store), ...rest)),
+  site('Store.transaction', (store, ...rest) => {
+    const change = conflictingOnce(store);
+    return store.transaction((tx) => tx.update('a', change), ...rest);
+  }),
+  buffered('put', (tx, ...rest) => tx.put('a', 'w', ...rest), { pairs: keeping({}) }),
+  buffered('delete', (tx, ...rest) => Reflect.apply(tx.delete, tx, ['a', ...rest])),
+  buffered('deleteRange', (tx, ...rest) => tx.deleteRange(...rest), BOUNDED),
+  buffered('batch', (tx, ...rest) => Reflect.apply(tx.batch, tx, [[PUT], ...rest])),
+  buffered('touch', (tx, ...rest) => tx.touch('a', ...rest), { base: { ttlMs: 0 } }),
+  buffered('increment', (tx, ...rest) => tx.increment('a', ...rest), { pairs: keeping({}) }),
+  buffered('update', (tx, ...rest) => tx.update('a', () => 'w', ...rest)),
   site(
     'Store.snapshot',
     async (store, ...rest) => (await itemsOf((await store.snapshot(...rest)).chunks)).length > 0,

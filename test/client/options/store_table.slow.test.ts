@@ -17,15 +17,13 @@ const WITHOUT_OPTIONS = [
   'KeptLease.close',
   'Store.close',
   'Store.withCodec',
+  'Store.withPrefix',
   'Store.withTextKeys',
+  'Store.withTupleKeys',
+  'Transaction.join',
 ];
 /** entry_points.test.ts crosses these. */
-const OF_EMBEDDED_STORES = [
-  'EmbeddedStore.getMany',
-  'ReaderSnapshot.get',
-  'ReaderSnapshot.getEntry',
-  'ReaderSnapshot.scan',
-];
+const OF_EMBEDDED_STORES = ['ReaderSnapshot.get', 'ReaderSnapshot.getEntry', 'ReaderSnapshot.scan'];
 
 test('the option test table covers every public store method', () => {
   const covered = new Set([
@@ -61,7 +59,8 @@ test('every call rejects non-object options, hidden unknown options and extra ar
       Object.assign(Object.create({ NX: true }), base),
       Object.defineProperty({ ...base }, 'NX', { value: true }),
     ];
-    for (const wrong of [['a'], 5, null, new Map(), new AbortController().signal, ...hidden])
+    // An array of strings would be a tuple prefix.
+    for (const wrong of [[{}], 5, null, new Map(), new AbortController().signal, ...hidden])
       await rejects(() => call(wrong as never), 'INVALID_ARGUMENT');
     if (!name.includes(' '))
       await rejects(() => Reflect.apply(call, undefined, [base, { limit: 1 }]), 'INVALID_ARGUMENT');

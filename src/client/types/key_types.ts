@@ -1,0 +1,5 @@
+/** The types of tuple keys, which the store's calls and its maintenance calls share. */
+
+export type KeyPart = Uint8Array | string | bigint | number | boolean;
+/** A key of several parts, such as `['users', 42]`. Parts sort by type in the order of `KeyPart`. */
+export type Tuple = readonly KeyPart[];
