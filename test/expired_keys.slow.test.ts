@@ -78,7 +78,7 @@ test('open() does not wait for many expired keys to be deleted, and no call sees
       closed.deleteRange({ prefix: 'old/' }),
     ].map((call) => codeOf(call));
     await closed.close();
-    assert.equal(await Promise.all(codes), ['UNAVAILABLE', 'UNAVAILABLE', 'CLOSED', 'UNAVAILABLE']);
+    assert.equal(await Promise.all(codes), Array(4).fill('UNAVAILABLE'));
     const ofOneKey = await afterOpen('keys', async (store) => {
       assert.is(await store.get(last), undefined);
       assert.is(await store.getEntry(backlogKey(BACKLOG - 2)), undefined);

@@ -48,7 +48,7 @@ test('the CLI compacts history up to a revision, and compacted revisions become 
   assert.is((await run(0, 'get', 'counted', '--revision', String(modRevision - 1))).stdout, 'two');
   assert.match(
     (await run(0, 'compact', String(modRevision), '--physical')).stdout,
-    /^compacted at \d+; the store is at \d+\n$/,
+    /^compacted at \d+; the current revision is \d+\n$/,
   );
   const gone = await run(1, 'get', 'counted', '--revision', String(modRevision - 1));
   assert.match(gone.stderr, /COMPACTED[\s\S]*Omit --revision or --from/);

@@ -214,7 +214,7 @@ test("gRPC reflection lists services, and returns a symbol's file with its depen
         'grpc.health.v1.Health',
         'mvccpb.proto',
         'RangeRequest',
-        'no such file',
+        'symbol or extension not found',
       ]) {
         assert.ok(answer.includes(text), text);
       }

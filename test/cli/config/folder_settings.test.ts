@@ -72,7 +72,7 @@ test('enables only TLS from a 0.2.0 certificate directory, and reports missing o
   const { config } = await readSettings({}, folder, { data: 'one' });
   assert.is(config.tls.certFile, join(folder, 'node-1.pem'));
   assert.equal([config.auth.token, config.audit.directory], ['simple', undefined]);
-  assert.match((await failureOf(chosen(folder, {}, { isJoining: true }))).message, 'holds 2 certificates');
+  assert.match((await failureOf(chosen(folder, {}, { isJoining: true }))).message, 'has 2 certificates');
   assert.match((await failureOf(chosen(join(folder, 'typo'), {}))).message, /can't be read.*certs init/);
 });
 
