@@ -280,18 +280,18 @@ async function startNodeAndListeners(
   const service = activity.wrapService(audit.wrapService(logins.wrapService(pipeline, clock)));
   const traces = tracer !== undefined;
   const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
-  const doors = await openListeners(options, base, parts).catch(async (error) => {
+  const listeners = await openListeners(options, base, parts).catch(async (error) => {
     await audit.close();
     return stopNode(error);
   });
-  probes.serve(doors.pages);
+  probes.serve(listeners.pages);
   const promotion = startAutoPromotion(node, ports, options.logger);
   return {
     nodeId: node.identity.nodeId,
     clusterId: node.identity.clusterId,
     clientAddress: addresses.client,
     peerAddress: own.peerAddress,
-    etcdAddress: doors.etcdAddress,
+    etcdAddress: listeners.etcdAddress,
     service: node.service,
     ended,
     whenLed: (timeoutMs) => node.whenLed(timeoutMs),
@@ -300,7 +300,7 @@ async function startNodeAndListeners(
       promotion.stop();
       ownAddresses.stop();
       try {
-        await doors.close();
+        await listeners.close();
       } finally {
         await audit.close();
         metrics.close();

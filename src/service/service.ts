@@ -84,7 +84,7 @@ export interface CallOptions {
   /** The local host address of the caller's connection, if known. */
   readonly reachedAt?: string | undefined;
   /** The memory budget for large responses. Unlimited if absent. */
-  readonly room?: ResponseMemory | undefined;
+  readonly responseMemory?: ResponseMemory | undefined;
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
   /** For a login: throws if failed logins have locked the caller out since the call began. */

@@ -64,10 +64,10 @@ for (const page of canRun ? PAGES : []) {
   const ran = lanes.shift()!.then(() => runPage(page, blocks, SETTINGS[page]));
   // The page's own test reports the failure.
   lanes.push(ran.catch(() => undefined));
-  test(`the commands of ${page}`, () => ran);
+  test(`runs the commands of ${page}`, () => ran);
 }
 
-test('every block says what it is', () => {
+test('every code block in the manual names its language', () => {
   const unnamed = PAGES.flatMap(blocksOf).filter(({ language }) => language === '');
   assert.equal(
     unnamed.map(({ page, line }) => `${page}:${line}`),

@@ -84,7 +84,7 @@ if (binaries !== undefined) {
     await server.stop();
   });
 
-  test('passes an event on at once', async () => {
+  test('delivers a watch event without buffering when behind nginx', async () => {
     for (const [port, prefix] of [
       [manualPort, '/kvorum'],
       [plainPort, ''],
@@ -100,7 +100,7 @@ if (binaries !== undefined) {
     }
   });
 
-  test('leaves keys unchanged, and takes the longest key and value', async () => {
+  test('preserves keys, and accepts the largest key and value, when behind nginx', async () => {
     const keys = ['a//b', 'a/../b', 'a%2Fc%3F%25', 'a+b%20c/', '%C3%A4'.repeat(32 * 1024)];
     for (const [at, key] of keys.entries()) {
       assert.is((await put(key, `value ${at}`)).statusCode, 200, `key ${at}`);
@@ -118,7 +118,7 @@ if (binaries !== undefined) {
     assert.match(String((await put('a', 'x')).headers['x-request-id']), /^[0-9a-f]{32}$/);
   });
 
-  test("serves a page of the proxy's own origin, and no other", async () => {
+  test('accepts browser requests only from the origin of the proxy', async () => {
     assert.is((await put('a', 'x', { origin: `http://127.0.0.1:${manualPort}` })).statusCode, 200);
     assert.is((await put('a', 'x', { origin: 'https://other.example' })).statusCode, 403);
   });

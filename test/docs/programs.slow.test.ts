@@ -76,7 +76,7 @@ for (const page of PAGES) {
     .filter(({ language }) => language === 'ts' || language === 'js')
     .slice(0, PROGRAM_COUNTS[page]);
   if (blocks.length === 0 || (page === 'docs/operations/nats.md' && binaries === undefined)) continue;
-  test(`the programs of ${page}`, async () => {
+  test(`runs the programs of ${page}`, async () => {
     for (const { text } of blocks) {
       // A block that starts with a file name is a module that another program runs.
       const name = /^\/\/ (\S+\.js)\b/.exec(text)?.[1];

@@ -51,7 +51,7 @@ async function succeed(args: readonly string[]): Promise<string> {
   return stdout;
 }
 
-test('three commands start a cluster that serves root, refuses strangers and keeps a signed audit log', async () => {
+test('the secure quick start accepts root, rejects unknown clients and signs the audit log', async () => {
   if (requireBinaries(['etcdctl', 'curl']) === undefined) return;
   process.chdir(temporaryDirectory());
   assert.is(commands.length, 3);
@@ -103,7 +103,7 @@ test('three commands start a cluster that serves root, refuses strangers and kee
   await again.stop('SIGINT');
 });
 
-test('local --secure makes the folder, and fails without locking the data when root could not act', async () => {
+test('local --secure fails and leaves the data usable when root would be unable to log in', async () => {
   process.chdir(temporaryDirectory());
   const args = [...local, ...ports, '--nodes', '1'];
   const failed = await kvorum(args, { env: { KVORUM_TLS_CLIENT_CERT_AUTH: 'no' }, limitMs: 60_000 });
@@ -115,7 +115,7 @@ test('local --secure makes the folder, and fails without locking the data when r
   assert.match((await kvorum([...args, '--transport', 'nats'])).stderr, 'needs --transport tcp');
 });
 
-test('the commands for several machines enforce rights, and revoke a user on running nodes', async () => {
+test('the documented multi-machine setup enforces permissions and certificate revocation', async () => {
   if (await skipUnlessPagesRun()) return;
   await runPage(PAGE, others, {
     before: ['', '', '', 'kvorum put other x --user ann 2>&1 | grep PERMISSION_DENIED'],

@@ -15,7 +15,7 @@ replicas: 3
 # The first so many pods found the cluster. Never changes: further ones join it.
 # To install with fewer than three replicas, set it to their number.
 founders: 3
-# Numbers of founding pods that lost their volume and were removed from the cluster: they join as new members.
+# Ordinals of initial pods that lost their volume and were removed from the cluster: they join as new members.
 rejoin: []
 
 # Settings of every node, as in a configuration file: { node: { historyHours: 24 } }

@@ -196,7 +196,7 @@ export class EtcdApi {
       ports: this.#options.ports,
       admit: (context: CallContext) => admitCaller(this.#options.service, context),
       reachedAt: stream.localAddress,
-      room: answers,
+      responseMemory: answers,
       onError: (error: unknown, requestId?: string) => this.#logError(error, requestId),
     };
     const exchanges = {
@@ -206,7 +206,7 @@ export class EtcdApi {
       ids: this.#ids,
       reachedAt: stream.localAddress,
       remote: stream,
-      room: answers,
+      responseMemory: answers,
     };
     const connection = new Http2Connection(stream, {
       limits: this.#http2Limits,

@@ -347,7 +347,7 @@ class JsonContext extends LazySignal implements CallContext {
   readonly timeoutMs = undefined;
   readonly reachedAt: string | undefined;
   readonly caller: Caller;
-  readonly room: ResponseMemory | undefined;
+  readonly responseMemory: ResponseMemory | undefined;
   readonly request: RequestContext | undefined;
   readonly #request: HttpHead;
 
@@ -356,7 +356,7 @@ class JsonContext extends LazySignal implements CallContext {
     this.#request = request;
     this.reachedAt = request.reachedAt;
     this.caller = callerOf('json', request.remote);
-    this.room = request.room;
+    this.responseMemory = request.responseMemory;
     this.request = request.context;
   }
 

@@ -39,7 +39,7 @@ interface CallHost {
   readonly reachedAt?: string | undefined;
   readonly caller?: Caller | undefined;
   /** The memory budget for large responses. */
-  readonly room?: ResponseMemory | undefined;
+  readonly responseMemory?: ResponseMemory | undefined;
   /** Rejects if the caller may not send a large request. */
   admit(context: CallContext): Promise<void>;
   /** Logs an internal error. */
@@ -74,17 +74,17 @@ class GrpcContext extends LazySignal implements CallContext {
   readonly timeoutMs: number | undefined;
   readonly reachedAt: string | undefined;
   readonly caller: Caller | undefined;
-  readonly room: ResponseMemory | undefined;
+  readonly responseMemory: ResponseMemory | undefined;
   readonly request: RequestContext | undefined;
   readonly #head: RequestHead;
 
   /** @throws GrpcError */
-  constructor(head: RequestHead, { reachedAt, caller, room }: CallHost) {
+  constructor(head: RequestHead, { reachedAt, caller, responseMemory }: CallHost) {
     super();
     this.#head = head;
     this.reachedAt = reachedAt;
     this.caller = caller;
-    this.room = room;
+    this.responseMemory = responseMemory;
     this.request = requestContextOf((name) => findHeader(head.fields, name));
     const timeout = findHeader(head.fields, 'grpc-timeout');
     this.timeoutMs = timeout === undefined ? undefined : Math.min(timeoutMsOf(timeout), MAX_TIMEOUT_MS);

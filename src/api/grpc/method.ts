@@ -38,7 +38,7 @@ export interface CallContext {
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
   /** The memory budget for large responses. */
-  readonly room?: ResponseMemory | undefined;
+  readonly responseMemory?: ResponseMemory | undefined;
   /** Cancels blocking calls. Aborts with a KvError when the client disconnects or the node is closing. */
   readonly signal: AbortSignal;
 }

@@ -28,7 +28,7 @@ export interface HttpHead {
   readonly reachedAt: string | undefined;
   readonly remote: RemoteEnd;
   /** The memory budget for large responses. */
-  readonly room: ResponseMemory | undefined;
+  readonly responseMemory: ResponseMemory | undefined;
   /** The request id, which the response echoes, and the trace context. */
   readonly context: RequestContext | undefined;
 }

@@ -157,7 +157,7 @@ class Http1Server implements Http1 {
           body,
           reachedAt: request.socket.localAddress,
           remote: request.socket,
-          room: output.memory,
+          responseMemory: output.memory,
           context,
         },
         answer,

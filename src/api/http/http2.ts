@@ -15,7 +15,7 @@ export interface Http2GatewayOptions extends BodyLimits {
   readonly reachedAt?: string | undefined;
   readonly remote: RemoteEnd;
   /** The memory budget for large responses. */
-  readonly room?: ResponseMemory | undefined;
+  readonly responseMemory?: ResponseMemory | undefined;
 }
 
 /** Returns a receiver that buffers the request body and then calls the handler. */
@@ -56,7 +56,7 @@ class Exchange implements StreamReceiver {
   constructor(options: Http2GatewayOptions, stream: Http2Stream, head: RequestHead) {
     this.#stream = stream;
     this.#head = head;
-    const { handler, reachedAt, remote, room, ids } = options;
+    const { handler, reachedAt, remote, responseMemory, ids } = options;
     const { method, path } = head;
     const header = (name: string): string | undefined => headerOf(head, name);
     const context = ids.contextOf(header);
@@ -72,7 +72,10 @@ class Exchange implements StreamReceiver {
     };
     this.#body = new BodyCollector(options, path.length, {
       handle: (body) =>
-        handler({ method, ...splitUrl(path), header, body, reachedAt, remote, room, context }, patient),
+        handler(
+          { method, ...splitUrl(path), header, body, reachedAt, remote, responseMemory, context },
+          patient,
+        ),
       reject: (status, problem, headers) => response.send(status, PROBLEM_TYPE, problem, headers),
     });
   }

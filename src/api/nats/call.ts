@@ -54,7 +54,7 @@ export async function authenticateCall(
   { message }: Call,
 ): Promise<CallOptions> {
   const header = (name: string): string | undefined => headerOf(message, name);
-  const base = { room: output.memory, caller: NATS_CALLER, request: requestContextOf(header) };
+  const base = { responseMemory: output.memory, caller: NATS_CALLER, request: requestContextOf(header) };
   const options = await callOptionsOf(service, { header }, base);
   if (message.data.length > SMALL_REQUEST_BYTES) await requireLogin(service, options);
   return options;

@@ -170,12 +170,12 @@ type Fields = ReadonlyMap<string, string>;
 export function jsonRequest(
   route: Route,
   message: BusMessage,
-  room: HttpHead['room'],
+  responseMemory: HttpHead['responseMemory'],
   ports: Ports,
 ): UnparsedRequest {
   const header = (name: string): string | undefined =>
     name === 'accept' ? JSON_TYPE : headerOf(message, name);
-  const head = { header, remote: {}, room, context: requestContextOf(header) };
+  const head = { header, remote: {}, responseMemory, context: requestContextOf(header) };
   const isLarge = message.data.length > SMALL_REQUEST_BYTES;
   const parseNow = (): ParsedRequest => parse(route, message, head);
   return {

@@ -18,7 +18,7 @@ export interface ParsedRequest {
 }
 
 export interface UnparsedRequest {
-  readonly head: Pick<HttpHead, 'header' | 'room' | 'remote' | 'context'>;
+  readonly head: Pick<HttpHead, 'header' | 'responseMemory' | 'remote' | 'context'>;
   readonly isLarge: boolean;
   parse(): ParsedRequest | Promise<ParsedRequest>;
 }
@@ -30,7 +30,11 @@ export async function runRoute(
   { head, isLarge, parse }: UnparsedRequest,
   response: HttpResponse,
 ): Promise<void> {
-  const base = { room: head.room, caller: callerOf(api.name ?? 'rest', head.remote), request: head.context };
+  const base = {
+    responseMemory: head.responseMemory,
+    caller: callerOf(api.name ?? 'rest', head.remote),
+    request: head.context,
+  };
   const options: CallOptions = route.authenticates ? base : await callOptionsOf(api.service, head, base);
   if (isLarge) await requireLogin(api.service, options);
   try {

@@ -46,9 +46,9 @@ export interface TcpListener {
  * @throws KvError UNAVAILABLE when it cannot listen there.
  */
 export async function startTcpListener(options: TcpListenerOptions): Promise<TcpListener> {
-  const door = new ClientListener(options);
-  await door.listen();
-  return door;
+  const listener = new ClientListener(options);
+  await listener.listen();
+  return listener;
 }
 
 class ClientListener implements TcpListener {

@@ -72,11 +72,11 @@ interface CallSource {
 export function callOptionsOf(
   timeoutMs: number,
   { identity, caller, request }: CallSource,
-  room?: ResponseMemory,
+  responseMemory?: ResponseMemory,
 ): CallOptions {
   if (timeoutMs !== 0)
-    return { timeoutMs: Math.min(timeoutMs, MAX_TIMEOUT_MS), identity, caller, room, request };
-  return { identity, caller, room, request };
+    return { timeoutMs: Math.min(timeoutMs, MAX_TIMEOUT_MS), identity, caller, responseMemory, request };
+  return { identity, caller, responseMemory, request };
 }
 
 /**
@@ -207,7 +207,7 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
     const request = readRange(reader, Math.max(1, maxFrameBytes - RESPONSE_OVERHEAD_BYTES));
     checkUserKey(request.key);
     checkUserEnd(request.end);
-    const response = await service.range(request, { ...call, room: answers });
+    const response = await service.range(request, { ...call, responseMemory: answers });
     return (out) => writeRangeResponse(out, response);
   },
   [OPCODE.ARCHIVE_LOG]: unary(

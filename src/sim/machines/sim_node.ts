@@ -72,7 +72,7 @@ export class SimNode {
   #lastConfiguration: Configuration | undefined;
   readonly #options: SimNodeOptions;
   #transport: NodeTransport | undefined;
-  #door: TcpListener | undefined;
+  #listener: TcpListener | undefined;
   #promotion: { stop(): void } | undefined;
 
   constructor(options: SimNodeOptions) {
@@ -104,7 +104,7 @@ export class SimNode {
   }
 
   /**
-   * Starts a new incarnation. Resolves when the node runs and its door listens. Never settles if the machine
+   * Starts a new incarnation. Resolves when the node runs and its API listens. Never settles if the machine
    * crashes first.
    * @throws Any error of `KvorumNode.start`. The state is then `failed`.
    */
@@ -144,7 +144,7 @@ export class SimNode {
         },
       });
       this.node = node;
-      this.#door = await this.#openApi(node, incarnation);
+      this.#listener = await this.#openApi(node, incarnation);
       this.#promotion = startAutoPromotion(node, incarnation.ports, logger);
       if (this.state === 'starting') this.state = 'up';
       return node;
@@ -177,7 +177,7 @@ export class SimNode {
     const { node } = this;
     this.#options.trace.add('crash', this.lane, 'stop', this.lives);
     this.#promotion?.stop();
-    await this.#door?.close();
+    await this.#listener?.close();
     await node?.stop();
     if (this.process === incarnation) this.#killProcess('process', false);
   }
@@ -211,7 +211,7 @@ export class SimNode {
     if (process !== undefined) this.#options.streams.processEnded(process, powerLost);
     this.#transport?.end(powerLost);
     this.#transport = undefined;
-    this.#door = undefined;
+    this.#listener = undefined;
     node?.halt();
     if (rule !== 'process') this.disk.crash(rule);
     // The machine lost power during shutdown, so the disk crashes too.

@@ -105,9 +105,9 @@ export async function openListeners(
     requests,
     traces,
   };
-  const doors: { close(): Promise<void> }[] = [etcd];
+  const listeners: { close(): Promise<void> }[] = [etcd];
   const close = async (): Promise<void> => {
-    await Promise.all(doors.map((door) => door.close()));
+    await Promise.all(listeners.map((listener) => listener.close()));
   };
   try {
     const listen = sharePort({
@@ -122,9 +122,9 @@ export async function openListeners(
       bounds,
     });
     const tcp = await startTcpListener({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
-    doors.push(tcp);
+    listeners.push(tcp);
     if (bus !== undefined)
-      doors.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
+      listeners.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
     const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
     tls.onChange(() => {
       etcd.recheckCertificates();

@@ -46,7 +46,7 @@ function sendRequest(
       body: Buffer.alloc(0),
       reachedAt: NODE,
       remote: {},
-      room: undefined,
+      responseMemory: undefined,
       context: undefined,
       ...request,
     },

@@ -53,7 +53,7 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
         onGoingAway: () => undefined,
       };
       const request = { method, ...splitUrl(url), body: Buffer.from(body), remote: {} };
-      const unknown = { reachedAt: undefined, room: undefined, context: undefined };
+      const unknown = { reachedAt: undefined, responseMemory: undefined, context: undefined };
       handler({ ...request, ...unknown, header: (name) => headers[name] }, response);
     });
   const hangUp = (): void => {

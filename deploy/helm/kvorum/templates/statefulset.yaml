@@ -8,7 +8,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $fullname }}-peers
-  # Founders wait for each other, and so does a majority after an outage: one after another would never start.
+  # Pods wait for each other at bootstrap and after an outage, so starting them one by one would hang.
   podManagementPolicy: Parallel
   # Pods are replaced one at a time, the next when the last one is ready.
   updateStrategy:

@@ -95,10 +95,10 @@ export function resolveCallOptions(service: Service, context: CallContext): Mayb
 }
 
 function optionsOf(
-  { timeoutMs, room, caller, request }: CallContext,
+  { timeoutMs, responseMemory, caller, request }: CallContext,
   getIdentity: IdentityGetter,
 ): CallOptions {
-  return { timeoutMs, identity: getIdentity(), caller, room, request };
+  return { timeoutMs, identity: getIdentity(), caller, responseMemory, request };
 }
 
 /**

@@ -232,11 +232,12 @@ export class KeyReads {
     options: CallOptions | undefined,
   ): MaybePromise<GetResponse> {
     const sizeBytes = answer.record?.value.length ?? 0;
-    if (sizeBytes <= LARGE_VALUE_BYTES || options?.room === undefined) return answer;
-    const hold = options.room.begin();
+    if (sizeBytes <= LARGE_VALUE_BYTES || options?.responseMemory === undefined) return answer;
+    const hold = options.responseMemory.begin();
     const reserved = hold.grow(sizeBytes, this.#replica.deadline(options));
     if (reserved !== undefined) {
-      const reread = (): MaybePromise<GetResponse> => this.get(request, { ...options, room: undefined });
+      const reread = (): MaybePromise<GetResponse> =>
+        this.get(request, { ...options, responseMemory: undefined });
       return reserved.then(reread).finally(() => hold.release());
     }
     hold.release();

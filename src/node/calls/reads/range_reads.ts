@@ -52,7 +52,7 @@ interface CountedStore {
 
 /** Signals that the read must restart once response memory is available. */
 interface MemoryWait {
-  readonly room: Promise<void>;
+  readonly reserved: Promise<void>;
 }
 
 interface CollectedPage {
@@ -84,7 +84,7 @@ export class RangeReads {
     const { requestTimeoutMs, maxRangeBytes } = this.#limits;
     const deadlineMs = this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? requestTimeoutMs);
     const maxBytes = Math.min(request.maxBytes === 0 ? Infinity : request.maxBytes, maxRangeBytes);
-    const hold = options?.room?.begin();
+    const hold = options?.responseMemory?.begin();
     try {
       for (let attempts = 1; ; ) {
         const collector = new RangeCollector(request, maxBytes);
@@ -98,7 +98,7 @@ export class RangeReads {
             : this.#pages(request, request.end, options, collector, counting, deadlineMs, hold));
           if (typeof revision !== 'number') {
             collector.clear();
-            await revision.room;
+            await revision.reserved;
             continue;
           }
           if (collector.overflows) throw tooLarge(maxBytes);
@@ -178,7 +178,7 @@ export class RangeReads {
         (bytes) => hold?.grow(bytes, deadlineMs),
       );
       const page = reading instanceof Promise ? await reading : reading;
-      if ('room' in page) return page;
+      if ('reserved' in page) return page;
       const { count, lastKey, revision: shown } = page;
       if (responseRevision === 0) {
         responseRevision = isHistorical ? Math.max(shown, this.#store.revision) : shown;
@@ -207,8 +207,8 @@ export class RangeReads {
     reserve: (bytes: number) => Promise<void> | undefined,
   ): MaybePromise<CollectedPage | MemoryWait> {
     const collect = ({ records, more, revision, owned }: ScanPageResponse): CollectedPage | MemoryWait => {
-      const room = reserve(collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)));
-      if (room !== undefined) return { room };
+      const reserved = reserve(collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)));
+      if (reserved !== undefined) return { reserved };
       // A result that keeps only some records of a page copies them, so that it does not hold the rest.
       const keepsAll = collector.isPlain && !collector.countsOnly;
       for (const record of records)
