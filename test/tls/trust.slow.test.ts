@@ -91,7 +91,7 @@ test('trusts an intermediate CA, but not its siblings, when the root is not in t
   await put(node, { ...own('bob', 'issuing', 'root'), ca: pem('issuing') });
   const flags = ['--cacert', caFile, '--cert', at('ann.pem'), '--key', at('ann.key')];
   assert.match((await kvorum(['get', 'key', '--endpoints', node.clientAddress, ...flags])).stdout, 'value');
-  assert.match(await refusalOf(node, { ...own('cousin', 'sibling'), caFile }), /refuses .*"cousin"/);
+  assert.match(await refusalOf(node, { ...own('cousin', 'sibling'), caFile }), /rejected .*"cousin"/);
   assert.match(await refusalOf(node, { ...own('ann'), caFile: at('sibling.pem') }), /is not trusted/);
   const joinAs = { tls: { ...own('peer'), caFile } };
   await using peer = await start(
