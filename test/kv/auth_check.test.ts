@@ -81,14 +81,16 @@ const step: fc.Arbitrary<Exclude<Operation, TxnOp>> = fc.oneof(
     }),
   ),
 );
-const compare: fc.Arbitrary<Compare> = request.map((keys) => ({
-  target: 'version',
-  result: '=',
-  ...keys,
-  value: new Uint8Array(0),
-  lease: 0n,
-  number: 0,
-}));
+const compare: fc.Arbitrary<Compare> = fc
+  .tuple(request, fc.constantFrom('version', 'unchangedSince'))
+  .map(([keys, target]) => ({
+    target,
+    result: '=',
+    ...keys,
+    value: new Uint8Array(0),
+    lease: 0n,
+    number: 1,
+  }));
 const { operation } = fc.letrec<{ operation: Operation; txn: TxnOp }>((tie) => ({
   operation: fc.oneof({ maxDepth: 2 }, step, step, tie('txn')),
   txn: fc.record({

@@ -60,7 +60,12 @@ const leaseCompare = fc
 const valueCompare = fc
   .tuple(relation, name, fc.constantFrom('', 'x'), end)
   .map(([result, n, value, e]) => compare('value', result, n, value, e));
-const compares = fc.array(fc.oneof(compareOp, leaseCompare, valueCompare), { maxLength: 2 });
+const unchangedCompare = fc
+  .tuple(name, fc.integer({ min: 1, max: 8 }), end)
+  .map(([n, revision, e]) => compare('unchangedSince', '=', n, revision, e));
+const compares = fc.array(fc.oneof(compareOp, leaseCompare, valueCompare, unchangedCompare), {
+  maxLength: 2,
+});
 const { operations } = fc.letrec<{ operations: Operation[]; txnOp: TxnOp }>((tie) => ({
   operations: fc.array(
     fc.oneof({ maxDepth: 3 }, putOp, deleteOp, touchOp, incrementOp, rangeOp, tie('txnOp')),

@@ -83,9 +83,10 @@ class Model {
       if (hasWriteConflict(command.success) || hasWriteConflict(command.failure))
         return 'failed DUPLICATE_KEY';
       const chosen: boolean[] = [];
-      const path = this.path(command, chosen);
+      const refusals: string[] = [];
+      const path = this.path(command, chosen, refusals);
       const puts = path.filter((operation) => operation.type === 'put' || operation.type === 'increment');
-      const refusal = this.refusal(puts) ?? this.refusal(path);
+      const refusal = refusals[0] ?? this.refusal(puts) ?? this.refusal(path);
       if (refusal !== undefined) return refusal;
       formatResult = this.txn(command, state, chosen);
     } else {
@@ -95,12 +96,19 @@ class Model {
     return `${formatResult} now ${this.revision}`;
   }
 
-  /** Returns all operations that will run. Appends each transaction's branch choice to `chosen`, in order. */
-  private path(txn: TxnBody, chosen: boolean[]): Operation[] {
-    const succeeded = txn.compares.every((one) => this.holds(one));
+  /**
+   * Returns all operations that will run. Appends each transaction's branch choice to `chosen`, and the
+   * errors of comparisons to `refusals`, in order.
+   */
+  private path(txn: TxnBody, chosen: boolean[], refusals: string[]): Operation[] {
+    const succeeded = txn.compares.every((one) => {
+      const refusal = one.target === 'unchangedSince' ? this.revisionRefusal(one.number) : undefined;
+      if (refusal !== undefined) refusals.push(refusal);
+      return refusal === undefined && this.holds(one);
+    });
     chosen.push(succeeded);
     return (succeeded ? txn.success : txn.failure).flatMap((operation) =>
-      operation.type === 'txn' ? this.path(operation, chosen) : [operation],
+      operation.type === 'txn' ? this.path(operation, chosen, refusals) : [operation],
     );
   }
 
@@ -117,10 +125,15 @@ class Model {
         if (old !== undefined && !/^-?\d+$/.test(old.value)) return 'failed INVALID_ARGUMENT';
       }
       if (operation.type !== 'range' || operation.revision === 0) continue;
-      if (operation.revision < this.compacted) return 'failed COMPACTED';
-      if (operation.revision > this.revision) return 'failed FUTURE_REVISION';
+      const refusal = this.revisionRefusal(operation.revision);
+      if (refusal !== undefined) return refusal;
     }
     return undefined;
+  }
+
+  private revisionRefusal(revision: number): string | undefined {
+    if (revision < this.compacted) return 'failed COMPACTED';
+    return revision > this.revision ? 'failed FUTURE_REVISION' : undefined;
   }
 
   private txn(txn: TxnBody, state: CommandState, chosen: boolean[]): string {
@@ -192,7 +205,12 @@ class Model {
   }
 
   private holds(one: Compare): boolean {
-    const items = this.items.filter(({ name }) => isInRange(one.key, one.end, name));
+    const isCompared = ({ name }: Item): boolean => isInRange(one.key, one.end, name);
+    const items = this.items.filter(isCompared);
+    if (one.target === 'unchangedSince')
+      return (
+        `${this.history.get(one.number)!.filter(isCompared).map(formatItem)}` === `${items.map(formatItem)}`
+      );
     return items.length === 0
       ? matchesCompare(one, undefined)
       : items.every((item) => matchesCompare(one, item));

@@ -281,4 +281,22 @@ test('ignores limit and filters in the count of a range, but respects them in it
   assert.is(one({ limit: 3, sortTarget: 'value' }), 'd,a,b true 3', 'one more key than the limit is sorted');
 });
 
+test('unchangedSince sees a delete, and is refused when its revision is unavailable or its range too long', () => {
+  const store = new Store({ maxDeleteRangeKeys: 2 });
+  const since = (revision: number, end = 'c'): unknown => {
+    const result = store.run(txn([], [compare('unchangedSince', '=', 'a', revision, end)]));
+    return result.type === 'txn' ? result.succeeded : code(result);
+  };
+  store.run(txn(['a', 'b', 'c', 'd'].map((name) => put(name, ''))));
+  store.run(write(remove('b')));
+  store.run(write(put('z', '')));
+  assert.equal(
+    [since(1), since(2), since(3), since(4), since(5)],
+    [false, false, true, true, 'FUTURE_REVISION'],
+  );
+  assert.is(since(3, 'e'), 'REQUEST_TOO_LARGE');
+  store.run({ type: 'compact', revision: 3 });
+  assert.equal([since(2), since(3)], ['COMPACTED', true]);
+});
+
 test.run();

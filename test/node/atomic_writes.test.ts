@@ -5,7 +5,7 @@ import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { blockFor, useVirtualTime } from '../virtual_time.ts';
 import { sleep } from '../waiting.ts';
 import { type ClusterLab, LAB_CONFIG, type LabNode, putWithRetry, withLab } from './cluster_lab.ts';
 
@@ -110,7 +110,10 @@ test('increments by compare-and-set and rejects other new calls until an upgrade
       () => store.increment('n', { ttlMs: 5, keepTtl: true }),
       () => store.put('n', '1', { keepTtl: true }),
       () => store.txn({ then: [], else: [{ type: 'txn', then: [{ type: 'increment', key: 'n' }] }] }),
+      () => store.txn({ then: [{ type: 'txn', compare: [{ key: 'n', unchangedSince: 2 }], then: [] }] }),
+      () => store.transaction(async (tx) => tx.put('total', String(await tx.count()))),
     ];
+    assert.is(await store.update('old', () => 'needs no upgrade'), 'needs no upgrade');
     for (const call of newCalls) {
       const { code, message } = await failureOf(call());
       assert.equal([code, message.includes('kvorum upgrade status')], ['UNSUPPORTED', true]);
@@ -128,6 +131,30 @@ test('keeps a single node downgradable after increments, but not after a call th
     assert.is(await levelOf(node), 0);
     assert.is(await node.store.increment('n', { ttlMs: 5_000, keepTtl: true }), 2);
     assert.is(await levelOf(node), SUPPORTED_LEVEL);
+  }));
+
+test('lets a key expire when its TTL ends between the read and the commit of an update', () =>
+  withLab(1, async (lab) => {
+    const { store } = await lab.leader();
+    await store.put('session', 'old', { ttlMs: 50, keepTtl: true });
+    const seen: unknown[] = [];
+    await store.update('session', (old) => {
+      seen.push(text(old));
+      blockFor(60);
+      return 'new';
+    });
+    await sleep(10);
+    assert.equal([seen, await store.get('session')], [['old'], undefined]);
+  }));
+
+test('puts with ifAbsent when the key has expired but is not deleted yet', () =>
+  withLab(1, async (lab) => {
+    const { store } = await lab.leader();
+    await store.put('name', 'old', { ttlMs: 50 });
+    assert.is(await codeOf(store.put('name', 'new', { ifAbsent: true })), 'CONDITION_FAILED');
+    blockFor(60);
+    await store.put('name', 'new', { ifAbsent: true });
+    assert.is(text(await store.get('name')), 'new');
   }));
 
 test.run();

@@ -112,8 +112,9 @@ export class Attempt implements ReadSource, TransactionInternals {
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
     this.#checkRead(request);
     const write = this.writes.find(request.key);
+    // An own write may be read before there is a snapshot, and `getMany` rereads if revisions differ.
     const answer = (stored?: StoredRecord): GetResponse => ({
-      revision: this.#snapshot?.revision ?? 0,
+      revision: 0,
       record: this.overlaid(write, stored),
     });
     if (!Attempt.needsStored(write)) return answer();
@@ -171,6 +172,8 @@ export class Attempt implements ReadSource, TransactionInternals {
       this.#readRanges.push(isCut ? upTo(rest, reverse, records.at(-1)) : covered);
       if (records.length > 0 || !page.more)
         return { revision: page.revision, records, more: isCut || page.more };
+      // The transaction has deleted the whole page, and may have deleted many more.
+      rest.limit = PAGE_RECORDS;
       if (reverse) rest.end = covered.start;
       else rest.start = covered.end;
     }
@@ -246,7 +249,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   /** A snapshot shows an expired key until it is deleted, which a linearizable read does at once. */
   async #checkExpiry({ key }: StoredRecord): Promise<void> {
     const { record } = await this.core.channel.get({ key, ...LATEST }, this.#callOptions());
-    if (record === undefined) this.isOutdated = true;
+    // A page that a scan has prefetched may arrive during the commit, which must not be repeated then.
+    if (record === undefined && !this.#hasEnded) this.isOutdated = true;
   }
 
   end(): void {

@@ -28,9 +28,12 @@ import type { ChannelOptions } from '../types/channel.ts';
 import type {
   AnyKey,
   BatchOperation,
+  CountOptions,
   IncrementFields,
   KeyEntry,
   KeySelection,
+  Page,
+  PageOptions,
   PutOptions,
   RangeAnswer,
   RangeOptions,
@@ -84,9 +87,10 @@ export async function runTransaction<In, Out, K, T>(
       const message = `the transaction conflicted with other writes in each of ${attempts} attempts`;
       throw new KvError('CONFLICT', message, { details: { attempts } });
     }
+    const backoffMs = Math.min(MAX_PAUSE_MS, 2 ** attempts) * random.next();
     await pause(
       core.ports,
-      Math.min(MAX_PAUSE_MS, 2 ** attempts) * random.next(),
+      Math.min(backoffMs, callOptions().timeoutMs ?? backoffMs),
       streamSignal(core, signal),
     );
   }
@@ -139,6 +143,14 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
 
   override range(...args: ReadArguments<RangeOptions>): Promise<RangeAnswer<never, K>> {
     return this.#attempt.pending(super.range(...args));
+  }
+
+  override page(options?: PageOptions, extra?: unknown): Promise<Page<KeyEntry<Out, K>>> {
+    return this.#attempt.pending(super.page(options, extra));
+  }
+
+  override count(...args: ReadArguments<CountOptions>): Promise<number> {
+    return this.#attempt.pending(super.count(...args));
   }
 
   put(key: AnyKey, value: In, input: PutOptions = NO_OPTIONS, extra?: unknown): void {
@@ -263,5 +275,7 @@ function rewrite(
   } as const;
   if (!keepTtl || old === undefined) return put;
   // `keepTtl` needs a finished upgrade, so it is sent only where it matters.
-  return old.expiresAtMs === 0 ? { ...put, ttlMs: 0 } : { ...put, keepTtl };
+  if (old.expiresAtMs === 0) return { ...put, ttlMs: 0 };
+  // `ttlMs` applies if the key expires just before the commit. The old value must not get a new life then.
+  return { ...put, keepTtl, ttlMs: 1 };
 }

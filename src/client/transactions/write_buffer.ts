@@ -3,7 +3,8 @@
  *
  * Invariants:
  * - A key has at most one write, which is newer than every deleted range that contains it.
- * - No two of the resulting operations overlap, because a node rejects such a transaction.
+ * - No put overlaps another operation, because a node rejects such a transaction. Puts with `appendRevision`
+ *   are the exception: only the node knows their keys.
  */
 import { compareKeys, keyAfter } from '../../foundation/record.ts';
 import type { DeleteOp, PutOp } from '../../kv/model/command.ts';
