@@ -1,6 +1,7 @@
 /** Tests `store.transaction`: the classic anomalies, own writes, limits and wrong use. */
 // needs: nats-server
 import * as assert from 'uvu/assert';
+import { transactionInternalsOf } from '../../../src/client/internals.ts';
 import type { Transaction } from '../../../src/client/types/store_types.ts';
 import { jsonCodec, open } from '../../../src/index.ts';
 import { requireBinaries } from '../../binaries.ts';
@@ -351,6 +352,18 @@ testEach('stops retrying when it reaches maxAttempts, its timeout or its signal'
   };
   await rejects(store.transaction(aborting, { signal: controller.signal }), 'CANCELLED');
   assert.is(await store.get('result'), undefined);
+});
+
+testEach("runs a layer's exclusive writes in turn when they are started together", async (store) => {
+  await store.transaction((tx) => {
+    const append = (letter: string): Promise<void> =>
+      transactionInternalsOf(tx).exclusively(async () =>
+        tx.put('a', `${(await tx.get('a')) ?? ''}${letter}`),
+      );
+    return Promise.all(['x', 'y', 'z'].map(append));
+  });
+  assert.is(await store.get('a'), 'xyz');
+  await rejects(() => transactionInternalsOf(store as never), 'INVALID_ARGUMENT');
 });
 
 test.run();
