@@ -1,7 +1,7 @@
 /** `kvorum put get del watch`: reading and writing data from the command line. */
 
 import type { Command } from 'commander';
-import type { Store, WatchOptions } from '../../client/types/store_types.ts';
+import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { revisionSuffix } from '../../kv/model/revision_keys.ts';
@@ -12,20 +12,20 @@ import {
   displayBytes,
   EXIT_ABSENT,
   note,
-  parseKeyArgument,
   print,
   printJson,
 } from '../terminal/output.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
+import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId, reportTtl } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 
-interface DeleteFlags {
+interface DeleteFlags extends KeyFlags {
   readonly prefix?: boolean;
   readonly all?: boolean;
 }
 
-interface PutFlags {
+interface PutFlags extends KeyFlags {
   readonly ttl?: string;
   readonly keepTtl?: true;
   readonly appendRevision?: true;
@@ -45,18 +45,21 @@ export function addDataCommands(program: Command): void {
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
     .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
     .option('--lease <id>', 'attach the key to a lease (see kvorum lease grant)')
+    .option(...TUPLE_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum put colour blue\n  kvorum put session/42 alice --ttl 30s\n  kvorum put logo - < logo.png',
     )
     .action((key: string, value: string, flags: PutFlags) =>
       withStore(globals(), async (store) => {
+        if (flags.tuple && flags.appendRevision)
+          throw new KvError('INVALID_ARGUMENT', '--append-revision appends text, so it cannot be combined with --tuple');
         const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
         const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
         const data = value === '-' ? await standardInput() : value;
         const { keepTtl, appendRevision } = flags;
         const options = { ttlMs, lease, keepTtl, appendRevision };
-        const { revision } = await store.put(parseKeyArgument(key), data, options);
+        const { revision } = await store.put(parseKey(key, flags), data, options);
         const written = appendRevision ? key + revisionSuffix(revision) : key;
         if (globals().json) printJson({ key: written, revision });
         else print(`OK revision ${revision}`);
@@ -69,23 +72,25 @@ export function addDataCommands(program: Command): void {
     .description("print a key's value; exit status 2 when there is no such key")
     .argument('<key>')
     .option('--prefix', 'print all keys that begin with KEY, with their values (as `kvorum scan` does)')
+    .option(...TUPLE_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum get colour\n  kvorum get logo > logo.png\n  kvorum get colour --json\n  kvorum get colour --level eventual',
     )
-    .action((key: string, flags: ReadFlags & { prefix?: boolean }) =>
+    .action((key: string, flags: ReadFlags & KeyFlags & { prefix?: boolean }) =>
       withStoreToRead(globals(), flags, async (store) => {
         if (flags.prefix === true)
           return printEntries(
-            store.scan({ ...readOptions(flags), prefix: parseKeyArgument(key) }),
+            store.scan({ ...readOptions(flags), prefix: parseKey(key, flags) }),
             globals(),
+            flags,
           );
-        const entry = await store.getEntry(parseKeyArgument(key), readOptions(flags));
+        const entry = await store.getEntry(parseKey(key, flags), readOptions(flags));
         if (entry === undefined) {
           process.exitCode = EXIT_ABSENT;
           if (globals().json) printJson(null);
-          else note(`no key ${JSON.stringify(key)}`);
-        } else if (globals().json) printJson(entryJson(entry));
+          else note(`no key ${quoted(key, flags)}`);
+        } else if (globals().json) printJson(entryJson(entry, flags));
         else if (process.stdout.isTTY) print(displayBytes(entry.value));
         // Write the raw bytes when stdout is a pipe or file.
         else process.stdout.write(entry.value);
@@ -99,12 +104,13 @@ export function addDataCommands(program: Command): void {
     .argument('[key]')
     .option('--prefix', 'delete all keys that begin with KEY')
     .option('--all', 'delete all keys')
+    .option(...TUPLE_OPTION)
     .addHelpText('after', '\nExamples:\n  kvorum del colour\n  kvorum del user/ --prefix')
     .action((key: string | undefined, flags: DeleteFlags) =>
       withStore(globals(), (store) =>
         flags.prefix === true || flags.all === true
-          ? deleteMany(store, prefixToDelete(key, flags), globals())
-          : deleteOne(store, key, globals()),
+          ? deleteMany(store, prefixToDelete(key, flags), flags, globals())
+          : deleteOne(store, key, flags, globals()),
       ),
     );
 
@@ -114,8 +120,9 @@ export function addDataCommands(program: Command): void {
     .argument('[key]', 'key to watch, or a prefix with --prefix (default: all keys)')
     .option('--prefix', 'watch all keys that begin with KEY')
     .option('--from <revision>', 'revision to start watching from')
+    .option(...TUPLE_OPTION)
     .addHelpText('after', '\nExamples:\n  kvorum watch colour\n  kvorum watch user/ --prefix --from 1')
-    .action((key: string | undefined, flags: { prefix?: boolean; from?: string }) => {
+    .action((key: string | undefined, flags: KeyFlags & { prefix?: boolean; from?: string }) => {
       if (flags.prefix && key === undefined) {
         throw new KvError('INVALID_ARGUMENT', '--prefix needs a KEY; omit both to watch all keys');
       }
@@ -123,13 +130,13 @@ export function addDataCommands(program: Command): void {
         const stop = new AbortController();
         process.once('SIGINT', () => stop.abort());
         const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
-        const target = key === undefined ? undefined : parseKeyArgument(key);
+        const target = key === undefined ? undefined : parseKey(key, flags);
         const watchOptions: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
-        note(describeWatch(key, flags.prefix === true));
+        note(describeWatch(key, flags));
         try {
           for await (const event of store.watch({ ...watchOptions, fromRevision, signal: stop.signal })) {
-            if (globals().json) printJson(eventJson(event));
-            else print(eventLine(event));
+            if (globals().json) printJson(eventJson(event, flags));
+            else print(eventLine(event, flags));
           }
         } catch (error) {
           if (!stop.signal.aborted) throw error;
@@ -138,17 +145,19 @@ export function addDataCommands(program: Command): void {
     });
 }
 
-function describeWatch(key: string | undefined, prefix: boolean): string {
+const quoted = (key: string, { tuple }: KeyFlags): string => (tuple ? key : JSON.stringify(key));
+
+function describeWatch(key: string | undefined, flags: KeyFlags & { prefix?: boolean }): string {
   if (key === undefined) return 'watching every key';
-  if (prefix) return `watching all keys that begin with ${JSON.stringify(key)}`;
+  if (flags.prefix) return `watching all keys that begin with ${quoted(key, flags)}`;
   const hint = /[/:._-]$/.test(key) ? '; use --prefix to watch all keys that begin with it' : '';
-  return `watching the key ${JSON.stringify(key)}${hint}`;
+  return `watching the key ${quoted(key, flags)}${hint}`;
 }
 
-async function deleteOne(store: Store, key: string | undefined, { json }: GlobalOptions): Promise<void> {
+async function deleteOne(store: Store, key: string | undefined, flags: KeyFlags, { json }: GlobalOptions): Promise<void> {
   if (key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'missing key: specify KEY, KEY --prefix, or --all');
-  const { deleted, revision } = await store.delete(parseKeyArgument(key));
+  const { deleted, revision } = await store.delete(parseKey(key, flags));
   if (!deleted) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ key, deleted, revision });
   else print(deleted ? `deleted, revision ${revision}` : 'no such key');
@@ -159,18 +168,20 @@ async function deleteOne(store: Store, key: string | undefined, { json }: Global
  * the store.
  * @throws KvError INVALID_ARGUMENT
  */
-function prefixToDelete(key = '', { all, prefix }: DeleteFlags): string {
+function prefixToDelete(key = '', flags: DeleteFlags): string {
+  const { all, prefix } = flags;
   if (all === true && (key !== '' || prefix === true))
     throw new KvError(
       'INVALID_ARGUMENT',
       '--all deletes every key and cannot be combined with KEY or --prefix',
     );
-  if (key !== '' || all === true) return key;
+  if (all === true) return key;
+  if (parseKey(key, flags).length > 0) return key;
   throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; use --all to delete every key');
 }
 
-async function deleteMany(store: Store, prefix: string, { json }: GlobalOptions): Promise<void> {
-  const { deleted, revision } = await deletePrefix(store, parseKeyArgument(prefix));
+async function deleteMany(store: Store, prefix: string, flags: DeleteFlags, { json }: GlobalOptions): Promise<void> {
+  const { deleted, revision } = await deletePrefix(store, flags.all ? '' : parseKey(prefix, flags));
   if (deleted === 0) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ prefix, deleted, revision });
   else print(`deleted ${deleted}, revision ${revision}`);
@@ -178,7 +189,6 @@ async function deleteMany(store: Store, prefix: string, { json }: GlobalOptions)
 
 const INITIAL_BATCH_KEYS = 10_000;
 
-type Prefix = string | Uint8Array;
 interface DeletePrefixResult {
   readonly deleted: number;
   /** The revision of the last batch. */
@@ -186,7 +196,7 @@ interface DeletePrefixResult {
 }
 
 /** The delete is atomic if the server accepts its size, and otherwise runs in batches. */
-export async function deletePrefix(store: Store, prefix: Prefix): Promise<DeletePrefixResult> {
+export async function deletePrefix(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
   try {
     return await store.deleteRange({ prefix });
   } catch (error) {
@@ -195,7 +205,7 @@ export async function deletePrefix(store: Store, prefix: Prefix): Promise<Delete
   }
 }
 
-async function deleteInBatches(store: Store, prefix: Prefix): Promise<DeletePrefixResult> {
+async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
   let [deleted, revision, step] = [0, 0, INITIAL_BATCH_KEYS];
   for (;;) {
     const keys: Uint8Array[] = [];

@@ -2,34 +2,38 @@
 import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { displayBytes, displayKey, print, printJson } from '../terminal/output.ts';
+import { type KeyFlags, shownTuple } from './key_syntax.ts';
 
 /** Formats an entry as a tab-separated key and value, or only the key if it has no value. */
-export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>): string {
-  return value === undefined ? displayKey(key) : `${displayKey(key)}\t${displayBytes(value)}`;
+export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>, flags: KeyFlags = {}): string {
+  const name = shownTuple(key, flags) ?? displayKey(key);
+  return value === undefined ? name : `${name}\t${displayBytes(value)}`;
 }
 
 export async function printEntries(
   entries: AsyncIterable<KeyEntry<Uint8Array | undefined>>,
   { json }: GlobalOptions,
+  flags: KeyFlags,
 ): Promise<void> {
   for await (const entry of entries)
-    if (json) printJson(entryJson(entry));
-    else print(entryLine(entry));
+    if (json) printJson(entryJson(entry, flags));
+    else print(entryLine(entry, flags));
 }
 
-export function entryJson(entry: KeyEntry<Uint8Array | undefined>): Record<string, unknown> {
+export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFlags = {}): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
   const displayValue = value === undefined ? undefined : displayBytes(value);
   const metadata = { createRevision, modRevision, version, expiresAtMs };
-  return { key: displayBytes(key), value: displayValue, ...metadata, lease: lease?.toString() };
+  return { key: shownTuple(key, flags) ?? displayBytes(key), value: displayValue, ...metadata, lease: lease?.toString() };
 }
 
-export function eventLine({ type, key, value, revision }: WatchEvent): string {
-  return `${revision}\t${type}\t${displayKey(key)}${value === undefined ? '' : `\t${displayBytes(value)}`}`;
+export function eventLine({ type, key, value, revision }: WatchEvent, flags: KeyFlags): string {
+  const name = shownTuple(key, flags) ?? displayKey(key);
+  return `${revision}\t${type}\t${name}${value === undefined ? '' : `\t${displayBytes(value)}`}`;
 }
 
-export function eventJson(event: WatchEvent): Record<string, unknown> {
+export function eventJson(event: WatchEvent, flags: KeyFlags): Record<string, unknown> {
   const { type, key, value, revision, createRevision, version } = event;
   const displayValue = value === undefined ? undefined : displayBytes(value);
-  return { type, key: displayBytes(key), value: displayValue, revision, createRevision, version };
+  return { type, key: shownTuple(key, flags) ?? displayBytes(key), value: displayValue, revision, createRevision, version };
 }

@@ -5,14 +5,15 @@
  * in one response, whose size the server limits.
  */
 import type { Command } from 'commander';
-import type { CountOptions, Key, KeyEntry, RangeView, Store } from '../../client/types/store_types.ts';
+import type { AnyKey, CountOptions, KeyEntry, RangeView, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
-import { note, parseKeyArgument, print, printJson } from '../terminal/output.ts';
+import { note, print, printJson } from '../terminal/output.ts';
 import { printEntries } from './entry_format.ts';
+import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 
-interface RangeFlags extends ReadFlags {
+interface RangeFlags extends ReadFlags, KeyFlags {
   start?: string;
   end?: string;
 }
@@ -40,7 +41,7 @@ const SORT_TARGETS: Readonly<Record<string, NonNullable<RangeView['sortTarget']>
 export function addRangeCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const showEntries = (store: Store, span: CountOptions, flags: ScanFlags): Promise<void> =>
-    printEntries(readEntries(store, span, flags), globals());
+    printEntries(readEntries(store, span, flags), globals(), flags);
 
   withRangeFlags(program.command('scan'))
     .description('print keys and values in order')
@@ -65,7 +66,7 @@ export function addRangeCommands(program: Command): void {
     .description('print keys in order, without their values')
     .option('--reverse', 'list in descending order')
     .option('--limit <n>', 'maximum number of keys')
-    .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10')
+    .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10\n  kvorum ls --tuple \'["users"]\'')
     .action((prefix: string | undefined, flags: ScanFlags) =>
       withStoreToRead(globals(), flags, (store) =>
         showEntries(store, parseRangeFlags(prefix, flags), { ...flags, keysOnly: true }),
@@ -89,14 +90,15 @@ function withRangeFlags(command: Command): Command {
     command
       .argument('[prefix]', 'key prefix')
       .option('--start <key>', 'start of the range (inclusive)')
-      .option('--end <key>', 'end of the range (exclusive)'),
+      .option('--end <key>', 'end of the range (exclusive)')
+      .option(...TUPLE_OPTION),
   );
 }
 
 /** @throws KvError INVALID_ARGUMENT */
 function parseRangeFlags(prefix: string | undefined, flags: RangeFlags): CountOptions {
-  const key = (argument: string | undefined): Key | undefined =>
-    argument === undefined ? undefined : parseKeyArgument(argument);
+  const key = (argument: string | undefined): AnyKey | undefined =>
+    argument === undefined ? undefined : parseKey(argument, flags);
   return { ...readOptions(flags), prefix: key(prefix), start: key(flags.start), end: key(flags.end) };
 }
 

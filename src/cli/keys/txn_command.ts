@@ -110,7 +110,7 @@ function resultLines(result: TxnOperationResult): string[] {
     case 'range': {
       const { entries, more, count } = result;
       const rest = more || count > entries.length ? [`(of ${count})`] : [];
-      return [...entries.map(entryLine), ...rest];
+      return [...entries.map((entry) => entryLine(entry)), ...rest];
     }
     case 'txn': {
       const head = result.succeeded ? 'txn: done' : 'txn: conditions did not hold';
@@ -125,11 +125,11 @@ function resultJson(result: TxnOperationResult): Record<string, unknown> {
     case 'put':
       return { ...result, previous: optionalJson(result.previous) };
     case 'delete':
-      return { ...result, previous: result.previous?.map(entryJson) };
+      return { ...result, previous: result.previous?.map((entry) => entryJson(entry)) };
     case 'get':
       return { ...result, entry: optionalJson(result.entry) };
     case 'range':
-      return { ...result, entries: result.entries.map(entryJson) };
+      return { ...result, entries: result.entries.map((entry) => entryJson(entry)) };
     case 'txn':
       return { ...result, results: result.results.map(resultJson) };
     case 'touch':
