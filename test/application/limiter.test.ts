@@ -14,17 +14,24 @@ const windowMs = 60_000;
 test('allows exactly the limit when clients of three nodes call at once', () =>
   withLab(3, async (lab) => {
     const results = await Promise.all(
-      Array.from({ length: 150 }, (_, i) => rateLimit(lab.node(1 + (i % 3)).store, 'ann', { limit: 101, windowMs })),
+      Array.from({ length: 150 }, (_, i) =>
+        rateLimit(lab.node(1 + (i % 3)).store, 'ann', { limit: 101, windowMs }),
+      ),
     );
     const counts = results.filter(({ allowed }) => allowed).map(({ count }) => count);
-    assert.equal(counts.sort((a, b) => a - b), Array.from({ length: 101 }, (_, i) => i + 1));
+    assert.equal(
+      counts.sort((a, b) => a - b),
+      Array.from({ length: 101 }, (_, i) => i + 1),
+    );
     assert.is(new Set(results.map(({ resetAtMs }) => resetAtMs)).size, 1);
   }));
 
 test('leaves the allowance to cheaper calls when it refuses a costly one', () =>
   withLab(1, async (lab) => {
     const results = await Promise.all(
-      [101, 9, 92, 86, 6, 5, 1].map((cost) => rateLimit(lab.node(1).store, 'ann', { limit: 100, windowMs, cost })),
+      [101, 9, 92, 86, 6, 5, 1].map((cost) =>
+        rateLimit(lab.node(1).store, 'ann', { limit: 100, windowMs, cost }),
+      ),
     );
     assert.equal(
       results.map(({ allowed, count, remaining }) => `${allowed} ${count} ${remaining}`),
@@ -74,10 +81,18 @@ test('fails and writes nothing when the key or an option is wrong', () =>
   withLab(1, async (lab) => {
     const { store } = lab.node(1);
     const good = { limit: 1, windowMs };
-    const wrong = [{ limit: undefined }, { windowMs: 0 }, { limit: '5' }, { cost: -1 }, { cost: 0.5 }, { ttl: 1 }];
+    const wrong = [
+      { limit: undefined },
+      { windowMs: 0 },
+      { limit: '5' },
+      { cost: -1 },
+      { cost: 0.5 },
+      { ttl: 1 },
+    ];
     for (const change of wrong)
       await rejects(rateLimit(store, 'ann', { ...good, ...change } as RateLimitOptions), 'INVALID_ARGUMENT');
-    for (const key of ['', [], undefined as never]) await rejects(rateLimit(store, key, good), 'INVALID_ARGUMENT');
+    for (const key of ['', [], undefined as never])
+      await rejects(rateLimit(store, key, good), 'INVALID_ARGUMENT');
     assert.is(await store.count(), 0);
     await store.put(['limiter', 'ann', windowMs], '77');
     assert.match((await rejects(rateLimit(store, 'ann', good), 'INVALID_ARGUMENT')).message, 'other data');

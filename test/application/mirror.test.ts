@@ -14,7 +14,10 @@ useVirtualTime();
 
 const maxStaleMs = 400;
 
-async function withNodes(count: number, work: (store: Store<string, string>, lab: ClusterLab) => Promise<void>): Promise<void> {
+async function withNodes(
+  count: number,
+  work: (store: Store<string, string>, lab: ClusterLab) => Promise<void>,
+): Promise<void> {
   const lab = await ClusterLab.start(count);
   try {
     const leader = await lab.leader();
@@ -35,7 +38,10 @@ test('loads a prefix of several pages, and applies each revision whole', () =>
     const keys = Array.from({ length: 1_500 }, (_, i) => `f/${1000 + i}`);
     await putAll(store, keys, 'old');
     const copy = await mirror(store, 'f/');
-    assert.equal(copy.entries(), keys.map((key) => [key, 'old']));
+    assert.equal(
+      copy.entries(),
+      keys.map((key) => [key, 'old']),
+    );
     const seen: string[] = [];
     const stop = copy.onChange(({ revision, changes }) =>
       seen.push(`${revision} ${changes.length} ${copy.get('f/1000')} ${copy.get('f/2499')}`),
@@ -57,7 +63,10 @@ test('takes tuples below a view, and drops a key when it expires', () =>
     await view.put(['f', 10], null);
     await view.put(['f', 9], 9, { ttlMs: 300 });
     const copy = await mirror(view, ['f']);
-    assert.equal(copy.entries(), [[['f', 9], 9], [['f', 10], null]]);
+    assert.equal(copy.entries(), [
+      [['f', 9], 9],
+      [['f', 10], null],
+    ]);
     assert.is(copy.get(['f', 10]), null);
     await until(() => !copy.has(['f', 9]));
   }));
@@ -108,9 +117,17 @@ test('throws STALE when only its watch is silent, and reloads after a compaction
     await store.put('f/changed', 'new');
     await store.maintenance.compact((await store.put('other', 'y')).revision);
     await sleep(maxStaleMs);
-    assert.is(codeOfSync(() => copy.size), 'STALE');
+    assert.is(
+      codeOfSync(() => copy.size),
+      'STALE',
+    );
     await until(() => copy.staleMs < maxStaleMs);
-    assert.equal(seen, [[{ key: 'f/gone', value: undefined }, { key: 'f/changed', value: 'new' }]]);
+    assert.equal(seen, [
+      [
+        { key: 'f/gone', value: undefined },
+        { key: 'f/changed', value: 'new' },
+      ],
+    ]);
     assert.is(copy.size, 2);
   }));
 
@@ -154,7 +171,9 @@ test('reports a bad value and a failing listener, and goes on', () =>
   withNodes(1, async (store) => {
     const errors: string[] = [];
     await store.put('f/bad', '1');
-    const copy = await mirror(store.withCodec(jsonCodec()), 'f/', { onError: ({ message }) => errors.push(message) });
+    const copy = await mirror(store.withCodec(jsonCodec()), 'f/', {
+      onError: ({ message }) => errors.push(message),
+    });
     copy.onChange(() => assert.unreachable('thrown'));
     copy.onChange(() => Promise.reject(new Error('rejected')));
     await store.put('f/bad', '{');
@@ -162,7 +181,10 @@ test('reports a bad value and a failing listener, and goes on', () =>
     await until(() => errors.length === 3);
     assert.match(errors.join(), /"f\/bad" cannot be decoded.*thrown,rejected/);
     assert.match(failureOfSync(() => copy.get('f/bad')).message, 'cannot be decoded');
-    assert.is(codeOfSync(() => copy.entries()), 'INVALID_ARGUMENT');
+    assert.is(
+      codeOfSync(() => copy.entries()),
+      'INVALID_ARGUMENT',
+    );
     assert.equal([copy.get('f/good'), copy.has('f/bad'), copy.size], [2, true, 2]);
     await copy.until((await store.put('f/bad', '3')).revision);
     assert.is(copy.get('f/bad'), 3);

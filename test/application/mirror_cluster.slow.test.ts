@@ -21,7 +21,9 @@ test.after.each(async () => {
 const address = (port: number): string => `127.0.0.1:${port}`;
 
 async function start(path: string, port: number, peerPort: number): Promise<Server> {
-  const config = { server: { clientListen: address(port), peerListen: address(peerPort), etcdListen: 'none' } };
+  const config = {
+    server: { clientListen: address(port), peerListen: address(peerPort), etcdListen: 'none' },
+  };
   const server = await startServer({ path, logger: silentLogger, config });
   opened.push({ close: () => server.stop() });
   return server;
@@ -67,7 +69,9 @@ test('follows a restore into the cluster, and refuses reads when a restored clus
   await store.put('f/a', 'mistake');
   const copy = await mirror(store, 'f/', { maxStaleMs, onError: () => undefined });
   const restore = async (...args: string[]): Promise<void> => {
-    const { status, stderr } = await kvorum(['restore', ...args], { env: { KVORUM_ENDPOINTS: address(port) } });
+    const { status, stderr } = await kvorum(['restore', ...args], {
+      env: { KVORUM_ENDPOINTS: address(port) },
+    });
     assert.is(status, 0, stderr);
   };
   await restore('--into-cluster', '--prefix', 'f/', '--revision', String(revision), '--yes');
@@ -77,7 +81,11 @@ test('follows a restore into the cluster, and refuses reads when a restored clus
   await restore(`${directory}/snap`, '--data', `${directory}/restored`);
   await server.stop();
   await start(`${directory}/restored`, port, peerPort);
-  await until(() => /cluster mismatch/.test(failureIfAnySync(() => copy.size)?.message ?? ''), 'a mismatch', 30_000);
+  await until(
+    () => /cluster mismatch/.test(failureIfAnySync(() => copy.size)?.message ?? ''),
+    'a mismatch',
+    30_000,
+  );
   assert.is((await mirror(await clientOf(port), 'f/')).get('f/a'), 'saved');
 });
 

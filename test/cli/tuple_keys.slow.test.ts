@@ -4,7 +4,14 @@ import * as assert from 'uvu/assert';
 import { parseKey, shownTuple } from '../../src/cli/keys/key_syntax.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { connect } from '../../src/connect.ts';
-import { Command, killAll, kvorum, reuseCommandProcess, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  serve,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { codeOfSync } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -29,14 +36,34 @@ test('parses a printed tuple back to the same key, whatever its parts', () => {
 });
 
 test('rejects text that is no tuple, and an integer that would be rounded', () => {
-  const wrong = ['', 'users', '[users]', '["a",]', '[null]', '[[1]]', '[0x0]', '[1.5n]', '[01]', '[1 2]', '[1]x'];
+  const wrong = [
+    '',
+    'users',
+    '[users]',
+    '["a",]',
+    '[null]',
+    '[[1]]',
+    '[0x0]',
+    '[1.5n]',
+    '[01]',
+    '[1 2]',
+    '[1]x',
+  ];
   for (const input of [...wrong, '[9007199254740993]'])
-    assert.is(codeOfSync(() => parseKey(input, TUPLE)), 'INVALID_ARGUMENT', input);
+    assert.is(
+      codeOfSync(() => parseKey(input, TUPLE)),
+      'INVALID_ARGUMENT',
+      input,
+    );
 });
 
 test('reads, writes, watches and deletes the keys of a program when given --tuple', async () => {
   const [clientPort, peerPort] = await freePorts(2);
-  const node = await serve({ data: `${temporaryDirectory()}/node`, clientPort: clientPort!, peerPort: peerPort! });
+  const node = await serve({
+    data: `${temporaryDirectory()}/node`,
+    clientPort: clientPort!,
+    peerPort: peerPort!,
+  });
   const env = { KVORUM_ENDPOINTS: node.endpoint };
   const run = async (status: number, ...args: string[]): Promise<string> => {
     const ended = await kvorum([...args, '--tuple'], { env });
@@ -58,7 +85,16 @@ test('reads, writes, watches and deletes the keys of a program when given --tupl
   assert.is(JSON.parse(await run(0, 'get', '["users",10]', '--json')).key, '["users", 10]');
   assert.match(await run(2, 'get', '["users", "10"]'), 'no key ["users", "10"]');
 
-  const watch = new Command(['watch', '["users"]', '--prefix', '--from', '1', '--tuple', '--endpoints', node.endpoint]);
+  const watch = new Command([
+    'watch',
+    '["users"]',
+    '--prefix',
+    '--from',
+    '1',
+    '--tuple',
+    '--endpoints',
+    node.endpoint,
+  ]);
   await until(() => watch.stdout.includes('put\t["users", 9, 7n, 0x00ff]\tnine'), 'the event', 30_000);
 
   assert.match(await run(1, 'del', '[]', '--prefix'), 'the prefix is empty');

@@ -7,14 +7,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';
-import {
-  deleteAliases,
-  displayBytes,
-  EXIT_ABSENT,
-  note,
-  print,
-  printJson,
-} from '../terminal/output.ts';
+import { deleteAliases, displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
 import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId, reportTtl } from './lease_commands.ts';
@@ -53,7 +46,10 @@ export function addDataCommands(program: Command): void {
     .action((key: string, value: string, flags: PutFlags) =>
       withStore(globals(), async (store) => {
         if (flags.tuple && flags.appendRevision)
-          throw new KvError('INVALID_ARGUMENT', '--append-revision appends text, so it cannot be combined with --tuple');
+          throw new KvError(
+            'INVALID_ARGUMENT',
+            '--append-revision appends text, so it cannot be combined with --tuple',
+          );
         const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
         const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
         const data = value === '-' ? await standardInput() : value;
@@ -154,7 +150,12 @@ function describeWatch(key: string | undefined, flags: KeyFlags & { prefix?: boo
   return `watching the key ${quoted(key, flags)}${hint}`;
 }
 
-async function deleteOne(store: Store, key: string | undefined, flags: KeyFlags, { json }: GlobalOptions): Promise<void> {
+async function deleteOne(
+  store: Store,
+  key: string | undefined,
+  flags: KeyFlags,
+  { json }: GlobalOptions,
+): Promise<void> {
   if (key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'missing key: specify KEY, KEY --prefix, or --all');
   const { deleted, revision } = await store.delete(parseKey(key, flags));
@@ -180,7 +181,12 @@ function prefixToDelete(key = '', flags: DeleteFlags): string {
   throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; use --all to delete every key');
 }
 
-async function deleteMany(store: Store, prefix: string, flags: DeleteFlags, { json }: GlobalOptions): Promise<void> {
+async function deleteMany(
+  store: Store,
+  prefix: string,
+  flags: DeleteFlags,
+  { json }: GlobalOptions,
+): Promise<void> {
   const { deleted, revision } = await deletePrefix(store, flags.all ? '' : parseKey(prefix, flags));
   if (deleted === 0) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ prefix, deleted, revision });

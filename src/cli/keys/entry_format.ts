@@ -20,11 +20,19 @@ export async function printEntries(
     else print(entryLine(entry, flags));
 }
 
-export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFlags = {}): Record<string, unknown> {
+export function entryJson(
+  entry: KeyEntry<Uint8Array | undefined>,
+  flags: KeyFlags = {},
+): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
   const displayValue = value === undefined ? undefined : displayBytes(value);
   const metadata = { createRevision, modRevision, version, expiresAtMs };
-  return { key: shownTuple(key, flags) ?? displayBytes(key), value: displayValue, ...metadata, lease: lease?.toString() };
+  return {
+    key: shownTuple(key, flags) ?? displayBytes(key),
+    value: displayValue,
+    ...metadata,
+    lease: lease?.toString(),
+  };
 }
 
 export function eventLine({ type, key, value, revision }: WatchEvent, flags: KeyFlags): string {
@@ -35,5 +43,12 @@ export function eventLine({ type, key, value, revision }: WatchEvent, flags: Key
 export function eventJson(event: WatchEvent, flags: KeyFlags): Record<string, unknown> {
   const { type, key, value, revision, createRevision, version } = event;
   const displayValue = value === undefined ? undefined : displayBytes(value);
-  return { type, key: shownTuple(key, flags) ?? displayBytes(key), value: displayValue, revision, createRevision, version };
+  return {
+    type,
+    key: shownTuple(key, flags) ?? displayBytes(key),
+    value: displayValue,
+    revision,
+    createRevision,
+    version,
+  };
 }

@@ -40,7 +40,8 @@ export function shownTuple(key: Uint8Array, { tuple }: KeyFlags): string | undef
 }
 
 function parseTuple(input: string): Tuple {
-  if (TUPLE.test(input)) return Array.from(input.matchAll(new RegExp(PART, 'g')), ([text]) => parsePart(text));
+  if (TUPLE.test(input))
+    return Array.from(input.matchAll(new RegExp(PART, 'g')), ([text]) => parsePart(text));
   throw invalidArgument(
     `${JSON.stringify(input)} is not a tuple: write an array in single quotes, such as '["users", 42, true, 7n, 0x00ff]'`,
   );

@@ -66,7 +66,10 @@ export function addRangeCommands(program: Command): void {
     .description('print keys in order, without their values')
     .option('--reverse', 'list in descending order')
     .option('--limit <n>', 'maximum number of keys')
-    .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10\n  kvorum ls --tuple \'["users"]\'')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10\n  kvorum ls --tuple \'["users"]\'',
+    )
     .action((prefix: string | undefined, flags: ScanFlags) =>
       withStoreToRead(globals(), flags, (store) =>
         showEntries(store, parseRangeFlags(prefix, flags), { ...flags, keysOnly: true }),
