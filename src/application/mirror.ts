@@ -25,7 +25,7 @@ export interface MirrorOptions {
   readonly maxStaleMs?: number | undefined;
   /** Bounds the stored keys and values, plus 128 bytes a key. Defaults to 64 MiB. */
   readonly maxBytes?: number | undefined;
-  /** Receives the errors of listeners and decoding, and those that block reads. Default: a process warning. */
+  /** Receives errors of listeners and decoding, and those that block reads. Default: a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
 }
 
@@ -136,6 +136,8 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   readonly #prefix: K;
   readonly #prefixId: string;
   readonly #ids: KeyIds<K>;
+  /** Saves `get` an indirect call. */
+  readonly #hasTextKeys: boolean;
   readonly #options: MirrorOptions;
   readonly #maxStaleMs: number;
   readonly #closer = new AbortController();
@@ -176,6 +178,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
     this.#prefixId = ids.idOf(prefix)!;
     this.#prefix = ids.keyOf(this.#prefixId);
     this.#ids = ids;
+    this.#hasTextKeys = typeof prefix === 'string';
     this.#options = options;
     this.#maxStaleMs = options.maxStaleMs ?? DEFAULT_MAX_STALE_MS;
     this.#copy = this.#emptyCopy();
@@ -198,7 +201,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
 
   get(key: K): V | undefined {
     if (--this.#uncheckedReads < 0) this.#checkClock();
-    const id = this.#ids.idOf(key);
+    const id = this.#hasTextKeys && typeof key === 'string' ? key : this.#ids.idOf(key);
     const value = id === undefined ? undefined : this.#copy.values.get(id);
     if (value !== undefined) return value;
     const { errors } = this.#copy;

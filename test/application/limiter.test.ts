@@ -48,7 +48,8 @@ for (const limit of [2, 3]) {
       assert.ok(resetAtMs >= startMs + 100 && resetAtMs <= testPorts.clock.wallMs() + 100);
       blockFor(50);
       assert.equal(await call(), { allowed: true, count: 2, remaining: limit - 2, resetAtMs });
-      blockFor(resetAtMs - testPorts.clock.wallMs());
+      // The store's clock may be a fraction of a millisecond behind.
+      blockFor(resetAtMs + 2 - testPorts.clock.wallMs());
       const results = await Promise.all(Array.from({ length: 5 }, call));
       assert.is(results.filter(({ allowed }) => allowed).length, limit);
       for (const result of results) assert.ok(result.resetAtMs >= resetAtMs + 100);

@@ -74,7 +74,7 @@ test('follows a restore into the cluster, and refuses reads when a restored clus
     });
     assert.is(status, 0, stderr);
   };
-  await restore('--into-cluster', '--prefix', 'f/', '--revision', String(revision), '--yes');
+  await restore('--into-cluster', '--prefix', 'f/', '--revision', String(revision), '--replace', '--yes');
   await eventually('the restored value', () => copy.get('f/a') === 'saved' || undefined);
 
   await store.put('f/a', 'lost');
