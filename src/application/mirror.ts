@@ -50,7 +50,7 @@ export interface Mirror<V, K = string> extends AsyncDisposable {
   readonly staleMs: number;
   /** Calls the listener after each change. Returns a function that unsubscribes it. */
   onChange(listener: (change: MirrorChange<V, K>) => unknown): () => void;
-  /** Waits until the copy has reached a revision, such as that of a write. Times out after 10 s by default. */
+  /** Waits until the copy has reached a revision, such as that of a write. Default timeout: 10 s. */
   until(revision: number, options?: CallOptions): Promise<void>;
   /** Stops the mirror, and leaves the store open. */
   close(): Promise<void>;
