@@ -1,2 +1,86 @@
-/** `kvorum/express-rate-limit` */
-export {};
+/**
+ * `kvorum/express-rate-limit`: a store for express-rate-limit, with a fixed window for each client.
+ *
+ * Invariants:
+ * - A counter is at ['express-rate-limit', name, client], and expires with the window of its first hit.
+ * - Each change is one write, so parallel requests never see the same count.
+ */
+import { stringCodec } from '../client/codecs.ts';
+import { type AnyStore, internalsOf } from '../client/internals.ts';
+import { keyText } from '../client/requests/key_range.ts';
+import type { KeyEntry, Store, Tuple } from '../client/types/store_types.ts';
+import { invalidArgument } from '../foundation/errors.ts';
+import { adapterView } from './adapter_view.ts';
+import { deleteKeys } from './delete_keys.ts';
+
+/** A client's hits in its current window, and the end of that window. */
+export interface ClientHits {
+  totalHits: number;
+  resetTime: Date | undefined;
+}
+
+/** Counts the hits of one limiter. Limiters with the same name share their counts, in all processes. */
+export class KvorumRateLimitStore {
+  readonly localKeys = false;
+  /** Lets express-rate-limit tell two limiters from one that counts a request twice. */
+  readonly prefix: string;
+  readonly #view: Store<string, string, Tuple>;
+  #windowMs = 0;
+
+  /** @throws KvError INVALID_ARGUMENT */
+  constructor(store: AnyStore, name: string) {
+    if (typeof name !== 'string' || name === '')
+      throw invalidArgument("KvorumRateLimitStore takes a store and the limiter's name, such as 'login'");
+    this.#view = adapterView(store, ['express-rate-limit', name], stringCodec);
+    this.prefix = keyText(internalsOf(this.#view).limits.below!.start);
+  }
+
+  init({ windowMs }: { readonly windowMs: number }): void {
+    this.#windowMs = windowMs;
+  }
+
+  async get(client: string): Promise<ClientHits | undefined> {
+    const entry = await this.#view.getEntry([client]);
+    return entry && hitsOf(entry);
+  }
+
+  async increment(client: string): Promise<ClientHits> {
+    // Checked here, because express-rate-limit only logs an error of `init`. A TTL of 0 would block for ever.
+    if (!(this.#windowMs > 0))
+      throw invalidArgument(
+        `windowMs is ${this.#windowMs}, allowed: milliseconds above 0, given to rateLimit`,
+      );
+    const key = [client];
+    const { results } = await this.#view.txn({
+      then: [
+        { type: 'increment', key, ttlMs: Math.ceil(this.#windowMs), keepTtl: true },
+        { type: 'get', key },
+      ],
+    });
+    return hitsOf(results.find((result) => result.type === 'get')!.entry!);
+  }
+
+  async decrement(client: string): Promise<void> {
+    const key = [client];
+    // A missing key fails the comparison, so the end of a window leaves no counter without a TTL.
+    await this.#view.txn({
+      compare: [{ key, op: '!=', value: '0' }],
+      then: [{ type: 'increment', key, by: -1 }],
+    });
+  }
+
+  async resetKey(client: string): Promise<void> {
+    await this.#view.delete([client]);
+  }
+
+  resetAll(): Promise<void> {
+    return deleteKeys(this.#view);
+  }
+}
+
+function hitsOf({ value, expiresAtMs }: KeyEntry<string, Tuple>): ClientHits {
+  return {
+    totalHits: Number(value),
+    resetTime: expiresAtMs === undefined ? undefined : new Date(expiresAtMs),
+  };
+}

@@ -17,6 +17,16 @@ import { test } from '../suite.ts';
 import { type Block, blocksOf, PAGES, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 30_000;
+/** The other packages that the pages import. */
+const LIBRARIES = [
+  '@fastify',
+  'express',
+  'express-rate-limit',
+  'express-session',
+  'fastify',
+  'keyv',
+  'unstorage',
+];
 /** How many of a page's first programs run here, if other tests cover the rest. */
 const PROGRAM_COUNTS: Readonly<Record<string, number>> = {
   // docs/readme.slow.test.ts
@@ -37,6 +47,8 @@ test.before(async () => {
   node = await serve({ data: `${directory}/node`, clientPort: clientPort!, peerPort: peerPort!, args });
   mkdirSync(join(directory, 'node_modules'));
   symlinkSync(ROOT, join(directory, 'node_modules', 'kvorum'));
+  for (const name of LIBRARIES)
+    symlinkSync(join(ROOT, 'node_modules', name), join(directory, 'node_modules', name));
 });
 
 /** Returns the imports and declarations that a snippet assumes from earlier in its page. */

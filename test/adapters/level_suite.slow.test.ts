@@ -1,0 +1,57 @@
+/** Runs abstract-level's own suite on every store of store_sources.ts. Each database has its own prefix. */
+import { createRequire } from 'node:module';
+import type { Readable } from 'node:stream';
+import { inspect } from 'node:util';
+import * as assert from 'uvu/assert';
+import { KvorumLevel } from '../../src/adapters/level.ts';
+import type { Store } from '../../src/index.ts';
+import { killAll } from '../end_to_end/processes.ts';
+import { test } from '../suite.ts';
+import { STORE_SOURCES } from './store_sources.ts';
+
+/** Well above what half of the suite makes, so that a run that ends early fails. */
+const MIN_ASSERTIONS = 4_000;
+
+interface Harness {
+  createStream(options: { objectMode: true }): Readable;
+}
+interface Row {
+  readonly type: 'test' | 'assert' | 'end';
+  readonly name: string;
+  readonly ok?: boolean;
+}
+
+// Neither package has types for these.
+const require = createRequire(import.meta.url);
+const tape: { createHarness(): Harness } = require('tape');
+const levelSuite: (options: { test: Harness; factory(options?: object): unknown }) => void =
+  require('abstract-level/test');
+
+async function runSuite(store: Store): Promise<void> {
+  const harness = tape.createHarness();
+  const rows = harness.createStream({ objectMode: true });
+  let databases = 0;
+  levelSuite({
+    test: harness,
+    factory: (options) => new KvorumLevel(store.withPrefix([databases++]), options),
+  });
+  const failures: string[] = [];
+  let passed = 0;
+  let title = '';
+  rows.on('data', (row: Row) => {
+    if (row.type === 'test') title = row.name;
+    else if (row.ok) passed++;
+    else if (row.type === 'assert') failures.push(`${title}: ${inspect(row)}`);
+  });
+  await new Promise((resolve) => rows.on('end', resolve));
+  assert.is(failures.length, 0, failures.slice(0, 5).join('\n'));
+  assert.ok(passed >= MIN_ASSERTIONS, `only ${passed} assertions ran`);
+  console.log(`abstract-level: ${passed} assertions`);
+}
+
+for (const [name, withStore] of Object.entries(STORE_SOURCES))
+  test(`passes abstract-level's suite when the store is ${name}`, () => withStore(runSuite));
+
+test.after(killAll);
+
+test.run();
