@@ -106,7 +106,7 @@ test('a node does not join when it cannot reach the leader, and lists the addres
   ];
   const { status, stderr } = await new Command(joining).ended;
   assert.is(status, 1);
-  assert.match(stderr, new RegExp(`node 1, .* at 127\\.0\\.0\\.1:${nowhere} .*--peer-advertise`));
+  assert.match(stderr, new RegExp(`node 1, at .* 127\\.0\\.0\\.1:${nowhere} .*--peer-advertise`));
   assert.is((await membersAt(one.endpoint)).length, 1, 'and nobody was added');
   await one.command.stop();
   stranger.close();
