@@ -57,15 +57,18 @@ export class KvorumRateLimitStore {
         { type: 'get', key },
       ],
     });
-    return hitsOf(results.find((result) => result.type === 'get')!.entry!);
+    const hits = hitsOf(results.find((result) => result.type === 'get')!.entry!);
+    // See `decrement`, which can leave -1 for a millisecond.
+    return { ...hits, totalHits: Math.max(1, hits.totalHits) };
   }
 
   async decrement(client: string): Promise<void> {
     const key = [client];
-    // A missing key fails the comparison, so the end of a window leaves no counter without a TTL.
+    // A missing key fails the comparison. One that has just expired may pass it and then starts anew, so it
+    // needs a TTL: later hits would keep its lack of one, and block the client for ever.
     await this.#view.txn({
       compare: [{ key, op: '!=', value: '0' }],
-      then: [{ type: 'increment', key, by: -1 }],
+      then: [{ type: 'increment', key, by: -1, ttlMs: 1, keepTtl: true }],
     });
   }
 

@@ -221,4 +221,17 @@ test('counts from 1 when the window has ended, and refuses a limiter without nam
   await until(async () => (await hits.increment('ann')).totalHits === 1);
 });
 
+test('leaves no counter behind when a hit is taken back just after its window', async () => {
+  await using store = await open({ memory: true });
+  const hits = new KvorumRateLimitStore(store, 'login');
+  hits.init({ windowMs: 2 });
+  for (let round = 0; round < 5; round++) {
+    await hits.increment('ann');
+    // Blocks the event loop, so that no timer deletes the expired counter.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+    await hits.decrement('ann');
+    await until(async () => (await store.count()) === 0);
+  }
+});
+
 test.run();

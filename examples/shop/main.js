@@ -1,0 +1,33 @@
+/** Starts the web server and the mail worker, and stops them on Ctrl-C. */
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { stringCodec } from 'kvorum';
+import { openShop } from './shop.js';
+import { openStore } from './store.js';
+import { webApp } from './web.js';
+
+const { env } = process;
+const store = await openStore(env);
+const shop = await openShop(store, { ordersPerMinute: Number(env.SHOP_ORDERS_PER_MINUTE ?? 30) });
+
+// A job may run twice. A real mailer would get the order's id as its idempotency key.
+const worker = shop.mails.work(
+  ({ payload }) => console.log(`mail to ${payload.to}: order ${payload.order}`),
+  {
+    concurrency: 4,
+    onError: console.error,
+  },
+);
+
+// All processes of the shop sign their cookies with the secret of the first.
+const secret = await store.withCodec(stringCodec).update(['secret'], (known = randomUUID()) => known);
+const app = webApp(store, shop, { secret, adminToken: env.SHOP_ADMIN_TOKEN });
+const server = app.listen(Number(env.PORT ?? 3000), '127.0.0.1');
+await once(server, 'listening');
+const stopped = Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')]);
+console.log(`listening on http://127.0.0.1:${server.address().port}`);
+
+await stopped;
+await once(server.close(), 'close');
+await worker.close();
+await store.close();

@@ -1,0 +1,150 @@
+/** Runs examples/shop as a user would: in its own process, on the package's entry points, over HTTP. */
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { collection } from '../../src/application/collections.ts';
+import { connect } from '../../src/index.ts';
+import {
+  Command,
+  killAll,
+  killOnExit,
+  localBasePort,
+  signal,
+  startLocal,
+  statusOf,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
+import { projectRoot } from '../rules/source_file.ts';
+import { test } from '../suite.ts';
+import { eventually, until } from '../waiting.ts';
+
+const FIRST_TEA = 1_000;
+const LIMIT_MS = 60_000;
+
+interface Shop {
+  readonly command: Command;
+  readonly url: string;
+}
+
+async function startShop(env: NodeJS.ProcessEnv): Promise<Shop> {
+  const main = join(projectRoot, 'examples/shop/main.js');
+  const command = new Command([], { main, env: { PORT: '0', SHOP_ADMIN_TOKEN: 'admin', ...env } });
+  return { command, url: (await command.line(/^listening on /)).split(' ')[2]! };
+}
+
+async function stopShop({ command }: Shop): Promise<void> {
+  const { status, stderr } = await command.stop();
+  assert.is(status, 0, stderr);
+}
+
+/** The ids of the orders whose mail one of the shops has sent. */
+const mailed = (...shops: Shop[]): Set<string> =>
+  new Set(shops.flatMap(({ command }) => command.stdout.match(/(?<=^mail to \S+ order )\S+/gm) ?? []));
+
+class Visitor {
+  #cookie = '';
+
+  async send({ url }: Shop, route: string, body?: object, token = '') {
+    const [method, path] = route.split(' ') as [string, string];
+    const headers = {
+      cookie: this.#cookie,
+      'content-type': 'application/json',
+      authorization: `Bearer ${token}`,
+    };
+    const response = await fetch(url + path, { method, headers, body: body ? JSON.stringify(body) : null });
+    this.#cookie = response.headers.get('set-cookie')?.split(';')[0] ?? this.#cookie;
+    const text = await response.text();
+    return { status: response.status, body: response.ok ? JSON.parse(text) : text };
+  }
+
+  order(shop: Shop, product: string, quantity: number, reference: string) {
+    return this.send(shop, 'POST /orders', { product, quantity, reference });
+  }
+}
+
+test('sells, refuses and mails when embedded, and keeps sessions and orders over a restart', async () => {
+  const env = { SHOP_DATA: temporaryDirectory(), SHOP_ORDERS_PER_MINUTE: '12' };
+  let shop = await startShop(env);
+  const ann = new Visitor();
+  assert.is((await ann.order(shop, 'tea', 1, 'a')).status, 401);
+  assert.is((await ann.send(shop, 'POST /login', { email: 'ann@example.com' })).status, 200);
+  assert.is((await ann.order(shop, 'tea', -1, 'a')).status, 400);
+
+  const repeated = await Promise.all([1, 2, 3].map(() => ann.order(shop, 'tea', 2, 'a')));
+  assert.is(new Set(repeated.map(({ body }) => body.id)).size, 1);
+  assert.is((await ann.order(shop, 'tea', 3, 'a')).status, 409);
+  const rush = await Promise.all([1, 2, 3, 4, 5, 6].map((at) => ann.order(shop, 'cup', 3, `cup ${at}`)));
+  assert.equal(rush.map(({ status }) => status).sort(), [200, 200, 200, 409, 409, 409]);
+
+  assert.is((await ann.send(shop, 'PUT /flags/closed', { value: true }, 'wrong')).status, 401);
+  await ann.send(shop, 'PUT /flags/closed', { value: true }, 'admin');
+  assert.is((await ann.order(shop, 'tea', 1, 'b')).status, 403);
+  await ann.send(shop, 'PUT /flags/closed', { value: false }, 'admin');
+  for (const status of [200, 200, 429]) assert.is((await ann.order(shop, 'tea', 2, 'a')).status, status);
+
+  await until(() => mailed(shop).size === 4);
+  const sent = [...mailed(shop)].sort();
+  await stopShop(shop);
+  shop = await startShop(env);
+  const { entries }: { entries: { id: string }[] } = (await ann.send(shop, 'GET /orders')).body;
+  assert.equal(entries.map(({ id }) => id).sort(), sent);
+  assert.equal((await ann.send(shop, 'GET /stock')).body, { cup: 1, tea: FIRST_TEA - 2 });
+  await stopShop(shop);
+});
+
+test('loses and repeats no order, and sends every mail, when the leader is killed under load', async () => {
+  const cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
+  const env = { KVORUM_ENDPOINTS: cluster.endpoints.join(), SHOP_ORDERS_PER_MINUTE: '100000' };
+  const shops = await Promise.all([startShop(env), startShop(env)]);
+  const acknowledged: string[] = [];
+  let sold = 0;
+  let isOpen = true;
+
+  async function buy(customer: number): Promise<void> {
+    const visitor = new Visitor();
+    await visitor.send(shops[0], 'POST /login', { email: `customer${customer}@example.com` });
+    for (let at = 0, requests = customer; isOpen; at++) {
+      const quantity = 1 + (at % 2);
+      const { status, body } = await eventually('an answer other than 503', async () => {
+        const answer = await visitor.order(shops[requests++ % 2]!, 'tea', quantity, `order ${at}`);
+        return answer.status === 503 ? undefined : answer;
+      });
+      assert.is(status, 200, body);
+      acknowledged.push(body.id);
+      sold += quantity;
+    }
+  }
+
+  async function killLeader(): Promise<void> {
+    await until(() => acknowledged.length >= 30, 'orders before the kill', LIMIT_MS);
+    const findLeader = async () => (await statusOf(cluster.endpoints)).find(({ role }) => role === 'leader');
+    const killed = await eventually('a leader', findLeader);
+    signal(killed.pid, 'SIGKILL');
+    const atKill = acknowledged.length;
+    await until(() => acknowledged.length >= atKill + 40, 'orders after the kill', LIMIT_MS);
+    isOpen = false;
+    assert.ok((await eventually('a new leader', findLeader)).term > killed.term);
+    // `kvorum local` has restarted the killed node.
+    for (const { pid } of await statusOf(cluster.endpoints)) killOnExit(pid);
+  }
+
+  await Promise.all([killLeader(), ...[0, 1, 2, 3, 4, 5].map(buy)]).finally(() => (isOpen = false));
+
+  await using store = await connect({ endpoints: cluster.endpoints });
+  const { entries, cursor } = await collection(store, 'orders').list({ limit: FIRST_TEA });
+  assert.is(cursor, undefined);
+  assert.equal(entries.map(({ id }) => id).sort(), acknowledged.sort());
+  assert.equal((await new Visitor().send(shops[1], 'GET /stock')).body, { cup: 10, tea: FIRST_TEA - sold });
+  await until(() => mailed(...shops).size >= acknowledged.length, 'all mails', LIMIT_MS);
+  assert.equal([...mailed(...shops)].sort(), acknowledged);
+
+  await new Visitor().send(shops[0], 'PUT /flags/closed', { value: true }, 'admin');
+  const late = new Visitor();
+  await late.send(shops[1], 'POST /login', { email: 'late@example.com' });
+  await until(async () => (await late.order(shops[1], 'cup', 1, 'late')).status === 403);
+  await Promise.all(shops.map(stopShop));
+  await cluster.command.stop();
+});
+
+test.after(killAll);
+
+test.run();
