@@ -3,7 +3,6 @@
  *
  * Invariant: a key is stored as ['keyv', namespace, key], so `clear` reaches exactly one namespace.
  */
-import { EventEmitter } from 'node:events';
 import { stringCodec } from '../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../client/internals.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
@@ -14,7 +13,7 @@ import { deleteKeys } from './delete_keys.ts';
 const OPTIONS = new KnownOptions('KvorumKeyv', []);
 
 /** Keeps the entries of one Keyv below `['keyv']`. Keyv's `disconnect` leaves the store open. */
-export class KvorumKeyv extends EventEmitter {
+export class KvorumKeyv {
   /** Keyv offers `iterator` only for the dialects that it knows. */
   readonly opts = { dialect: 'etcd' };
   /** Set by Keyv. */
@@ -23,9 +22,13 @@ export class KvorumKeyv extends EventEmitter {
 
   /** @throws KvError INVALID_ARGUMENT */
   constructor(store: AnyStore, options: Record<string, never> = {}) {
-    super();
     OPTIONS.check(options, internalsOf(store).limits.strict);
     this.#view = adapterView(store, ['keyv'], stringCodec);
+  }
+
+  /** Keyv's types ask for an emitter. There are no events, because every error rejects its call. */
+  on(): this {
+    return this;
   }
 
   #keyOf(key: string): Tuple {

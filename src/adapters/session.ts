@@ -119,11 +119,11 @@ export class KvorumSessionStore extends expressSession.Store {
   }
 }
 
-/** Calls back outside the promise, so that an exception of the callback is not reported to it again. */
+/** Calls back once, even if the callback throws. Without a callback, an error becomes a process warning. */
 function answer<T>(callback: Callback<T> | undefined, work: () => Promise<T>): void {
   const report: Callback<T> = callback ?? ((error) => error && process.emitWarning(error));
   work().then(
-    (result) => process.nextTick(report, null, result),
-    (error: unknown) => process.nextTick(report, asError(error)),
+    (result) => report(null, result),
+    (error: unknown) => report(asError(error)),
   );
 }
