@@ -83,6 +83,11 @@ test("clears one Keyv namespace when another's name extends it and keys have no 
   await Promise.all([short.set('key', 1), long.set('key', 2)]);
   await short.clear();
   assert.equal([await short.get('key'), await long.get('key')], [undefined, 2]);
+  assert.equal(await long.getMany(['missing', 'key']), [undefined, 2]);
+  const listed: unknown[] = [];
+  for await (const entry of long.iterator!(undefined)) listed.push(entry);
+  assert.equal(listed, [['key', 2]]);
+  assert.equal([await short.delete('key'), await long.delete('key')], [false, true]);
 });
 
 test('reads, lists and removes items when unstorage mounts the driver', async () => {
