@@ -17,6 +17,7 @@ import { TREE_VARIABLE } from './engine/peers/kvorum.ts';
 import { run as engine, SECTION_NAMES } from './engine/run.ts';
 import { run as failover } from './failover.ts';
 import { run as grpc } from './grpc.ts';
+import { LAYER_SECTIONS, run as layers } from './layers/run.ts';
 import { run as memory } from './memory.ts';
 import { run as log } from './micro/log.ts';
 import { run as memtable } from './micro/memtable.ts';
@@ -37,6 +38,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   engine: [engine],
   embedded: [(emit, options) => engine(emit, { ...options, peers: 'lmdb', sections: ['small', 'fsync'] })],
   applications: [applications],
+  layers: [layers],
   cluster: [cluster],
   grpc: [grpc],
   scale: [scale],
@@ -49,20 +51,20 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   start: [start],
 };
 
-const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS];
+const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
+Groups: micro, engine, applications, layers, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
   --compare REV            this version and a git revision, in alternating rounds; fails below half of its speed
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
-  --only SECTION           engine, applications: single sections (may be repeated): SECTIONS
+  --only SECTION           engine, applications, layers: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications: records (100000)
-  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions (1000000)
+  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into build/bench_engine.svg
   --progress               engine: print every step on standard error

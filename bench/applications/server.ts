@@ -85,7 +85,10 @@ export async function measureServer(emit: Emit, options: BenchOptions): Promise<
 }
 
 /** Returns connected clients. If Redis is not installed, logs that and returns undefined. */
-async function startRedis(options: BenchOptions, cleanUps: (() => unknown)[]): Promise<Redis[] | undefined> {
+export async function startRedis(
+  options: BenchOptions,
+  cleanUps: (() => unknown)[],
+): Promise<Redis[] | undefined> {
   const binary = findBinary('redis-server');
   if (binary === undefined) {
     options.log(skippedLine(['redis-server']));

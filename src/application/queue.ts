@@ -180,15 +180,16 @@ async function claimOne(
 ): Promise<Claim | undefined> {
   const endMs = core.ports.clock.monotonicMs() + waitMs;
   for (;;) {
-    const survey = signal?.aborted ? undefined : await consumer.survey(1, true);
-    if (survey === undefined || signal?.aborted)
+    const found = signal?.aborted ? undefined : await consumer.survey(1, true);
+    if (found === undefined || signal?.aborted)
       throw new KvError('CANCELLED', 'the claim was cancelled', { cause: signal?.reason });
+    const leftMs = endMs - core.ports.clock.monotonicMs();
+    const survey = leftMs > 0 ? consumer.defer(found) : found;
     if (survey.jobs.length > 0) {
       const [claim] = (await consumer.write([], survey, 1)).claims;
       if (claim !== undefined) return claim;
       continue;
     }
-    const leftMs = endMs - core.ports.clock.monotonicMs();
     if (leftMs <= 0) return undefined;
     const stop = new AbortController();
     const releases = [core.closeController.signal, signal].map((one) => one && abortWith(stop, one));

@@ -39,6 +39,8 @@ const SWEEP_JOBS = 64;
 /** Idle rivals spread their claims over this many times the duration of a claim. */
 const STAGGER_CLAIMS = 64;
 const MAX_STAGGER_MS = 250;
+/** From this many ready jobs on, there is work for every rival. */
+const ENOUGH_JOBS = 8;
 
 export interface Survey {
   /** The oldest ready jobs. Empty if no slot is free. */
@@ -48,6 +50,8 @@ export interface Survey {
   readonly revision: number;
   /** When the next delay or claim runs out. */
   readonly dueMs: number;
+  /** Ready jobs were left to a rival for now. */
+  readonly isDeferred?: boolean;
 }
 export const NO_SURVEY: Survey = { jobs: [], slots: undefined, revision: 0, dueMs: 0 };
 
@@ -65,6 +69,10 @@ export class Consumer {
   /** The claims to win before this consumer reacts to a new job at once again. */
   #patience = 0;
   #claimMs = 1;
+  /** Whether this consumer has waited or lost since its last claim. */
+  #isIdle = false;
+  /** Jobs up to this revision have been left to rivals once. */
+  #deferredRevision = 0;
 
   constructor(queue: QueueContext) {
     this.#queue = queue;
@@ -87,15 +95,31 @@ export class Consumer {
     }
   }
 
+  /**
+   * All idle consumers wake for a new job. One that lost the last race leaves it to the winner, and claims it
+   * only if it is still there after a pause.
+   */
+  defer(survey: Survey): Survey {
+    const { jobs, revision } = survey;
+    if (!this.#isIdle || this.#patience === 0 || jobs.length === 0 || jobs.length >= ENOUGH_JOBS)
+      return survey;
+    if (jobs.some((job) => job.modRevision <= this.#deferredRevision)) return survey;
+    this.#deferredRevision = revision;
+    return { ...NO_SURVEY, isDeferred: true };
+  }
+
   async #readHead(wanted: number): Promise<Survey> {
     const { view, concurrency } = this.#queue;
     const limit = this.#calmClaims < CALM_CLAIMS ? HEAD_JOBS + 2 * CANDIDATES * (wanted - 1) : wanted;
     const reading = view.range({ prefix: ['ready'], limit });
-    if (concurrency === undefined) return { ...NO_SURVEY, jobs: (await reading).entries };
+    if (concurrency === undefined) {
+      const { entries, revision } = await reading;
+      return { ...NO_SURVEY, jobs: entries, revision };
+    }
     const [head, held] = await Promise.all([reading, view.range({ prefix: ['slot'], keysOnly: true })]);
     const taken = new Set(held.entries.map(idOf));
     const slots = Array.from({ length: concurrency }, (_, at) => String(at)).filter((one) => !taken.has(one));
-    return { ...NO_SURVEY, jobs: slots.length > 0 ? head.entries : [], slots };
+    return { ...NO_SURVEY, jobs: slots.length > 0 ? head.entries : [], slots, revision: head.revision };
   }
 
   /** Moves the jobs whose delay or claim has run out. */
@@ -145,6 +169,7 @@ export class Consumer {
     }
     if (choices.length > 0) {
       this.#calmClaims++;
+      this.#isIdle = claims.length === 0;
       this.#claimMs = Math.max(1, queue.core.ports.clock.monotonicMs() - startMs);
       this.#patience = claims.length === 0 ? CALM_CLAIMS : Math.max(0, this.#patience - 1);
     }
@@ -178,31 +203,42 @@ export class Consumer {
 
   /** Waits until another survey may find a job, for at most `maxMs`, or until `stop` is aborted. */
   async wait(survey: Survey, maxMs: number, stop: AbortController): Promise<void> {
+    const { ports } = this.#queue.core;
+    this.#isIdle = true;
+    const limit = ports.timers.after(timerMs(maxMs), () => stop.abort());
+    try {
+      const isNewJob = !survey.isDeferred && (await this.#watch(survey, stop.signal));
+      // Rivals also wake together for a timer or a free slot, which `defer` does not cover.
+      if (isNewJob || this.#patience === 0) return;
+      const spreadMs = Math.min(STAGGER_CLAIMS * this.#claimMs, MAX_STAGGER_MS);
+      await pause(ports, (spreadMs * (1 + 7 * ports.random.next())) / 8, stop.signal);
+    } finally {
+      limit.cancel();
+    }
+  }
+
+  /** Returns true if a job became ready, and false if the survey is outdated for another reason. */
+  async #watch(survey: Survey, stop: AbortSignal): Promise<boolean> {
+    if (stop.aborted) return false;
     const { view, core } = this.#queue;
-    const { ports } = core;
-    const dueInMs = survey.dueMs - nowMs(this.#queue);
-    const limit = ports.timers.after(Math.max(0, Math.min(maxMs, MAX_TIMER_MS)), () => stop.abort());
     const woken = new AbortController();
     const wake = (): void => woken.abort();
-    const due = ports.timers.after(Math.max(0, Math.min(dueInMs, MAX_TIMER_MS)), wake);
-    stop.signal.addEventListener('abort', wake);
+    const due = core.ports.timers.after(timerMs(survey.dueMs - nowMs(this.#queue)), wake);
+    stop.addEventListener('abort', wake);
     try {
-      if (stop.signal.aborted) return;
       const range = { gte: ['active'], lt: ['value'], fromRevision: survey.revision + 1 };
       for await (const event of view.watch({ ...range, signal: woken.signal }))
-        if (isNews(event, survey)) break;
-      if (this.#patience === 0 || core.closeController.signal.aborted) return;
-      // All idle consumers wake together. Those that lost the last race let the winner go first.
-      const spreadMs = Math.min(STAGGER_CLAIMS * this.#claimMs, MAX_STAGGER_MS);
-      await pause(ports, spreadMs * (1 / 16 + (15 / 16) * ports.random.next()), stop.signal);
+        if (isNews(event, survey)) return partsOf(event.key)[0] === 'ready';
     } catch (error) {
       if (!(error instanceof KvError && error.code === 'COMPACTED')) throw error;
     } finally {
-      limit.cancel();
       due.cancel();
     }
+    return false;
   }
 }
+
+const timerMs = (ms: number): number => Math.max(0, Math.min(ms, MAX_TIMER_MS));
 
 /** When a delayed or active job is to be moved. */
 function dueMsOf({ key, value }: Pick<Entry, 'key' | 'value'>): number {

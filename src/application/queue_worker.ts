@@ -111,7 +111,8 @@ export class Worker<T> implements QueueWorker {
     // After an error, results go alone, because a claim may be what the store refuses.
     const free = (this.#options.concurrency ?? 1) - this.#handlers.size;
     const wanted = this.#isClosing || (this.#hasFailed && hasChanges) ? 0 : Math.min(free, this.#maxClaims);
-    const survey = wanted > 0 ? await this.#consumer.survey(wanted, !hasChanges) : NO_SURVEY;
+    const found = wanted > 0 ? await this.#consumer.survey(wanted, !hasChanges) : NO_SURVEY;
+    const survey = hasChanges ? found : this.#consumer.defer(found);
     const due = this.#due();
     if (due.length === 0 && survey.jobs.length === 0) {
       if (hasChanges || this.#hasNews) return;
