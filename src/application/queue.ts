@@ -36,9 +36,21 @@ import type {
   QueueOptions,
   WorkOptions,
 } from './queue_types.ts';
-import { abortWith, Worker } from './queue_worker.ts';
+import { abortWith, WorkLoop } from './queue_worker.ts';
 
-export type * from './queue_types.ts';
+export type {
+  ClaimOptions,
+  DeadLetter,
+  DeadLetterOptions,
+  EnqueueOptions,
+  Job,
+  Queue,
+  QueueLength,
+  QueueOptions,
+  QueueWorker,
+  WaitingJob,
+  WorkOptions,
+} from './queue_types.ts';
 
 /** About 300 years, which keeps every time within the digits of a key. */
 const MAX_DURATION_MS = 1e13;
@@ -121,7 +133,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     work(handler, given = {}) {
       if (typeof handler !== 'function')
         throw invalidArgument(`work takes a function as its first argument; got ${shown(handler)}`);
-      return new Worker(context, handler, (claim) => jobOf<T>(context, claim), { ...checked(WORK, given) });
+      return new WorkLoop(context, handler, (claim) => jobOf<T>(context, claim), { ...checked(WORK, given) });
     },
     length: () =>
       view.transaction(async (tx) => {

@@ -27,7 +27,7 @@ interface Held<T> {
   isInDoubt: boolean;
 }
 
-export class Worker<T> implements QueueWorker {
+export class WorkLoop<T> implements QueueWorker {
   readonly #queue: QueueContext;
   readonly #consumer: Consumer;
   readonly #handler: (job: Job<T>) => unknown;
