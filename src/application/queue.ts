@@ -36,9 +36,21 @@ import type {
   QueueOptions,
   WorkOptions,
 } from './queue_types.ts';
-import { abortWith, Worker } from './queue_worker.ts';
+import { abortWith, WorkLoop } from './queue_worker.ts';
 
-export type * from './queue_types.ts';
+export type {
+  ClaimOptions,
+  DeadLetter,
+  DeadLetterOptions,
+  EnqueueOptions,
+  Job,
+  Queue,
+  QueueLength,
+  QueueOptions,
+  QueueWorker,
+  WaitingJob,
+  WorkOptions,
+} from './queue_types.ts';
 
 /** About 300 years, which keeps every time within the digits of a key. */
 const MAX_DURATION_MS = 1e13;
@@ -121,7 +133,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     work(handler, given = {}) {
       if (typeof handler !== 'function')
         throw invalidArgument(`work takes a function as its first argument; got ${shown(handler)}`);
-      return new Worker(context, handler, (claim) => jobOf<T>(context, claim), { ...checked(WORK, given) });
+      return new WorkLoop(context, handler, (claim) => jobOf<T>(context, claim), { ...checked(WORK, given) });
     },
     length: () =>
       view.transaction(async (tx) => {
@@ -180,15 +192,16 @@ async function claimOne(
 ): Promise<Claim | undefined> {
   const endMs = core.ports.clock.monotonicMs() + waitMs;
   for (;;) {
-    const survey = signal?.aborted ? undefined : await consumer.survey(1, true);
-    if (survey === undefined || signal?.aborted)
+    const found = signal?.aborted ? undefined : await consumer.survey(1, true);
+    if (found === undefined || signal?.aborted)
       throw new KvError('CANCELLED', 'the claim was cancelled', { cause: signal?.reason });
+    const leftMs = endMs - core.ports.clock.monotonicMs();
+    const survey = leftMs > 0 ? consumer.defer(found) : found;
     if (survey.jobs.length > 0) {
       const [claim] = (await consumer.write([], survey, 1)).claims;
       if (claim !== undefined) return claim;
       continue;
     }
-    const leftMs = endMs - core.ports.clock.monotonicMs();
     if (leftMs <= 0) return undefined;
     const stop = new AbortController();
     const releases = [core.closeController.signal, signal].map((one) => one && abortWith(stop, one));
