@@ -93,6 +93,11 @@ export class Registry {
 
   /** Resolves when the index is registered and no longer filling. Concurrent callers share the work. */
   backfill(index: Index): Promise<void> {
+    // A run that began earlier may fail on a record that this caller has repaired since.
+    return this.#backfills.get(index.name)?.catch(() => this.#sharedFill(index)) ?? this.#sharedFill(index);
+  }
+
+  #sharedFill(index: Index): Promise<void> {
     const running =
       this.#backfills.get(index.name) ?? this.#fill(index).finally(() => this.#backfills.delete(index.name));
     this.#backfills.set(index.name, running);
