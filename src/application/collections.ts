@@ -29,7 +29,19 @@ import type {
 } from './collection_types.ts';
 import { describe, fieldOf, Validator } from './collection_values.ts';
 
-export type * from './collection_types.ts';
+export type {
+  Collection,
+  CollectionCalls,
+  CollectionOptions,
+  CollectionRecord,
+  FindRangeOptions,
+  Id,
+  IndexOptions,
+  IndexValue,
+  ListOptions,
+  RecordPutOptions,
+  StandardSchema,
+} from './collection_types.ts';
 
 const SCHEMA: ValueRule = {
   allowed: 'a Standard Schema, such as one of zod',
