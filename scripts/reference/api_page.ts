@@ -2,13 +2,21 @@
 import { fileURLToPath } from 'node:url';
 import { type Declaration, type Documented, documentedIn, exportsOf, resolve } from './declarations.ts';
 
-const ENTRIES = { kvorum: 'index', 'kvorum/otel': 'otel', 'kvorum/sim': 'sim' };
+const ENTRIES = {
+  kvorum: 'index',
+  'kvorum/collections': 'application/collections',
+  'kvorum/queue': 'application/queue',
+  'kvorum/limiter': 'application/limiter',
+  'kvorum/mirror': 'application/mirror',
+  'kvorum/otel': 'otel',
+  'kvorum/sim': 'sim',
+};
 const MEMBER = /^(?:readonly )?(\w+)/;
 const INTRODUCTION = `# API reference
 
 <!-- \`npm run docs\` generates this page from the type declarations. -->
 
-\`kvorum\` exports everything but tracing and the simulator.
+\`kvorum\` exports the store, and the other entry points have sections of their own; for the adapters, see their [guide](../guide/adapters.md).
 \`kvorum/client\` exports \`connect\`, the codecs and their types, and \`kvorum/readers\` exports \`attachReader\`.
 The examples use a \`store\` from [\`open\`](#open) or [\`connect\`](#connect).
 Errors are [\`KvError\`s](errors.md).`;
