@@ -89,6 +89,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
       : checkContention(operations, watchers, history, contention, clocks.clocks.alwaysAccurate).violations),
     ...(maintenance === undefined ? [] : checkMaintenance(operations, maintenance)),
     ...checkCounters(recorder.increments),
+    ...(recorder.applications?.violations() ?? []),
     ...checkLinearizability(recorder, options.maxSteps),
   ];
 }

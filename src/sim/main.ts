@@ -254,6 +254,7 @@ class Totals {
   #ops = 0;
   #events = 0;
   #simulatedMs = 0;
+  readonly #applications = new Map<string, number>();
   readonly #startMs = performance.now();
 
   add({ seed, ok, stats, text }: SeedReport): void {
@@ -261,6 +262,8 @@ class Totals {
     this.#ops += stats.ops;
     this.#events += stats.events;
     this.#simulatedMs += stats.simulatedMs;
+    for (const [kind, count] of Object.entries(stats.applications ?? {}))
+      this.#applications.set(kind, (this.#applications.get(kind) ?? 0) + count);
     if (!ok) {
       this.failed++;
       console.log(text === '' ? `seed ${seed} FAILED` : text);
@@ -270,6 +273,8 @@ class Totals {
   print(twice: boolean, wanted: number): void {
     if (this.#runs < wanted)
       console.log(`${wanted - this.#runs} of ${wanted} seeds were not started: the time limit was reached`);
+    const work = [...this.#applications].map(([kind, count]) => `${count} ${kind}`);
+    if (work.length > 0) console.log(`applications: ${work.join(', ')}`);
     const seconds = (performance.now() - this.#startMs) / 1_000;
     const rate = ((twice ? 2 : 1) * this.#simulatedMs) / 1_000 / seconds;
     console.log(

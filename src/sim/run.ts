@@ -87,6 +87,8 @@ export interface RunStats {
   readonly starts: number;
   /** Steps of the fault plan that had an effect, by kind. */
   readonly faults: Readonly<Record<string, number>>;
+  /** The checked work of the part `applications`, by kind. Undefined if the run lacks that part. */
+  readonly applications?: Readonly<Record<string, number>> | undefined;
 }
 
 export interface RunResult {
@@ -272,7 +274,7 @@ class Run {
     const { hash, recording } = world.trace;
     // Copy the events now, before closing the world adds more.
     const trace = recording ? [...world.trace.events] : undefined;
-    const operations = [...recorder.operations, ...recorder.increments];
+    const operations = [...recorder.operations, ...recorder.increments, ...(recorder.applications?.calls ?? [])];
     const countOutcome = (outcome: string): number =>
       operations.filter((operation) => operation.outcome === outcome).length;
     const starts = [...world.nodes.values()].reduce((sum, { lives }) => sum + lives, 0);
@@ -285,6 +287,7 @@ class Run {
       simulatedMs: Math.round(world.nowMs),
       starts,
       faults: this.#hazards.faults.counts,
+      applications: recorder.applications?.counts(),
     };
     world.close();
     return {
@@ -319,6 +322,7 @@ const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
   locks: 0.35,
   quotas: 0.35,
   counters: 0.35,
+  applications: 0.35,
 };
 
 /** Usually picks one of the common values, otherwise a rare one. */

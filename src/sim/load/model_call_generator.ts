@@ -28,6 +28,7 @@ export const LOAD_PARTS = [
   'locks',
   'quotas',
   'counters',
+  'applications',
 ] as const;
 export type LoadPart = (typeof LOAD_PARTS)[number];
 

@@ -29,6 +29,7 @@ import type {
   WatcherRecord,
 } from '../history/events/observations.ts';
 import type { ModelTxn } from '../history/events/reference_txn.ts';
+import type { ApplicationRecord } from '../history/guarantees/application_check.ts';
 import type { ContentionRecord } from '../history/guarantees/contention_check.ts';
 import type { IncrementSeen } from '../history/guarantees/counter_check.ts';
 import type { MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
@@ -37,7 +38,8 @@ import type { DirectCalls } from './direct_calls.ts';
 import { type ChannelObserver, recordingChannel } from './recording_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';
 
-const decoder = new TextDecoder();
+/** One character a byte, so that tuple keys, which are not UTF-8, stay distinct and in order. */
+const keyText = (key: Uint8Array): string => Buffer.prototype.latin1Slice.call(key, 0, key.length);
 /** Read-only operations. An error never leaves their outcome unknown. */
 const READS: ReadonlySet<OperationRecord['kind']> = new Set(['get', 'scan', 'range', 'leaseLook']);
 /** Operations that bypass the Store API. */
@@ -81,6 +83,8 @@ export class Recorder {
   /** Set if the run uses locks and elections. */
   contention: ContentionRecord | undefined;
   readonly increments: IncrementSeen[] = [];
+  /** Set if the run uses transactions, collections, queues and mirrors. */
+  applications: ApplicationRecord | undefined;
   /** Set if the run uses quotas and alarms. */
   maintenance: MaintenanceRecord | undefined;
   /** @deprecated Use `maintenance`. */
@@ -395,14 +399,14 @@ function watchedRange(
 function eventSeen(event: WatchEvent): EventSeen {
   const { type, key, value, revision, createRevision, version, previous } = event;
   const token = value === undefined ? '' : tokenOf(value);
-  const seen = { revision, key: decoder.decode(key), type, value: token, createRevision, version };
+  const seen = { revision, key: keyText(key), type, value: token, createRevision, version };
   return previous === undefined ? seen : { ...seen, previousRevision: previous.modRevision };
 }
 
 function entrySeen(entry: KeyEntry): EntrySeen {
   const { key, value, createRevision, modRevision, version, expiresAtMs } = entry;
   return {
-    key: decoder.decode(key),
+    key: keyText(key),
     value: tokenOf(value),
     createRevision,
     modRevision,

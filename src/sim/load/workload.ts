@@ -16,6 +16,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { lastCovered } from '../history/events/event_history.ts';
 import type { WatcherRecord } from '../history/events/observations.ts';
+import { type ApplicationClient, Applications } from './applications.ts';
 import { CallGenerator, type CallSource, SharedKeys } from './call_generator.ts';
 import { Contention } from './contention.ts';
 import { countOnce } from './counting.ts';
@@ -81,6 +82,7 @@ const MODEL_SLOTS: readonly [number, number] = [3, 5];
 const RESTRICTED_SLOTS: readonly [number, number] = [3, 5];
 const LOCKS_SLOTS: readonly [number, number] = [3, 5];
 const COUNTER_SLOTS: readonly [number, number] = [2, 4];
+const APPLICATION_SLOTS: readonly [number, number] = [4, 6];
 /** Factors applied to the normal pause between two calls. */
 const RESTRICTED_PAUSE_FACTOR = 0.1;
 const CONTENDER_PAUSE_FACTOR = 0.3;
@@ -105,6 +107,7 @@ export class Workload {
   readonly #model = new SharedModel();
   readonly #permissions: PermissionsLoad | undefined;
   readonly #contention: Contention | undefined;
+  readonly #applications: Applications | undefined;
   readonly #kinds: readonly SlotKind[];
   readonly #idlePeriods: IdlePeriods;
   readonly #stopWatches: AbortController[] = [];
@@ -128,6 +131,8 @@ export class Workload {
     this.recorder.rights = this.#permissions?.record;
     if (this.#parts.has('locks')) this.#contention = new Contention(options.nowMs);
     this.recorder.contention = this.#contention?.record;
+    if (this.#parts.has('applications')) this.#applications = new Applications(options.nowMs);
+    this.recorder.applications = this.#applications?.record;
     this.done = new Promise((resolve) => {
       this.#finish = resolve;
     });
@@ -207,6 +212,8 @@ export class Workload {
    * REQUIRES: all faults are healed and `done` has resolved.
    */
   async settle(): Promise<number> {
+    // This comes first, because alarms are cleared only until the workload has stopped.
+    await this.#applications?.settle(this.#applicationClient('auditor'));
     this.#stopped = true;
     const { nowMs, sleep } = this.#options;
     const { recorder } = this.#getProber();
@@ -265,6 +272,10 @@ export class Workload {
     const { sleep, spreadMs } = this.#options;
     await sleep(random.int(1, Math.max(1, Math.floor(spreadMs / 50))));
     while (this.#callsLeft > 0) {
+      if (kind === 'applications') {
+        await this.#runApplication(`c${++this.#clientCount}`, random);
+        continue;
+      }
       if (kind === 'locks' || kind === 'counters') {
         const name = `c${++this.#clientCount}`;
         await (kind === 'locks' ? this.#contend(name, random) : this.#count(name, random));
@@ -375,6 +386,25 @@ export class Workload {
     }
   }
 
+  #applicationClient(name: string): ApplicationClient & WorkloadClient {
+    const client = this.#options.connect(name, undefined, this.#permissions?.login('applications'));
+    return { ...client, name, random: this.#random.fork(name) };
+  }
+
+  /** Runs one process of an application, which may crash at any point. */
+  async #runApplication(name: string, random: SeededRandom): Promise<void> {
+    const { sleep, spreadMs, ops } = this.#options;
+    const client = this.#applicationClient(name);
+    const meanMs = (spreadMs * this.#kinds.length) / Math.max(1, ops);
+    let calls = random.int(20, 200);
+    const takeCall = (): boolean => calls-- > 0 && this.#callsLeft > 0 && this.#callsLeft-- > 0;
+    const finished = this.#applications!.run(client, takeCall, meanMs)
+      .then(() => client.close())
+      .catch((error: unknown) => void this.recorder.strangeErrors.push({ operation: name, error }));
+    await (random.chance(0.4) ? Promise.race([finished, sleep(random.int(50, 50 + spreadMs))]) : finished);
+    client.crash();
+  }
+
   async #watch(client: Client, random: SeededRandom): Promise<void> {
     const { sleep, spreadMs } = this.#options;
     client.watches++;
@@ -414,7 +444,7 @@ export class Workload {
 }
 
 /** Parts that have their own dedicated clients. */
-const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas', 'counters']);
+const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas', 'counters', 'applications']);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
 function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRandom): SlotKind[] {
@@ -425,6 +455,8 @@ function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRa
   if (parts.has('locks')) kinds.push(...new Array<SlotKind>(random.int(...LOCKS_SLOTS)).fill('locks'));
   if (parts.has('counters'))
     kinds.push(...new Array<SlotKind>(random.int(...COUNTER_SLOTS)).fill('counters'));
+  if (parts.has('applications'))
+    kinds.push(...new Array<SlotKind>(random.int(...APPLICATION_SLOTS)).fill('applications'));
   return kinds;
 }
 

@@ -19,10 +19,12 @@ import type { ModelTxn, ModelTxnResult } from './reference_txn.ts';
 export const LOCK_QUEUE_PREFIX = 'c/';
 /** The key prefix for counters, which counter_check.ts checks. */
 export const COUNTER_PREFIX = 'i/';
+/** The key prefix for transactions, collections and queues, which application_check.ts checks. */
+export const APPLICATION_PREFIX = 'y/';
 
 /** Returns true if the key's values do not come from recorded puts. */
 export function hasOwnChecker(key: string): boolean {
-  return key.startsWith(LOCK_QUEUE_PREFIX) || key.startsWith(COUNTER_PREFIX);
+  return key.startsWith(LOCK_QUEUE_PREFIX) || key.startsWith(COUNTER_PREFIX) || key.startsWith(APPLICATION_PREFIX);
 }
 
 /**

@@ -13,6 +13,7 @@
  */
 import type { EventHistory, KeyVersion } from '../events/event_history.ts';
 import {
+  APPLICATION_PREFIX,
   hasOwnChecker,
   inRange,
   isWrite,
@@ -124,7 +125,7 @@ function checkKey(
         previous.expiresAtMs !== 0 ||
         history.leaseOf(previous.value) !== undefined ||
         !history.covers(previous.revision, revision);
-      if (!mayExpire) unexplainedDeletes++;
+      if (!mayExpire && !key.startsWith(APPLICATION_PREFIX)) unexplainedDeletes++;
     } else if (previous?.type === 'put' && value === version.value) {
       if (!hasOwnChecker(key)) unexplainedTouches++;
       previous = version;

@@ -1,0 +1,48 @@
+/** Runs the checkers of the part `applications`, and counts the work that they have checked. */
+import type { Outcome, Violation } from '../events/observations.ts';
+import { checkIndexes, type IndexAudit } from './index_check.ts';
+import { type ClaimSeen, checkJobs } from './job_check.ts';
+import { type AttemptSeen, checkSerial, type MirrorLook, type SerialEnd } from './serial_check.ts';
+
+export class ApplicationRecord {
+  /** Every call of the workload, for the run's totals. */
+  readonly calls: { readonly outcome: Outcome }[] = [];
+  readonly attempts: AttemptSeen[] = [];
+  readonly looks: MirrorLook[] = [];
+  readonly audits: IndexAudit[] = [];
+  /** Successful writes to the collection. */
+  recordWrites = 0;
+  /** The outcomes of the enqueues outside transactions, by payload. */
+  readonly enqueued = new Map<string, Outcome>();
+  /** The ids of the attempts that enqueued a job, with that id as its payload. */
+  readonly enqueuedWithin = new Set<string>();
+  readonly claims: ClaimSeen[] = [];
+  /** Set once the run has settled. */
+  end: (SerialEnd & { readonly dead: readonly string[] }) | undefined;
+
+  /** REQUIRES: `end` is set. */
+  violations(): readonly Violation[] {
+    const end = this.end!;
+    const committed = new Set(end.journal.map(({ id }) => id));
+    const enqueued = new Map(this.enqueued);
+    for (const id of this.enqueuedWithin) enqueued.set(id, committed.has(id) ? 'ok' : 'fail');
+    return [
+      ...checkSerial(this.attempts, this.looks, end),
+      ...checkIndexes(this.audits),
+      ...checkJobs({ enqueued, claims: this.claims, dead: end.dead }),
+    ];
+  }
+
+  counts(): Record<string, number> {
+    return {
+      'transaction attempts': this.attempts.length,
+      commits: this.end?.journal.length ?? 0,
+      'record writes': this.recordWrites,
+      'index entries': this.audits.reduce((sum, { inIndex }) => sum + inIndex.length, 0),
+      claims: this.claims.length,
+      'acknowledged jobs': this.claims.filter(({ ack }) => ack === 'ok').length,
+      'dead jobs': this.end?.dead.length ?? 0,
+      'mirror states': this.looks.length,
+    };
+  }
+}

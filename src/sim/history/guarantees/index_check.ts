@@ -1,0 +1,34 @@
+/**
+ * Checks snapshots of a collection: its indexes hold exactly the entries that its records imply, and no two
+ * records share a value of a unique index.
+ */
+import { type Violation, Violations } from '../events/observations.ts';
+
+export interface IndexEntry {
+  readonly value: string;
+  readonly id: string;
+}
+
+/** One index, or a part of it, and the records of the same snapshot. */
+export interface IndexAudit {
+  readonly index: string;
+  readonly unique: boolean;
+  /** Tells how and when the snapshot was read. */
+  readonly source: string;
+  readonly ofRecords: readonly IndexEntry[];
+  readonly inIndex: readonly IndexEntry[];
+}
+
+export function checkIndexes(audits: readonly IndexAudit[]): readonly Violation[] {
+  const found = new Violations('index');
+  const text = ({ value, id }: IndexEntry): string => `${value} of record ${id}`;
+  for (const { index, unique, source, ofRecords, inIndex } of audits) {
+    const report = (what: string): void => found.add(`index ${index} ${what}, in ${source}`, { index });
+    const missing = new Set(ofRecords.map(text));
+    for (const entry of inIndex.map(text)) if (!missing.delete(entry)) report(`has the stale entry ${entry}`);
+    for (const entry of missing) report(`lacks the entry ${entry}`);
+    if (unique && new Set(ofRecords.map(({ value }) => value)).size < ofRecords.length)
+      report('is unique, but two records share a value');
+  }
+  return found.list;
+}

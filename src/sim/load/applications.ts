@@ -1,0 +1,163 @@
+/**
+ * Workload for application_check.ts. Clients run transactions, and use a collection, a queue and mirrors of
+ * the transactions' keys, all through the real layers.
+ *
+ * Invariants:
+ * - Nothing else writes a key under `APPLICATION_PREFIX`.
+ * - A client waits only on its own timers, so after a crash it does nothing further.
+ */
+import { mirror } from '../../application/mirror.ts';
+import { type Job, queue } from '../../application/queue.ts';
+import { stringCodec } from '../../client/codecs.ts';
+import type { Store } from '../../client/types/store_types.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+import { APPLICATION_PREFIX } from '../history/events/observations.ts';
+import { ApplicationRecord } from '../history/guarantees/application_check.ts';
+import type { ClaimSeen } from '../history/guarantees/job_check.ts';
+import { pendingChange, recordOutcome } from './changes.ts';
+import { Indexing } from './indexing.ts';
+import { DATA, readSerialEnd, type TextStore, type TextTransaction, transactOnce } from './transacting.ts';
+
+/** Short enough that jobs are claimed again and die within a run. */
+const QUEUE_OPTIONS = { visibilityMs: 400, maxAttempts: 3, backoffMs: 20 };
+const DRAIN_TIMEOUT_MS = 120_000;
+
+/** One incarnation of an application's process. */
+export interface ApplicationClient {
+  readonly name: string;
+  readonly store: Store;
+  readonly ports: Ports;
+  readonly random: SeededRandom;
+}
+
+const viewOf = ({ store }: ApplicationClient): TextStore =>
+  store.withPrefix(APPLICATION_PREFIX).withCodec(stringCodec).withTextKeys();
+const queueOf = (view: TextStore) => queue<string>(view, 'jobs', QUEUE_OPTIONS);
+const sleep = ({ ports }: ApplicationClient, delayMs: number): Promise<void> =>
+  new Promise((resolve) => void ports.timers.after(delayMs, resolve));
+
+export class Applications {
+  readonly record = new ApplicationRecord();
+  readonly #nowMs: () => number;
+
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs;
+  }
+
+  /** Makes calls, about `meanMs` apart, while `takeCall` allows it. */
+  async run(client: ApplicationClient, takeCall: () => boolean, meanMs: number): Promise<void> {
+    const { random } = client;
+    const { record } = this;
+    const view = viewOf(client);
+    const jobs = queueOf(view);
+    const indexing = new Indexing(view, random, record);
+    const enqueueWithin = async (tx: TextTransaction, id: string): Promise<void> => {
+      if (!random.chance(0.15)) return;
+      record.enqueuedWithin.add(id);
+      await jobs.in(tx).enqueue(id);
+    };
+    let look: (() => void) | undefined;
+    const call = async (chance: number): Promise<void> => {
+      if (chance < 0.4) await transactOnce(view, random, this.#nowMs, record.attempts, enqueueWithin);
+      else if (chance < 0.6) await indexing.write();
+      else if (chance < 0.68) await indexing.audit();
+      else if (chance < 0.76) await this.#enqueue(jobs, random);
+      else if (chance < 0.92) await this.#work(client, await this.#claim(jobs, random.pick([0, 0, 100])));
+      else look ??= await this.#openMirror(client.name, view);
+      look?.();
+    };
+    while (takeCall()) {
+      const change = pendingChange(this.#nowMs());
+      record.calls.push(change);
+      await recordOutcome(change, this.#nowMs, () => call(random.next()));
+      if (random.chance(0.5)) await sleep(client, meanMs * random.next());
+    }
+  }
+
+  /**
+   * Drains the queue, and reads the final state.
+   * REQUIRES: all faults are healed, and no other client runs.
+   */
+  async settle(client: ApplicationClient): Promise<void> {
+    const { record } = this;
+    const view = viewOf(client);
+    const jobs = queueOf(view);
+    const deadlineMs = this.#nowMs() + DRAIN_TIMEOUT_MS;
+    for (let state = ''; record.end === undefined; ) {
+      if (this.#nowMs() > deadlineMs) throw new Error(`the applications did not settle: ${state}`);
+      try {
+        const claimed = await this.#claim(jobs, 200);
+        if (claimed !== undefined) {
+          await this.#acknowledge(...claimed);
+          continue;
+        }
+        // The journal is read first: a job of a transaction that it names is in the queue by then.
+        const serial = await readSerialEnd(view);
+        const length = await jobs.length();
+        state = `the queue holds ${JSON.stringify(length)}`;
+        if (length.ready + length.delayed + length.active > 0) continue;
+        await new Indexing(view, client.random, record).auditKeys();
+        const { entries } = await jobs.deadLetters({ limit: 1_000 });
+        record.end = { ...serial, dead: entries.map(({ payload }) => payload) };
+      } catch (error) {
+        if (!(error instanceof KvError)) throw error;
+        state = error.message;
+        await sleep(client, 250);
+      }
+    }
+  }
+
+  async #enqueue(jobs: ReturnType<typeof queueOf>, random: SeededRandom): Promise<void> {
+    const { enqueued } = this.record;
+    const payload = `e${enqueued.size}`;
+    const options = random.chance(0.3) ? { delayMs: random.int(1, 500) } : {};
+    const enqueue = async (): Promise<void> => void (await jobs.enqueue(payload, options));
+    enqueued.set(payload, 'info');
+    enqueued.set(payload, await recordOutcome(pendingChange(0), this.#nowMs, enqueue));
+  }
+
+  async #claim(jobs: ReturnType<typeof queueOf>, waitMs: number): Promise<Claimed | undefined> {
+    const calledMs = this.#nowMs();
+    const job = await jobs.claim({ waitMs });
+    if (job === undefined) return undefined;
+    const { id, payload, fence } = job;
+    const seen: ClaimSeen = { id, payload, fence, calledMs, answeredMs: this.#nowMs(), ack: 'fail' };
+    this.record.claims.push(seen);
+    return [job, seen];
+  }
+
+  /** Acknowledges, fails or abandons a job, at times after its visibility timeout. */
+  async #work(client: ApplicationClient, claimed: Claimed | undefined): Promise<void> {
+    if (claimed === undefined) return;
+    const { random } = client;
+    const [job] = claimed;
+    if (random.chance(0.15)) await job.extend();
+    if (random.chance(0.15)) await sleep(client, QUEUE_OPTIONS.visibilityMs * random.between(0.5, 2));
+    const chance = random.next();
+    if (chance < 0.6) await this.#acknowledge(...claimed);
+    else if (chance < 0.9) await job.fail(new Error('the handler failed'));
+  }
+
+  async #acknowledge(job: Job<string>, seen: ClaimSeen): Promise<void> {
+    seen.ack = 'info';
+    seen.ack = await recordOutcome(pendingChange(0), this.#nowMs, () => job.ack());
+  }
+
+  /** Records the mirror's state at each change. Returns a function that records it too. */
+  async #openMirror(name: string, view: TextStore): Promise<() => void> {
+    const copy = await mirror(view, DATA, { maxStaleMs: 2_000 });
+    const look = (): void => {
+      try {
+        this.record.looks.push({ mirror: name, revision: copy.revision, entries: [...copy.entries()] });
+      } catch (error) {
+        if (!(error instanceof KvError && error.code === 'STALE')) throw error;
+      }
+    };
+    copy.onChange(look);
+    return look;
+  }
+}
+
+type Claimed = [Job<string>, ClaimSeen];
