@@ -53,10 +53,10 @@ export class Applications {
     const view = viewOf(client);
     const jobs = queueOf(view);
     const indexing = new Indexing(view, random, record);
-    const enqueueWithin = async (tx: TextTransaction, id: string): Promise<void> => {
+    const enqueueWithin = (tx: TextTransaction, id: string): void => {
       if (!random.chance(0.15)) return;
       record.enqueuedWithin.add(id);
-      await jobs.in(tx).enqueue(id);
+      jobs.in(tx).enqueue(id);
     };
     let look: (() => void) | undefined;
     const call = async (chance: number): Promise<void> => {
@@ -132,12 +132,16 @@ export class Applications {
   async #work(client: ApplicationClient, claimed: Claimed | undefined): Promise<void> {
     if (claimed === undefined) return;
     const { random } = client;
-    const [job] = claimed;
+    const [job, seen] = claimed;
     if (random.chance(0.15)) await job.extend();
     if (random.chance(0.15)) await sleep(client, QUEUE_OPTIONS.visibilityMs * random.between(0.5, 2));
     const chance = random.next();
-    if (chance < 0.6) await this.#acknowledge(...claimed);
+    if (chance < 0.6) await this.#acknowledge(job, seen);
     else if (chance < 0.9) await job.fail(new Error('the handler failed'));
+    if (seen.ack !== 'ok' || !random.chance(0.2)) return;
+    // A second acknowledgement must throw. If it does not, the checker sees two.
+    await job.ack();
+    this.record.claims.push({ ...seen });
   }
 
   async #acknowledge(job: Job<string>, seen: ClaimSeen): Promise<void> {
@@ -147,12 +151,14 @@ export class Applications {
 
   /** Records the mirror's state at each change. Returns a function that records it too. */
   async #openMirror(name: string, view: TextStore): Promise<() => void> {
-    const copy = await mirror(view, DATA, { maxStaleMs: 2_000 });
+    // An error that blocks reads comes back from `entries`, so it needs no warning.
+    const copy = await mirror(view, DATA, { maxStaleMs: 2_000, onError: () => undefined });
     const look = (): void => {
       try {
-        this.record.looks.push({ mirror: name, revision: copy.revision, entries: [...copy.entries()] });
+        const freshAtMs = this.#nowMs() - Math.ceil(copy.staleMs);
+        this.record.looks.push({ mirror: name, revision: copy.revision, entries: copy.entries(), freshAtMs });
       } catch (error) {
-        if (!(error instanceof KvError && error.code === 'STALE')) throw error;
+        if (!(error instanceof KvError)) throw error;
       }
     };
     copy.onChange(look);

@@ -36,7 +36,7 @@ export async function transactOnce(
   random: SeededRandom,
   nowMs: () => number,
   seen: AttemptSeen[],
-  alsoWrite: (tx: TextTransaction, id: string) => Promise<void>,
+  alsoWrite: (tx: TextTransaction, id: string) => void,
 ): Promise<void> {
   const timeoutMs = random.chance(0.1) ? random.int(20, 300) : random.int(1_000, 4_000);
   const isReadOnly = random.chance(0.2);
@@ -55,7 +55,7 @@ export async function transactOnce(
     }
     if (attempt.steps.some(isWriteStep)) {
       tx.put(JOURNAL, id, { appendRevision: true });
-      await alsoWrite(tx, id);
+      alsoWrite(tx, id);
     }
     attempt.outcome = 'info';
   };

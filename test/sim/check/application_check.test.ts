@@ -29,7 +29,8 @@ const attempt = (id: string, steps: AttemptStep[], more: Partial<AttemptSeen> = 
   ...{ id, steps, calledMs: 0, endedMs: 10, outcome: 'ok' },
   ...more,
 });
-const look = (revision: number, values: Values): MirrorLook => ({
+const look = (revision: number, values: Values, freshAtMs = 0): MirrorLook => ({
+  freshAtMs,
   mirror: 'm',
   revision,
   entries: Object.entries(values),
@@ -80,10 +81,11 @@ test('reports a commit when it is missing, repeated, refused, partial or out of 
   assertOnly(serial([both, attempt('t', [put('a', '2')], LATER)], ['t', 'both'], BOTH), /t is ordered before/);
 });
 
-test('reports a mirror when it shows half a revision, lags behind its revision or goes back', () => {
+test('reports a mirror when it shows half a revision, lags more than it says or goes back', () => {
   const mirrored = (...looks: MirrorLook[]) => serial([both], ['both'], BOTH, looks);
   assertOnly(mirrored(look(10, { a: '1' })), /at revision 10 shows/);
   assertOnly(mirrored(look(11, {})), /at revision 11 shows/);
+  assertOnly(mirrored(look(9, {}, 11)), /staler than it says/);
   assertOnly(mirrored(look(10, BOTH), look(9, {})), /went from revision 10 to 9/);
 });
 

@@ -7,7 +7,7 @@
  * - An acknowledged attempt is committed exactly once, and a refused or repeated one never.
  * - A committed attempt read the state just before its commit, with its own writes.
  * - Any other attempt read one state that existed while it ran.
- * - A mirror shows the state at its revision, and its revision never falls.
+ * - A mirror shows the state at its revision, is no staler than it says, and never goes back.
  */
 import { inRange, type Outcome, type Violation, Violations } from '../events/observations.ts';
 
@@ -42,6 +42,8 @@ export interface MirrorLook {
   readonly mirror: string;
   readonly revision: number;
   readonly entries: Pairs;
+  /** The mirror claims to hold every write that was acknowledged before this time. */
+  readonly freshAtMs: number;
 }
 
 /** The store after the run, read at one revision. */
@@ -73,7 +75,7 @@ export function checkSerial(
   for (const attempt of attempts) {
     const { id, outcome, steps, calledMs, endedMs } = attempt;
     const position = positions.get(attempt);
-    const oldest = states.findLastIndex(({ writer }) => writer?.outcome === 'ok' && writer.endedMs < calledMs);
+    const oldest = lastAcknowledged(states, calledMs);
     if (position !== undefined) {
       if (outcome === 'fail') found.add(`${id} was refused or repeated, but is committed`, { id });
       if (position < oldest) found.add(`${id} is ordered before a transaction that ended earlier`, { id });
@@ -82,13 +84,18 @@ export function checkSerial(
     } else {
       const fits = ({ values, writer }: State): boolean =>
         (writer === undefined || writer.calledMs <= endedMs) && execute(steps, new Map(values)) === undefined;
-      if (!states.slice(Math.max(0, oldest)).some(fits))
+      if (!states.slice(oldest).some(fits))
         found.add(`${id} read no state that existed while it ran`, { id, steps: JSON.stringify(steps) });
     }
   }
   const wrong = difference(end.entries, sorted(states.at(-1)!.values));
   if (wrong !== undefined) found.add(`the final state ${wrong}`);
   return [...found.list, ...checkMirrors(looks, states)];
+}
+
+/** Returns the position of the newest state that was acknowledged before a time. */
+function lastAcknowledged(states: readonly State[], beforeMs: number): number {
+  return states.findLastIndex(({ writer }) => !writer || (writer.outcome === 'ok' && writer.endedMs < beforeMs));
 }
 
 function replay(attempts: readonly AttemptSeen[], { journal }: SerialEnd, found: Violations): State[] {
@@ -134,11 +141,13 @@ function execute(steps: readonly AttemptStep[], values: Map<string, string>): st
 function checkMirrors(looks: readonly MirrorLook[], states: readonly State[]): readonly Violation[] {
   const found = new Violations('mirror');
   const reached = new Map<string, number>();
-  for (const { mirror, revision, entries } of looks) {
+  for (const { mirror, revision, entries, freshAtMs } of looks) {
     const details = { mirror, revision };
     const before = reached.get(mirror) ?? 0;
     if (revision < before) found.add(`mirror ${mirror} went from revision ${before} to ${revision}`, details);
     reached.set(mirror, revision);
+    if (states[lastAcknowledged(states, freshAtMs)]!.revision > revision)
+      found.add(`mirror ${mirror} at revision ${revision} is staler than it says`, details);
     const state = states.findLast((one) => one.revision <= revision)!;
     const wrong = difference(sorted(entries), sorted(state.values));
     if (wrong !== undefined) found.add(`mirror ${mirror} at revision ${revision} ${wrong}`, details);
