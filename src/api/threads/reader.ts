@@ -162,7 +162,7 @@ export class Reader {
     if (revision > visibleRevision) {
       throw new KvError(
         'FUTURE_REVISION',
-        `revision ${revision} does not exist yet; the store is at ${visibleRevision}`,
+        `revision ${revision} does not exist yet; the current revision is ${visibleRevision}`,
       );
     }
     if (revision < compactRevision || revision === 0) throw compactedError(revision, compactRevision);

@@ -22,7 +22,7 @@ export function addMaintenanceCommands(program: Command): void {
         const compactRevision = positiveInteger('revision', revision, 0);
         const current = await admin.maintenance.compact(compactRevision, { physical });
         if (globals().json) printJson({ compactRevision, revision: current });
-        else print(`compacted at ${compactRevision}; the store is at ${current}`);
+        else print(`compacted at ${compactRevision}; the current revision is ${current}`);
       }),
     );
 
