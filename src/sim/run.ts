@@ -274,7 +274,11 @@ class Run {
     const { hash, recording } = world.trace;
     // Copy the events now, before closing the world adds more.
     const trace = recording ? [...world.trace.events] : undefined;
-    const operations = [...recorder.operations, ...recorder.increments, ...(recorder.applications?.calls ?? [])];
+    const operations = [
+      ...recorder.operations,
+      ...recorder.increments,
+      ...(recorder.applications?.calls ?? []),
+    ];
     const countOutcome = (outcome: string): number =>
       operations.filter((operation) => operation.outcome === outcome).length;
     const starts = [...world.nodes.values()].reduce((sum, { lives }) => sum + lives, 0);

@@ -675,6 +675,53 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
+    name: 'transaction-misses-a-phantom',
+    seed: 1,
+    what: 'A transaction compares only the keys that a range returned: it commits although another has added one.',
+    file: 'src/client/transactions/attempt.js',
+    by: ['serializable'],
+    settings: { kinds: ['delay'], parts: ['applications'] },
+    edits: [
+      {
+        find: 'this.#readRanges.push(',
+        replace:
+          'for (const { key } of page.records) this.#readRanges.push({ start: key, end: keyAfter(key) }); void (',
+      },
+    ],
+  },
+  {
+    name: 'stale-index-entry',
+    seed: 1,
+    what: 'A collection removes index entries only when it deletes a record: those of a replaced value stay.',
+    file: 'src/application/collection_records.js',
+    by: ['index'],
+    settings: { kinds: ['crash'], parts: ['applications'] },
+    edits: [{ find: '(one) => !after.has(one)', replace: '() => value === undefined' }],
+  },
+  {
+    name: 'mirror-shows-half-a-revision',
+    seed: 1,
+    what: 'A watch by revision yields each event alone: a mirror shows a part of a transaction.',
+    file: 'src/client/store_streams.js',
+    by: ['mirror'],
+    settings: { kinds: ['crash'], parts: ['applications'] },
+    edits: [
+      {
+        find: "yield { type: 'changes', revision, events: events.map(",
+        replace: "for (const one of events) yield { type: 'changes', revision, events: [one].map(",
+      },
+    ],
+  },
+  {
+    name: 'job-acknowledged-by-an-old-claim',
+    seed: 1,
+    what: 'A queue ignores the fence of a claim: a worker whose job was taken back acknowledges it too.',
+    file: 'src/application/queue_records.js',
+    by: ['queue'],
+    settings: { kinds: ['crash'], parts: ['applications'] },
+    edits: [{ find: "[{ key: ['active', this.id], createRevision: this.fence }]", replace: '[]' }],
+  },
+  {
     name: 'put-into-a-dead-range',
     seed: 19,
     what: 'A range that a scan found deleted stays so after a put into it: later scans miss the key.',

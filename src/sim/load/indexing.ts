@@ -60,7 +60,8 @@ export class Indexing {
     }
     if (chance < 0.35) await users.put(id, user, { ...call, ifAbsent: random.chance(0.2) });
     else if (chance < 0.5) await users.put(id, user, { ...call, ttlMs: random.int(100, 1_500) });
-    else if (chance < 0.75) await users.update(id, (old) => ({ ...user, email: old?.email ?? user.email }), call);
+    else if (chance < 0.75)
+      await users.update(id, (old) => ({ ...user, email: old?.email ?? user.email }), call);
     else if (chance < 0.87) await users.delete(id, call);
     else {
       // Moves a record, and with it a unique value.

@@ -444,7 +444,13 @@ export class Workload {
 }
 
 /** Parts that have their own dedicated clients. */
-const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set(['rights', 'locks', 'quotas', 'counters', 'applications']);
+const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set([
+  'rights',
+  'locks',
+  'quotas',
+  'counters',
+  'applications',
+]);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
 function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRandom): SlotKind[] {

@@ -67,7 +67,8 @@ test('reports a committed transaction when it missed an update or a phantom', ()
 });
 
 test('reports a reader when its reads are skewed, stale or from the future', () => {
-  const reader = (steps: AttemptStep[], times = {}) => serial([both, attempt('t', steps, times)], ['both'], BOTH);
+  const reader = (steps: AttemptStep[], times = {}) =>
+    serial([both, attempt('t', steps, times)], ['both'], BOTH);
   assertOnly(reader([get('a'), get('b', '1')]), /t read no state/);
   assertOnly(reader([get('a')], LATER), /t read no state/);
   assertOnly(reader([get('a', '1')], { calledMs: -9, endedMs: -1 }), /t read no state/);
@@ -78,7 +79,10 @@ test('reports a commit when it is missing, repeated, refused, partial or out of 
   assertOnly(serial([both], ['both', 'both'], BOTH), /committed twice/);
   assertOnly(serial([{ ...both, outcome: 'fail' }], ['both'], BOTH), /refused or repeated/);
   assertOnly(serial([both], ['both'], { a: '1' }), /the final state shows/);
-  assertOnly(serial([both, attempt('t', [put('a', '2')], LATER)], ['t', 'both'], BOTH), /t is ordered before/);
+  assertOnly(
+    serial([both, attempt('t', [put('a', '2')], LATER)], ['t', 'both'], BOTH),
+    /t is ordered before/,
+  );
 });
 
 test('reports a mirror when it shows half a revision, lags more than it says or goes back', () => {

@@ -24,7 +24,9 @@ export const APPLICATION_PREFIX = 'y/';
 
 /** Returns true if the key's values do not come from recorded puts. */
 export function hasOwnChecker(key: string): boolean {
-  return key.startsWith(LOCK_QUEUE_PREFIX) || key.startsWith(COUNTER_PREFIX) || key.startsWith(APPLICATION_PREFIX);
+  return (
+    key.startsWith(LOCK_QUEUE_PREFIX) || key.startsWith(COUNTER_PREFIX) || key.startsWith(APPLICATION_PREFIX)
+  );
 }
 
 /**

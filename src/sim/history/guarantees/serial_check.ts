@@ -95,7 +95,9 @@ export function checkSerial(
 
 /** Returns the position of the newest state that was acknowledged before a time. */
 function lastAcknowledged(states: readonly State[], beforeMs: number): number {
-  return states.findLastIndex(({ writer }) => !writer || (writer.outcome === 'ok' && writer.endedMs < beforeMs));
+  return states.findLastIndex(
+    ({ writer }) => !writer || (writer.outcome === 'ok' && writer.endedMs < beforeMs),
+  );
 }
 
 function replay(attempts: readonly AttemptSeen[], { journal }: SerialEnd, found: Violations): State[] {

@@ -1,0 +1,29 @@
+/** The part `applications` does real work under faults, passes its checkers, and is deterministic. */
+import * as assert from 'uvu/assert';
+import { type RunOptions, runSeed } from '../../src/sim/run.ts';
+import { test } from '../suite.ts';
+
+const OPTIONS: RunOptions = {
+  seed: 1,
+  ops: 800,
+  nodes: 3,
+  parts: ['applications'],
+  kinds: ['crash', 'moveLeader'],
+};
+const run = await runSeed(OPTIONS);
+
+test('passes with work for every checker when applications run under faults', () => {
+  assert.is(run.failure, undefined);
+  assert.ok(run.stats.starts > 3, 'a node was restarted');
+  const counts = run.stats.applications ?? {};
+  for (const kind of ['commits', 'record writes', 'index entries', 'acknowledged jobs', 'mirror states'])
+    assert.ok((counts[kind] ?? 0) >= 10, `${kind}: ${counts[kind]}`);
+});
+
+test('gives the same trace when a run with applications is repeated', async () => {
+  const again = await runSeed(OPTIONS);
+  assert.is(again.hash, run.hash);
+  assert.equal(again.stats, run.stats);
+});
+
+test.run();
