@@ -25,7 +25,7 @@ export interface MirrorOptions {
   readonly maxStaleMs?: number | undefined;
   /** Bounds the stored keys and values, plus 128 bytes a key. Defaults to 64 MiB. */
   readonly maxBytes?: number | undefined;
-  /** Receives the errors of listeners and decoding, and those that block reads. Default: a process warning. */
+  /** Receives errors of listeners and decoding, and those that block reads. Default: a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
 }
 
@@ -50,7 +50,7 @@ export interface Mirror<V, K = string> extends AsyncDisposable {
   readonly staleMs: number;
   /** Calls the listener after each change. Returns a function that unsubscribes it. */
   onChange(listener: (change: MirrorChange<V, K>) => unknown): () => void;
-  /** Waits until the copy has reached a revision, such as that of a write. Times out after 10 s by default. */
+  /** Waits until the copy has reached a revision, such as that of a write. Default timeout: 10 s. */
   until(revision: number, options?: CallOptions): Promise<void>;
   /** Stops the mirror, and leaves the store open. */
   close(): Promise<void>;
@@ -136,6 +136,8 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   readonly #prefix: K;
   readonly #prefixId: string;
   readonly #ids: KeyIds<K>;
+  /** Saves `get` an indirect call. */
+  readonly #hasTextKeys: boolean;
   readonly #options: MirrorOptions;
   readonly #maxStaleMs: number;
   readonly #closer = new AbortController();
@@ -176,6 +178,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
     this.#prefixId = ids.idOf(prefix)!;
     this.#prefix = ids.keyOf(this.#prefixId);
     this.#ids = ids;
+    this.#hasTextKeys = typeof prefix === 'string';
     this.#options = options;
     this.#maxStaleMs = options.maxStaleMs ?? DEFAULT_MAX_STALE_MS;
     this.#copy = this.#emptyCopy();
@@ -198,7 +201,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
 
   get(key: K): V | undefined {
     if (--this.#uncheckedReads < 0) this.#checkClock();
-    const id = this.#ids.idOf(key);
+    const id = this.#hasTextKeys && typeof key === 'string' ? key : this.#ids.idOf(key);
     const value = id === undefined ? undefined : this.#copy.values.get(id);
     if (value !== undefined) return value;
     const { errors } = this.#copy;
