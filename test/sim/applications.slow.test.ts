@@ -26,4 +26,12 @@ test('gives the same trace when a run with applications is repeated', async () =
   assert.equal(again.stats, run.stats);
 });
 
+test('finds the remaining jobs stored when lowered limits refuse every claim', async () => {
+  const config = { limits: { maxTxnDepth: 0 } };
+  const { failure, stats } = await runSeed({ ...OPTIONS, ops: 300, config });
+  assert.is(failure, undefined);
+  assert.is(stats.applications?.['claims'], 0);
+  assert.ok((stats.applications?.['dead or blocked jobs'] ?? 0) > 0);
+});
+
 test.run();

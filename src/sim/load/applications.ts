@@ -8,7 +8,7 @@
  */
 import { mirror } from '../../application/mirror.ts';
 import { type Job, queue } from '../../application/queue.ts';
-import { stringCodec } from '../../client/codecs.ts';
+import { jsonCodec, stringCodec } from '../../client/codecs.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
@@ -23,6 +23,8 @@ import { DATA, readSerialEnd, type TextStore, type TextTransaction, transactOnce
 /** Short enough that jobs are claimed again and die within a run. */
 const QUEUE_OPTIONS = { visibilityMs: 400, maxAttempts: 3, backoffMs: 20 };
 const DRAIN_TIMEOUT_MS = 120_000;
+/** A node may have restarted with limits that refuse every claim. The stored jobs then count as dead. */
+const LIMIT_CODES: readonly string[] = ['KEY_TOO_LARGE', 'TOO_MANY_OPERATIONS', 'TXN_TOO_DEEP'];
 
 /** One incarnation of an application's process. */
 export interface ApplicationClient {
@@ -81,28 +83,35 @@ export class Applications {
    * REQUIRES: all faults are healed, and no other client runs.
    */
   async settle(client: ApplicationClient): Promise<void> {
-    const { record } = this;
     const view = viewOf(client);
     const jobs = queueOf(view);
     const deadlineMs = this.#nowMs() + DRAIN_TIMEOUT_MS;
-    for (let state = ''; record.end === undefined; ) {
+    let isBlocked = false;
+    for (let state = ''; this.record.end === undefined; ) {
       if (this.#nowMs() > deadlineMs) throw new Error(`the applications did not settle: ${state}`);
       try {
-        const claimed = await this.#claim(jobs, 200);
+        const claimed = isBlocked ? undefined : await this.#claim(jobs, 200);
         if (claimed !== undefined) {
           await this.#acknowledge(...claimed);
           continue;
         }
+        await new Indexing(view, client.random, this.record).auditKeys();
         // The journal is read first: a job of a transaction that it names is in the queue by then.
         const serial = await readSerialEnd(view);
+        if (isBlocked) {
+          const payloads = view.withCodec(jsonCodec<string>()).withTupleKeys();
+          const { entries } = await payloads.range(['queue', 'jobs', 'value'], { revision: serial.revision });
+          this.record.end = { ...serial, dead: entries.map(({ value }) => value) };
+          return;
+        }
         const length = await jobs.length();
         state = `the queue holds ${JSON.stringify(length)}`;
         if (length.ready + length.delayed + length.active > 0) continue;
-        await new Indexing(view, client.random, record).auditKeys();
         const { entries } = await jobs.deadLetters({ limit: 1_000 });
-        record.end = { ...serial, dead: entries.map(({ payload }) => payload) };
+        this.record.end = { ...serial, dead: entries.map(({ payload }) => payload) };
       } catch (error) {
         if (!(error instanceof KvError)) throw error;
+        isBlocked ||= LIMIT_CODES.includes(error.code);
         state = error.message;
         await sleep(client, 250);
       }

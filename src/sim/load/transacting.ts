@@ -100,9 +100,10 @@ function write(tx: TextTransaction, random: SeededRandom, value: string): Attemp
 }
 
 /** Reads the data and the journal at one revision, without the code under test. */
-export async function readSerialEnd(store: TextStore): Promise<SerialEnd> {
-  const { entries } = await store.range({ start: DATA, end: `${JOURNAL}~` });
+export async function readSerialEnd(store: TextStore): Promise<SerialEnd & { readonly revision: number }> {
+  const { revision, entries } = await store.range({ start: DATA, end: `${JOURNAL}~` });
   return {
+    revision,
     journal: entries
       .filter(({ key }) => key.startsWith(JOURNAL))
       .map(({ value, modRevision }) => ({ id: value, revision: modRevision })),

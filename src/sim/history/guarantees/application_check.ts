@@ -41,7 +41,7 @@ export class ApplicationRecord {
       'index entries': this.audits.reduce((sum, { inIndex }) => sum + inIndex.length, 0),
       claims: this.claims.length,
       'acknowledged jobs': this.claims.filter(({ ack }) => ack === 'ok').length,
-      'dead jobs': this.end?.dead.length ?? 0,
+      'dead or blocked jobs': this.end?.dead.length ?? 0,
       'mirror states': this.looks.length,
     };
   }
