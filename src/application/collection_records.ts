@@ -5,7 +5,7 @@
  * - A record and its entries are buffered together after all checks, so a caught error leaves nothing behind.
  * - Each call runs exclusively within its transaction, but the application's `change` and schema do not.
  */
-import { internalsOf, transactionInternalsOf } from '../client/internals.ts';
+import { internalsOf, nothingReturned, transactionInternalsOf } from '../client/internals.ts';
 import { encodeTuple } from '../client/requests/tuples.ts';
 import type { KeyEntry, Page, Tuple } from '../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
@@ -27,6 +27,12 @@ type Old = KeyEntry<unknown, Tuple> | undefined;
 
 const DEFAULT_PAGE_RECORDS = 100;
 const MAX_CHANGE_RUNS = 256;
+/** The first bytes of the encoded values of each type, and the byte after them (tuples.ts). */
+const TYPE_BOUNDS: Readonly<Record<string, readonly number[]>> = {
+  string: [0x02, 0x03],
+  number: [0x21, 0x22],
+  boolean: [0x26, 0x28],
+};
 /** Sorts after every part that can follow a tuple. */
 const AFTER_PARTS = Uint8Array.of(0xff);
 
@@ -61,6 +67,7 @@ export class Records {
     for (let runs = 0; runs < MAX_CHANGE_RUNS; runs++) {
       const before = await tx.get(key);
       const input = await change(structuredClone(before));
+      if (input === undefined && before !== undefined) throw nothingReturned();
       const value = input === undefined ? undefined : await this.#validator.updated(before, input);
       const isWritten = await transactionInternalsOf(tx).exclusively(async () => {
         const keptAtMs = clock.wallMs();
@@ -127,6 +134,19 @@ export class Records {
     const { gte, gt, lt, lte, reverse, limit = DEFAULT_PAGE_RECORDS } = options;
     const prefix = entries.key('index', index.name);
     const range = { prefix, gte: at(gte), start: after(at(gt)), lt: at(lt), end: after(at(lte)), reverse };
+    const types = new Set(
+      [gte, gt, lt, lte].filter((bound) => bound !== undefined).map((bound) => typeof bound),
+    );
+    if (types.size > 1)
+      throw invalidArgument(`the bounds of a range must have one type; got ${[...types].join(' and ')}`);
+    // Tuples sort by type first, so an open end would reach the values of other types.
+    for (const type of types) {
+      const [first, beyond] = TYPE_BOUNDS[type]!.map((part) =>
+        Buffer.concat([encodeTuple(prefix), Uint8Array.of(part)]),
+      );
+      range.gte ??= first;
+      range.lt ??= beyond;
+    }
     return transactionInternalsOf(tx).exclusively(async () => {
       const registered = (await this.#registry.register(tx)).find(({ name }) => name === index.name)!;
       if (!isLive(registered))

@@ -90,7 +90,7 @@ export interface CollectionCalls<In, Out = In, Index extends string = string, Ca
   put(id: Id, value: In, options?: RecordPutOptions & Call): Promise<Out>;
   /**
    * Atomically replaces a record by the result of `change`, keeps its expiry, and returns the stored value.
-   * Undefined stands for a missing record, both ways. `change` runs again after a conflict.
+   * `change` gets undefined for a missing record, and may return it only then. It reruns after a conflict.
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, CONFLICT
    */
   update(

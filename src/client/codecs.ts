@@ -12,7 +12,7 @@ const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const LONE_SURROGATE = /\p{Surrogate}/u;
 /** Built-in objects that `JSON.stringify` turns into `{}` or an object of indexes. */
 const NO_JSON_FORM =
-  /^((Weak)?(Map|Set)|Promise|RegExp|Error|Blob|DataView|.+Array|.*ArrayBuffer|.*(Iterator|Generator))$/;
+  /^((Weak)?(Map|Set)|Promise|RegExp|Error|Blob|URLSearchParams|Headers|FormData|DataView|.+Array|.*ArrayBuffer|.*(Iterator|Generator))$/;
 
 /**
  * Values are strings, stored as UTF-8.

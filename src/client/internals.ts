@@ -3,7 +3,7 @@
  *
  * The key is a registered symbol, because each CommonJS entry point holds its own copy of this file.
  */
-import { invalidArgument } from '../foundation/errors.ts';
+import { invalidArgument, type KvError } from '../foundation/errors.ts';
 import type { EntryCodec, StoreLimits } from './requests/operations.ts';
 import type { StoreCore } from './store_core.ts';
 import type { Store, Transaction } from './types/store_types.ts';
@@ -44,4 +44,11 @@ export function transactionInternalsOf(tx: AnyTransaction): TransactionInternals
   const internals = Object(tx)[INTERNALS];
   if (internals?.exclusively !== undefined) return internals;
   throw invalidArgument("expected the argument of a transaction's function");
+}
+
+/** A forgotten `return` must not delete a value. */
+export function nothingReturned(): KvError {
+  return invalidArgument(
+    "update's function returned undefined: return the new or the old value, or use delete",
+  );
 }

@@ -137,6 +137,9 @@ testBoth('pages through bounds in both orders when an index has a dotted path', 
   for (const [id, name] of ['a', 'b', 'b', 'b\0', 'c'].entries()) await items.put(id, { at: { name } });
   await items.put(-0, { at: { name: 'a' }, lines: [{ n: -0 }, { n: 2 }] });
   assert.equal(await idsOf(items.findRange('lines.n', { gte: 0 })), [0, 0]);
+  assert.equal(await idsOf(items.findRange('lines.n', { gte: '18' })), []);
+  assert.equal(await idsOf(items.findRange('at.name', { lt: 5 })), []);
+  await rejects(items.findRange('at.name', { gte: 'a', lt: 5 }), 'INVALID_ARGUMENT');
   assert.equal(await idsOf(items.find('at.name', 'b')), [1, 2]);
   assert.equal(await idsOf(items.findRange('at.name', { gt: 'b' })), [3, 4]);
   assert.equal(await idsOf(items.findRange('at.name', { lt: 'b' })), [0]);
@@ -269,8 +272,12 @@ test('transforms each part once when a record is updated and read', async () => 
   });
   assert.equal(await notes.get(1), { title: 'a!', lines: ['w!', 'x!'], n: 2, double: 4 });
   assert.is((await notes.update(1, (note) => ({ ...note!, title: 'b' })))?.title, 'b!');
-  assert.is(await notes.update(1, () => undefined), undefined);
-  assert.is(await notes.count(), 0);
+  await rejects(
+    notes.update(1, () => undefined),
+    'INVALID_ARGUMENT',
+  );
+  assert.is(await notes.update(2, () => undefined), undefined);
+  assert.is(await notes.count(), 1);
 });
 
 test('names the path and writes nothing when a value fails its schema or JSON', async () => {

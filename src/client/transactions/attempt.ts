@@ -9,7 +9,7 @@
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import type { Compare, PutOp } from '../../kv/model/command.ts';
-import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
+import { rangeContains, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import {
   needsFullScan,
   needsNoValues,
@@ -37,6 +37,7 @@ import type { ChannelOptions } from '../types/channel.ts';
 import { mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
 
 const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
+const IGNORE = (): void => undefined;
 const MAX_RANGE_BYTES = 64 * 1024 * 1024;
 
 export class Attempt implements ReadSource, TransactionInternals {
@@ -52,6 +53,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   readonly #readKeys = new Map<string, Compare>();
   readonly #readRanges: StoredRange[] = [];
   #pendingCalls = 0;
+  #lastRead: Promise<unknown> | undefined;
+  #modifying: Set<{ readonly key: Uint8Array }> | undefined;
   #lastExclusive: Promise<unknown> | undefined;
   #hasEnded = false;
 
@@ -80,8 +83,34 @@ export class Attempt implements ReadSource, TransactionInternals {
   /** Counts a read as pending until it settles. */
   pending<T>(read: Promise<T>): Promise<T> {
     this.#pendingCalls++;
-    read.then(this.#settle, this.#settle);
+    this.#lastRead = read;
+    // One step later than the read's own caller, so that an embedded read without `await` still counts.
+    read.then(IGNORE, IGNORE).then(this.#settle);
     return read;
+  }
+
+  /** Returns what to await for the function's result. A read that it returns must settle first. */
+  resultOf<T>(returned: T | Promise<T>): T | Promise<T> {
+    return returned instanceof Promise && returned === this.#lastRead
+      ? returned.then((one) => one)
+      : returned;
+  }
+
+  /** Counts a key as about to be rewritten from its old value, until the returned function is called. */
+  beginModify(key: Uint8Array): () => void {
+    const own = { key };
+    this.#modifying ??= new Set();
+    this.#modifying.add(own);
+    return () => this.#modifying?.delete(own);
+  }
+
+  /** Refuses a write that an earlier increment, touch or update of the same key would overtake. */
+  checkOrder(start: Uint8Array, end?: Uint8Array): void {
+    for (const { key } of this.#modifying ?? [])
+      if (end === undefined ? compareKeys(start, key) === 0 : rangeContains(start, end, key))
+        throw invalidArgument(
+          'the transaction wrote a key before its increment, touch or update had read it: await that call first',
+        );
   }
 
   tracked<T>(write: Promise<T>): Promise<T> {

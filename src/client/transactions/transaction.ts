@@ -7,7 +7,13 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { addToCounter, counterBytes } from '../../kv/model/counters.ts';
-import { INTERNALS, internalsOf, type StoreInternals, type TransactionInternals } from '../internals.ts';
+import {
+  INTERNALS,
+  internalsOf,
+  nothingReturned,
+  type StoreInternals,
+  type TransactionInternals,
+} from '../internals.ts';
 import { pause } from '../recipes/retry_backoff.ts';
 import { cancelled } from '../requests/call_options.ts';
 import { hasSelection, selectedRange, storedKeyOf } from '../requests/key_range.ts';
@@ -44,7 +50,7 @@ import type {
   UpdateOptions,
 } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
-import { deletion } from './write_buffer.ts';
+import { deletion, type Write } from './write_buffer.ts';
 
 const DEFAULT_ATTEMPTS = 64;
 const MAX_PAUSE_MS = 500;
@@ -74,7 +80,7 @@ export async function runTransaction<In, Out, K, T>(
     callOptions();
     const attempt = new Attempt(core, callOptions);
     try {
-      const result = await work(new BufferedTransaction(attempt, view));
+      const result = await attempt.resultOf(work(new BufferedTransaction(attempt, view)));
       attempt.end();
       if (await attempt.commit()) return result;
     } catch (error) {
@@ -84,7 +90,7 @@ export async function runTransaction<In, Out, K, T>(
       } else if (!attempt.isOutdated) throw error;
     }
     if (attempts >= maxAttempts) {
-      const message = `the transaction conflicted with other writes in each of ${attempts} attempts`;
+      const message = `the transaction conflicted with other writes in each of ${attempts} attempts; check that its function writes through tx, not through the store`;
       throw new KvError('CONFLICT', message, { details: { attempts } });
     }
     const backoffMs = Math.min(MAX_PAUSE_MS, 2 ** attempts) * random.next();
@@ -155,12 +161,12 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
 
   put(key: AnyKey, value: In, input: PutOptions = NO_OPTIONS, extra?: unknown): void {
     const options = this.#attempt.checked(BUFFERED_OPTIONS.put, input, extra);
-    this.#attempt.write([putOperation({ key, value, ...options }, this.form, this.limits)]);
+    this.#buffer([putOperation({ key, value, ...options }, this.form, this.limits)]);
   }
 
   delete(key: AnyKey, input = NO_OPTIONS, extra?: unknown): void {
     this.#attempt.checked(BUFFERED_OPTIONS.delete, input, extra);
-    this.#attempt.write([deletion(storedKeyOf(key, this.limits))]);
+    this.#buffer([deletion(storedKeyOf(key, this.limits))]);
   }
 
   deleteRange(input: KeySelection, extra?: unknown): void {
@@ -169,12 +175,18 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
     if (range === undefined)
       throw invalidArgument("deleteRange needs a range that is not empty; { prefix: '' } is all keys");
     checkCount(this.#attempt.writes.size + 1, this.limits);
+    this.#attempt.checkOrder(range.start, range.end);
     this.#attempt.writes.deleteRange(range);
   }
 
   batch(operations: readonly BatchOperation<In>[], input = NO_OPTIONS, extra?: unknown): void {
     this.#attempt.checked(BUFFERED_OPTIONS.batch, input, extra);
-    this.#attempt.write(batchOperations(operations, this.form, this.limits));
+    this.#buffer(batchOperations(operations, this.form, this.limits));
+  }
+
+  #buffer(writes: readonly Write[]): void {
+    for (const { key } of writes) this.#attempt.checkOrder(key);
+    this.#attempt.write(writes);
   }
 
   touch(key: AnyKey, input: { readonly ttlMs: number }, extra?: unknown): Promise<boolean> {
@@ -226,7 +238,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
         if (value !== undefined) {
           const bytes = valueBytes<In>(value, this.form, this.limits);
           attempt.write([rewrite(stored, record, bytes, ttlMs, options.ttlMs === undefined)]);
-        } else if (record !== undefined) attempt.write([deletion(stored)]);
+        } else if (record !== undefined) throw nothingReturned();
         return value;
       };
     });
@@ -244,9 +256,13 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
     const run = async (): Promise<T> => {
       const stored = storedKeyOf(key, this.limits);
       const write = prepare(stored);
-      const record = Attempt.needsStored(attempt.writes.find(stored))
-        ? await attempt.stored(stored)
-        : undefined;
+      let record: StoredRecord | undefined;
+      const endModify = attempt.beginModify(stored);
+      try {
+        if (Attempt.needsStored(attempt.writes.find(stored))) record = await attempt.stored(stored);
+      } finally {
+        endModify();
+      }
       attempt.checkOpen();
       return write(attempt.overlaid(attempt.writes.find(stored), record));
     };

@@ -389,8 +389,8 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
     options?: DeleteOptions,
   ): Promise<{ readonly revision: number; readonly deleted: boolean }>;
   /**
-   * Atomically replaces a value by the result of `change`, and returns it. Undefined stands for a missing
-   * key, both ways. The key keeps its lease. `change` runs again after a conflict.
+   * Atomically replaces a value by the result of `change`, and returns it. `change` gets undefined for a
+   * missing key, and may return undefined only then. It runs again after a conflict. The key keeps its lease.
    * @throws KvError CONFLICT
    * @example
    * import { jsonCodec } from 'kvorum';
@@ -622,7 +622,8 @@ export interface Store<In = Value, Out = Uint8Array, K = Uint8Array> extends Asy
 
 /**
  * The argument of a transaction's function. Reads see one snapshot and the transaction's own writes, whose
- * revisions and version are 0. Writes are buffered until the function returns, so they need no `await`.
+ * revisions and version are 0. Writes are buffered until the function returns. `touch`, `increment` and
+ * `update` also read, so they need `await`.
  */
 export interface Transaction<In = Value, Out = Uint8Array, K = Uint8Array>
   extends Pick<Store<In, Out, K>, 'get' | 'getEntry' | 'getMany' | 'scan' | 'range' | 'page' | 'count'> {

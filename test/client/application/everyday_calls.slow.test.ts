@@ -11,17 +11,23 @@ import { contentsOf, numbered, putAll, putNumbered, shown, testOnEveryStore } fr
 
 const testEach = testOnEveryStore(requireBinaries(['nats-server'])?.['nats-server']);
 
-testEach('update creates, changes and deletes a key, and loses nothing when calls overlap', async (store) => {
-  await Promise.all(Array.from({ length: 8 }, () => store.update('a', async (old = '') => `${old}x`)));
-  assert.is(await store.update('a', (old) => `${old}y`, { ttlMs: 60_000 }), 'xxxxxxxxy');
-  const { expiresAtMs } = (await store.getEntry('a'))!;
-  await store.update('a', () => 'kept');
-  assert.equal([typeof expiresAtMs, (await store.getEntry('a'))?.expiresAtMs], ['number', expiresAtMs]);
-  await store.update('a', () => 'forever', { ttlMs: 0 });
-  assert.is((await store.getEntry('a'))?.expiresAtMs, undefined);
-  await store.update('a', () => undefined);
-  assert.is(await contentsOf(store), '');
-});
+testEach(
+  'update creates and changes a key, rejects undefined, and loses nothing when calls overlap',
+  async (store) => {
+    await Promise.all(Array.from({ length: 8 }, () => store.update('a', async (old = '') => `${old}x`)));
+    assert.is(await store.update('a', (old) => `${old}y`, { ttlMs: 60_000 }), 'xxxxxxxxy');
+    const { expiresAtMs } = (await store.getEntry('a'))!;
+    await store.update('a', () => 'kept');
+    assert.equal([typeof expiresAtMs, (await store.getEntry('a'))?.expiresAtMs], ['number', expiresAtMs]);
+    await store.update('a', () => 'forever', { ttlMs: 0 });
+    assert.is((await store.getEntry('a'))?.expiresAtMs, undefined);
+    await rejects(
+      store.update('a', () => undefined),
+      'INVALID_ARGUMENT',
+    );
+    assert.is(await store.get('a'), 'forever');
+  },
+);
 
 testEach('writes only when ifAbsent or ifRevision holds', async (store) => {
   const codes = await Promise.all(

@@ -280,6 +280,9 @@ testEach('writes nothing when its function throws, forgets an await or makes a w
     [(tx) => itemsOf(tx.scan({ level: 'eventual' })), 'its own snapshot'],
     [(tx) => tx.deleteRange({}), 'needs a range'],
     [(tx) => tx.increment('text'), 'integer'],
+    [(tx) => tx.put('b', `${tx.get('a')}`), 'await each'],
+    [async (tx) => tx.put('b', `${tx.get('a')}`), 'await each'],
+    [(tx) => Promise.all([tx.increment('b').catch(() => 0), tx.put('b', '100')]), 'await that call first'],
     [(tx) => tx.update('b', 'value' as never), 'takes a function'],
     [(tx) => tx.update('b', () => void tx.put('b', '1')), 'await the update first'],
   ];
