@@ -100,15 +100,16 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
 
   override get(key: AnyKey, input: ReadCallOptions = NO_OPTIONS, extra?: unknown): Promise<Out | undefined> {
     const { core, form, limits } = this;
-    if (input !== NO_OPTIONS || extra !== undefined || core.channel.getValue === undefined)
-      return super.get(key, input, extra);
+    if (extra !== undefined || core.channel.getValue === undefined) return super.get(key, input, extra);
+    const level = input === NO_OPTIONS ? 'linearizable' : soleLevelOf(input);
+    if (level === undefined) return super.get(key, input);
     try {
       core.checkOpen();
       const stored =
         limits.below === undefined
           ? core.keyBuffer.storedKey(key, limits.maxKeyBytes)
           : storedKeyOf(key, limits);
-      const value = core.channel.getValue(stored);
+      const value = core.channel.getValue(stored, level);
       if (value instanceof Promise) return this.decodeWhenRead(value, stored);
       return value === undefined ? NO_VALUE : Promise.resolve(form.decode(value, stored));
     } catch (error) {
@@ -370,4 +371,12 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   [Symbol.asyncDispose](): Promise<void> {
     return this.core.close();
   }
+}
+
+/** Returns the level of options that consist of a valid level alone, and so need no further check. */
+function soleLevelOf(options: ReadCallOptions): ReadCallOptions['level'] {
+  if (options?.constructor !== Object) return undefined;
+  for (const name in options) if (name !== 'level') return undefined;
+  const { level } = options;
+  return level === 'sequential' || level === 'eventual' ? level : undefined;
 }

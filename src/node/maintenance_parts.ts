@@ -101,6 +101,7 @@ export function makeHousekeeping(
     config: config.storage,
     isLowOnSpace: () => reserve.released,
     archivedUpTo: () => hold.retainAfterIndex(),
+    hasReplicas: () => hold.hasReplicas,
     followersNeedAfter: () => retention.lowest(raft, snapshots.latest()?.index ?? 0),
     beforeCut: (index, applied) => backUpAppliedState(backup, applier.appliedConfiguration, index, applied),
     onFailure,

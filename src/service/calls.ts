@@ -117,6 +117,7 @@ export const CALLS = {
   range: { needs: 'keys', optionsAt: 1 },
   rangePage: { needs: 'keys', optionsAt: 1 },
   watch: { needs: 'keys', optionsAt: 2 },
+  // A replica makes these two calls with the action `replica`.
   snapshot: { needs: 'backup', optionsAt: 0 },
   archiveLog: { needs: 'backup', optionsAt: 1 },
 

@@ -340,6 +340,13 @@ export const LAYERS: readonly Layer[] = [
     packages: ['aws4fetch', 'zod'],
   },
   {
+    name: 'replica',
+    paths: ['src/replica/'],
+    mayImport: [...FOUNDATION, 'src/raft/types.ts', 'src/kv/', 'src/storage/', 'src/wire/', 'src/node/', 'src/client/'],
+    mayImportTypes: ['src/foundation/observability/', 'src/service/'],
+    packages: ['zod'],
+  },
+  {
     name: 'sim checkers',
     paths: ['src/sim/history/'],
     // The checkers need the store clock's maximum rate to verify TTLs.

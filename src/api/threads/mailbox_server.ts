@@ -41,10 +41,13 @@ interface RingWrite {
   readonly command: Uint8Array;
 }
 
+/** The calls that a reader thread makes on the store's thread. */
+export type ReaderService = Pick<LocalService, 'write' | 'get' | 'scan'>;
+
 export class MailboxServer {
   readonly #mailbox: Mailbox;
   readonly #port: MessagePort;
-  readonly #service: LocalService;
+  readonly #service: ReaderService;
   /** Called for the first reply since the last `flush`, so that the owner schedules another. */
   readonly #onReplies: () => void;
   readonly #slab = new Slab(REQUEST_SLAB_BYTES);
@@ -54,7 +57,7 @@ export class MailboxServer {
   #hasNewReplies = false;
   #ended = false;
 
-  constructor(mailbox: Mailbox, port: MessagePort, service: LocalService, onReplies: () => void) {
+  constructor(mailbox: Mailbox, port: MessagePort, service: ReaderService, onReplies: () => void) {
     this.#mailbox = mailbox;
     this.#port = port;
     this.#service = service;

@@ -73,6 +73,7 @@ export class Reader {
   readonly #view: SharedView;
   /** Undefined if the tree is not shared. Memtable misses then go to the store's thread. */
   readonly #tables: TableReader | undefined;
+  readonly #clock: Ports['clock'];
   readonly #client: MailboxClient;
   readonly #handle: ReaderHandle;
   readonly #requestTimeoutMs: number;
@@ -81,6 +82,7 @@ export class Reader {
 
   /** Use `attachReader` to create a reader. */
   constructor(handle: ReaderHandle, ports: Ports) {
+    this.#clock = ports.clock;
     if (handle.storeThread === threadId) {
       throw new KvError(
         'INVALID_ARGUMENT',
@@ -223,6 +225,9 @@ export class Reader {
   #checkOpen(): SharedView {
     if (this.#closed) throw new KvError('CLOSED', 'the reader was closed');
     if (this.#view.closed) throw new KvError('CLOSED', 'the store was closed');
+    const { freshUntilMs } = this.#view;
+    if (freshUntilMs !== 0 && this.#clock.wallMs() > freshUntilMs)
+      throw new KvError('STALE', 'the replica is behind the cluster by more than maxStaleMs, or by an own write');
     return this.#view;
   }
 

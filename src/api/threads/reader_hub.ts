@@ -11,10 +11,9 @@
 import { MessageChannel, type MessagePort, threadId } from 'node:worker_threads';
 import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
-import type { LocalService } from '../../service/service.ts';
 import type { SharedAttachment, SharedReads } from '../../storage/shared/shared_reads.ts';
 import { Doorbell, Mailbox, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
-import { MailboxServer } from './mailbox_server.ts';
+import { MailboxServer, type ReaderService } from './mailbox_server.ts';
 
 /** Number of idle event loop turns after which the hub stops polling. */
 const IDLE_TURNS = 3;
@@ -26,7 +25,7 @@ interface Slot {
 
 export interface ReaderHubOptions {
   readonly shared: SharedReads;
-  readonly service: LocalService;
+  readonly service: ReaderService;
   readonly timers: Timers;
   readonly limits: ReaderLimits;
 }

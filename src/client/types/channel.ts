@@ -48,11 +48,11 @@ export interface Channel {
    */
   write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult>;
   /**
-   * A `get` with default options, present on in-process channels. The caller owns the value. It may reuse
+   * A `get` without further options, present on in-process channels. The caller owns the value. It may reuse
    * `storedKey` once the value is available, but not while a promise is pending.
    * @throws KvError
    */
-  getValue?(storedKey: Uint8Array): MaybePromise<Uint8Array | undefined>;
+  getValue?(storedKey: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined>;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;

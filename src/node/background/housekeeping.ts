@@ -45,6 +45,8 @@ export interface HousekeepingOptions {
    * when disk space is low.
    */
   readonly archivedUpTo?: () => number | undefined;
+  /** With replicas, a single node retains `logRetainBytes`, as the members of a cluster do. */
+  readonly hasReplicas?: () => boolean;
   /** Called before the entries through `index` are truncated. `applied` is the tree's durable state. */
   readonly beforeCut?: (index: number, applied: AppliedState) => Promise<void>;
   readonly onFailure: (error: unknown) => void;
@@ -85,7 +87,8 @@ export class Housekeeping {
   }
 
   get #isSingleNode(): boolean {
-    return this.#options.applier.appliedConfiguration.members.length <= 1;
+    const { applier, hasReplicas } = this.#options;
+    return applier.appliedConfiguration.members.length <= 1 && hasReplicas?.() !== true;
   }
 
   /** Resolves when the current round and checkpoint, if any, have finished. */

@@ -140,8 +140,9 @@ export class NodeAuthService implements AuthService {
     const change = await this.#toAuthChange(request);
     checkAuthChange(change, this.#options.limits);
     // Older releases would deny a user who is authorized only by an action.
-    if (change.type === 'roleGrant' && actionOf(change.grant) !== undefined)
-      await this.#options.features.require('actionRights');
+    const action = change.type === 'roleGrant' ? actionOf(change.grant) : undefined;
+    if (action !== undefined)
+      await this.#options.features.require(action === 'replica' ? 'replicaAction' : 'actionRights');
     await this.#write(change, options);
   }
 

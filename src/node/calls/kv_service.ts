@@ -13,7 +13,7 @@ import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { Member } from '../../raft/types.ts';
 import { ScryptPasswords } from '../../security/passwords.ts';
-import type { AdministrationCall } from '../../service/calls.ts';
+import { CALLS } from '../../service/calls.ts';
 import type {
   AuthService,
   CallOptions,
@@ -25,7 +25,8 @@ import type {
   WatchHandle,
   WatchSink,
 } from '../../service/service.ts';
-import type { LogPage, LogPageRequest } from '../../wire/client/log_page_codec.ts';
+import { type LogPage, type LogPageRequest, REPLICA_READER } from '../../wire/client/log_page_codec.ts';
+import type { AdminAction } from '../../wire/commands/actions.ts';
 import { type Lineage, termStarts } from '../../wire/messages/lineage.ts';
 import type {
   AlarmsResponse,
@@ -127,7 +128,7 @@ export class KvService implements LocalService {
     this.upgrade = {
       status: () => features.status(),
       finish: async (call) => {
-        await this.#authorizeLocally('upgrade.finish', call);
+        await this.#authorizeLocally(CALLS['upgrade.finish'].needs, call);
         await features.finish();
         return features.status();
       },
@@ -250,7 +251,7 @@ export class KvService implements LocalService {
   }
 
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
-    await this.#authorizeLocally('hash', options);
+    await this.#authorizeLocally(CALLS.hash.needs, options);
     return this.#options.maintenance.hash(request, options);
   }
 
@@ -261,20 +262,21 @@ export class KvService implements LocalService {
   }
 
   async snapshot(options?: CallOptions): Promise<SnapshotStream> {
-    await this.#authorizeLocally('snapshot', options);
+    await this.#authorizeLocally(CALLS.snapshot.needs, options, 'replica');
     return this.#options.maintenance.snapshot();
   }
 
   async archiveLog(request: LogPageRequest, options?: CallOptions): Promise<LogPage> {
-    await this.#authorizeLocally('archiveLog', options);
+    const action = request.reader === REPLICA_READER ? 'replica' : CALLS.archiveLog.needs;
+    await this.#authorizeLocally(action, options);
     return this.#options.logPages.page(request, (call) => this.#reads.readBarrier(call), options);
   }
 
   /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */
-  async #authorizeLocally(call: AdministrationCall, options: CallOptions | undefined): Promise<void> {
+  async #authorizeLocally(action: AdminAction, options: CallOptions | undefined, instead?: AdminAction): Promise<void> {
     await checkWithBarrierRetry(
       () => this.#reads.readBarrier(options),
-      () => this.#gate.checkCall(options?.identity, call),
+      () => this.#gate.checkAction(options?.identity, action, instead),
     );
   }
 

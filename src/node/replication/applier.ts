@@ -58,7 +58,7 @@ interface ApplierOptions {
   readonly storage: Pick<NodeStorage, 'appliedIndex' | 'appliedTerm' | 'appliedConfiguration'> & {
     readonly lineage: Pick<LineageRecord, 'beginTerm'>;
   };
-  readonly proposals: Proposals;
+  readonly proposals: Pick<Proposals, 'commandsOf' | 'hasWaiters' | 'resolveApplied'>;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly listener: ApplyListener;

@@ -36,6 +36,7 @@ export const FEATURES = {
     isStored: true,
   },
   writeFingerprints: { since: 2, what: 'detection of Idempotency-Key reuse', isStored: true },
+  replicaAction: { since: 2, what: 'a role that grants the action replica', isStored: true },
   atomicWrites: {
     since: 2,
     what: 'an atomic increment, keepTtl, appendRevision, or a transaction that reads a range',

@@ -2,7 +2,7 @@
  * The control block publishes engine state to reader threads through shared memory. Only the engine's thread
  * writes it.
  *
- *     32-bit words   0 closed, 16 version of the newest list, 32 visible revision,
+ *     32-bit words   0 closed, 8 fresh until, 16 version of the newest list, 32 visible revision,
  *                    48 compact revision, 64 lists, then the epochs (epochs.ts)
  *     revision       high low high
  *     list           count id...   memtable IDs, newest first, in one of 16 slots of 64 words;
@@ -21,6 +21,8 @@ import { KvError } from '../../foundation/errors.ts';
 import { epochWords } from './epochs.ts';
 
 const CLOSED = 0;
+/** For a replica, the wall-clock time in milliseconds at which it becomes stale. Stored like a revision. */
+const FRESH_UNTIL = 8;
 const LIST_VERSION = 16;
 const VISIBLE = 32;
 const COMPACTED = 48;
@@ -105,6 +107,11 @@ export class ControlWriter {
     storeRevision(this.#words, COMPACTED, revision);
   }
 
+  /** Without this call, the data never becomes stale. */
+  publishFreshUntil(wallMs: number): void {
+    storeRevision(this.#words, FRESH_UNTIL, Math.floor(Math.max(1, Math.min(wallMs, Number.MAX_SAFE_INTEGER))));
+  }
+
   close(): void {
     Atomics.store(this.#words, CLOSED, 1);
   }
@@ -130,6 +137,10 @@ export class ControlReader {
 
   get closed(): boolean {
     return Atomics.load(this.#words, CLOSED) !== 0;
+  }
+  /** 0 if there is no bound. */
+  get freshUntilMs(): number {
+    return loadRevision(this.#words, FRESH_UNTIL);
   }
   get visibleRevision(): number {
     return loadRevision(this.#words, VISIBLE);

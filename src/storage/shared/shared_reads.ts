@@ -81,6 +81,10 @@ export class SharedReads {
     this.#control.publishRevision(revision);
   }
 
+  publishFreshUntil(wallMs: number): void {
+    this.#control.publishFreshUntil(wallMs);
+  }
+
   publishCompacted(revision: number): void {
     this.#control.publishCompacted(revision);
   }

@@ -35,6 +35,9 @@ export class SharedView {
   get closed(): boolean {
     return this.#control.closed;
   }
+  get freshUntilMs(): number {
+    return this.#control.freshUntilMs;
+  }
   /** Never decreases. */
   get visibleRevision(): number {
     return this.#control.visibleRevision;

@@ -1,5 +1,5 @@
 /**
- * Wire encoding of the request and response that fetch committed log entries for continuous backup
+ * Wire encoding of the request and response that fetch committed log entries for backups and replicas
  * (docs/internals/formats/tcp_protocol.md).
  *
  *     request := from:varint archived:varint maxBytes:varint waitMs:varint reader:string
@@ -55,6 +55,8 @@ export interface LogPage {
 }
 
 export const MAX_READER_LENGTH = 64;
+/** The `reader` of every replica. Nodes retain no entries for it. */
+export const REPLICA_READER = '';
 
 export function writeLogPageRequest(writer: ByteWriter, request: LogPageRequest): void {
   const { from, archived, maxBytes, waitMs, reader } = request;

@@ -25,6 +25,7 @@ export const ACTIONS = [
   'quotas',
   'alarms',
   'maintenance',
+  'replica',
 ] as const;
 
 /**
@@ -36,6 +37,7 @@ export const ACTIONS = [
  * - `quotas`: set, remove and list quotas.
  * - `alarms`: raise and clear alarms.
  * - `maintenance`: compute hashes of the store.
+ * - `replica`: keep a copy of the whole store, with `open({ join })`.
  */
 export type AdminAction = (typeof ACTIONS)[number];
 

@@ -27,9 +27,12 @@ import type {
   WatchRequest,
 } from '../../wire/messages/messages.ts';
 
-export class EmbeddedChannel implements Channel {
+type ReadService = Pick<LocalService, 'get' | 'scan' | 'range' | 'watch'>;
+
+/** The reads and watches of a channel, which a store and a replica share. */
+export class LocalReadChannel {
   readonly needsSession = false;
-  readonly #service: LocalService;
+  readonly #service: ReadService;
   readonly #stop: () => Promise<void>;
   readonly #timers: Timers | undefined;
   readonly #slab = new Slab(VALUE_SLAB_BYTES);
@@ -38,37 +41,10 @@ export class EmbeddedChannel implements Channel {
   #pendingCalls = 0;
 
   /** @param timers Used to enforce timeouts that the service does not enforce itself. */
-  constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
+  constructor(service: ReadService, stop: () => Promise<void>, timers?: Timers) {
     this.#service = service;
     this.#timers = timers;
     this.#stop = stop;
-  }
-
-  readonly call: CallByName = (name, args, options) =>
-    this.#call(options, tcpCallOf(name).changes === true, (trusted) =>
-      methodOf(this.#service, name)(...args, trusted),
-    );
-
-  write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
-    const call = decoded === undefined ? TRUSTED : BORROWING;
-    if (hasNoSignalOrTimeout(options)) return this.#service.write(command, call, decoded);
-    return this.#writeBounded(command, options, call, decoded);
-  }
-
-  /** A separate method, so that `write` allocates no closure context. */
-  #writeBounded(
-    command: Uint8Array,
-    options: ChannelOptions,
-    call: CallOptions,
-    decoded: Command | undefined,
-  ): MaybePromise<CommandResult> {
-    return withSignalAndTimeout(options, true, this.#timers, () =>
-      this.#service.write(command, { ...call, timeoutMs: options.timeoutMs }, decoded),
-    );
-  }
-
-  getValue(storedKey: Uint8Array): MaybePromise<Uint8Array | undefined> {
-    return this.#service.getValue(storedKey);
   }
 
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
@@ -94,17 +70,7 @@ export class EmbeddedChannel implements Channel {
   });
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
-    return this.#call(options, false, (call) => this.#service.range(request, call));
-  }
-
-  async snapshot(options: ChannelOptions): Promise<StoreSnapshot> {
-    const snapshot = await this.#call(options, false, (call) => this.#service.snapshot(call));
-    const { chunks, ...head } = snapshot.withTrailer();
-    return { revision: snapshot.revision, ...head, chunks: chunksUntilAborted(chunks, options.signal) };
-  }
-
-  startRevision(): number {
-    return this.#service.summary().revision;
+    return this.bounded(options, false, (call) => this.#service.range(request, call));
   }
 
   async *watch(request: WatchRequest, options: ChannelOptions): AsyncGenerator<WatchBatch> {
@@ -125,7 +91,8 @@ export class EmbeddedChannel implements Channel {
     }
   }
 
-  async #call<T>(
+  /** Makes a call that counts as pending, within its signal and timeout. */
+  protected async bounded<T>(
     options: ChannelOptions,
     mutates: boolean,
     call: (options: CallOptions) => MaybePromise<T>,
@@ -146,6 +113,54 @@ export class EmbeddedChannel implements Channel {
   async close(): Promise<void> {
     for (const queue of this.#watches) queue.fail(new KvError('CLOSED', 'the store was closed'));
     await this.#stop();
+  }
+}
+
+export class EmbeddedChannel extends LocalReadChannel implements Channel {
+  readonly #service: LocalService;
+  readonly #timers: Timers | undefined;
+
+  constructor(service: LocalService, stop: () => Promise<void>, timers?: Timers) {
+    super(service, stop, timers);
+    this.#service = service;
+    this.#timers = timers;
+  }
+
+  readonly call: CallByName = (name, args, options) =>
+    this.bounded(options, tcpCallOf(name).changes === true, (trusted) =>
+      methodOf(this.#service, name)(...args, trusted),
+    );
+
+  write(command: Uint8Array, options: ChannelOptions, decoded?: Command): MaybePromise<CommandResult> {
+    const call = decoded === undefined ? TRUSTED : BORROWING;
+    if (hasNoSignalOrTimeout(options)) return this.#service.write(command, call, decoded);
+    return this.#writeBounded(command, options, call, decoded);
+  }
+
+  /** A separate method, so that `write` allocates no closure context. */
+  #writeBounded(
+    command: Uint8Array,
+    options: ChannelOptions,
+    call: CallOptions,
+    decoded: Command | undefined,
+  ): MaybePromise<CommandResult> {
+    return withSignalAndTimeout(options, true, this.#timers, () =>
+      this.#service.write(command, { ...call, timeoutMs: options.timeoutMs }, decoded),
+    );
+  }
+
+  getValue(storedKey: Uint8Array): MaybePromise<Uint8Array | undefined> {
+    return this.#service.getValue(storedKey);
+  }
+
+  async snapshot(options: ChannelOptions): Promise<StoreSnapshot> {
+    const snapshot = await this.bounded(options, false, (call) => this.#service.snapshot(call));
+    const { chunks, ...head } = snapshot.withTrailer();
+    return { revision: snapshot.revision, ...head, chunks: chunksUntilAborted(chunks, options.signal) };
+  }
+
+  startRevision(): number {
+    return this.#service.summary().revision;
   }
 }
 

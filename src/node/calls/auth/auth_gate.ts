@@ -105,10 +105,14 @@ export class AuthGate {
    * @throws the errors of `checkKeys`
    */
   checkCall(identity: Identity | undefined, call: AdministrationCall): void {
+    this.checkAction(identity, CALLS[call].needs);
+  }
+
+  /** Like `checkCall`. The action `instead` is accepted too. */
+  checkAction(identity: Identity | undefined, action: AdminAction, instead = action): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
-    const action = CALLS[call].needs;
-    if (user === '' || hasAction(this.auth.permissionsOf(user), action)) return;
+    if (user === '' || [action, instead].some((one) => hasAction(this.auth.permissionsOf(user), one))) return;
     const message = `permission denied: requires the admin action ${action} or the root role`;
     throw new KvError('PERMISSION_DENIED', message);
   }

@@ -297,6 +297,14 @@ function revisionToRead(
   clock: Pick<StoreClock, 'estimateMs'>,
 ): number {
   const revision = request.atTimeMs === undefined ? request.revision : revisionOfTime(request, store, clock);
+  return checkedRevision(revision, store);
+}
+
+/**
+ * Returns the revision to read, which is the newest for 0.
+ * @throws KvError FUTURE_REVISION, COMPACTED (details.compactRevision)
+ */
+export function checkedRevision(revision: number, store: StateMachine): number {
   if (revision === 0) return store.revision;
   if (revision > store.revision) {
     throw new KvError(

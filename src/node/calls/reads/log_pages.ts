@@ -1,12 +1,13 @@
 /**
- * Serves pages of committed log entries to continuous backups, and retains the entries that they still need.
+ * Serves pages of committed log entries to continuous backups and replicas, and retains the entries that
+ * backups still need.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
-import { type LogPage, type LogPageRequest, MAX_READER_LENGTH } from '../../../wire/client/log_page_codec.ts';
+import { type LogPage, type LogPageRequest, MAX_READER_LENGTH, REPLICA_READER } from '../../../wire/client/log_page_codec.ts';
 import type { Replica } from '../../replication/replica.ts';
 
 /** Page size limit. A single larger entry may exceed it. */
@@ -35,10 +36,11 @@ export class LogPages {
     const { applier, storeClock, pendingInstall, checkOpen } = this.#replica;
     const hold = this.#hold;
     const { from, archived, reader } = request;
-    if (from < 1 || archived >= from || !/^[\w.-]+$/.test(reader) || reader.length > MAX_READER_LENGTH)
+    if (from < 1 || archived >= from || !/^[\w.-]*$/.test(reader) || reader.length > MAX_READER_LENGTH)
       throw new KvError('INVALID_ARGUMENT', 'malformed request for log entries');
     checkOpen();
-    hold.recordProgress(reader, archived);
+    if (reader === REPLICA_READER) hold.recordReplica();
+    else hold.recordProgress(reader, archived);
     if (applier.appliedIndex === from - 1) await this.#awaitNextEntry(request, options?.timeoutMs);
     // The read barrier below distinguishes a lagging node from a cluster that has no new entries.
     const timeMs = storeClock.estimateMs();
@@ -93,6 +95,8 @@ export class LogPages {
 /** An archiver that restarts within this time, even on another machine, resumes without a gap. */
 export const HOLD_MS = 15 * 60_000;
 const MAX_READERS = 16;
+/** Replicas ask at least once a second. */
+const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
 
 interface ArchiveHoldOptions {
@@ -130,9 +134,19 @@ export class ArchiveHold {
   #isBusy = false;
   /** True while the log exceeds its limit. Prevents repeated warnings. */
   #isTooLong = false;
+  #replicaSeenMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ArchiveHoldOptions) {
     this.#options = options;
+  }
+
+  recordReplica(): void {
+    this.#replicaSeenMs = this.#options.clock.monotonicMs();
+  }
+
+  /** Whether any replica has asked this node for entries in the last minute. */
+  get hasReplicas(): boolean {
+    return this.#options.clock.monotonicMs() - this.#replicaSeenMs < REPLICA_GONE_MS;
   }
 
   /** Records that a backup has archived all entries through index `archived`. */
