@@ -351,11 +351,10 @@ export const LAYERS: readonly Layer[] = [
     paths: [
       'src/index.ts',
       'src/client.ts',
-      'src/wiring/embedded/close_on_exit.ts',
       'src/connect.ts',
       'src/embedded.ts',
       'src/lazy_entries.ts',
-      'src/wiring/embedded/embedded_channel.ts',
+      'src/wiring/embedded/',
       'src/server.ts',
       'src/wiring/server/',
       'src/cli/',

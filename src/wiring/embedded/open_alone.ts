@@ -1,0 +1,37 @@
+/**
+ * Opens a store whose single node serves only this process.
+ *
+ * Invariant: fails with LOCKED if any process, including this one, already has the directory open.
+ */
+
+import { realPorts, unrefPorts } from '../../real_ports.ts';
+import { MemoryDisk } from '../../storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { closeOnExit, keepProcessAlive } from './close_on_exit.ts';
+import { EmbeddedChannel } from './embedded_channel.ts';
+import { startEmbeddedNode } from './embedded_node.ts';
+import type { AnyStore, OpenSettings } from './open_options.ts';
+import { StoreReaders, sharedReadsFor } from './store_readers.ts';
+import { storeView } from './store_view.ts';
+
+export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
+  const { options, path, config, logger } = settings;
+  const shared = sharedReadsFor(options.readers);
+  const disk = options.memory ? new MemoryDisk() : new NodeDisk();
+  const node = await startEmbeddedNode({ path, disk, config, logger, shared });
+  const readers = shared && new StoreReaders(shared, node, config, unrefPorts(), options.strict);
+  const stop = (): Promise<void> => {
+    unregister();
+    return keepProcessAlive(async () => {
+      await readers?.close();
+      await node.stop();
+    });
+  };
+  const channel = new EmbeddedChannel(node.service, stop, realPorts().timers);
+  const store = storeView(settings, channel, readers);
+  const unregister = closeOnExit({
+    isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
+    close: () => store.close(),
+  });
+  return store;
+}

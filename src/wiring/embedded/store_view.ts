@@ -1,0 +1,52 @@
+/**
+ * Builds the store that `open` returns over a channel: tracing, key form, codec, and a `getMany` that uses
+ * the reader threads.
+ *
+ * Invariant: a `getMany` that is divided among threads reads every key at one revision.
+ */
+
+import { getMany } from '../../api/threads/get_many.ts';
+import { tracedChannel } from '../../client/channel_wrappers.ts';
+import { checkedCodec } from '../../client/codecs.ts';
+import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
+import { flatKey, storedKeyOf } from '../../client/requests/key_range.ts';
+import { OPTIONS } from '../../client/requests/option_names.ts';
+import { createStore } from '../../client/store.ts';
+import type { Channel } from '../../client/types/channel.ts';
+import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
+import { realPorts } from '../../real_ports.ts';
+import type { AnyStore, OpenSettings } from './open_options.ts';
+import type { StoreReaders } from './store_readers.ts';
+
+export function storeView(settings: OpenSettings, channel: Channel, readers?: StoreReaders): AnyStore {
+  const { config, withKeyForm } = settings;
+  const { codec, strict, tracer } = settings.options;
+  // Calls use referenced timers, so that a pending call keeps the process alive.
+  const ports = realPorts();
+  const store = createStore({
+    channel: tracedChannel(channel, tracer),
+    limits: { ...config.limits, strict },
+    ports,
+    maxSessionResults: config.limits.maxSessionResults,
+  });
+  const withKeys = withKeyForm(store);
+  const view: Store<unknown, unknown, unknown> = codec === undefined ? withKeys : withKeys.withCodec(codec);
+  if (readers === undefined) return Object.assign(view, { readers: [] });
+  const getManyHere = view.getMany.bind(view);
+  return Object.assign(view, {
+    readers: readers.threads,
+    async getMany(keys: readonly AnyKey[], input: ReadCallOptions = {}, extra?: unknown): Promise<unknown[]> {
+      const call = OPTIONS.getMany.check(input, strict, extra);
+      const running = readers.threads.filter((reader) => reader.running);
+      const isLatest = call.revision === undefined && call.atTimeMs === undefined;
+      if (running.length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
+      const { revision } = readers;
+      const values = await withSignalAndTimeout(call, false, ports.timers, () =>
+        getMany(keys.map(flatKey), revision, running, (key) => store.get(key, { revision })),
+      );
+      if (codec === undefined) return values;
+      const { decode } = checkedCodec(codec);
+      return values.map((bytes, i) => bytes && decode(bytes, storedKeyOf(keys[i]!, config.limits)));
+    },
+  });
+}
