@@ -16,6 +16,7 @@ import {
   type OpenOptions,
   settingsOf,
 } from './wiring/embedded/open_options.ts';
+import { isReplica, REPLICA_RULES } from './wiring/embedded/replica_options.ts';
 
 export type { EmbeddedStore, OpenOptions };
 
@@ -32,6 +33,7 @@ const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
   codec: CODEC,
   tracer: ANY,
   strict: FLAG,
+  ...REPLICA_RULES,
 });
 
 /**
@@ -51,6 +53,10 @@ export function open(options: OpenOptions & TupleKeys): Promise<EmbeddedStore<Tu
 export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
   const settings = settingsOf(OPEN_OPTIONS.check(input, input?.strict, extra));
+  if (isReplica(settings.options))
+    return keepProcessAlive(async () =>
+      (await import('./wiring/embedded/open_replica.ts')).openReplica(settings),
+    );
   // The store's background timers do not keep the process alive, so hold it open during startup.
   return keepProcessAlive(() => openAlone(settings));
 }

@@ -17,6 +17,7 @@ export { pinoLogger } from './foundation/observability/pino_logger.ts';
 export type { ConfigInput } from './foundation/settings/config.ts';
 export { connect, open, startServer } from './lazy_entries.ts';
 export { attachReader } from './readers.ts';
+export type { CopyProgress } from './replica/log_follower.ts';
 export type { TlsOptions } from './security/tls/tls_options.ts';
 export type { Server, ServerOptions } from './server.ts';
 export type { Middleware, ServiceCall } from './service/pipeline.ts';

@@ -31,7 +31,7 @@ const SWEEPS_PER_SECOND = 1_000 / SWEEP_MS;
 /** How long a write waits to show in the copy. After that it returns, and the reads wait instead. */
 const OWN_WRITE_MS = 500;
 
-export interface ReplicaOptions extends CopyOptions {
+export interface ApplicationReplicaOptions extends CopyOptions {
   /** A connected client. The caller closes it after the replica. */
   readonly cluster: ClusterClient;
   readonly maxStaleMs: number;
@@ -41,7 +41,7 @@ export interface ReplicaOptions extends CopyOptions {
 export class ApplicationReplica {
   readonly copy: LocalCopy;
   readonly range: LocalService['range'];
-  readonly #options: ReplicaOptions;
+  readonly #options: ApplicationReplicaOptions;
   readonly #follower: LogFollower;
   readonly #sweeper: TimerHandle;
   /** The newest revision of an own write that returned before the copy had it. */
@@ -51,7 +51,7 @@ export class ApplicationReplica {
    * Resolves when the copy has caught up with the cluster, however long that takes while it makes progress.
    * @throws KvError LOCKED, INVALID_ARGUMENT, PERMISSION_DENIED, UNSUPPORTED, NO_SPACE, TIMEOUT
    */
-  static async open(options: ReplicaOptions): Promise<ApplicationReplica> {
+  static async open(options: ApplicationReplicaOptions): Promise<ApplicationReplica> {
     const directory = await openReplicaDirectory(options, await fetchPage(options.cluster)).catch((error) => {
       throw asStorageError(error);
     });
@@ -66,7 +66,7 @@ export class ApplicationReplica {
     return replica;
   }
 
-  private constructor(options: ReplicaOptions, copy: LocalCopy, follower: LogFollower) {
+  private constructor(options: ApplicationReplicaOptions, copy: LocalCopy, follower: LogFollower) {
     const { ports, config } = options;
     this.#options = options;
     this.copy = copy;
@@ -172,7 +172,8 @@ export class ApplicationReplica {
     if (stateMachine.revision >= revision) return;
     this.#follower.hurry();
     const deadlineMs = this.#options.ports.clock.monotonicMs() + OWN_WRITE_MS;
-    const isOver = (): boolean => stateMachine.revision >= revision || this.#ownRevision > stateMachine.revision;
+    const isOver = (): boolean =>
+      stateMachine.revision >= revision || this.#ownRevision > stateMachine.revision;
     // The write has succeeded, whatever has become of the copy.
     await Promise.allSettled([waiters.until(isOver, deadlineMs, () => this.#behindError(true))]);
     if (stateMachine.revision >= revision) return;

@@ -19,7 +19,12 @@ import type { Logger } from '../foundation/observability/logger.ts';
 import type { Timers } from '../foundation/ports.ts';
 import { asStorageError } from '../node/stop_reason.ts';
 import { OPCODE } from '../wire/client/client_frames.ts';
-import { type LogPage, REPLICA_READER, readLogPage, writeLogPageRequest } from '../wire/client/log_page_codec.ts';
+import {
+  type LogPage,
+  REPLICA_READER,
+  readLogPage,
+  writeLogPageRequest,
+} from '../wire/client/log_page_codec.ts';
 import { EMPTY_LINEAGE, type Lineage, termAt } from '../wire/messages/lineage.ts';
 import type { LocalCopy } from './local_copy.ts';
 import type { ReplicaDirectory } from './replica_directory.ts';
@@ -37,7 +42,12 @@ const MAX_BACKOFF_MS = 5_000;
 /** No node has this entry, so the request is answered after a read barrier, with the applied index. */
 const BEYOND_THE_LOG = Number.MAX_SAFE_INTEGER;
 /** Other errors may pass, also a denied permission and a full disk. */
-const FINAL_CODES: readonly string[] = ['CLUSTER_MISMATCH', 'UNSUPPORTED_VERSION', 'STORAGE_FAILED', 'INTERNAL'];
+const FINAL_CODES: readonly string[] = [
+  'CLUSTER_MISMATCH',
+  'UNSUPPORTED_VERSION',
+  'STORAGE_FAILED',
+  'INTERNAL',
+];
 
 /** The progress of a replica's download of the cluster's data. */
 export interface CopyProgress {
@@ -148,7 +158,8 @@ export class LogFollower {
         const error = asStorageError(thrown);
         if (signal.aborted) return;
         if (!(error instanceof KvError) || FINAL_CODES.includes(error.code)) return copy.end(error);
-        if (this.error === undefined) logger.warn('the replica cannot follow the cluster; retrying', { error });
+        if (this.error === undefined)
+          logger.warn('the replica cannot follow the cluster; retrying', { error });
         this.#errors[loop] = error;
         copy.waiters.check();
         // A timeout has taken long enough. A failed download may have been expensive.

@@ -342,7 +342,15 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'replica',
     paths: ['src/replica/'],
-    mayImport: [...FOUNDATION, 'src/raft/types.ts', 'src/kv/', 'src/storage/', 'src/wire/', 'src/node/', 'src/client/'],
+    mayImport: [
+      ...FOUNDATION,
+      'src/raft/types.ts',
+      'src/kv/',
+      'src/storage/',
+      'src/wire/',
+      'src/node/',
+      'src/client/',
+    ],
     mayImportTypes: ['src/foundation/observability/', 'src/service/'],
     packages: ['zod'],
   },

@@ -227,7 +227,10 @@ export class Reader {
     if (this.#view.closed) throw new KvError('CLOSED', 'the store was closed');
     const { freshUntilMs } = this.#view;
     if (freshUntilMs !== 0 && this.#clock.wallMs() > freshUntilMs)
-      throw new KvError('STALE', 'the replica is behind the cluster by more than maxStaleMs, or by an own write');
+      throw new KvError(
+        'STALE',
+        'the replica is behind the cluster by more than maxStaleMs, or by an own write',
+      );
     return this.#view;
   }
 

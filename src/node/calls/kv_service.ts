@@ -273,7 +273,11 @@ export class KvService implements LocalService {
   }
 
   /** Authorizes a call on node-local state. Needs no leader if the local permissions allow the call. */
-  async #authorizeLocally(action: AdminAction, options: CallOptions | undefined, instead?: AdminAction): Promise<void> {
+  async #authorizeLocally(
+    action: AdminAction,
+    options: CallOptions | undefined,
+    instead?: AdminAction,
+  ): Promise<void> {
     await checkWithBarrierRetry(
       () => this.#reads.readBarrier(options),
       () => this.#gate.checkAction(options?.identity, action, instead),

@@ -65,7 +65,11 @@ const LAYOUTS: readonly Layout[] = [
     marks: [['generations', /^\d{8}-[0-9a-f]{16}$/]],
     parts: /^(generations|parts|leases|readers|unfinished|probe)$/,
   },
-  { what: 'a Kvorum replica, which opens only with `join`,', marks: [['replica.json'], ['LOCK']], parts: /^copy$/ },
+  {
+    what: 'a Kvorum replica, which opens only with `join`,',
+    marks: [['replica.json'], ['LOCK']],
+    parts: /^copy$/,
+  },
   { what: 'a Kvorum backup archive', marks: [['leases', /^\d{16}\.json$/]] },
   { what: 'a part of a Kvorum data directory', marks: [[/^([0-9a-f]{16}-[0-9a-f]{8}\.log|t-\d+\.kvt)$/]] },
   { what: 'a part of a Kvorum data directory', marks: [['MANIFEST'], ['tables']] },

@@ -109,7 +109,11 @@ export class ControlWriter {
 
   /** Without this call, the data never becomes stale. */
   publishFreshUntil(wallMs: number): void {
-    storeRevision(this.#words, FRESH_UNTIL, Math.floor(Math.max(1, Math.min(wallMs, Number.MAX_SAFE_INTEGER))));
+    storeRevision(
+      this.#words,
+      FRESH_UNTIL,
+      Math.floor(Math.max(1, Math.min(wallMs, Number.MAX_SAFE_INTEGER))),
+    );
   }
 
   close(): void {

@@ -14,8 +14,9 @@ import type { Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
 import { refuseEmptyPath } from '../../storage/disk/foreign_directory.ts';
 import { processMemory } from '../../storage/process_memory.ts';
+import type { ReplicaOptions } from './replica_options.ts';
 
-export interface OpenOptions extends KeyForm {
+export interface OpenOptions extends KeyForm, ReplicaOptions {
   /** The data directory, which is created if it is missing. Cannot be combined with `memory`. */
   readonly path?: string;
   /** Keeps all data in memory and discards it on close. Intended for tests. */

@@ -29,11 +29,16 @@ export class ReplicaChannel extends LocalReadChannel implements Channel {
   readonly #remote: Channel;
   #remoteCalls = 0;
 
-  /** Closing the channel closes the replica and the client. */
-  constructor(replica: ApplicationReplica, cluster: ClusterClient, maxSessionResults: number) {
+  /** @param onClose Gets the function that closes the replica and the client, and must call it. */
+  constructor(
+    replica: ApplicationReplica,
+    cluster: ClusterClient,
+    maxSessionResults: number,
+    onClose = (close: () => Promise<void>) => close(),
+  ) {
     const { ports, timeoutMs } = cluster;
     const remote = withSessions(new TcpChannel(cluster), { ports, timeoutMs, maxSessionResults });
-    super(replica, () => replica.close().finally(() => remote.close()), ports.timers);
+    super(replica, () => onClose(() => replica.close().finally(() => remote.close())), ports.timers);
     this.#replica = replica;
     this.#remote = remote;
   }

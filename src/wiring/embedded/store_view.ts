@@ -11,9 +11,11 @@ import { checkedCodec } from '../../client/codecs.ts';
 import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import { flatKey, storedKeyOf } from '../../client/requests/key_range.ts';
 import { OPTIONS } from '../../client/requests/option_names.ts';
+import { readOptionsOf } from '../../client/requests/ranges.ts';
 import { createStore } from '../../client/store.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
+import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { realPorts } from '../../real_ports.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import type { StoreReaders } from './store_readers.ts';
@@ -40,7 +42,8 @@ export function storeView(settings: OpenSettings, channel: Channel, readers?: St
       const running = readers.threads.filter((reader) => reader.running);
       const isLatest = call.revision === undefined && call.atTimeMs === undefined;
       if (running.length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
-      const { revision } = readers;
+      // Any read tells the revision that the call's level requires.
+      const { revision } = await channel.get({ key: USER_SPACE_END, ...readOptionsOf(call, 0) }, call);
       const values = await withSignalAndTimeout(call, false, ports.timers, () =>
         getMany(keys.map(flatKey), revision, running, (key) => store.get(key, { revision })),
       );

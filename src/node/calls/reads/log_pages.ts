@@ -7,7 +7,12 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
-import { type LogPage, type LogPageRequest, MAX_READER_LENGTH, REPLICA_READER } from '../../../wire/client/log_page_codec.ts';
+import {
+  type LogPage,
+  type LogPageRequest,
+  MAX_READER_LENGTH,
+  REPLICA_READER,
+} from '../../../wire/client/log_page_codec.ts';
 import type { Replica } from '../../replication/replica.ts';
 
 /** Page size limit. A single larger entry may exceed it. */

@@ -1,0 +1,67 @@
+/** Connects to the cluster that `open({ join })` names, and starts the replica behind the store. */
+
+import type { ReaderService } from '../../api/threads/mailbox_server.ts';
+import { ClusterClient } from '../../client/cluster/cluster_client.ts';
+import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
+import { TIMEOUT } from '../../client/requests/option_names.ts';
+import { resolveTransport } from '../../connect.ts';
+import { unrefPorts } from '../../real_ports.ts';
+import { ApplicationReplica } from '../../replica/application_replica.ts';
+import { MemoryDisk } from '../../storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { closeOnExit, keepProcessAlive } from './close_on_exit.ts';
+import type { AnyStore, OpenOptions, OpenSettings } from './open_options.ts';
+import { ReplicaChannel } from './replica_channel.ts';
+import { StoreReaders, sharedReadsFor } from './store_readers.ts';
+import { storeView } from './store_view.ts';
+
+const DEFAULT_MAX_STALE_MS = 10_000;
+const JOIN_AS = new KnownOptions<NonNullable<OpenOptions['joinAs']>>('joinAs', {
+  tls: ANY,
+  user: ANY,
+  password: ANY,
+  token: ANY,
+  timeoutMs: TIMEOUT,
+});
+
+/** @throws KvError as `connect` and `ApplicationReplica.open` */
+export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
+  const { options, path, logger } = settings;
+  const shared = sharedReadsFor(options.readers);
+  const disk = options.memory ? new MemoryDisk() : new NodeDisk();
+  const { join, strict, onProgress, maxStaleMs = DEFAULT_MAX_STALE_MS } = options;
+  const { tls, user, password, token, timeoutMs } = JOIN_AS.check(options.joinAs ?? {}, strict);
+  const endpoints = typeof join === 'string' ? join.split(',') : join;
+  const transport = await resolveTransport({ endpoints, tls, strict });
+  // The replica always has a request open, which must not keep the process alive.
+  const ports = unrefPorts();
+  const name = 'kvorum-replica';
+  const cluster = new ClusterClient({ ...transport, ports, name, user, password, token, timeoutMs });
+  try {
+    const welcome = await cluster.firstWelcome(ports.clock.monotonicMs() + cluster.timeoutMs);
+    const limits = { ...settings.config.limits, ...welcome.limits };
+    const config = { ...settings.config, limits };
+    const parts = { disk, path, config, ports, logger, shared, cluster };
+    const replica = await ApplicationReplica.open({ ...parts, maxStaleMs, onProgress });
+    const channel = new ReplicaChannel(replica, cluster, limits.maxSessionResults, (close) => {
+      unregister();
+      return keepProcessAlive(async () => {
+        await readers?.close();
+        await close();
+      });
+    });
+    const calls: ReaderService = {
+      write: (command, call) => channel.write(command, { timeoutMs: call?.timeoutMs }),
+      get: (request, call) => replica.get(request, call),
+      scan: (request, call) => replica.scan(request, call),
+    };
+    const service = { ...calls, status: () => replica.copy.stateMachine };
+    const readers = shared && new StoreReaders(shared, { service }, config, ports, strict);
+    const store = storeView({ ...settings, config }, channel, readers);
+    const unregister = closeOnExit({ isBusy: () => channel.busy, close: () => store.close() });
+    return store;
+  } catch (error) {
+    cluster.close();
+    throw error;
+  }
+}
