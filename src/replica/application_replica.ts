@@ -49,7 +49,7 @@ export class ApplicationReplica {
 
   /**
    * Resolves when the copy has caught up with the cluster, however long that takes while it makes progress.
-   * @throws KvError LOCKED, INVALID_ARGUMENT, PERMISSION_DENIED, UNSUPPORTED, NO_SPACE, TIMEOUT
+   * @throws KvError LOCKED, INVALID_ARGUMENT, PERMISSION_DENIED, UNSUPPORTED(_VERSION), NO_SPACE, TIMEOUT
    */
   static async open(options: ApplicationReplicaOptions): Promise<ApplicationReplica> {
     const directory = await openReplicaDirectory(options, await fetchPage(options.cluster)).catch((error) => {
@@ -59,6 +59,8 @@ export class ApplicationReplica {
     const replica = new ApplicationReplica(options, copy, new LogFollower({ ...options, copy, directory }));
     try {
       await replica.#caughtUp();
+      // A copy that was kept may have needed no entry.
+      await copy.checkLevel();
     } catch (error) {
       await replica.close();
       throw error;
@@ -79,7 +81,7 @@ export class ApplicationReplica {
     };
     let sweeps = 0;
     this.#sweeper = ports.timers.every(SWEEP_MS, () => {
-      copy.waiters.sweep(ports.clock.monotonicMs());
+      copy.sweep(ports.clock.monotonicMs());
       this.#publishFreshness();
       if (++sweeps % SWEEPS_PER_SECOND === 0) copy.engine.releaseIdleMemory();
     });

@@ -14,7 +14,7 @@ import { Watches } from '../node/calls/reads/watches.ts';
 import { decodeNodeState } from '../node/node_state.ts';
 import { Applier } from '../node/replication/applier.ts';
 import { asStorageError } from '../node/stop_reason.ts';
-import { readLevel, SUPPORTED_LEVEL } from '../node/upgrade/features.ts';
+import { maySetLevel, readLevel, SUPPORTED_LEVEL } from '../node/upgrade/features.ts';
 import { Waiters } from '../node/waiters.ts';
 import type { Entry } from '../raft/types.ts';
 import { StorageEngine } from '../storage/engine/engine.ts';
@@ -34,7 +34,7 @@ export class LocalCopy {
   readonly engine: StorageEngine;
   readonly stateMachine: StateMachine;
   readonly watches: Watches;
-  /** Checked after every change of this copy. */
+  /** The waiting calls, checked after every change of this copy. */
   readonly waiters = new Waiters();
   /** Called after every change, before the waiters are checked. */
   onChange: () => void = () => undefined;
@@ -45,6 +45,9 @@ export class LocalCopy {
   readonly #options: CopyOptions;
   readonly #directory: ReplicaDirectory;
   readonly #applier: Applier;
+  /** Apart from `waiters`, whose limit must not interrupt an apply, and which keep the process alive. */
+  readonly #ownWaiters = new Waiters();
+  #isInstallUnfinished = false;
 
   constructor(options: CopyOptions, directory: ReplicaDirectory) {
     const { config, ports, shared } = options;
@@ -91,12 +94,30 @@ export class LocalCopy {
     return this.#applier.appliedTerm;
   }
 
-  /** Resolves when the entries are applied, or the copy turns out to be corrupt. */
+  /** True if the copy takes no entries. After a failed install it may still be readable. */
+  get needsSnapshot(): boolean {
+    return this.blocked || this.#isInstallUnfinished;
+  }
+
+  /**
+   * Resolves when the entries are applied, or the copy turns out to be corrupt.
+   * @throws KvError UNSUPPORTED_VERSION, before it applies an entry of an unknown feature level
+   */
   async apply(entries: readonly Entry[]): Promise<void> {
-    const last = entries.at(-1)?.index ?? 0;
-    this.#applier.enqueue(entries);
-    await this.#until(() => this.index >= last || this.blocked);
-    if (!this.blocked) await this.#checkLevel();
+    for (let start = 0, end = 1; end <= entries.length && !this.blocked; end++) {
+      const { index, data } = entries[end - 1]!;
+      const setsLevel = maySetLevel(data);
+      if (!setsLevel && end < entries.length) continue;
+      this.#applier.enqueue(entries.slice(start, end));
+      start = end;
+      await this.#until(() => this.index >= index || this.blocked);
+      if (setsLevel) await this.checkLevel();
+    }
+  }
+
+  sweep(nowMs: number): void {
+    this.#ownWaiters.check();
+    this.waiters.sweep(nowMs);
   }
 
   /**
@@ -118,6 +139,7 @@ export class LocalCopy {
         // A thread that is in the middle of a read must not take the new tables for the old.
         shared?.publishCompacted(kv.compactRevision);
       };
+      this.#isInstallUnfinished = true;
       await this.#applier.pause();
       await this.engine.install(reader.applied, followedBy(reader.records(), block));
       if (this.failure !== undefined) throw this.failure;
@@ -125,12 +147,13 @@ export class LocalCopy {
       this.stateMachine.restore(kv);
       shared?.publishRevision(kv.revision);
       this.blocked = false;
+      this.#isInstallUnfinished = false;
       this.#applier.resume({ index, term, configuration });
     } finally {
       await reader.close();
       await disk.remove(file);
     }
-    await this.#checkLevel();
+    await this.checkLevel();
   }
 
   /** Fails all pending and later calls. */
@@ -144,6 +167,7 @@ export class LocalCopy {
     if (failure.code !== 'CLOSED')
       this.#options.logger.error('the replica has failed: close and reopen it', { error: failure });
     this.onChange();
+    this.#ownWaiters.close(() => failure);
     this.waiters.close(() => failure);
     this.watches.close(() => failure);
   };
@@ -151,7 +175,7 @@ export class LocalCopy {
   /** Flushes, so that the next start needs few entries. REQUIRES: no install is running. */
   async close(): Promise<void> {
     try {
-      if (this.failure === undefined && !this.blocked) await this.#flush();
+      if (this.failure === undefined && !this.needsSnapshot) await this.#flush();
     } finally {
       this.end(new KvError('CLOSED', 'the store was closed'));
       await this.engine.close().finally(() => this.#directory.release());
@@ -166,7 +190,9 @@ export class LocalCopy {
     await Promise.race([flushed, this.#until(() => engine.noSpace)]);
   }
 
-  async #checkLevel(): Promise<void> {
+  /** @throws KvError UNSUPPORTED_VERSION */
+  async checkLevel(): Promise<void> {
+    if (this.blocked) return;
     const level = await readLevel(this.engine, this.stateMachine.revision);
     if (level <= SUPPORTED_LEVEL) return;
     const message = `the cluster uses feature level ${level}, but this release supports only ${SUPPORTED_LEVEL}: upgrade the application's kvorum package`;
@@ -174,11 +200,16 @@ export class LocalCopy {
   }
 
   #until(test: () => boolean): Promise<void> {
-    return this.waiters.until(test, Number.POSITIVE_INFINITY, () => new KvError('INTERNAL', 'no deadline'));
+    return this.#ownWaiters.until(
+      test,
+      Number.POSITIVE_INFINITY,
+      () => new KvError('INTERNAL', 'no deadline'),
+    );
   }
 
   readonly #changed = (): void => {
     this.onChange();
+    this.#ownWaiters.check();
     this.waiters.check();
   };
 

@@ -172,7 +172,7 @@ export class LogFollower {
 
   async #follow(): Promise<void> {
     const { copy, directory } = this.#options;
-    if (copy.blocked) return this.#copyAll();
+    if (copy.needsSnapshot) return this.#copyAll();
     const from = copy.index + 1;
     const page = await this.#fetch(from);
     if (page.firstIndex > from) return this.#copyAll();
@@ -222,10 +222,16 @@ export class LogFollower {
     logger.info("copying the cluster's data", { sizeBytes });
     async function* reported(): AsyncGenerator<Uint8Array> {
       let bytes = 0;
+      let report = onProgress;
       for await (const chunk of chunks) {
         yield chunk;
         bytes += chunk.length;
-        onProgress?.({ bytes, totalBytes: sizeBytes });
+        try {
+          report?.({ bytes, totalBytes: sizeBytes });
+        } catch (error) {
+          report = undefined;
+          logger.error('onProgress threw, and is not called again during this download', { error });
+        }
       }
     }
     await copy.install({ sizeBytes, chunks: reported() });

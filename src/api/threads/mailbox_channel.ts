@@ -4,9 +4,10 @@
 import { cancelled, withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import type { Channel, ChannelOptions } from '../../client/types/channel.ts';
 import { KvError } from '../../foundation/errors.ts';
+import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
-import { readPage, writeScan } from '../../wire/client/client_codec.ts';
+import { readGetResponse, readPage, writeGet, writeScan } from '../../wire/client/client_codec.ts';
 import { decodeResult } from '../../wire/commands/result_codec.ts';
 import type {
   GetRequest,
@@ -24,12 +25,15 @@ export class MailboxChannel implements Channel {
   readonly #client: MailboxClient;
   readonly #read: (storedKey: Uint8Array, revision: number) => GetResponse;
   readonly #close: () => void;
+  readonly #isReplica: () => boolean;
 
   constructor(
     client: MailboxClient,
     read: (storedKey: Uint8Array, revision: number) => GetResponse,
     close: () => void,
+    isReplica: () => boolean,
   ) {
+    this.#isReplica = isReplica;
     this.#client = client;
     this.#read = read;
     this.#close = close;
@@ -41,12 +45,18 @@ export class MailboxChannel implements Channel {
     return options.signal === undefined ? send() : this.#call(options, true, send);
   }
 
-  /** Ignores the consistency level, because this thread sees every acknowledged write. */
-  get(request: GetRequest, { signal }: ChannelOptions): GetResponse {
-    if (signal?.aborted) throw cancelled(false);
+  /** This thread sees every acknowledged write, unless the store is a replica, which may have to catch up. */
+  get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse> {
+    if (options.signal?.aborted) throw cancelled(false);
     if (request.atTimeMs !== undefined)
       throw new KvError('UNSUPPORTED', 'a reader thread cannot get a key by timestamp: use revision or scan');
-    return this.#read(request.key, request.revision);
+    if (request.level !== 'linearizable' || !this.#isReplica())
+      return this.#read(request.key, request.revision);
+    const writer = new ByteWriter();
+    writeGet(writer, request);
+    return this.#call(options, false, () =>
+      this.#client.call(REQUEST.GET, writer.finish(), readGetResponse, options.timeoutMs),
+    );
   }
 
   scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {

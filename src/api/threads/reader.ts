@@ -3,7 +3,7 @@
  * the store's thread.
  *
  * Consistency:
- * - A read sees every write acknowledged before it began.
+ * - A read sees every write acknowledged before it began. In a replica, a synchronous read is `sequential`.
  * - The revisions that a reader sees never decrease.
  * - Transactions become visible atomically.
  * - Reads at one revision (`snapshot`, `at`) see the same state.
@@ -100,6 +100,7 @@ export class Reader {
       this.#client,
       (key, revision) => this.#response(key, revision),
       () => this.close(),
+      () => this.#view.freshUntilMs !== 0,
     );
     this.store = createStore({
       channel,
@@ -229,7 +230,7 @@ export class Reader {
     if (freshUntilMs !== 0 && this.#clock.wallMs() > freshUntilMs)
       throw new KvError(
         'STALE',
-        'the replica is behind the cluster by more than maxStaleMs, or by an own write',
+        'the replica is behind the cluster by more than maxStaleMs or an own write, or its copy is being replaced',
       );
     return this.#view;
   }

@@ -82,6 +82,11 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
   return { type: 'write', id: NO_WRITE_ID, operation: { type: 'put', key: LEVEL_KEY, value, ...noOptions } };
 }
 
+/** True for every log entry that holds a `levelCommand`, and for few others. Decodes nothing. */
+export function maySetLevel(data: Uint8Array): boolean {
+  return Buffer.from(data.buffer, data.byteOffset, data.length).indexOf(LEVEL_KEY) >= 0;
+}
+
 /**
  * Reads the feature level at `revision` from the local store.
  * @throws KvError CORRUPT, PROTOCOL

@@ -52,8 +52,8 @@ export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
     });
     const calls: ReaderService = {
       write: (command, call) => channel.write(command, { timeoutMs: call?.timeoutMs }),
-      get: (request, call) => replica.get(request, call),
-      scan: (request, call) => replica.scan(request, call),
+      get: (request, call) => channel.get(request, { timeoutMs: call?.timeoutMs }),
+      scan: (request, call) => channel.scan(request, { timeoutMs: call?.timeoutMs }),
     };
     const service = { ...calls, status: () => replica.copy.stateMachine };
     const readers = shared && new StoreReaders(shared, { service }, config, ports, strict);

@@ -24,7 +24,10 @@ export interface ReplicaOptions {
 const MIN_STALE_MS = 100;
 
 export const REPLICA_RULES: Rules<ReplicaOptions> = {
-  join: ANY,
+  join: {
+    allowed: 'one or more endpoints, such as "10.0.0.1:7400,10.0.0.2:7400"',
+    accepts: (value) => (typeof value === 'string' || Array.isArray(value)) && value.length > 0,
+  },
   joinAs: ANY,
   maxStaleMs: {
     allowed: `milliseconds from ${MIN_STALE_MS}`,
