@@ -160,7 +160,11 @@ for (const user of ACTIONS) {
       ...restChecks(testServer.tcp, token),
     ];
     try {
-      for (const [needs, what, isRefused] of asked) assert.is(await isRefused(), needs !== user, what);
+      for (const [needs, what, isRefused] of asked) {
+        // A replica starts from a snapshot.
+        const isAllowed = needs === user || (user === 'replica' && /snapshot/i.test(what));
+        assert.is(await isRefused(), !isAllowed, what);
+      }
       for (const store of stores) {
         assert.is(await codeOf(() => store.put('k', 'v')), 'PERMISSION_DENIED');
         assert.equal(await store.auth.role(user), { name: user, grants: [], actions: [user] });

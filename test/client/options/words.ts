@@ -9,7 +9,8 @@ const TYPE_FILES = ['store', 'call', 'lease', 'auth', 'maintenance'].map(
 );
 /** Interfaces outside those files, by source file. */
 const OTHER_TYPES: Readonly<Record<string, readonly string[]>> = {
-  'src/embedded.ts': ['OpenOptions', 'EmbeddedStore'],
+  'src/wiring/embedded/open_options.ts': ['OpenOptions', 'EmbeddedStore'],
+  'src/wiring/embedded/replica_options.ts': ['ReplicaOptions'],
   'src/client/connect.ts': ['ConnectOptions', 'NatsConnectOptions'],
   'src/foundation/nats/nats_options.ts': ['NatsOptions'],
   'src/security/tls/tls_options.ts': ['TlsOptions'],
