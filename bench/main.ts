@@ -24,6 +24,7 @@ import { run as memtable } from './micro/memtable.ts';
 import { run as nats } from './nats.ts';
 import { run as operate } from './operate.ts';
 import { cleanUpAtExit, makeDirectory, removeDirectory } from './processes.ts';
+import { run as replicas } from './replicas.ts';
 import { run as rest } from './rest.ts';
 import type { BenchOptions, BenchResult, BenchRun } from './result.ts';
 import { run as scale } from './scale.ts';
@@ -42,6 +43,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   cluster: [cluster],
   grpc: [grpc],
   scale: [scale],
+  replicas: [replicas],
   nats: [nats],
   rest: [rest],
   secure: [secure],
@@ -55,7 +57,7 @@ const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
+Groups: micro, engine, applications, layers, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)

@@ -93,7 +93,7 @@ export async function openReplicaDirectory(
 }
 
 async function refuseOtherData(disk: Disk, path: string): Promise<void> {
-  if (await disk.exists(`${path}/${FILE}`)) return;
+  if ((await disk.exists(`${path}/${FILE}`)) && !(await disk.exists(`${path}/node.json`))) return;
   for (const [name, what] of [
     ['node.json', 'a store with data of its own'],
     ['copy', 'an entry named "copy"'],

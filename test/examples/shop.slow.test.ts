@@ -91,10 +91,13 @@ test('sells, refuses and mails when embedded, and keeps sessions and orders over
   await stopShop(shop);
 });
 
-test('loses and repeats no order, and sends every mail, when the leader is killed under load', async () => {
+/** @param envsOf Returns the environment of each shop, of which there are at least two. */
+async function killLeaderUnderLoad(envsOf: (endpoints: string) => NodeJS.ProcessEnv[]): Promise<void> {
   const cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
-  const env = { KVORUM_ENDPOINTS: cluster.endpoints.join(), SHOP_ORDERS_PER_MINUTE: '100000' };
-  const shops = await Promise.all([startShop(env), startShop(env)]);
+  const starts = envsOf(cluster.endpoints.join()).map((env) =>
+    startShop({ ...env, SHOP_ORDERS_PER_MINUTE: '100000' }),
+  );
+  const shops = (await Promise.all(starts)) as [Shop, Shop, ...Shop[]];
   const acknowledged: string[] = [];
   let sold = 0;
   let isOpen = true;
@@ -105,7 +108,7 @@ test('loses and repeats no order, and sends every mail, when the leader is kille
     for (let at = 0, requests = customer; isOpen; at++) {
       const quantity = 1 + (at % 2);
       const { status, body } = await eventually('an answer other than 503', async () => {
-        const answer = await visitor.order(shops[requests++ % 2]!, 'tea', quantity, `order ${at}`);
+        const answer = await visitor.order(shops[requests++ % shops.length]!, 'tea', quantity, `order ${at}`);
         return answer.status === 503 ? undefined : answer;
       });
       assert.is(status, 200, body);
@@ -143,7 +146,15 @@ test('loses and repeats no order, and sends every mail, when the leader is kille
   await until(async () => (await late.order(shops[1], 'cup', 1, 'late')).status === 403);
   await Promise.all(shops.map(stopShop));
   await cluster.command.stop();
-});
+}
+
+test('loses and repeats no order, and sends every mail, when the leader is killed under load', () =>
+  killLeaderUnderLoad((KVORUM_ENDPOINTS) => [{ KVORUM_ENDPOINTS }, { KVORUM_ENDPOINTS }]));
+
+test('loses and repeats no order when three shops are replicas and the leader is killed', () =>
+  killLeaderUnderLoad((KVORUM_JOIN) =>
+    [1, 2, 3].map(() => ({ KVORUM_JOIN, SHOP_DATA: temporaryDirectory() })),
+  ));
 
 test.after(killAll);
 

@@ -7,12 +7,12 @@ import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { resolveTransport } from '../../src/connect.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { type CopyProgress, open, silentLogger, startServer } from '../../src/index.ts';
+import { Replica } from '../../src/node/replication/replica.ts';
 import { levelCommand, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { ApplicationReplica } from '../../src/replica/application_replica.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
@@ -45,6 +45,16 @@ const contentOf = (path: string) => filesIn(path).map((file) => [file, readFileS
 async function isTruncatedAfter({ server }: Site, index: number): Promise<boolean> {
   const request = { from: index + 1, archived: 0, maxBytes: 1, waitMs: 0, reader: '' };
   return (await server.service.archiveLog(request, { identity: INTERNAL_IDENTITY })).firstIndex > index + 1;
+}
+
+/** Raises the feature level beyond what this release knows. */
+async function finishAsLaterRelease({ server }: Site): Promise<void> {
+  const { encodeAsCluster } = Replica.prototype;
+  Replica.prototype.encodeAsCluster = function () {
+    Replica.prototype.encodeAsCluster = encodeAsCluster;
+    return this.encodeAsCluster(levelCommand(SUPPORTED_LEVEL + 1));
+  };
+  await server.service.upgrade.finish();
 }
 
 scenario(
@@ -178,37 +188,37 @@ scenario('refuses wrong options before it creates anything', async (site) => {
   assert.not.ok(existsSync(site.path));
 });
 
-scenario('lets several join at once, reports progress, and survives an onProgress that throws', async (site) => {
-  await fill(site, 30);
-  const reports: CopyProgress[] = [];
-  const logger = new RecordedLogger();
-  const fail = (): never => assert.unreachable('a bug in the application') as never;
-  const replicas = await Promise.all([
-    site.replica({ onProgress: (progress) => reports.push(progress) }),
-    site.replica({ memory: true, onProgress: fail, logger }),
-    ...[1, 2, 3, 4].map(() => site.replica({ memory: true })),
-  ]);
-  for (const replica of replicas) assert.is(await replica.get('large/29', SEQUENTIAL), LARGE);
-  const { bytes, totalBytes } = reports.at(-1)!;
-  assert.ok(reports[0]!.bytes < bytes && bytes === totalBytes && bytes > MIB);
-  assert.equal(
-    logger.messagesAt('error').map((message) => message.split(',')[0]),
-    ['onProgress threw'],
-  );
-});
+scenario(
+  'lets several join at once, reports progress, and survives an onProgress that throws',
+  async (site) => {
+    await fill(site, 30);
+    const reports: CopyProgress[] = [];
+    const logger = new RecordedLogger();
+    const fail = (): never => assert.unreachable('a bug in the application') as never;
+    const replicas = await Promise.all([
+      site.replica({ onProgress: (progress) => reports.push(progress) }),
+      site.replica({ memory: true, onProgress: fail, logger }),
+      ...[1, 2, 3, 4].map(() => site.replica({ memory: true })),
+    ]);
+    for (const replica of replicas) assert.is(await replica.get('large/29', SEQUENTIAL), LARGE);
+    const { bytes, totalBytes } = reports.at(-1)!;
+    assert.ok(reports[0]!.bytes < bytes && bytes === totalBytes && bytes > MIB);
+    assert.equal(
+      logger.messagesAt('error').map((message) => message.split(',')[0]),
+      ['onProgress threw'],
+    );
+  },
+);
 
 scenario('ends before the first entry of a feature level that it does not know', async (site) => {
   const replica = await site.replica();
   const event = codeOf(replica.watch({ key: 'later' })[Symbol.asyncIterator]().next());
-  await replica.put('earlier', 'x');
+  await replica.get('earlier');
   // Both entries then arrive in one page.
   site.proxy.freeze();
   await site.direct.put('earlier', 'y');
-  const command = encodeCommand(levelCommand(SUPPORTED_LEVEL + 1));
-  await Promise.all([
-    site.server.service.write(command, { identity: INTERNAL_IDENTITY }),
-    site.direct.put('later', 'x'),
-  ]);
+  await finishAsLaterRelease(site);
+  await site.direct.put('later', 'x');
   site.proxy.thaw();
   assert.is(await event, 'UNSUPPORTED_VERSION');
   const { message } = await rejects(replica.get('earlier', SEQUENTIAL), 'UNSUPPORTED_VERSION');

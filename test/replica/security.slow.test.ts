@@ -1,8 +1,8 @@
 /** Tests replicas of a node with TLS or authentication. */
 import { existsSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { plainCall } from '../../src/client/cluster/call.ts';
+import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { resolveTransport } from '../../src/connect.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
@@ -52,27 +52,30 @@ scenario(
   },
 );
 
-scenario('needs the action replica, writes as its user, and goes stale when that is revoked', async (site) => {
-  await site.direct.put('secret', 's');
-  await enableAuth(site);
-  await rejects(site.replica(), 'USER_EMPTY');
-  await rejects(site.replica({ joinAs: { user: 'replica', password: 'wrong' } }), 'AUTH_FAILED');
-  const denied = await rejects(site.replica({ joinAs: { user: 'backup', password } }), 'PERMISSION_DENIED');
-  assert.match(denied.message, 'action replica');
-  assert.not.ok(existsSync(site.path));
+scenario(
+  'needs the action replica, writes as its user, and goes stale when that is revoked',
+  async (site) => {
+    await site.direct.put('secret', 's');
+    await enableAuth(site);
+    await rejects(site.replica(), 'USER_EMPTY');
+    await rejects(site.replica({ joinAs: { user: 'replica', password: 'wrong' } }), 'AUTH_FAILED');
+    const denied = await rejects(site.replica({ joinAs: { user: 'backup', password } }), 'PERMISSION_DENIED');
+    assert.match(denied.message, 'action replica');
+    assert.not.ok(existsSync(site.path));
 
-  const replica = await site.replica({ joinAs: { user: 'replica', password }, maxStaleMs: 400 });
-  await replica.put('app/k', 'v');
-  await rejects(replica.put('secret', 'mine'), 'PERMISSION_DENIED');
-  await rejects(replica.auth.addRole('more'), 'PERMISSION_DENIED');
-  assert.is(await replica.get('secret'), 's', 'local reads are not checked');
+    const replica = await site.replica({ joinAs: { user: 'replica', password }, maxStaleMs: 400 });
+    await replica.put('app/k', 'v');
+    await rejects(replica.put('secret', 'mine'), 'PERMISSION_DENIED');
+    await rejects(replica.auth.addRole('more'), 'PERMISSION_DENIED');
+    assert.is(await replica.get('secret'), 's', 'local reads are not checked');
 
-  await site.direct.auth.revokeAction('replica', 'replica');
-  await until(async () => (await codeOf(replica.get('app/k', SEQUENTIAL))) === 'STALE');
-  assert.match((await rejects(replica.get('app/k', SEQUENTIAL), 'STALE')).message, 'PERMISSION_DENIED');
-  await site.direct.auth.grantAction('replica', 'replica');
-  await until(async () => (await codeOf(replica.get('app/k', SEQUENTIAL))) === 'fine');
-});
+    await site.direct.auth.revokeAction('replica', 'replica');
+    await until(async () => (await codeOf(replica.get('app/k', SEQUENTIAL))) === 'STALE');
+    assert.match((await rejects(replica.get('app/k', SEQUENTIAL), 'STALE')).message, 'PERMISSION_DENIED');
+    await site.direct.auth.grantAction('replica', 'replica');
+    await until(async () => (await codeOf(replica.get('app/k', SEQUENTIAL))) === 'fine');
+  },
+);
 
 scenario('gives the action replica no hold on the log', async (site) => {
   await enableAuth(site);
@@ -96,7 +99,7 @@ scenario(
   async ({ direct: { auth }, server }) => {
     await auth.addRole('apps');
     const { message } = await rejects(auth.grantAction('apps', 'replica'), 'UNSUPPORTED');
-    assert.match(message, /action replica.*feature level 2/);
+    assert.match(message, 'the action replica requires a finished cluster upgrade');
     await server.service.upgrade.finish();
     await auth.grantAction('apps', 'replica');
   },

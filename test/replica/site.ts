@@ -41,7 +41,11 @@ export class Site {
   async start(config: ConfigInput = {}, path = this.nodePath): Promise<void> {
     this.address ||= await this.proxy.start();
     this.proxy.target = `127.0.0.1:${await freePort()}`;
-    const server = { clientListen: this.proxy.target, peerListen: '127.0.0.1:0', clientAdvertise: this.address };
+    const server = {
+      clientListen: this.proxy.target,
+      peerListen: '127.0.0.1:0',
+      clientAdvertise: this.address,
+    };
     const begin = ({ operation, request }: { operation: string; request: unknown }): void => {
       const isProof = operation === 'archiveLog' && (request as { waitMs: number }).waitMs === 0;
       this.calls.push(isProof ? 'proof' : operation);

@@ -67,7 +67,7 @@ const LAYOUTS: readonly Layout[] = [
   },
   {
     what: 'a Kvorum replica, which opens only with `join`,',
-    marks: [['replica.json'], ['LOCK']],
+    marks: [['replica.json'], ['copy']],
     parts: /^copy$/,
   },
   { what: 'a Kvorum backup archive', marks: [['leases', /^\d{16}\.json$/]] },

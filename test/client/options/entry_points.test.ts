@@ -31,8 +31,14 @@ test('each entry point accepts the options of its type and rejects all others', 
   const start = (more: object) => startServer({ path, logger: silentLogger, strict: true, ...more });
   const dial = (more: object) => connect({ strict: true, ...more });
   const sites: readonly [call: (options: never) => unknown, names: readonly string[]][] = [
-    [(options: object) => open({ strict: true, ...options }), [...namesOf('OpenOptions'), ...namesOf('ReplicaOptions'), 'keys', 'codec']],
-    [(joinAs) => open({ memory: true, join: endpoints, joinAs, strict: true }), ['tls', 'user', 'password', 'token', 'timeoutMs']],
+    [
+      (options: object) => open({ strict: true, ...options }),
+      [...namesOf('OpenOptions'), ...namesOf('ReplicaOptions'), 'keys', 'codec'],
+    ],
+    [
+      (joinAs) => open({ memory: true, join: endpoints, joinAs, strict: true }),
+      ['tls', 'user', 'password', 'token', 'timeoutMs'],
+    ],
     [dial, [...namesOf('ConnectOptions'), 'keys', 'codec']],
     [(tls) => dial({ endpoints, tls }), namesOf('TlsOptions')],
     [(nats) => dial({ nats }), [...namesOf('NatsOptions'), ...namesOf('NatsConnectOptions')]],
