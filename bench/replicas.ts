@@ -1,4 +1,4 @@
-/** Replicas in the application: the speed of their local reads under writes, and what they cost the leader. */
+/** Replicas in the application: the speed of their reads under writes, and what they cost the leader. */
 import type { ChildProcess } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';

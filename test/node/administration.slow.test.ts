@@ -94,7 +94,8 @@ test('allows only the calls that a granted admin permission covers, on every nod
         const about = (what: string): string => `${what} by ${user} at node ${id}, led by ${leader.id}`;
         for (const [call, run] of Object.entries(SAMPLES)) {
           const refused = (await codeOf(() => run(node.service, { identity }))) === 'PERMISSION_DENIED';
-          assert.is(refused, CALLS[call as AdministrationCall].needs !== user, about(call));
+          const { needs } = CALLS[call as AdministrationCall];
+          assert.is(refused, needs !== user && !(user === 'replica' && call === 'snapshot'), about(call));
         }
         for (const [action, command] of COMMANDS) {
           const refused = (await codeOf(() => sendCommand(node.service, command, { identity }))) !== 'fine';

@@ -29,6 +29,8 @@ test('declares the required permission for every call of the service', () => {
   assert.ok(calls.length > 35, `${calls.length} calls`);
   assert.equal(calls.sort(), Object.keys(CALLS).sort());
   const needed = new Set<string>(Object.values(CALLS).map(({ needs }) => needs));
+  // A replica makes the calls of a backup (test/replica/security.slow.test.ts).
+  needed.add('replica');
   for (const action of ACTIONS) assert.ok(needed.has(action), `no call needs ${action}`);
 });
 

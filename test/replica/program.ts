@@ -1,4 +1,4 @@
-/** An application with a replica, which never closes it. Arguments: what to do, the endpoint, the directory. */
+/** An application that never closes its replica. Arguments: what to do, the endpoint, the directory. */
 import { open, stringCodec } from '../../src/index.ts';
 
 const [what, join, path] = process.argv.slice(2) as [string, string, string];

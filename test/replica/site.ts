@@ -1,4 +1,4 @@
-/** A node in this process for replicas to join. They reach it only through a proxy, which a test can freeze. */
+/** A node in this process, which replicas reach only through a proxy that a test can freeze. */
 import { join } from 'node:path';
 import { createStore } from '../../src/client/store.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';

@@ -64,6 +64,8 @@ const NOT_SIMULATED = [
   'src/security/certificates/',
   'src/cli/',
   'src/wiring/embedded/close_on_exit.ts',
+  'src/wiring/embedded/embedded_node.ts',
+  'src/wiring/embedded/store_readers.ts',
   'src/connect.ts',
   'src/embedded.ts',
   'src/index.ts',

@@ -297,7 +297,7 @@ const OTHER_WORDS = `
   tlsCaFile tlsCertFile tlsKeyFile ca cert caFile certFile keyFile serverName founders join joinAs learner
   middleware etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex
   keyBase64 prefixBase64 startBase64 endBase64 prefixEncoding startEncoding endEncoding gteEncoding gtEncoding
-  ltEncoding lteEncoding
+  ltEncoding lteEncoding maxStaleMs onProgress
   filter filters where noPut noDelete ignoreDeletes fragment watchId target result delimiter
   separator metadata flags acquire release append noDupData force dryRun cacheTtl fillCache createIfMissing
   errorIfExists exclusive exclude except suffix endsWith olderThan encryptionKey`;
