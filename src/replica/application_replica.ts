@@ -58,7 +58,9 @@ export class ApplicationReplica {
     const copy = new LocalCopy(options, directory);
     const replica = new ApplicationReplica(options, copy, new LogFollower({ ...options, copy, directory }));
     try {
-      await replica.#caughtUp();
+      await replica.#caughtUp(1);
+      // The first question is as old as the download.
+      await replica.#caughtUp(replica.#follower.requestProof());
       // A copy that was kept may have needed no entry.
       await copy.checkLevel();
     } catch (error) {
@@ -153,9 +155,8 @@ export class ApplicationReplica {
     const follower = this.#follower;
     const question = needsProof || this.#freshForMs() < 0 ? follower.requestProof() : 0;
     const isReady = (): boolean =>
-      question === 0
-        ? this.#isReadable(minRevision)
-        : follower.provenQuestion >= question && this.#hasRevision(minRevision);
+      (!needsProof && this.#isReadable(minRevision)) ||
+      (question > 0 && follower.provenQuestion >= question && this.#hasRevision(minRevision));
     const isCutOff = (): boolean => !needsProof && follower.error !== undefined && this.#freshForMs() < 0;
     const deadlineMs = ports.clock.monotonicMs() + (options?.timeoutMs ?? cluster.timeoutMs);
     const error = (): KvError => this.#behindError(needsProof);
@@ -198,12 +199,12 @@ export class ApplicationReplica {
     }
   }
 
-  /** Waits for the first proof. Outlasts failures of the follower for as long as a call would. */
-  async #caughtUp(): Promise<void> {
+  /** Waits for a proof. Outlasts failures of the follower for as long as a call would. */
+  async #caughtUp(question: number): Promise<void> {
     const { cluster, ports } = this.#options;
     const follower = this.#follower;
     const { waiters, engine } = this.copy;
-    const isCurrent = (): boolean => follower.provenQuestion > 0;
+    const isCurrent = (): boolean => follower.provenQuestion >= question;
     const error = (): KvError => follower.error ?? this.#behindError(true);
     while (!isCurrent()) {
       const isStuck = (): boolean => follower.error !== undefined || engine.noSpace;
