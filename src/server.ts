@@ -15,6 +15,7 @@ import { resolveHost, resolveListenAddresses, type ServerAddresses } from '../tr
 import { StreamTransport } from '../transports/stream_transport.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { FLAG } from './client/requests/option_names.ts';
+import type { Store } from './client/types/store_types.ts';
 import { KvError } from './foundation/errors.ts';
 import type { Logger } from './foundation/observability/logger.ts';
 import { BoundedWarnings, processWarnings } from './foundation/observability/logger.ts';
@@ -50,6 +51,7 @@ import {
 } from './wiring/server/founders.ts';
 import { type JoinOptions, joinCluster } from './wiring/server/join.ts';
 import { openListeners } from './wiring/server/listeners.ts';
+import { MemberStore } from './wiring/server/member_store.ts';
 import { serverMetrics } from './wiring/server/metrics/server_metrics.ts';
 import { PeerEventLogger } from './wiring/server/peer_event_logger.ts';
 import {
@@ -143,6 +145,11 @@ export interface Server {
   /** The additional address for etcd clients, or undefined if they are served only on `clientAddress`. */
   readonly etcdAddress: string | undefined;
   readonly service: KvService;
+  /**
+   * This member's store, without a connection and with root's permissions. Writes go to the leader, and reads
+   * and watches use this member's data. `stop` closes it.
+   */
+  readonly store: Store;
   /**
    * Resolves when the server stops on its own: with the failure, or with undefined if it was removed from the
    * cluster.
@@ -286,6 +293,7 @@ async function startNodeAndListeners(
   });
   probes.serve(listeners.pages);
   const promotion = startAutoPromotion(node, ports, options.logger);
+  const member = new MemberStore({ service, config, ports, tracer, strict: options.strict, ended });
   return {
     nodeId: node.identity.nodeId,
     clusterId: node.identity.clusterId,
@@ -293,6 +301,9 @@ async function startNodeAndListeners(
     peerAddress: own.peerAddress,
     etcdAddress: listeners.etcdAddress,
     service: node.service,
+    get store() {
+      return member.store;
+    },
     ended,
     whenLed: (timeoutMs) => node.whenLed(timeoutMs),
     async stop() {
@@ -300,7 +311,7 @@ async function startNodeAndListeners(
       promotion.stop();
       ownAddresses.stop();
       try {
-        await listeners.close();
+        await Promise.all([member.close(), listeners.close()]);
       } finally {
         await audit.close();
         metrics.close();

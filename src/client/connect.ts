@@ -5,6 +5,7 @@ import type { Ports } from '../foundation/ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { tracedChannel } from './channel_wrappers.ts';
 import { ClusterClient, type ClusterClientOptions, DEFAULT_TIMEOUT_MS } from './cluster/cluster_client.ts';
+import type { ReadRouting } from './cluster/read_router.ts';
 import { TcpChannel } from './cluster/tcp_channel.ts';
 import { createStore } from './store.ts';
 import type { Store } from './types/store_types.ts';
@@ -26,6 +27,11 @@ export interface ConnectOptions {
   readonly tls?: boolean | TlsOptions | undefined;
   /** The timeout for connecting, and the default timeout for calls. Defaults to 5 seconds. */
   readonly timeoutMs?: number | undefined;
+  /**
+   * Which nodes serve reads. With `leader`, the default, the leader serves the linearizable ones. `spread`
+   * uses all healthy members, and `nearest` the one with the shortest round trip. No guarantee changes.
+   */
+  readonly reads?: ReadRouting | undefined;
   /** The user to authenticate as. Requires `password`. */
   readonly user?: string | undefined;
   /** A function is called for each login, so that the password can change while the store is open. */
@@ -68,7 +74,7 @@ export async function connectWith(
   try {
     const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
     return createStore({
-      channel: tracedChannel(new TcpChannel(cluster), tracer),
+      channel: tracedChannel(new TcpChannel(cluster, options.reads ?? 'leader'), tracer),
       limits: { ...limits, strict: options.strict },
       ports,
       maxSessionResults: limits.maxSessionResults,

@@ -7,8 +7,8 @@
 
 import { isCorruptionError, KvError } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
-import { hasNoPeers, removedMembers } from '../raft/configuration.ts';
-import type { Configuration } from '../raft/types.ts';
+import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.ts';
+import type { Configuration, NodeId } from '../raft/types.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
 import type { Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
@@ -237,6 +237,7 @@ export class KvorumNode {
   async #start(): Promise<void> {
     const { ports, config, logger, guardedTimers = ports.timers } = this.#options;
     const { raft, readyLoop, snapshots, clockCheck } = this.#replica;
+    if (this.#options.embedded === true) requireSoleVoter(raft.status().configuration, raft.id);
     await clockCheck.load();
     await this.#checks.start.begin();
     await this.#replica.transport.start({
@@ -466,4 +467,13 @@ export class KvorumNode {
     await this.#storage.close();
     await Promise.all([...ends, this.#housekeeping.idle()]);
   }
+}
+
+/** An embedded store has no peers, so it would wait in vain for their votes. @throws KvError CONFIG_INVALID */
+function requireSoleVoter(configuration: Configuration, id: NodeId): void {
+  if (isSoleVoter(configuration, id)) return;
+  throw new KvError(
+    'CONFIG_INVALID',
+    `the directory belongs to node ${id} of a cluster with ${configuration.members.length} members and cannot be opened alone: run it with "kvorum serve" or startServer, and use connect or server.store`,
+  );
 }

@@ -1,7 +1,7 @@
 /** Describes the connection that a call arrived on. All calls of a connection share one `Caller` object. */
 
-/** 'kvorum' is the native binary protocol, and 'json' is etcd's JSON gateway. */
-export type ApiName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats';
+/** 'kvorum' is the native binary protocol, 'json' is etcd's JSON gateway, and 'process' is `server.store`. */
+export type ApiName = 'kvorum' | 'grpc' | 'json' | 'rest' | 'nats' | 'process';
 
 export interface Caller {
   readonly door: ApiName;

@@ -184,7 +184,10 @@ class Run {
       random: random.fork('workload'),
       nowMs,
       sleep: (delayMs) => world.sleep(delayMs),
-      connect: (name, overhear, login) => world.client(name, { overhear, ...login }),
+      connect: (name, overhear, login) => {
+        const reads = random.fork(`reads of ${name}`).pick(['leader', 'spread', 'nearest'] as const);
+        return world.client(name, { overhear, reads, ...login });
+      },
       maintenance: () => world.admin().maintenance,
       limits: world.config.limits,
       parts,

@@ -16,6 +16,7 @@
 
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { ClusterClient } from '../client/cluster/cluster_client.ts';
+import type { ReadRouting } from '../client/cluster/read_router.ts';
 import { TcpChannel } from '../client/cluster/tcp_channel.ts';
 import { createStore } from '../client/store.ts';
 import { StoreCore } from '../client/store_core.ts';
@@ -86,6 +87,8 @@ export interface ClientOptions {
   /** Credentials, if authentication is enabled. */
   readonly user?: string | undefined;
   readonly password?: string | undefined;
+  /** Which nodes serve reads, as in `connect`. */
+  readonly reads?: ReadRouting | undefined;
   /** Wraps the client's channel, for example to record its traffic. */
   readonly overhear?: ((channel: Channel) => Channel) | undefined;
 }
@@ -323,7 +326,7 @@ export class World {
       watchWindowBytes: WATCH_WINDOW_BYTES,
     });
     const { limits } = this.config;
-    const traced = tracedChannel(new TcpChannel(cluster), this.trace, name);
+    const traced = tracedChannel(new TcpChannel(cluster, options.reads), this.trace, name);
     const channel = options.overhear === undefined ? traced : options.overhear(traced);
     const storeOptions = {
       channel,

@@ -16,10 +16,13 @@ import { cancelled, onAbort } from '../requests/call_options.ts';
 import type { Reauthentication } from './credentials.ts';
 import type { ConnectionCall, TcpConnection } from './tcp_connection.ts';
 
-const ATTEMPT_TIMEOUT_MS = 2_000;
+export const ATTEMPT_TIMEOUT_MS = 2_000;
 /** The assumed bandwidth (8 Mbit/s) for forwarding a large request between nodes. */
 const SLOW_LINK_BYTES_PER_MS = 1_000;
 const PLAIN_CALL_BYTES = 200;
+
+/** The time that an attempt gets in addition, for its size. */
+export const transferMs = (sizeBytes: number): number => sizeBytes / SLOW_LINK_BYTES_PER_MS;
 
 /** The part of a call that is the same in every attempt. */
 export interface CallRequest<T> {
@@ -57,11 +60,22 @@ export interface RetryState {
   unauthenticatedAttempts: number;
 }
 
+/** Chooses the nodes for one call's attempts, in place of the client. */
+export interface Route {
+  /** Set when the call is created. */
+  call?: PendingCall | undefined;
+  /** Returns undefined to let the call wait, unless it has aborted the call. */
+  pick(call: PendingCall, nowMs: number): TcpConnection | undefined;
+  /** Decides whether a failed attempt is followed by another. */
+  retries(call: PendingCall, error: KvError, byDefault: boolean): boolean;
+}
+
 /** The owner's view of a call, independent of its result type. */
 export interface PendingCall extends RetryState {
   readonly request: Omit<CallRequest<unknown>, 'read' | 'refusal'>;
   readonly deadlineMs: number;
   readonly settled: boolean;
+  readonly route: Route | undefined;
   /** True if any attempt may have taken effect. */
   outcomeUnknown: boolean;
   readonly attempts: number;
@@ -72,6 +86,8 @@ export interface PendingCall extends RetryState {
   sendOn(connection: TcpConnection, nowMs: number): void;
   /** Rejects the call, setting `maybeApplied` if any attempt had an unknown outcome. */
   fail(error: KvError): void;
+  /** Rejects the call with CANCELLED, unless it has settled. */
+  abort(): void;
 }
 
 export interface CallOwner {
@@ -88,6 +104,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   readonly changes: boolean;
   readonly deadlineMs: number;
   readonly trace: TraceContext | undefined;
+  route: Route | undefined;
   attemptDeadlineMs = 0;
   settled = false;
   outcomeUnknown = false;
@@ -132,8 +149,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
     const { sizeBytes, repeatable } = this.request;
     // A non-idempotent request cannot be retried after a timeout, so its attempt gets all the remaining time.
     const { attemptTimeoutMs = repeatable ? ATTEMPT_TIMEOUT_MS : Number.POSITIVE_INFINITY } = this.request;
-    const transferMs = sizeBytes / SLOW_LINK_BYTES_PER_MS;
-    this.attemptTimeoutMs = Math.min(attemptTimeoutMs + transferMs, this.deadlineMs - nowMs);
+    this.attemptTimeoutMs = Math.min(attemptTimeoutMs + transferMs(sizeBytes), this.deadlineMs - nowMs);
     this.attemptDeadlineMs = nowMs + this.attemptTimeoutMs;
     this.connection = connection;
     try {
@@ -178,7 +194,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
     }
   }
 
-  private abort(): void {
+  abort(): void {
     if (this.settled) return;
     const { connection } = this;
     if (connection !== undefined) {

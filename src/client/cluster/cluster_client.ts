@@ -26,8 +26,9 @@ import {
   type PendingCall,
   plainCall,
   type RetryState,
+  type Route,
 } from './call.ts';
-import { ClientCredentials, type LoginOptions } from './credentials.ts';
+import { ClientCredentials, type LoginOptions, type Reauthentication } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
@@ -80,6 +81,8 @@ export class ClusterClient implements CallOwner {
   readonly timeoutMs: number;
   readonly watchWindowBytes: number;
   readonly endpoints: Endpoints;
+  /** Called with every sweep, after the connections have been checked. */
+  onSweep: ((nowMs: number) => void) | undefined;
   private readonly credentials: ClientCredentials | undefined;
   private readonly sweeper: TimerHandle;
   /** Calls waiting for a connection, for capacity or for their backoff, oldest first. */
@@ -127,7 +130,7 @@ export class ClusterClient implements CallOwner {
   }
 
   /** Sends a request and returns the decoded response. */
-  call<T>(request: CallRequest<T>, options: ChannelOptions): Promise<T> {
+  call<T>(request: CallRequest<T>, options: ChannelOptions, route?: Route): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.closed) {
         reject(new KvError('CLOSED', 'the client was closed'));
@@ -140,6 +143,8 @@ export class ClusterClient implements CallOwner {
       const nowMs = this.ports.clock.monotonicMs();
       const deadlineMs = nowMs + (options.timeoutMs ?? this.timeoutMs);
       const call = new Call(request, this, resolve, reject, deadlineMs, options.trace);
+      call.route = route;
+      if (route !== undefined) route.call = call;
       this.begin();
       if (options.signal !== undefined) call.watchSignal(options.signal);
       if (!this.blocked && this.trySend(call, nowMs)) return;
@@ -220,13 +225,16 @@ export class ClusterClient implements CallOwner {
     if (error.maybeApplied) call.outcomeUnknown = true;
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
-      if (error.code === 'NO_LEADER') this.endpoints.forgetLeader();
+      // A route also asks nodes that are cut off, which says nothing about the leader.
+      const isNews = call.route === undefined || connection === this.endpoints.leader;
+      if (error.code === 'NO_LEADER' && isNews) this.endpoints.forgetLeader();
       this.endpoints.applyLeaderHint(error.details);
       this.refreshSoon();
     }
     const nowMs = this.ports.clock.monotonicMs();
     const kind = call.request.retryWhenBehind ? 'revision' : 'call';
-    const shouldRetry = this.shouldRetry(error, connection, call, kind);
+    const byDefault = this.shouldRetry(error, connection, call, kind);
+    const shouldRetry = call.route?.retries(call, error, byDefault) ?? byDefault;
     if (this.closed || !shouldRetry || (call.outcomeUnknown && !call.request.repeatable)) {
       call.fail(error);
       return;
@@ -312,12 +320,7 @@ export class ClusterClient implements CallOwner {
 
   /** Returns a connection for the next attempt, or undefined if none is available yet. */
   private pick(preferLeader: boolean, { avoid, reauthentication }: RetryState): TcpConnection | undefined {
-    if (
-      reauthentication === undefined ||
-      reauthentication.state === 'failed' ||
-      !reauthentication.connection.usable
-    )
-      return this.endpoints.pick(preferLeader, avoid);
+    if (!isBinding(reauthentication)) return this.endpoints.pick(preferLeader, avoid);
     const { connection, state } = reauthentication;
     return state === 'named' && connection.hasSpace ? connection : undefined;
   }
@@ -326,8 +329,9 @@ export class ClusterClient implements CallOwner {
   private trySend(call: PendingCall, nowMs: number): boolean {
     const { sizeBytes, preferLeader } = call.request;
     if (this.inFlightBytes > 0 && this.inFlightBytes + sizeBytes > MAX_IN_FLIGHT_BYTES) return false;
-    const connection = this.pick(preferLeader, call);
-    if (connection === undefined) return false;
+    const route = isBinding(call.reauthentication) ? undefined : call.route;
+    const connection = route === undefined ? this.pick(preferLeader, call) : route.pick(call, nowMs);
+    if (connection === undefined) return call.settled;
     this.inFlightBytes += sizeBytes;
     call.sendOn(connection, nowMs);
     return true;
@@ -389,6 +393,7 @@ export class ClusterClient implements CallOwner {
       unansweredSinceMs !== undefined && nowMs - unansweredSinceMs >= TRY_FORMER_MEMBERS_MS,
     );
     this.credentials?.renew(this.endpoints.usable, nowMs);
+    this.onSweep?.(nowMs);
     this.drain();
     this.wakeStreams();
     const sinceMs = nowMs - this.lastRefreshMs;
@@ -439,6 +444,12 @@ export class ClusterClient implements CallOwner {
     this.streamWaiters.clear();
     for (const wake of waiters) wake();
   }
+}
+
+/** Whether a retry must use the connection that is authenticating for it. */
+function isBinding(reauthentication: Reauthentication | undefined): reauthentication is Reauthentication {
+  if (reauthentication === undefined) return false;
+  return reauthentication.state !== 'failed' && reauthentication.connection.usable;
 }
 
 /** Returns true while a call must wait for its backoff or for reauthentication. */

@@ -1,6 +1,6 @@
 /**
  * Implements `Channel` for a remote cluster. Writes and linearizable reads prefer the leader. Other reads and
- * watches go to any node.
+ * watches go to any node. With `spread` or `nearest`, read_router.ts chooses the node for a read.
  *
  * Invariants:
  * - A write may be sent more than once, so it must carry a session (`needsSession`).
@@ -8,7 +8,7 @@
  * - Returned records are private copies.
  */
 import { KvError } from '../../foundation/errors.ts';
-import { copyRecord, keyAfter } from '../../foundation/record.ts';
+import { copyRecord, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
@@ -40,17 +40,24 @@ import type { CallRequest } from './call.ts';
 import type { ClusterClient } from './cluster_client.ts';
 import { snapshotOfCluster } from './cluster_snapshot.ts';
 import { watchCluster } from './cluster_watch.ts';
+import type { Revisioned } from './read_nodes.ts';
+import { ReadRouter, type ReadRouting, type RoutedRequest } from './read_router.ts';
 
 /** A call's estimated memory overhead in addition to its payload. */
 const CALL_OVERHEAD_BYTES = 100;
+/** Well within the time for which a node pins a scan's revision. */
+const REPIN_MS = 5_000;
 
 export class TcpChannel implements Channel {
   readonly needsSession = true;
   readonly call: CallByName;
   private readonly cluster: ClusterClient;
+  private readonly router: ReadRouter | undefined;
+  private pin = { revision: Number.POSITIVE_INFINITY, atMs: 0 };
 
   /** Closing the channel closes the cluster client. */
-  constructor(cluster: ClusterClient) {
+  constructor(cluster: ClusterClient, reads: ReadRouting = 'leader') {
+    this.router = reads === 'leader' ? undefined : new ReadRouter(cluster, reads);
     this.cluster = cluster;
     this.call = cluster.callByName;
   }
@@ -60,15 +67,51 @@ export class TcpChannel implements Channel {
   }
 
   get(request: GetRequest, options: ChannelOptions): Promise<GetResponse> {
-    return this.cluster.call(new GetCall(request), options);
+    return this.read(new GetCall(request), options);
   }
 
   scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse> {
-    return this.cluster.call(new ScanCall(request), options);
+    const page = this.read(new ScanCall(request), options);
+    return this.router === undefined ? page : page.then((response) => this.pinned(request, response));
   }
 
   range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse> {
-    return this.cluster.call(new RangeCall(request), options);
+    return this.read(new RangeCall(request), options);
+  }
+
+  private read<T extends ReadResponse>(call: ReadCall<ReadOptions, T>, options: ChannelOptions): Promise<T> {
+    const { cluster, router } = this;
+    if (router === undefined) return cluster.call(call, options);
+    const { level, revision, minRevision, atTimeMs } = call.request;
+    // A follower that has not reached the revision or the time would refuse the read, or answer for another.
+    if (atTimeMs !== undefined || (level !== 'linearizable' && revision > minRevision))
+      return cluster.call(call.onLeader(), options);
+    if (level !== 'linearizable' || revision !== 0) return router.read(call, options);
+    const { clock } = cluster.ports;
+    const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? cluster.timeoutMs);
+    return router.read(call, options).then((response) => {
+      if (!hasExpiredRecord(response, clock.wallMs())) return response;
+      // Only the leader deletes an expired key before it answers.
+      return cluster.call(call, { ...options, timeoutMs: Math.max(1, deadlineMs - clock.monotonicMs()) });
+    });
+  }
+
+  /**
+   * The leader compacts history, and spares only the scans that it serves. So it is asked for the first key of
+   * a page that has a successor. A pin also protects all later revisions.
+   */
+  private pinned(request: ScanPageRequest, page: ScanPageResponse): ScanPageResponse {
+    const { revision, more } = page;
+    const atMs = this.cluster.ports.clock.monotonicMs();
+    if (!more || (revision >= this.pin.revision && atMs - this.pin.atMs < REPIN_MS)) return page;
+    this.pin = { revision, atMs };
+    const at = { level: 'sequential', revision, minRevision: revision, atTimeMs: undefined } as const;
+    const call = new ScanCall({ ...request, ...at, keysOnly: true, limit: 1 }).onLeader();
+    this.cluster.call(call, {}).catch(() => {
+      // The scan goes on without a pin, and its next page tries again.
+      this.pin = { revision: Number.POSITIVE_INFINITY, atMs };
+    });
+    return page;
   }
 
   async startRevision(key: Uint8Array, level: ReadLevel, options: ChannelOptions): Promise<number> {
@@ -104,6 +147,16 @@ export class TcpChannel implements Channel {
   }
 }
 
+interface ReadResponse extends Revisioned {
+  readonly record?: StoredRecord | undefined;
+  readonly records?: readonly StoredRecord[];
+}
+
+function hasExpiredRecord({ record, records }: ReadResponse, nowMs: number): boolean {
+  const isExpired = ({ expiresAtMs }: StoredRecord): boolean => expiresAtMs !== 0 && expiresAtMs <= nowMs;
+  return record === undefined ? records?.some(isExpired) === true : isExpired(record);
+}
+
 const SINGLE_ATTEMPT_ERRORS: ReadonlySet<string> = new Set([
   'SESSION_EXPIRED',
   'OVERLOADED',
@@ -112,6 +165,16 @@ const SINGLE_ATTEMPT_ERRORS: ReadonlySet<string> = new Set([
   'USER_EMPTY',
   'PERMISSION_DENIED',
 ]);
+
+/**
+ * Session, session capacity and authorization errors apply only to this attempt, so an earlier attempt may
+ * have been applied. Any other failure is the write's final outcome.
+ */
+export function refusalOfAttempt(result: CommandResult): KvError | undefined {
+  if (result.type !== 'failed') return undefined;
+  if (!SINGLE_ATTEMPT_ERRORS.has(result.code)) return undefined;
+  return new KvError(result.code, result.message);
+}
 
 class WriteRequest implements CallRequest<CommandResult> {
   readonly opcode = OPCODE.WRITE;
@@ -135,32 +198,37 @@ class WriteRequest implements CallRequest<CommandResult> {
     return decodeResult(reader);
   }
 
-  /**
-   * Session, session capacity and authorization errors apply only to this attempt, so an earlier attempt may
-   * have been applied. Any other failure is the write's final outcome.
-   */
   refusal(result: CommandResult): KvError | undefined {
-    if (result.type !== 'failed') return undefined;
-    if (!SINGLE_ATTEMPT_ERRORS.has(result.code)) return undefined;
-    return new KvError(result.code, result.message);
+    return refusalOfAttempt(result);
   }
 }
 
 /** The base class for key reads that have a single response. */
-abstract class ReadCall<R extends ReadOptions, T> implements CallRequest<T> {
+abstract class ReadCall<R extends ReadOptions, T> implements RoutedRequest<T> {
   abstract readonly opcode: number;
   readonly sizeBytes: number;
-  readonly preferLeader: boolean;
+  preferLeader: boolean;
   readonly changes = false;
   readonly repeatable = true;
   readonly retryWhenBehind: boolean;
-  protected readonly request: R;
+  readonly request: R;
+  private readonly start: Uint8Array;
 
   constructor(request: R, start: Uint8Array, end: Uint8Array | undefined) {
     this.request = request;
+    this.start = start;
     this.sizeBytes = start.length + (end?.length ?? 0) + CALL_OVERHEAD_BYTES;
     this.preferLeader = request.level === 'linearizable';
     this.retryWhenBehind = request.minRevision > 0;
+  }
+
+  onLeader(): this {
+    this.preferLeader = true;
+    return this;
+  }
+
+  probe(level: ReadLevel, minRevision: number): CallRequest<Revisioned> {
+    return new ScanCall({ ...pageOfOneKey(this.start), level, minRevision, revision: 0 });
   }
 
   abstract write(writer: ByteWriter, timeoutMs: number): void;
@@ -222,14 +290,17 @@ class ScanCall extends ReadCall<ScanPageRequest, ScanPageResponse> {
   }
 }
 
+function pageOfOneKey(start: Uint8Array): Omit<ScanPageRequest, keyof ReadOptions> {
+  return { start, end: keyAfter(start), reverse: false, keysOnly: true, limit: 1, maxBytes: 1 };
+}
+
 /** Reads only a revision. It prefers the leader at every level, because a follower may lag. */
 class RevisionCall extends ScanCall {
   override readonly preferLeader = true;
   attempts = 0;
 
   constructor(start: Uint8Array, level: ReadLevel, atTimeMs: number | undefined) {
-    const page = { start, end: keyAfter(start), reverse: false, keysOnly: true, limit: 1, maxBytes: 1 };
-    super({ ...page, level, minRevision: 0, revision: 0, atTimeMs });
+    super({ ...pageOfOneKey(start), level, minRevision: 0, revision: 0, atTimeMs });
   }
 
   override write(writer: ByteWriter, timeoutMs: number): void {

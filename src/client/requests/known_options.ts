@@ -274,6 +274,7 @@ const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
   ['path dir directory location data dataDir file filename'],
   ['memory inMemory'],
   ['endpoints endpoint hosts host servers nodes url urls address addresses port'],
+  ['reads readPreference readFrom scaleReads', 'reads is an option of connect'],
   ['user username'],
   ['password pass'],
   ['tls ssl credentials'],

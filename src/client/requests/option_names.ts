@@ -35,7 +35,7 @@ import { ANY, KnownOptions, type Rules, type Signature, type ValueRule } from '.
 function rule(allowed: string, accepts: (value: NonNullable<unknown>) => boolean): ValueRule {
   return { allowed, accepts: (value) => value === null || value === undefined || accepts(value) };
 }
-const oneOf = (...values: readonly unknown[]): ValueRule =>
+export const oneOf = (...values: readonly unknown[]): ValueRule =>
   rule(values.join(', '), (value) => values.includes(value));
 const objectWith = (allowed: string, ...names: readonly string[]): ValueRule =>
   rule(allowed, (value) => names.every((name) => name in Object(value)));

@@ -124,7 +124,7 @@ export class AuditMiddleware implements Middleware {
     if (!isWanted && !isDenial(result)) return;
     // Skip the listener's internal reads: health checks, and the scan of the keys that a large delete
     // removes.
-    if (importance === 'read' && call.identity?.user === '') return;
+    if (importance === 'read' && call.identity?.user === '' && call.caller?.door !== 'process') return;
     if (operation === 'archiveLog' && error === undefined && this.#continuesCopy(call, answer as LogPage))
       return;
     this.#recordWrites();
