@@ -20,30 +20,51 @@ const KEY_COUNT = 10_000;
 const PUTS_PER_SECOND = 2_000;
 /** A replica follows the log only while the event loop turns. */
 const GETS_PER_TURN = 1_000;
+const WRITER = ['write', String(KEY_COUNT), String(PUTS_PER_SECOND)];
 const SEQUENTIAL = { level: 'sequential' } as const;
 
+type Start = (...args: string[]) => Promise<ChildProcess>;
+
+/** Replicas join before the writes begin, so that they need not download a growing history. */
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
+  await withCluster(options, (cluster, start) => measureGets(emit, options, cluster, start));
+  await withCluster(options, async (cluster, start) => {
+    const replicas = await Promise.all(
+      [1, 2, 3, 4].map((n) => start('follow', join(options.directory, `r${n}`))),
+    );
+    await start(...WRITER);
+    for (const count of [4, 1, 0]) {
+      await Promise.all(replicas.splice(count).map(stopChild));
+      await Promise.race([measureLeader(emit, options, cluster, count), rejectOnExit(replicas)]);
+    }
+  });
+}
+
+async function withCluster(
+  options: BenchOptions,
+  work: (cluster: KvorumCluster, start: Start) => Promise<void>,
+): Promise<void> {
   const cluster = await startKvorum(options);
   const children: ChildProcess[] = [];
-  const start = async (...args: string[]): Promise<void> => {
-    const child = forkChild(PROGRAM, [cluster.options.endpoints.join(), ...args]);
-    children.push(child);
-    await Promise.race([once(child, 'message'), rejectOnExit([child])]);
-  };
   try {
-    await start('write', String(KEY_COUNT), String(PUTS_PER_SECOND));
-    await measureGets(emit, options, cluster);
-    for (const count of [0, 1, 4]) {
-      while (children.length <= count) await start('follow', join(options.directory, `r${children.length}`));
-      await Promise.race([measureLeader(emit, options, cluster, count), rejectOnExit(children)]);
-    }
+    await work(cluster, async (...args) => {
+      const child = forkChild(PROGRAM, [cluster.options.endpoints.join(), ...args]);
+      children.push(child);
+      await Promise.race([once(child, 'message'), rejectOnExit([child])]);
+      return child;
+    });
   } finally {
     await Promise.all(children.map(stopChild));
     await cluster.stop();
   }
 }
 
-async function measureGets(emit: Emit, options: BenchOptions, cluster: KvorumCluster): Promise<void> {
+async function measureGets(
+  emit: Emit,
+  options: BenchOptions,
+  cluster: KvorumCluster,
+  start: Start,
+): Promise<void> {
   const keys = makeKeys(KEY_COUNT);
   const values = makeValues(randomBytes);
   await using lone = await open({ path: join(options.directory, 'lone') });
@@ -52,6 +73,9 @@ async function measureGets(emit: Emit, options: BenchOptions, cluster: KvorumClu
     path: join(options.directory, 'replica'),
     join: cluster.options.endpoints,
   });
+  await start(...WRITER);
+  // Waits for the writer's keys.
+  await replica.get(keys[0]!, { timeoutMs: 60_000 });
   const round = async (get: (key: Uint8Array) => Promise<Uint8Array | undefined>): Promise<Round> => {
     const { opsPerSecond } = await loadRound(1, options.seconds, async (n) => {
       for (let i = 0; i < GETS_PER_TURN; i++)
