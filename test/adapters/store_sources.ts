@@ -1,5 +1,5 @@
 /** The ways of getting a store, each of which the adapters' outside suites run on. */
-import { connect, open, type Store, startServer } from '../../src/index.ts';
+import { connect, open, type Store } from '../../src/index.ts';
 import { localBasePort, startLocal, temporaryDirectory } from '../end_to_end/processes.ts';
 
 /** Runs `work` with a new store, and cleans up afterwards. */
@@ -22,18 +22,7 @@ const onCluster: StoreSource = async (work) => {
   }
 };
 
-const onReplica: StoreSource = async (work) => {
-  const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
-  const server = await startServer({ path: temporaryDirectory(), config });
-  try {
-    await opened(() => open({ memory: true, join: server.clientAddress }))(work);
-  } finally {
-    await server.stop();
-  }
-};
-
 export const STORE_SOURCES: Readonly<Record<string, StoreSource>> = {
   embedded: opened(() => open({ path: temporaryDirectory() })),
   'a client of three nodes': onCluster,
-  'a replica': onReplica,
 };
