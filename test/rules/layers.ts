@@ -340,6 +340,21 @@ export const LAYERS: readonly Layer[] = [
     packages: ['aws4fetch', 'zod'],
   },
   {
+    name: 'replica',
+    paths: ['src/replica/'],
+    mayImport: [
+      ...FOUNDATION,
+      'src/raft/types.ts',
+      'src/kv/',
+      'src/storage/',
+      'src/wire/',
+      'src/node/',
+      'src/client/',
+    ],
+    mayImportTypes: ['src/foundation/observability/', 'src/service/'],
+    packages: ['zod'],
+  },
+  {
     name: 'sim checkers',
     paths: ['src/sim/history/'],
     // The checkers need the store clock's maximum rate to verify TTLs.
@@ -351,11 +366,10 @@ export const LAYERS: readonly Layer[] = [
     paths: [
       'src/index.ts',
       'src/client.ts',
-      'src/wiring/embedded/close_on_exit.ts',
       'src/connect.ts',
       'src/embedded.ts',
       'src/lazy_entries.ts',
-      'src/wiring/embedded/embedded_channel.ts',
+      'src/wiring/embedded/',
       'src/server.ts',
       'src/wiring/server/',
       'src/cli/',

@@ -36,6 +36,7 @@ export const FEATURES = {
     isStored: true,
   },
   writeFingerprints: { since: 2, what: 'detection of Idempotency-Key reuse', isStored: true },
+  replicaAction: { since: 2, what: 'a role that grants the action replica', isStored: true },
   atomicWrites: {
     since: 2,
     what: 'an atomic increment, keepTtl, appendRevision, or a transaction that reads a range',
@@ -79,6 +80,11 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
   const value = new ByteWriter(8).varint(level).finish();
   const noOptions = { ttlMs: 0, lease: 0n, prevKv: false, ignoreValue: false, ignoreLease: false };
   return { type: 'write', id: NO_WRITE_ID, operation: { type: 'put', key: LEVEL_KEY, value, ...noOptions } };
+}
+
+/** True for every log entry that holds a `levelCommand`, and for few others. Decodes nothing. */
+export function maySetLevel(data: Uint8Array): boolean {
+  return Buffer.from(data.buffer, data.byteOffset, data.length).indexOf(LEVEL_KEY) >= 0;
 }
 
 /**
