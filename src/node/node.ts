@@ -469,7 +469,7 @@ export class KvorumNode {
   }
 }
 
-/** An embedded store has no peers, so it would wait in vain for their votes. @throws KvError CONFIG_INVALID */
+/** An embedded store reaches no peers, so it would never be elected. @throws KvError CONFIG_INVALID */
 function requireSoleVoter(configuration: Configuration, id: NodeId): void {
   if (isSoleVoter(configuration, id)) return;
   throw new KvError(

@@ -63,7 +63,7 @@ test('keeps keys, revisions, history, leases and expiries on the way to three ma
     before: [
       [program(embedded.text), program(FILL)].join('\n'),
       [program(connectTo([1]) + SAME), 'stop shop', program(OPEN + SAME), shell[0]!.text].join('\n'),
-      'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" = 2 ]; do :; done',
+      'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" = 2 ]; do sleep 0.2; done',
     ],
     after: [
       'if kvorum member list | grep embedded; then exit 1; fi',
@@ -72,7 +72,7 @@ test('keeps keys, revisions, history, leases and expiries on the way to three ma
       program(REFUSED),
       shell[0]!.text,
       program(`${connectTo([1])}await store.put('back', 'x');`),
-      'until kvorum hash; do :; done',
+      'kvorum hash',
     ].join('\n'),
   });
 });

@@ -10,7 +10,7 @@ import { until } from '../waiting.ts';
 
 const addressOf = (port: number): string => `127.0.0.1:${port}`;
 
-/** Forwards connections to a port. What goes towards the port can be late or held back, but stays in order. */
+/** Forwards connections to a port. What goes towards it can be late or held back, but stays in order. */
 class Link {
   delayMs = 0;
   isPaused = false;

@@ -80,11 +80,9 @@ test('applies each write once when responses are lost and the leader changes', a
   const { leader } = members;
   const { store } = follower!.server;
   await store.put('opens the session', 'x', patient);
-  const attempts = new Map<string, number>();
+  let attempts = 0;
   follower!.onCall = ({ command }) => {
-    if (command?.type !== 'write') return;
-    const name = `${command.id.session}/${command.id.sequence}`;
-    attempts.set(name, (attempts.get(name) ?? 0) + 1);
+    if (command?.type === 'write') attempts++;
   };
   // The leader gets the writes and commits them with the third voter, but its responses do not arrive.
   follower!.peers.isPaused = true;
@@ -92,7 +90,7 @@ test('applies each write once when responses are lost and the leader changes', a
   const writes = Promise.all(Array.from({ length: 20 }, (_, i) => store.put(`once/${i}`, 'x', patient)));
   await until(() => leader.server.service.summary().revision === before + 20, 'the commits');
   await leader.server.service.moveLeader(members.followers.find((one) => one !== follower)!.server.nodeId);
-  await until(() => [...attempts.values()].some((count) => count > 1), 'a second attempt');
+  await until(() => attempts >= 40, 'a second attempt of each write');
   members.heal();
   const revisions = (await writes).map(({ revision }) => revision - before);
   assert.equal(
@@ -178,6 +176,23 @@ test('waits for its own write when its member is behind, even at the level event
   assert.ok(await pending(reading));
   members.heal();
   assert.is(await reading, 'new');
+});
+
+test('writes through a follower while a user with few permissions reads from all members', async () => {
+  const { auth } = members.followers[0]!.server.store;
+  for (const name of ['root', 'ann']) {
+    await auth.addUser(name, 'a long secret', patient);
+    await auth.addRole(name);
+    await auth.grantRole(name, name);
+  }
+  await auth.grant('ann', 'read', { prefix: 'ann/' });
+  await auth.enable();
+  for (const member of members.all) await member.server.store.put('ann/k', 'x', patient);
+  const login = { user: 'ann', password: 'a long secret', ...patient };
+  await using ann = await connect({ endpoints: members.endpoints, reads: 'spread', ...login });
+  const reads = () => Promise.all(Array.from({ length: 20 }, () => ann.get('ann/k')));
+  await until(async () => !(await members.count('get', reads)).includes(0), 'reads on all members');
+  await rejects(ann.get('own'), 'PERMISSION_DENIED');
 });
 
 test('fails at once when its member has been removed', async () => {

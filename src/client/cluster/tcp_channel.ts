@@ -97,8 +97,8 @@ export class TcpChannel implements Channel {
   }
 
   /**
-   * The leader compacts history, and spares only the scans that it serves. So it is asked for the first key of
-   * a page that has a successor. A pin also protects all later revisions.
+   * The leader compacts history, and spares only the scans that it serves. So it is asked for the first key
+   * of a page that has a successor. A pin also protects all later revisions.
    */
   private pinned(request: ScanPageRequest, page: ScanPageResponse): ScanPageResponse {
     const { revision, more } = page;
