@@ -24,7 +24,7 @@ ${text.replace(/^import .*$/m, '')}
 await store.close();
 PROGRAM`;
 
-/** The small memtable puts most keys into tables, so that the new nodes need a snapshot. */
+/** With the small memtable, some keys are in tables and some only in the log. */
 const FILL = `
 const store = await open({ path: './shop', config: { storage: { memtableSizeBytes: 2 ** 20 } } });
 await store.put('order/1', 'sent');

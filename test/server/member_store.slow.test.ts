@@ -193,6 +193,7 @@ test('writes through a follower while a user with few permissions reads from all
   const reads = () => Promise.all(Array.from({ length: 20 }, () => ann.get('ann/k')));
   await until(async () => !(await members.count('get', reads)).includes(0), 'reads on all members');
   await rejects(ann.get('own'), 'PERMISSION_DENIED');
+  await auth.disable();
 });
 
 test('fails at once when its member has been removed', async () => {
