@@ -26,6 +26,7 @@ const LIBRARIES = [
   'fastify',
   'keyv',
   'unstorage',
+  'zod',
 ];
 /** How many of a page's first programs run here, if other tests cover the rest. */
 const PROGRAM_COUNTS: Readonly<Record<string, number>> = {
