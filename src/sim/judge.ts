@@ -22,6 +22,7 @@ import { checkMaintenance, timesWithoutExpiry } from './history/guarantees/maint
 import { checkNested } from './history/guarantees/nested_check.ts';
 import { checkPermissions } from './history/guarantees/permission_check.ts';
 import { checkReadLevels } from './history/guarantees/read_level_check.ts';
+import { checkReplicas } from './history/guarantees/replica_check.ts';
 import { checkRevisions } from './history/guarantees/revision_check.ts';
 import { checkSessions } from './history/guarantees/session_check.ts';
 import { checkWatches } from './history/guarantees/watch_check.ts';
@@ -55,7 +56,7 @@ interface JudgeOptions {
 /** Returns the violations found in a run, or an empty array if it passes. */
 export function judge(recorder: Recorder, options: JudgeOptions): readonly Violation[] {
   const { operations, watchers } = recorder;
-  const { rights, contention, maintenance } = recorder;
+  const { rights, contention, maintenance, replicas } = recorder;
   const history = new EventHistory({ operations, watchers });
   const leases = new LeaseHistory(operations, watchers, history);
   const clocks = {
@@ -68,15 +69,16 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     starts: options.starts ?? [],
   };
   const retainedRevisions = 'keptRevisions' in options ? options.keptRevisions : 0;
-  const maybeRefused = (name: string): boolean =>
-    rights?.userOf.has(name.slice(0, name.indexOf('/'))) === true;
+  const clientOf = (watcher: string): string => watcher.slice(0, watcher.indexOf('/'));
+  const maybeRefused = (name: string): boolean => rights?.userOf.has(clientOf(name)) === true;
+  const isInProcess = (name: string): boolean => replicas?.processOf.has(clientOf(name)) === true;
   return [
     ...unexpectedErrorViolations(recorder),
     ...history.violations,
     ...checkRevisions(operations, watchers, history),
     ...checkReadLevels(operations, history),
     ...checkSessions(operations, history),
-    ...checkWatches(watchers, history, { mustReach: options.mustReach, maybeRefused }),
+    ...checkWatches(watchers, history, { mustReach: options.mustReach, maybeRefused, isInProcess }),
     ...checkStoreTime(history),
     ...checkTtlPeriods(keyTtlPeriods(operations, watchers, history), clocks),
     ...leases.violations(clocks.clocks.alwaysAccurate, options.pauses),
@@ -90,6 +92,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     ...(maintenance === undefined ? [] : checkMaintenance(operations, maintenance)),
     ...checkCounters(recorder.increments),
     ...(recorder.applications?.violations() ?? []),
+    ...(replicas === undefined ? [] : checkReplicas(operations, watchers, replicas)),
     ...checkLinearizability(recorder, options.maxSteps),
   ];
 }

@@ -254,7 +254,7 @@ class Totals {
   #ops = 0;
   #events = 0;
   #simulatedMs = 0;
-  readonly #applications = new Map<string, number>();
+  readonly #work = { applications: new Map<string, number>(), replicas: new Map<string, number>() };
   readonly #startMs = performance.now();
 
   add({ seed, ok, stats, text }: SeedReport): void {
@@ -262,8 +262,9 @@ class Totals {
     this.#ops += stats.ops;
     this.#events += stats.events;
     this.#simulatedMs += stats.simulatedMs;
-    for (const [kind, count] of Object.entries(stats.applications ?? {}))
-      this.#applications.set(kind, (this.#applications.get(kind) ?? 0) + count);
+    for (const part of ['applications', 'replicas'] as const)
+      for (const [kind, count] of Object.entries(stats[part] ?? {}))
+        this.#work[part].set(kind, (this.#work[part].get(kind) ?? 0) + count);
     if (!ok) {
       this.failed++;
       console.log(text === '' ? `seed ${seed} FAILED` : text);
@@ -273,8 +274,10 @@ class Totals {
   print(twice: boolean, wanted: number): void {
     if (this.#runs < wanted)
       console.log(`${wanted - this.#runs} of ${wanted} seeds were not started: the time limit was reached`);
-    const work = [...this.#applications].map(([kind, count]) => `${count} ${kind}`);
-    if (work.length > 0) console.log(`applications: ${work.join(', ')}`);
+    for (const [part, counts] of Object.entries(this.#work)) {
+      const work = [...counts].map(([kind, count]) => `${count} ${kind}`);
+      if (work.length > 0) console.log(`${part}: ${work.join(', ')}`);
+    }
     const seconds = (performance.now() - this.#startMs) / 1_000;
     const rate = ((twice ? 2 : 1) * this.#simulatedMs) / 1_000 / seconds;
     console.log(

@@ -28,6 +28,7 @@ import type { Recorder } from './load/recorder.ts';
 import { Workload } from './load/workload.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';
 import { mergeSettings } from './machines/sim_config.ts';
+import { SimReplica } from './machines/sim_replica.ts';
 import { World } from './world.ts';
 
 export interface RunOptions {
@@ -89,6 +90,8 @@ export interface RunStats {
   readonly faults: Readonly<Record<string, number>>;
   /** The checked work of the part `applications`, by kind. Undefined if the run lacks that part. */
   readonly applications?: Readonly<Record<string, number>> | undefined;
+  /** The same for the part `replicas`. */
+  readonly replicas?: Readonly<Record<string, number>> | undefined;
 }
 
 export interface RunResult {
@@ -186,6 +189,7 @@ class Run {
       sleep: (delayMs) => world.sleep(delayMs),
       connect: (name, overhear, login) => world.client(name, { overhear, ...login }),
       maintenance: () => world.admin().maintenance,
+      newReplica: (lane) => new SimReplica(world, lane),
       limits: world.config.limits,
       parts,
     });
@@ -292,6 +296,7 @@ class Run {
       starts,
       faults: this.#hazards.faults.counts,
       applications: recorder.applications?.counts(),
+      replicas: this.#workload.replicaCounts(),
     };
     world.close();
     return {
@@ -327,6 +332,7 @@ const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
   quotas: 0.35,
   counters: 0.35,
   applications: 0.35,
+  replicas: 0.35,
 };
 
 /** Usually picks one of the common values, otherwise a rare one. */

@@ -71,6 +71,8 @@ export interface SimClient {
   /** Calls that bypass the Store API. */
   readonly direct: DirectCalls;
   readonly process: SimProcess;
+  /** The connections below the store. */
+  readonly cluster: ClusterClient;
   /** The client's own clock, timers and randomness. */
   readonly ports: Ports;
   close(): Promise<void>;
@@ -86,6 +88,8 @@ export interface ClientOptions {
   /** Credentials, if authentication is enabled. */
   readonly user?: string | undefined;
   readonly password?: string | undefined;
+  /** The milliseconds that the client's clock counts in a virtual one. Default: 1. */
+  readonly clockRate?: number | undefined;
   /** Wraps the client's channel, for example to record its traffic. */
   readonly overhear?: ((channel: Channel) => Channel) | undefined;
 }
@@ -310,7 +314,7 @@ export class World {
    * @param options.endpoints Default: all current machines.
    */
   client(name: string, options: ClientOptions = {}): SimClient {
-    const process = this.#newProcess(name);
+    const process = this.#newProcess(name, options.clockRate);
     const { timeoutMs, user, password } = options;
     const cluster = new ClusterClient({
       endpoints: options.endpoints ?? this.addresses(),
@@ -347,7 +351,16 @@ export class World {
       process.kill();
       this.streams.processEnded(process, false);
     };
-    const client = { name, store, direct, process, ports: process.ports, close: () => store.close(), crash };
+    const client = {
+      name,
+      store,
+      direct,
+      process,
+      cluster,
+      ports: process.ports,
+      close: () => store.close(),
+      crash,
+    };
     this.clients.push(client);
     return client;
   }
@@ -425,9 +438,11 @@ export class World {
     return { id, peerAddress, clientAddress: `${host}:7400` };
   }
 
-  #newProcess(lane: string): SimProcess {
+  #newProcess(lane: string, rate = 1): SimProcess {
     const random = this.random.fork(`process ${lane}`);
-    return new SimProcess(lane, this.scheduler, new MachineClock(this.scheduler, 1_000), random);
+    const clock = new MachineClock(this.scheduler, 1_000);
+    clock.set({ rate });
+    return new SimProcess(lane, this.scheduler, clock, random);
   }
 
   #addMachine(member: Member): SimNode {

@@ -722,6 +722,29 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: "[{ key: ['active', this.id], createRevision: this.fence }]", replace: '[]' }],
   },
   {
+    name: 'replica-takes-an-earlier-proof',
+    seed: 1,
+    what: 'A linearizable read of a replica shares a question that is already in flight: it misses a write that was acknowledged since.',
+    file: 'src/replica/log_follower.js',
+    by: ['revision'],
+    settings: { kinds: ['delay'], parts: ['replicas'] },
+    edits: [
+      {
+        find: 'return this.#questions + 1;',
+        replace: 'return Math.max(this.#questions, this.provenQuestion + 1);',
+      },
+    ],
+  },
+  {
+    name: 'replica-misses-its-own-write',
+    seed: 1,
+    what: "A replica's write returns before the copy has it: a weak read of the same process misses it.",
+    file: 'src/wiring/embedded/replica_channel.js',
+    by: ['replica own write'],
+    settings: { kinds: ['delay'], parts: ['replicas'] },
+    edits: [{ find: 'await this.#replica.sawWrite(result.revision);', replace: ';' }],
+  },
+  {
     name: 'put-into-a-dead-range',
     seed: 19,
     what: 'A range that a scan found deleted stays so after a put into it: later scans miss the key.',

@@ -19,7 +19,9 @@ const run: RunResult = await runSeed({
   seed: 4,
   ops: 800,
   // Locks and quotas have their own tests.
-  parts: LOAD_PARTS.filter((part) => !['locks', 'quotas', 'counters', 'applications'].includes(part)),
+  parts: LOAD_PARTS.filter(
+    (part) => !['locks', 'quotas', 'counters', 'applications', 'replicas'].includes(part),
+  ),
   kinds: ['crash', 'moveLeader'],
 });
 const { operations, watchers, rights } = run.recorder;

@@ -197,7 +197,7 @@ function checksumRecord(record: StoredRecord, sum: number): number {
   return crc32(record.value, crc32(record.key, crc32(metadata, sum)));
 }
 
-function describeRecord({
+export function describeRecord({
   key,
   value,
   modRevision,

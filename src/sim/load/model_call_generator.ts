@@ -29,6 +29,7 @@ export const LOAD_PARTS = [
   'quotas',
   'counters',
   'applications',
+  'replicas',
 ] as const;
 export type LoadPart = (typeof LOAD_PARTS)[number];
 

@@ -29,7 +29,7 @@ export interface Login {
  * The workload of a client slot: plain calls, the extended data model, restricted users, or locks and
  * elections.
  */
-export type SlotKind = 'plain' | 'model' | 'rights' | 'locks' | 'counters' | 'applications';
+export type SlotKind = 'plain' | 'model' | 'rights' | 'locks' | 'counters' | 'applications' | 'replicas';
 
 /** A user with read and write access to all keys. */
 const WORKER: Login = { user: 'worker', password: 'w' };

@@ -34,6 +34,7 @@ import type { ContentionRecord } from '../history/guarantees/contention_check.ts
 import type { IncrementSeen } from '../history/guarantees/counter_check.ts';
 import type { MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
 import type { PermissionRecord } from '../history/guarantees/permission_check.ts';
+import type { ReplicaRecord } from '../history/guarantees/replica_check.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { type ChannelObserver, recordingChannel } from './recording_channel.ts';
 import { tokenOf, valueBytes } from './values.ts';
@@ -85,6 +86,8 @@ export class Recorder {
   readonly increments: IncrementSeen[] = [];
   /** Set if the run uses transactions, collections, queues and mirrors. */
   applications: ApplicationRecord | undefined;
+  /** Set if some clients use replicas. */
+  replicas: ReplicaRecord | undefined;
   /** Set if the run uses quotas and alarms. */
   maintenance: MaintenanceRecord | undefined;
   /** @deprecated Use `maintenance`. */

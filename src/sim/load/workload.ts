@@ -16,6 +16,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { lastCovered } from '../history/events/event_history.ts';
 import type { WatcherRecord } from '../history/events/observations.ts';
+import type { SimReplica } from '../machines/sim_replica.ts';
 import { type ApplicationClient, Applications } from './applications.ts';
 import { CallGenerator, type CallSource, SharedKeys } from './call_generator.ts';
 import { Contention } from './contention.ts';
@@ -25,6 +26,7 @@ import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
 import { type Login, PermissionsLoad, ROOT_LOGIN, type SlotKind } from './permissions_load.ts';
 import { type ClientRecorder, Recorder } from './recorder.ts';
+import { type Caller, Replicas } from './replicas.ts';
 
 /** A simulated client as the workload uses it. */
 interface WorkloadClient {
@@ -59,6 +61,8 @@ interface WorkloadOptions {
   ) => WorkloadClient;
   /** Returns the store's maintenance API. Required for the `quotas` part. */
   readonly maintenance?: (() => StoreMaintenance) | undefined;
+  /** Creates a machine with an empty disk. Required for the `replicas` part. */
+  readonly newReplica?: ((lane: string) => SimReplica) | undefined;
   readonly limits: { readonly maxValueBytes: number; readonly maxKeyBytes: number };
   /** Number of concurrent plain clients. Default: random, 8 to 16. */
   readonly clients?: number | undefined;
@@ -83,6 +87,7 @@ const RESTRICTED_SLOTS: readonly [number, number] = [3, 5];
 const LOCKS_SLOTS: readonly [number, number] = [3, 5];
 const COUNTER_SLOTS: readonly [number, number] = [2, 4];
 const APPLICATION_SLOTS: readonly [number, number] = [4, 6];
+const REPLICA_SLOTS: readonly [number, number] = [2, 3];
 /** Factors applied to the normal pause between two calls. */
 const RESTRICTED_PAUSE_FACTOR = 0.1;
 const CONTENDER_PAUSE_FACTOR = 0.3;
@@ -90,7 +95,6 @@ const CONTENDER_PAUSE_FACTOR = 0.3;
 interface Client {
   readonly name: string;
   readonly recorder: ClientRecorder;
-  readonly real: WorkloadClient;
   readonly choices: CallSource;
   readonly hasty: boolean;
   watches: number;
@@ -108,6 +112,7 @@ export class Workload {
   readonly #permissions: PermissionsLoad | undefined;
   readonly #contention: Contention | undefined;
   readonly #applications: Applications | undefined;
+  readonly #replicas: Replicas | undefined;
   readonly #kinds: readonly SlotKind[];
   readonly #idlePeriods: IdlePeriods;
   readonly #stopWatches: AbortController[] = [];
@@ -133,6 +138,8 @@ export class Workload {
     this.recorder.contention = this.#contention?.record;
     if (this.#parts.has('applications')) this.#applications = new Applications(options.nowMs);
     this.recorder.applications = this.#applications?.record;
+    if (this.#parts.has('replicas')) this.#replicas = this.#newReplicas();
+    this.recorder.replicas = this.#replicas?.record;
     this.done = new Promise((resolve) => {
       this.#finish = resolve;
     });
@@ -227,6 +234,7 @@ export class Workload {
       }
     }
     const mustReach = this.recorder.newestRevision;
+    await this.#replicas?.settle(mustReach);
     const deadlineMs = nowMs() + CATCH_UP_TIMEOUT_MS;
     const open = (): WatcherRecord[] => this.recorder.watchers.filter(({ ended }) => ended === undefined);
     while (nowMs() < deadlineMs && open().some((watcher) => !hasReached(watcher, mustReach))) await sleep(50);
@@ -234,6 +242,46 @@ export class Workload {
     await recorder.perform({ kind: 'scan', steps: [everything], timeoutMs: PROBE_TIMEOUT_MS });
     for (const controller of this.#stopWatches) controller.abort();
     return mustReach;
+  }
+
+  /** Returns the work of the part `replicas` by kind, or undefined without that part. */
+  replicaCounts(): Record<string, number> | undefined {
+    if (this.#replicas === undefined) return undefined;
+    const { counts, record } = this.#replicas;
+    const calls = this.recorder.operations.filter(({ client }) => record.processOf.has(client));
+    return {
+      'successful calls': calls.filter(({ outcome }) => outcome === 'ok').length,
+      'STALE refusals': calls.filter(({ errorCode }) => errorCode === 'STALE').length,
+      ...counts,
+    };
+  }
+
+  #newReplicas(): Replicas {
+    const { nowMs, sleep, spreadMs, lullMs = 0, newReplica } = this.#options;
+    if (newReplica === undefined) throw new Error('this workload has no machines for replicas');
+    return new Replicas({
+      horizonMs: spreadMs + lullMs,
+      login: this.#permissions && ROOT_LOGIN,
+      nowMs,
+      sleep,
+      hasCalls: () => this.#callsLeft > 0,
+      newMachine: newReplica,
+      startCaller: (name, store) => this.#startCaller(name, store),
+      report: (operation, error) => this.recorder.strangeErrors.push({ operation, error }),
+    });
+  }
+
+  #startCaller(name: string, store: (listen: (channel: Channel) => Channel) => Store): Caller {
+    const recorder = this.recorder.client(name);
+    recorder.use(store((channel) => recorder.listen(channel)));
+    const choices = this.#plainGenerator(name);
+    const client = { name, recorder, choices, hasty: false, watches: 0, gone: false };
+    const abandon = (): void => {
+      client.gone = true;
+      recorder.gone();
+    };
+    const random = this.#random.fork(`pace of ${name}`);
+    return { done: this.#runClient(client, Number.POSITIVE_INFINITY, random), abandon };
   }
 
   get #parts(): ReadonlySet<LoadPart> {
@@ -248,7 +296,7 @@ export class Workload {
     return this.#prober;
   }
 
-  #client(name: string, kind: SlotKind): Client {
+  #client(name: string, kind: SlotKind): Client & { readonly real: WorkloadClient } {
     const recorder = this.recorder.client(name);
     const permissions = this.#permissions;
     const login = permissions?.login(kind);
@@ -271,6 +319,7 @@ export class Workload {
   async #runSlot(kind: SlotKind, random: SeededRandom): Promise<void> {
     const { sleep, spreadMs } = this.#options;
     await sleep(random.int(1, Math.max(1, Math.floor(spreadMs / 50))));
+    if (kind === 'replicas') await this.#replicas!.run(random);
     while (this.#callsLeft > 0) {
       if (kind === 'applications') {
         await this.#runApplication(`c${++this.#clientCount}`, random);
@@ -284,8 +333,9 @@ export class Workload {
       const client = this.#client(`c${++this.#clientCount}`, kind);
       const calls = random.chance(0.3) ? random.int(10, 60) : Number.POSITIVE_INFINITY;
       const dies = await this.#runClient(client, calls, random);
-      if (!dies) client.recorder.gone();
-      if (!dies)
+      client.recorder.gone();
+      if (dies) client.real.crash();
+      else
         await client.real
           .close()
           .catch((error: unknown) => this.recorder.strangeErrors.push({ operation: 'close', error }));
@@ -294,14 +344,14 @@ export class Workload {
     if (this.#running === 0) this.#finish();
   }
 
-  /** Returns true if the client crashed, in which case its last call never settles. */
+  /** Returns true if the client is to crash now, in the middle of its last call. */
   async #runClient(client: Client, calls: number, random: SeededRandom): Promise<boolean> {
     const { sleep, spreadMs, ops, nowMs } = this.#options;
     // Restricted users call more often, because races with permission changes have short windows.
     const pauseFactor = client.hasty ? RESTRICTED_PAUSE_FACTOR : 1;
     const meanMs = (pauseFactor * spreadMs * this.#kinds.length) / Math.max(1, ops);
     let burst = 0;
-    for (let done = 0; done < calls && this.#callsLeft > 0; done++) {
+    for (let done = 0; done < calls && this.#callsLeft > 0 && !client.gone; done++) {
       this.#callsLeft--;
       this.#idlePeriods.countCall(nowMs());
       if (client.watches < MAX_WATCHES && random.chance(WATCH_CHANCE)) void this.#watch(client, random);
@@ -312,8 +362,6 @@ export class Workload {
         // Crash roughly in the middle of the last call.
         await sleep(random.int(1, 30));
         client.gone = true;
-        client.recorder.gone();
-        client.real.crash();
         return true;
       }
       client.choices.onSettled(await performed);
@@ -450,6 +498,7 @@ const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set([
   'quotas',
   'counters',
   'applications',
+  'replicas',
 ]);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 
@@ -463,6 +512,8 @@ function slotKinds(plain: number, parts: ReadonlySet<LoadPart>, random: SeededRa
     kinds.push(...new Array<SlotKind>(random.int(...COUNTER_SLOTS)).fill('counters'));
   if (parts.has('applications'))
     kinds.push(...new Array<SlotKind>(random.int(...APPLICATION_SLOTS)).fill('applications'));
+  if (parts.has('replicas'))
+    kinds.push(...new Array<SlotKind>(random.int(...REPLICA_SLOTS)).fill('replicas'));
   return kinds;
 }
 

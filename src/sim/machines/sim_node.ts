@@ -221,7 +221,7 @@ export class SimNode {
 }
 
 /** Returns a logger that records warnings, errors and role changes in the trace. */
-function traceLogger(trace: Trace, lane: string): Logger {
+export function traceLogger(trace: Trace, lane: string): Logger {
   const nothing = (): void => undefined;
   const note = (level: string) => (message: string, facts?: LogFields) => {
     trace.add(

@@ -26,6 +26,8 @@ import {
 import { firstAtOrAbove } from '../events/revision_time_bounds.ts';
 
 export interface WatchCheckOptions {
+  /** Whether a watcher reads from its own process, where a progress report may repeat a revision. */
+  readonly isInProcess?: (name: string) => boolean;
   /** Watches that are still open must have received all events up to this revision. 0 disables the check. */
   readonly mustReach?: number;
   /**
@@ -53,7 +55,7 @@ export function checkWatches(
   const found = new Violations('watch');
   const revisions = [...history.byRevision.keys()].sort((a, b) => a - b);
   for (const watcher of watchers) {
-    checkOrder(watcher, history, found);
+    checkOrder(watcher, history, options.isInProcess?.(watcher.name) === true, found);
     checkGaps(watcher, history, revisions, options.mustReach ?? 0, found);
     const deniedCodes = options.maybeRefused?.(watcher.name) === true ? ['PERMISSION_DENIED'] : [];
     checkEnd(watcher, [...deniedCodes, ...(options.allowedErrors ?? [])], found);
@@ -61,11 +63,16 @@ export function checkWatches(
   return found.list;
 }
 
-function checkOrder(watcher: WatcherRecord, history: EventHistory, found: Violations): void {
+function checkOrder(
+  watcher: WatcherRecord,
+  history: EventHistory,
+  mayRepeat: boolean,
+  found: Violations,
+): void {
   const { name, start, end, fromRevision } = watcher;
   let before = 0;
   for (const batch of watcher.batches) {
-    if (batch.revision <= before) {
+    if (batch.revision < before || (batch.revision === before && !mayRepeat)) {
       found.add(`watcher ${name} was given revision ${batch.revision} after ${before}`, { watcher: name });
     }
     let last = before;
