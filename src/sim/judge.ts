@@ -71,7 +71,8 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
   const retainedRevisions = 'keptRevisions' in options ? options.keptRevisions : 0;
   const clientOf = (watcher: string): string => watcher.slice(0, watcher.indexOf('/'));
   const maybeRefused = (name: string): boolean => rights?.userOf.has(clientOf(name)) === true;
-  const isInProcess = (name: string): boolean => replicas?.processOf.has(clientOf(name)) === true;
+  const usesReplica = (client: string): boolean => replicas?.processOf.has(client) === true;
+  const isInProcess = (name: string): boolean => usesReplica(clientOf(name));
   return [
     ...unexpectedErrorViolations(recorder),
     ...history.violations,
@@ -84,7 +85,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
     ...leases.violations(clocks.clocks.alwaysAccurate, options.pauses),
     ...checkTtlPeriods(leases.ttlPeriods(), clocks),
     ...checkNested(operations, history).violations,
-    ...checkCompactions(operations, history, retainedRevisions),
+    ...checkCompactions(operations, history, retainedRevisions, usesReplica),
     ...(rights === undefined ? [] : checkPermissions(operations, watchers, history, rights).violations),
     ...(contention === undefined
       ? []

@@ -85,6 +85,21 @@ export interface CallSource {
   watch(seenRevision: number): WatchSpec;
 }
 
+/** Keeps only the sequential and eventual reads among the calls of `source`. */
+export function weakReadsOf(source: CallSource): CallSource {
+  return {
+    next(seenRevision) {
+      for (;;) {
+        const call = source.next(seenRevision);
+        if (call.level === 'sequential' || call.level === 'eventual') return call;
+      }
+    },
+    onStart: (call) => source.onStart(call),
+    onSettled: (operation) => source.onSettled(operation),
+    watch: (seenRevision) => source.watch(seenRevision),
+  };
+}
+
 export interface WatchSpec {
   readonly start: string;
   readonly end: string | undefined;

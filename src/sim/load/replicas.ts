@@ -120,12 +120,8 @@ export class Replicas {
       clockRate: random.pick([1, 1, 0.8, 1.25]),
     };
     const callers = random.int(1, 3);
-    let hasCopied = false;
-    const onCopied = (): void => {
-      hasCopied = true;
-      if (machine.isOpen) this.#count('snapshots installed while open');
-    };
-    const opened = (): void => {
+    const onInstalled = (): void => this.#count('snapshots installed while open');
+    const opened = (hasCopied: boolean): void => {
       this.#count(hasCopied ? 'joins' : 'resumed copies');
       for (let at = 1; at <= callers; at++) {
         const name = `${life.name}.${at}`;
@@ -133,7 +129,7 @@ export class Replicas {
         life.callers.push(startCaller(name, (listen) => machine.store(name, listen)));
       }
     };
-    void machine.open(life.name, { ...settings, ...login, onCopied }).then(opened, (error: unknown) => {
+    void machine.open(life.name, { ...settings, ...login, onInstalled }).then(opened, (error: unknown) => {
       life.hasFailedToOpen = true;
       if (!(error instanceof KvError && PASSING_CODES.includes(error.code)))
         report(`opening ${life.name}`, error);

@@ -18,7 +18,7 @@ import { lastCovered } from '../history/events/event_history.ts';
 import type { WatcherRecord } from '../history/events/observations.ts';
 import type { SimReplica } from '../machines/sim_replica.ts';
 import { type ApplicationClient, Applications } from './applications.ts';
-import { CallGenerator, type CallSource, SharedKeys } from './call_generator.ts';
+import { CallGenerator, type CallSource, SharedKeys, weakReadsOf } from './call_generator.ts';
 import { Contention } from './contention.ts';
 import { countOnce } from './counting.ts';
 import type { DirectCalls } from './direct_calls.ts';
@@ -274,13 +274,14 @@ export class Workload {
   #startCaller(name: string, store: (listen: (channel: Channel) => Channel) => Store): Caller {
     const recorder = this.recorder.client(name);
     recorder.use(store((channel) => recorder.listen(channel)));
-    const choices = this.#plainGenerator(name);
+    const random = this.#random.fork(`pace of ${name}`);
+    // Other calls wait while the replica is cut off, so their callers seldom see it become stale.
+    const choices = random.chance(0.4) ? weakReadsOf(this.#plainGenerator(name)) : this.#plainGenerator(name);
     const client = { name, recorder, choices, hasty: false, watches: 0, gone: false };
     const abandon = (): void => {
       client.gone = true;
       recorder.gone();
     };
-    const random = this.#random.fork(`pace of ${name}`);
     return { done: this.#runClient(client, Number.POSITIVE_INFINITY, random), abandon };
   }
 

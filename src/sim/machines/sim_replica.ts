@@ -23,8 +23,8 @@ import { tracedChannel } from './traced_channel.ts';
 
 export interface SimReplicaOptions extends ClientOptions {
   readonly maxStaleMs: number;
-  /** Called when a snapshot has been installed. */
-  onCopied(): void;
+  /** Called when the open replica has installed a snapshot. */
+  onInstalled(): void;
 }
 
 export class SimReplica {
@@ -48,22 +48,26 @@ export class SimReplica {
   }
 
   /**
-   * Starts a process that opens the replica. Never settles if the process ends first.
+   * Starts a process that opens the replica. Returns whether that took a snapshot. Never settles if the
+   * process ends first.
    * @throws KvError as `ApplicationReplica.open`
    */
-  async open(name: string, options: SimReplicaOptions): Promise<void> {
+  async open(name: string, options: SimReplicaOptions): Promise<boolean> {
     const world = this.#world;
     this.#client = world.client(name, options);
     const { cluster, ports, process } = this.#client;
     const welcome = await cluster.firstWelcome(ports.clock.monotonicMs() + cluster.timeoutMs);
     const config = { ...world.config, limits: { ...world.config.limits, ...welcome.limits } };
+    let lastCopyBegan: 'opening' | 'open' | undefined;
     const info = (message: string): void => {
-      if (message.startsWith('copied')) options.onCopied();
+      if (message.startsWith('copying')) lastCopyBegan = this.isOpen ? 'open' : 'opening';
+      if (message.startsWith('copied') && lastCopyBegan === 'open') options.onInstalled();
     };
     const logger = { ...traceLogger(world.trace, name), info };
     const parts = { disk: this.disk.view(process), path: 'replica', config, ports, logger, cluster };
     const replica = await ApplicationReplica.open({ ...parts, maxStaleMs: options.maxStaleMs });
     this.#open = { replica, channel: new ReplicaChannel(replica, cluster, config.limits.maxSessionResults) };
+    return lastCopyBegan !== undefined;
   }
 
   /** Returns a store for one of the callers that share the open replica. */

@@ -27,11 +27,13 @@ const INTERRUPTION_CODES: ReadonlySet<string> = new Set([
 /**
  * @param retainedRevisions The minimum number of revisions that nodes retain, or undefined if automatic
  * compaction is off.
+ * @param usesReplica Whether a client reads from a replica, which serves any past revision that it still has.
  */
 export function checkCompactions(
   operations: readonly OperationRecord[],
   history: EventHistory,
   retainedRevisions: number | undefined,
+  usesReplica: (client: string) => boolean = () => false,
 ): readonly Violation[] {
   const violations = new Violations('compaction');
   const compactions: OperationRecord[] = operations.filter(({ kind }) => kind === 'compact');
@@ -40,7 +42,7 @@ export function checkCompactions(
     const { id, atRevision, level, outcome, errorCode, invokedMs, settledMs } = read;
     if (atRevision === 0 || level !== 'linearizable') continue;
     const details = { operation: id, atRevision };
-    const completed = compactions.find(
+    const completed = (usesReplica(read.client) ? [] : compactions).find(
       (one) => hasCompacted(one) && one.settledMs < invokedMs && revisionOf(one) > atRevision,
     );
     if (completed !== undefined && outcome === 'ok') {
