@@ -3,7 +3,14 @@ import * as assert from 'uvu/assert';
 import { type RunOptions, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
 
-const OPTIONS: RunOptions = { seed: 1, ops: 1_500, nodes: 3, parts: ['replicas'], kinds: ['moveLeader'] };
+const OPTIONS: RunOptions = {
+  seed: 1,
+  ops: 1_500,
+  nodes: 3,
+  parts: ['replicas'],
+  kinds: ['moveLeader'],
+  config: { storage: { segmentSizeBytes: 64 * 1024, logRetainBytes: 0 } },
+};
 const run = await runSeed(OPTIONS);
 
 test('passes with replicas that join, resume, fall behind the log and refuse reads when faults occur', () => {

@@ -64,14 +64,14 @@ export class Replicas {
   async run(random: SeededRandom): Promise<void> {
     const { horizonMs, hasCalls, newMachine } = this.#options;
     let machine: SimReplica | undefined;
-    if (random.chance(0.5)) await this.#wait(random.between(0, horizonMs / 2));
+    if (random.chance(0.5)) await this.#wait(random.between(0, horizonMs / 3));
     while (hasCalls()) {
       machine ??= newMachine(`replica-${++this.#machines}`);
       const life = this.#start(machine, random);
       // Some processes end while they copy the data.
       if (random.chance(0.2)) await this.#wait(random.between(1, 60));
       else
-        for (let left = random.int(1, 4); left > 0 && !life.hasFailedToOpen; left--)
+        for (let left = random.int(1, 2); left > 0 && !life.hasFailedToOpen; left--)
           await this.#trouble(life, random);
       if (!hasCalls()) {
         this.#living.push({ life, random });
@@ -120,6 +120,8 @@ export class Replicas {
       clockRate: random.pick([1, 1, 0.8, 1.25]),
     };
     const callers = random.int(1, 3);
+    // A replica refuses weak reads at once only after one of its own calls has timed out.
+    const timeoutMs = random.pick([200, 500, 3_000]);
     const onInstalled = (): void => this.#count('snapshots installed while open');
     const opened = (hasCopied: boolean): void => {
       this.#count(hasCopied ? 'joins' : 'resumed copies');
@@ -129,22 +131,26 @@ export class Replicas {
         life.callers.push(startCaller(name, (listen) => machine.store(name, listen)));
       }
     };
-    void machine.open(life.name, { ...settings, ...login, onInstalled }).then(opened, (error: unknown) => {
-      life.hasFailedToOpen = true;
-      if (!(error instanceof KvError && PASSING_CODES.includes(error.code)))
-        report(`opening ${life.name}`, error);
-    });
+    void machine
+      .open(life.name, { ...settings, ...login, timeoutMs, onInstalled })
+      .then(opened, (error: unknown) => {
+        life.hasFailedToOpen = true;
+        if (!(error instanceof KvError && PASSING_CODES.includes(error.code)))
+          report(`opening ${life.name}`, error);
+      });
     return life;
   }
 
   /** Leaves the machine in peace for a while, and then cuts it off or slows it down for a while. */
   async #trouble({ machine }: Life, random: SeededRandom): Promise<void> {
     const { horizonMs } = this.#options;
-    await this.#wait(random.between(0, horizonMs / 6));
-    const trouble = random.pick(['cut', 'cut', 'slow links', 'slow disk']);
+    await this.#wait(random.between(0, horizonMs / 12));
+    const trouble = random.pick(['cut', 'long cut', 'slow links', 'slow disk']);
     if (trouble === 'slow disk') machine.disk.slowness = random.int(20, 200);
-    else machine.setLinks(trouble === 'cut' ? { blocked: true } : { delayMs: [1, random.int(10, 150)] });
-    await this.#wait(random.between(0, horizonMs / 5));
+    else
+      machine.setLinks(trouble === 'slow links' ? { delayMs: [1, random.int(10, 150)] } : { blocked: true });
+    if (trouble === 'long cut') await this.#wait(horizonMs / 2, () => machine.isBehindLog);
+    else await this.#wait(random.between(0, horizonMs / 8));
     machine.disk.slowness = 1;
     machine.setLinks({});
     await this.#wait(random.between(0, horizonMs / 20));
@@ -168,9 +174,9 @@ export class Replicas {
   }
 
   /** Waits no longer than the calls last. */
-  async #wait(delayMs: number): Promise<void> {
+  async #wait(delayMs: number, isOver = () => false): Promise<void> {
     const { hasCalls, sleep } = this.#options;
-    for (let leftMs = delayMs; leftMs > 0 && hasCalls(); leftMs -= RETRY_MS)
+    for (let leftMs = delayMs; leftMs > 0 && hasCalls() && !isOver(); leftMs -= RETRY_MS)
       await sleep(Math.min(leftMs, RETRY_MS));
   }
 

@@ -42,6 +42,12 @@ export class SimReplica {
     return this.#open !== undefined;
   }
 
+  /** Whether the leader has dropped the next entry that the open replica needs. */
+  get isBehindLog(): boolean {
+    const firstIndex = this.#world.leader()?.node?.parts.replication.log.firstIndex() ?? 0;
+    return this.#open !== undefined && firstIndex > this.#open.replica.copy.index + 1;
+  }
+
   /** Why the open replica has ended, if it has. */
   get failure(): KvError | undefined {
     return this.#open?.replica.copy.failure;
