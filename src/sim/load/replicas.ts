@@ -2,7 +2,7 @@
  * Workload for replica_check.ts. Machines open replicas, through which plain clients make their calls. They
  * join late, lag, are cut off, close, crash, lose their disks and vanish.
  *
- * Invariant: a machine that has not vanished has a process when the calls end, and `settle` compares its copy.
+ * Invariant: a machine that has not vanished has a process when the calls end, for `settle` to check.
  */
 import type { Channel } from '../../client/types/channel.ts';
 import type { Store } from '../../client/types/store_types.ts';
