@@ -83,9 +83,24 @@ export async function fetchPage(
     const page = await cluster.call(call, { signal, timeoutMs: waitMs + cluster.timeoutMs });
     return { ...page, lineage: page.lineage ?? EMPTY_LINEAGE };
   } catch (cause) {
-    if (!(cause instanceof KvError && ['UNSUPPORTED', 'INVALID_ARGUMENT'].includes(cause.code))) throw cause;
+    if (!(cause instanceof KvError && ['UNSUPPORTED', 'INVALID_ARGUMENT'].includes(cause.code)))
+      throwNodeError(cause);
     const message = 'a replica needs nodes of release 0.3.0 or later: upgrade the cluster';
     throw new KvError('UNSUPPORTED', message, { cause });
+  }
+}
+
+/** A node's own failure must not end the replica, as the same code from the replica's disk would. */
+function throwNodeError(cause: unknown): never {
+  if (!(cause instanceof KvError && ['STORAGE_FAILED', 'INTERNAL'].includes(cause.code))) throw cause;
+  throw new KvError('UNAVAILABLE', `a node of the cluster has failed: ${cause.message}`, { cause });
+}
+
+async function* fromNode(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  try {
+    yield* chunks;
+  } catch (error) {
+    throwNodeError(error);
   }
 }
 
@@ -218,12 +233,14 @@ export class LogFollower {
 
   async #copyAll(): Promise<void> {
     const { cluster, copy, logger, onProgress } = this.#options;
-    const { sizeBytes, chunks } = await snapshotOfCluster(cluster, { signal: this.#stop.signal });
+    const { sizeBytes, chunks } = await snapshotOfCluster(cluster, { signal: this.#stop.signal }).catch(
+      throwNodeError,
+    );
     logger.info("copying the cluster's data", { sizeBytes });
     async function* reported(): AsyncGenerator<Uint8Array> {
       let bytes = 0;
       let report = onProgress;
-      for await (const chunk of chunks) {
+      for await (const chunk of fromNode(chunks)) {
         yield chunk;
         bytes += chunk.length;
         try {
