@@ -25,10 +25,10 @@ import { judge } from './judge.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
+import { SimReplica } from './load/replica_machine.ts';
 import { Workload } from './load/workload.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';
 import { mergeSettings } from './machines/sim_config.ts';
-import { SimReplica } from './machines/sim_replica.ts';
 import { World } from './world.ts';
 
 export interface RunOptions {

@@ -10,13 +10,20 @@ import { KvError } from '../../foundation/errors.ts';
 import { LOSS_RULES } from '../../storage/disk/memory_disk_nodes.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { ReplicaEnd, ReplicaProcess } from '../history/guarantees/replica_check.ts';
-import type { SimReplica } from '../machines/sim_replica.ts';
 import type { Login } from './permissions_load.ts';
+import type { SimReplica } from './replica_machine.ts';
 
 const SETTLE_TIMEOUT_MS = 60_000;
 const RETRY_MS = 250;
 /** The errors with which faults can make `open` fail. */
-const PASSING_CODES: readonly string[] = ['TIMEOUT', 'UNAVAILABLE', 'NO_LEADER', 'OVERLOADED'];
+const PASSING_CODES: readonly string[] = [
+  'TIMEOUT',
+  'UNAVAILABLE',
+  'NO_LEADER',
+  'OVERLOADED',
+  'NO_SPACE',
+  'CORRUPT',
+];
 const FATES = ['closes', 'kills', 'power losses', 'power losses', 'lost disks', 'vanished'] as const;
 
 /** A plain client that makes its calls through a replica. */

@@ -16,7 +16,6 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { lastCovered } from '../history/events/event_history.ts';
 import type { WatcherRecord } from '../history/events/observations.ts';
-import type { SimReplica } from '../machines/sim_replica.ts';
 import { type ApplicationClient, Applications } from './applications.ts';
 import { CallGenerator, type CallSource, SharedKeys, weakReadsOf } from './call_generator.ts';
 import { Contention } from './contention.ts';
@@ -26,6 +25,7 @@ import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
 import { type Login, PermissionsLoad, ROOT_LOGIN, type SlotKind } from './permissions_load.ts';
 import { type ClientRecorder, Recorder } from './recorder.ts';
+import type { SimReplica } from './replica_machine.ts';
 import { type Caller, Replicas } from './replicas.ts';
 
 /** A simulated client as the workload uses it. */

@@ -15,11 +15,11 @@ import type { Engine } from '../../storage/engine/engine_port.ts';
 import { ReplicaChannel } from '../../wiring/embedded/replica_channel.ts';
 import type { ReplicaEnd } from '../history/guarantees/replica_check.ts';
 import { describeRecord, forEachRecord } from '../invariants/equal_state.ts';
+import { SimDisk } from '../machines/sim_disk.ts';
+import { traceLogger } from '../machines/sim_node.ts';
+import type { StreamFault } from '../machines/streams.ts';
+import { tracedChannel } from '../machines/traced_channel.ts';
 import type { ClientOptions, SimClient, World } from '../world.ts';
-import { SimDisk } from './sim_disk.ts';
-import { traceLogger } from './sim_node.ts';
-import type { StreamFault } from './streams.ts';
-import { tracedChannel } from './traced_channel.ts';
 
 export interface SimReplicaOptions extends ClientOptions {
   readonly maxStaleMs: number;
