@@ -259,7 +259,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     what: 'A linearizable read is served as soon as its index is confirmed, not once this node has applied it.',
     file: 'src/node/replication/read_barrier.js',
     by: ['revision', 'linearizability', 'read level'],
-    settings: { broker: false },
+    settings: { broker: false, parts: ['leases', 'nested', 'quotas'] },
     edits: [{ find: 'else if (state.index <= appliedIndex)', replace: 'else if (state.index > 0)' }],
   },
   // Using only the new voter set during a membership change is harmless here. Members change one at a time,
