@@ -255,7 +255,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-before-applied',
-    seed: 10,
+    seed: 14,
     what: 'A linearizable read is served as soon as its index is confirmed, not once this node has applied it.',
     file: 'src/node/replication/read_barrier.js',
     by: ['revision', 'linearizability', 'read level'],
