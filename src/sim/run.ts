@@ -25,6 +25,7 @@ import { judge } from './judge.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
+import { SimReplica } from './load/replica_machine.ts';
 import { Workload } from './load/workload.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';
 import { mergeSettings } from './machines/sim_config.ts';
@@ -89,6 +90,8 @@ export interface RunStats {
   readonly faults: Readonly<Record<string, number>>;
   /** The checked work of the part `applications`, by kind. Undefined if the run lacks that part. */
   readonly applications?: Readonly<Record<string, number>> | undefined;
+  /** The same for the part `replicas`. */
+  readonly replicas?: Readonly<Record<string, number>> | undefined;
 }
 
 export interface RunResult {
@@ -189,6 +192,7 @@ class Run {
         return world.client(name, { overhear, reads, ...login });
       },
       maintenance: () => world.admin().maintenance,
+      newReplica: (lane) => new SimReplica(world, lane),
       limits: world.config.limits,
       parts,
     });
@@ -295,6 +299,7 @@ class Run {
       starts,
       faults: this.#hazards.faults.counts,
       applications: recorder.applications?.counts(),
+      replicas: this.#workload.replicaCounts(),
     };
     world.close();
     return {
@@ -330,6 +335,7 @@ const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
   quotas: 0.35,
   counters: 0.35,
   applications: 0.35,
+  replicas: 0.35,
 };
 
 /** Usually picks one of the common values, otherwise a rare one. */

@@ -255,11 +255,11 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-before-applied',
-    seed: 10,
+    seed: 14,
     what: 'A linearizable read is served as soon as its index is confirmed, not once this node has applied it.',
     file: 'src/node/replication/read_barrier.js',
     by: ['revision', 'linearizability', 'read level'],
-    settings: { broker: false },
+    settings: { broker: false, parts: ['leases', 'nested', 'quotas'] },
     edits: [{ find: 'else if (state.index <= appliedIndex)', replace: 'else if (state.index > 0)' }],
   },
   // Using only the new voter set during a membership change is harmless here. Members change one at a time,
@@ -720,6 +720,29 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: "[{ key: ['active', this.id], createRevision: this.fence }]", replace: '[]' }],
+  },
+  {
+    name: 'replica-takes-an-earlier-proof',
+    seed: 1,
+    what: 'A linearizable read of a replica shares a question that is already in flight: it misses a write that was acknowledged since.',
+    file: 'src/replica/log_follower.js',
+    by: ['revision'],
+    settings: { kinds: ['delay'], parts: ['replicas'] },
+    edits: [
+      {
+        find: 'return this.#questions + 1;',
+        replace: 'return Math.max(this.#questions, this.provenQuestion + 1);',
+      },
+    ],
+  },
+  {
+    name: 'replica-misses-its-own-write',
+    seed: 1,
+    what: "A replica's write returns before the copy has it: a weak read of the same process misses it.",
+    file: 'src/wiring/embedded/replica_channel.js',
+    by: ['replica own write'],
+    settings: { kinds: ['delay'], parts: ['replicas'] },
+    edits: [{ find: 'await this.#replica.sawWrite(result.revision);', replace: ';' }],
   },
   {
     name: 'put-into-a-dead-range',
