@@ -28,6 +28,7 @@ import { run as rest } from './rest.ts';
 import type { BenchOptions, BenchResult, BenchRun } from './result.ts';
 import { run as scale } from './scale.ts';
 import { run as secure } from './secure.ts';
+import { run as processes } from './shared.ts';
 import { run as start } from './start.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
@@ -39,6 +40,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   embedded: [(emit, options) => engine(emit, { ...options, peers: 'lmdb', sections: ['small', 'fsync'] })],
   applications: [applications],
   layers: [layers],
+  processes: [processes],
   cluster: [cluster],
   grpc: [grpc],
   scale: [scale],
@@ -55,7 +57,7 @@ const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -63,7 +65,7 @@ Groups: micro, engine, applications, layers, cluster, grpc, scale, nats, rest, s
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
   --only SECTION           engine, applications, layers: single sections (may be repeated): SECTIONS
-  --keys N                 engine: keys of the small cases; applications: records (100000)
+  --keys N                 engine: keys of the small cases; applications, processes: records (100000)
   --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into build/bench_engine.svg

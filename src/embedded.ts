@@ -1,7 +1,8 @@
 /**
  * The embedded store: a node in this process, with the same interface as the cluster client.
  *
- * Invariant: `open` fails with LOCKED if any process, including this one, already has the directory open.
+ * Invariant: without `shared`, `open` fails with LOCKED if any process, including this one, already has the
+ * directory open.
  */
 
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
@@ -12,12 +13,13 @@ import { openAlone } from './wiring/embedded/open_alone.ts';
 import {
   type AnyOptions,
   type AnyStore,
+  type BackupOptions,
   type EmbeddedStore,
   type OpenOptions,
   settingsOf,
 } from './wiring/embedded/open_options.ts';
 
-export type { EmbeddedStore, OpenOptions };
+export type { BackupOptions, EmbeddedStore, OpenOptions };
 
 type TextKeys = { readonly keys: 'utf8' };
 type TupleKeys = { readonly keys: 'tuple' };
@@ -25,6 +27,8 @@ type TupleKeys = { readonly keys: 'tuple' };
 const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
   path: ANY,
   memory: FLAG,
+  shared: FLAG,
+  backup: ANY,
   config: ANY,
   readers: ANY,
   logger: ANY,
@@ -52,5 +56,9 @@ export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
   const settings = settingsOf(OPEN_OPTIONS.check(input, input?.strict, extra));
   // The store's background timers do not keep the process alive, so hold it open during startup.
-  return keepProcessAlive(() => openAlone(settings));
+  return keepProcessAlive(async () =>
+    settings.options.shared
+      ? (await import('./wiring/shared/open_shared.ts')).openShared(settings)
+      : openAlone(settings),
+  );
 }

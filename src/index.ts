@@ -10,7 +10,7 @@ export type { GrantKeys, RoleGrant, RoleInfo, StoreAuth } from './client/types/a
 export type * from './client/types/lease_types.ts';
 export type * from './client/types/maintenance_types.ts';
 export type * from './client/types/store_types.ts';
-export type { EmbeddedStore, OpenOptions } from './embedded.ts';
+export type { BackupOptions, EmbeddedStore, OpenOptions } from './embedded.ts';
 export { type ErrorCode, KvError } from './foundation/errors.ts';
 export { type Logger, silentLogger } from './foundation/observability/logger.ts';
 export { pinoLogger } from './foundation/observability/pino_logger.ts';

@@ -202,9 +202,10 @@ async function startNodeAndListeners(
   });
   const activity = new CallActivity(ports.clock);
   let onReplaced: AuditTrail['recordReplacement'] = () => undefined;
+  // Resolve the path now, because the application may change its working directory.
+  const path = resolve(options.path);
   const node = await KvorumNode.start({
-    // Resolve the path now, because the application may change its working directory.
-    path: resolve(options.path),
+    path,
     config,
     ports: realPorts(),
     guardedTimers: ports.timers,
@@ -231,7 +232,7 @@ async function startNodeAndListeners(
   });
   probes.opened(node);
   peerTls?.checkOwnCertificate(node.identity.nodeId);
-  warnIfReadable(resolve(options.path), options.logger);
+  warnIfReadable(path, options.logger);
   warnIfAlone(options, node.service.knownMembers(), options.logger);
   const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
   const own = ownAddressesOf(options, node.identity.nodeId, addresses, natsName);
@@ -280,7 +281,7 @@ async function startNodeAndListeners(
   const service = activity.wrapService(audit.wrapService(logins.wrapService(pipeline, clock)));
   const traces = tracer !== undefined;
   const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
-  const listeners = await openListeners(options, base, parts).catch(async (error) => {
+  const listeners = await openListeners({ ...options, path }, base, parts).catch(async (error) => {
     await audit.close();
     return stopNode(error);
   });

@@ -1,4 +1,5 @@
 /** Starts the web server and the mail worker, and stops them on Ctrl-C. */
+import cluster from 'node:cluster';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { stringCodec } from 'kvorum';
@@ -31,3 +32,5 @@ await stopped;
 await once(server.close(), 'close');
 await worker.close();
 await store.close();
+// Under cluster.js, the channel to the primary process would keep this one alive.
+cluster.worker?.disconnect();

@@ -3,5 +3,5 @@ import { connect, open } from 'kvorum';
 
 export function openStore(env) {
   if (env.KVORUM_ENDPOINTS) return connect({ endpoints: env.KVORUM_ENDPOINTS.split(',') });
-  return open({ path: env.SHOP_DATA ?? './data/shop' });
+  return open({ path: env.SHOP_DATA ?? './data/shop', shared: true });
 }

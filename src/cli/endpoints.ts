@@ -1,19 +1,22 @@
 /**
  * Connects the CLI to a cluster. Endpoints come from `--endpoints`, then KVORUM_ENDPOINTS, then the default
- * addresses of `kvorum local`.
+ * addresses of `kvorum local`. With `--data`, the CLI goes through that directory instead.
  */
 
 import { createConnection } from 'node:net';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
 import type { LoginOptions } from '../client/cluster/credentials.ts';
+import type { AddressOf } from '../client/cluster/endpoints.ts';
+import { type ConnectOptions, connectWith } from '../client/connect.ts';
 import type { Store } from '../client/types/store_types.ts';
-import { connect, resolveTransport } from '../connect.ts';
+import { resolveTransport } from '../connect.ts';
 import { parseAddress, parseEndpoints } from '../foundation/address.ts';
 import { formatDuration, parseDurationMs } from '../foundation/durations.ts';
 import { KvError } from '../foundation/errors.ts';
 import { readSecretFile } from '../foundation/private_file.ts';
-import { realPorts } from '../real_ports.ts';
+import type { Dial } from '../foundation/streams/byte_stream.ts';
+import { realPorts, unrefPorts } from '../real_ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { authorityFiles, clientFiles, holderFiles } from './certificates/folder_layout.ts';
 import { COMMAND_NAME } from './command_name.ts';
@@ -31,6 +34,7 @@ const DEFAULT_ENDPOINTS = [0, 1, 2].map((i) => `127.0.0.1:${FIRST_PORT + i * POR
 
 export interface GlobalOptions {
   readonly endpoints?: string;
+  readonly data?: string;
   readonly json?: boolean;
   readonly timeout?: string;
   readonly user?: string;
@@ -141,12 +145,49 @@ export function positiveInteger(name: string, text: string, min = 1): number {
   );
 }
 
-export async function withStore<T>(options: GlobalOptions, use: (store: Store) => Promise<T>): Promise<T> {
+/** How a client reaches the nodes. */
+export interface Route {
+  readonly endpoints: readonly string[];
+  readonly dial: Dial;
+  readonly addressOf?: AddressOf;
+  close(): Promise<void>;
+}
+
+/** What a command may do to the directory of `--data`. */
+export interface RouteOptions {
+  /** Whether to create a missing store. Default: no. */
+  readonly creates?: boolean;
+  /** Whether to open the store when the process that serves it ends. Default: yes. */
+  readonly takesOver?: boolean;
+}
+
+/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, or as `routeToDirectory` */
+export async function routeOf(globals: GlobalOptions, options: RouteOptions = {}): Promise<Route> {
+  if (globals.data === undefined) {
+    const transport = await resolveTransport({ endpoints: endpointsOf(globals), tls: tlsOf(globals) });
+    return { ...transport, close: async () => undefined };
+  }
+  if (globals.endpoints !== undefined)
+    throw new KvError('INVALID_ARGUMENT', 'give either --data, for a directory, or --endpoints');
+  return (await import('./data_directory.ts')).routeToDirectory(globals.data, options);
+}
+
+export function connectBy(route: Route, options: ConnectOptions): Promise<Store> {
+  const { endpoints, dial, addressOf } = route;
+  return connectWith({ ...options, endpoints }, realPorts(), { background: unrefPorts(), dial, addressOf });
+}
+
+export async function withStore<T>(
+  options: GlobalOptions,
+  use: (store: Store) => Promise<T>,
+  routeOptions?: RouteOptions,
+): Promise<T> {
   const credentials = await resolveCredentials(options);
-  const [endpoints, timeoutMs] = [endpointsOf(options), timeoutOf(options)];
-  const cancelWarning = warnUntilConnected(options, endpoints, timeoutMs);
+  const timeoutMs = timeoutOf(options);
+  const route = await routeOf(options, routeOptions);
+  const cancelWarning = warnUntilConnected(options, route.endpoints, timeoutMs);
   try {
-    const store = await connect({ endpoints, tls: tlsOf(options), timeoutMs, ...credentials });
+    const store = await connectBy(route, { timeoutMs, ...credentials });
     cancelWarning();
     try {
       return await use(store);
@@ -155,6 +196,7 @@ export async function withStore<T>(options: GlobalOptions, use: (store: Store) =
     }
   } finally {
     cancelWarning();
+    await route.close();
   }
 }
 
@@ -164,14 +206,15 @@ export async function withAdmin<T>(
 ): Promise<T> {
   const credentials = await resolveCredentials(options);
   const timeoutMs = timeoutOf(options);
-  const transport = await resolveTransport({ endpoints: endpointsOf(options), tls: tlsOf(options) });
-  const cancelWarning = warnUntilConnected(options, transport.endpoints, timeoutMs);
-  const admin = connectAdmin({ ...transport, timeoutMs, ports: realPorts(), ...credentials });
+  const route = await routeOf(options);
+  const cancelWarning = warnUntilConnected(options, route.endpoints, timeoutMs);
+  const admin = connectAdmin({ ...route, timeoutMs, ports: realPorts(), ...credentials });
   try {
     return await use(admin);
   } finally {
     cancelWarning();
     await admin.close();
+    await route.close();
   }
 }
 
@@ -180,11 +223,12 @@ export async function withAdmin<T>(
  * `--json`, where the error output must be a single document.
  */
 function warnUntilConnected(
-  { json }: GlobalOptions,
+  { json, data }: GlobalOptions,
   endpoints: readonly string[],
   timeoutMs = DEFAULT_TIMEOUT_MS,
 ): () => void {
-  return json === true ? () => undefined : warnIfUnreachable(parseEndpoints(endpoints).addresses, timeoutMs);
+  if (json === true || data !== undefined) return () => undefined;
+  return warnIfUnreachable(parseEndpoints(endpoints).addresses, timeoutMs);
 }
 
 /** The delay before probing. Most responses arrive sooner. */

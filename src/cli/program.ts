@@ -23,6 +23,7 @@ export function createProgram(addCommands: AddCommands): Command {
       '--endpoints <list>',
       'comma-separated HOST:PORT of nodes (default: KVORUM_ENDPOINTS, else the nodes of kvorum local)',
     )
+    .option('--data <directory>', 'use the store in this directory instead of --endpoints')
     .option(
       '--user <name>',
       'user name for authentication (default: KVORUM_USER); the password comes from --password-file, KVORUM_PASSWORD, KVORUM_PASSWORD_FILE or a prompt',
@@ -51,12 +52,20 @@ Examples:
   kvorum local                     three nodes on this machine
   kvorum put colour blue           write
   kvorum get colour                read
+  kvorum --data ./data scan        read a directory, without a server
   kvorum watch colour              see changes
   kvorum status                    show the leader and followers
   kvorum top                       live status with rates and latencies
   kvorum COMMAND --help            help for one command`,
     );
 
+  // The program consumes its options wherever they stand, but some commands have a --data of their own.
+  program.hook('preSubcommand', (_program, command) => {
+    const { data } = program.opts<{ data?: string }>();
+    if (data === undefined || !command.options.some(({ long }) => long === '--data')) return;
+    command.setOptionValueWithSource('data', data, 'cli');
+    program.setOptionValue('data', undefined);
+  });
   addCommands(program);
   return program;
 }

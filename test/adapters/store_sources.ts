@@ -1,6 +1,7 @@
 /** The ways of getting a store, each of which the adapters' outside suites run on. */
 import { connect, open, type Store } from '../../src/index.ts';
 import { localBasePort, startLocal, temporaryDirectory } from '../end_to_end/processes.ts';
+import { participant } from '../shared/participants.ts';
 
 /** Runs `work` with a new store, and cleans up afterwards. */
 export type StoreSource = (work: (store: Store) => Promise<void>) => Promise<void>;
@@ -22,7 +23,18 @@ const onCluster: StoreSource = async (work) => {
   }
 };
 
+const asGuest: StoreSource = async (work) => {
+  const path = temporaryDirectory();
+  const owner = await participant('stay', { path });
+  try {
+    await opened(() => open({ path, shared: true }))(work);
+  } finally {
+    await owner.stop();
+  }
+};
+
 export const STORE_SOURCES: Readonly<Record<string, StoreSource>> = {
   embedded: opened(() => open({ path: temporaryDirectory() })),
+  'a guest of another process': asGuest,
   'a client of three nodes': onCluster,
 };

@@ -14,6 +14,7 @@ import {
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
 import { projectRoot } from '../rules/source_file.ts';
+import { ownerOf } from '../shared/participants.ts';
 import { test } from '../suite.ts';
 import { eventually, until } from '../waiting.ts';
 
@@ -25,8 +26,8 @@ interface Shop {
   readonly url: string;
 }
 
-async function startShop(env: NodeJS.ProcessEnv): Promise<Shop> {
-  const main = join(projectRoot, 'examples/shop/main.js');
+async function startShop(env: NodeJS.ProcessEnv, file = 'main.js'): Promise<Shop> {
+  const main = join(projectRoot, 'examples/shop', file);
   const command = new Command([], { main, env: { PORT: '0', SHOP_ADMIN_TOKEN: 'admin', ...env } });
   return { command, url: (await command.line(/^listening on /)).split(' ')[2]! };
 }
@@ -143,6 +144,27 @@ test('loses and repeats no order, and sends every mail, when the leader is kille
   await until(async () => (await late.order(shops[1], 'cup', 1, 'late')).status === 403);
   await Promise.all(shops.map(stopShop));
   await cluster.command.stop();
+});
+
+test('loses and repeats no order under node:cluster when the owner of the directory is killed', async () => {
+  const env = { SHOP_DATA: temporaryDirectory(), SHOP_ORDERS_PER_MINUTE: '100000' };
+  const shop = await startShop(env, 'cluster.js');
+  const started = (count: number): Promise<void> =>
+    until(() => shop.command.stdout.match(/^listening on /gm)?.length === count, 'the workers', LIMIT_MS);
+  await started(3);
+  const visitor = new Visitor();
+  await visitor.send(shop, 'POST /login', { email: 'ann@example.com' });
+  // A request that the killed process had is sent again, with the same reference.
+  const order = (at: number) => eventually('an answer', () => visitor.order(shop, 'tea', 1, `order ${at}`));
+  const first = Array.from({ length: 12 }, (_, at) => order(at));
+  await first[0];
+  signal(ownerOf(env.SHOP_DATA), 'SIGKILL');
+  const answers = await Promise.all([...first, ...Array.from({ length: 12 }, (_, at) => order(12 + at))]);
+  assert.equal(new Set(answers.map(({ status }) => status)), new Set([200]));
+  assert.is(new Set(answers.map(({ body }) => body.id)).size, 24);
+  assert.equal((await visitor.send(shop, 'GET /stock')).body, { cup: 10, tea: FIRST_TEA - 24 });
+  await started(4);
+  await stopShop(shop);
 });
 
 test.after(killAll);

@@ -357,6 +357,7 @@ export const LAYERS: readonly Layer[] = [
       'src/wiring/embedded/',
       'src/server.ts',
       'src/wiring/server/',
+      'src/wiring/shared/',
       'src/cli/',
       'src/sim.ts',
       'src/sim/',

@@ -74,6 +74,7 @@ export interface ConnectionContext {
   readonly door: ApiName;
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
+  readonly identity?: Identity | undefined;
   closed(connection: ListenerConnection, reason: string): void;
 }
 
@@ -114,6 +115,7 @@ export class ListenerConnection implements StreamOutput {
   constructor(socket: ByteStream, context: ConnectionContext) {
     this.socket = socket;
     this.context = context;
+    this.signedIn = context.identity;
     this.caller = callerOf(context.door, socket);
     this.answers = context.answers.connect(socket.remoteAddress, (reason) => this.destroy(reason));
     this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);

@@ -15,6 +15,7 @@ import type { TimerHandle } from '../../foundation/ports.ts';
 import type { ByteStream, StreamListener } from '../../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../../foundation/streams/net_streams.ts';
 import type { ApiName } from '../../service/caller.ts';
+import type { Identity } from '../../service/identity.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
 import { encodeError } from '../../wire/error_codec.ts';
@@ -30,6 +31,8 @@ export interface TcpListenerOptions extends ApiOptions {
   readonly door?: ApiName | undefined;
   /** Advertises that clients may send a trace context with their requests. */
   readonly traces?: boolean | undefined;
+  /** Who a client is until it logs in. Default: the user of its certificate, or nobody. */
+  readonly identity?: Identity | undefined;
 }
 
 export interface TcpListener {
@@ -79,6 +82,7 @@ class ClientListener implements TcpListener {
       door: options.door ?? 'kvorum',
       handshakeTimeoutMs: this.limits.handshakeTimeoutMs,
       traces: options.traces,
+      identity: options.identity,
       closed: (connection, reason) => this.closed(connection, reason),
     };
   }

@@ -86,6 +86,7 @@ interface ArchiveLeaseOptions {
   readonly id: string;
   readonly holder: string;
   readonly ttlMs: number;
+  readonly endedIdPrefix?: string | undefined;
   readonly onDamage: (problem: string) => void;
 }
 
@@ -94,12 +95,15 @@ export class ArchiveLease {
   /** The other holder's lease as last read, and when this content was first seen. */
   #observedLease: { readonly text: string; readonly sinceMs: number } | undefined;
   #term = 0;
+  /** Applies until the lease is first acquired: a later holder with this prefix runs on a cloned disk. */
+  #endedIdPrefix: string | undefined;
   /** Kept until there is newer progress, because it proves how far the archive once reached. */
   #progress: ArchiveProgress | undefined;
   #damage: ArchiveStatus['damage'];
 
   constructor(options: ArchiveLeaseOptions) {
     this.#options = options;
+    this.#endedIdPrefix = options.endedIdPrefix;
   }
 
   /** This archiver's lease term, or 0 while it does not hold the lease. */
@@ -120,7 +124,8 @@ export class ArchiveLease {
   async tryAcquire(isConditional: boolean): Promise<ArchiveStatus | undefined> {
     const { target, clock, ttlMs } = this.#options;
     const newest = await readArchiveStatus(target);
-    if (newest !== undefined && !newest.released) {
+    const hasEnded = this.#endedIdPrefix !== undefined && newest?.id.startsWith(this.#endedIdPrefix);
+    if (newest !== undefined && !newest.released && !hasEnded) {
       const text = JSON.stringify(newest);
       const nowMs = clock.monotonicMs();
       if (this.#observedLease?.text !== text) this.#observedLease = { text, sinceMs: nowMs };
@@ -139,6 +144,7 @@ export class ArchiveLease {
     }
     if (newest?.isDamaged === true) this.#options.onDamage(`${leaseName(newest.term)} is damaged`);
     this.#term = term;
+    this.#endedIdPrefix = undefined;
     this.#observedLease = undefined;
     return undefined;
   }

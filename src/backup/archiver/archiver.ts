@@ -6,6 +6,7 @@
  *   writes.
  * - An unreachable target or cluster is retried until the signal aborts.
  */
+import { createHash } from 'node:crypto';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Random, TimerHandle } from '../../foundation/ports.ts';
 import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
@@ -24,6 +25,19 @@ const CLOCK_CHECK_MS = 1_000;
 /** The grace period for requests in flight when the archiver stops. */
 const STOP_GRACE_MS = 20_000;
 
+const HOUR_MS = 3_600_000;
+export const ARCHIVER_DEFAULTS = {
+  snapshotEveryMs: 6 * HOUR_MS,
+  keepMs: 7 * 24 * HOUR_MS,
+  logEveryMs: 5_000,
+  leaseTtlMs: 60_000,
+  rereadBytesPerDay: 45 * 1024 ** 3,
+} as const;
+
+/** Returns the name under which nodes track the progress of an archive. */
+export const archiveIdOf = ({ displayName }: ArchiveTarget): string =>
+  createHash('sha256').update(displayName).digest('hex').slice(0, 16);
+
 export interface HeldLock {
   /** Aborts when the lock is lost. */
   readonly signal: AbortSignal;
@@ -34,6 +48,8 @@ export interface ArchiverOptions
   extends Omit<SessionOptions, 'leaseTerm' | 'holdsLease' | 'onProgress' | 'onDamage'> {
   /** Unique to each run of the archiver. */
   readonly id: string;
+  /** Archivers whose id begins with this are known to have ended, so their lease is not waited for. */
+  readonly endedIdPrefix?: string | undefined;
   /** HOST:PID, for display only. */
   readonly holder: string;
   readonly leaseTtlMs: number;
@@ -68,6 +84,7 @@ export class Archiver {
       id,
       holder,
       ttlMs,
+      endedIdPrefix: options.endedIdPrefix,
       onDamage: this.#onDamage,
     });
   }

@@ -3,7 +3,6 @@
  * archives until it is stopped. The other commands access the archive directly and need no running node.
  */
 
-import { createHash } from 'node:crypto';
 import { hostname } from 'node:os';
 import type { Command } from 'commander';
 import { ArchiveReader, readArchive } from '../../backup/archive/archive_reader.ts';
@@ -12,12 +11,11 @@ import { healthOf, verifyArchive } from '../../backup/archive_health.ts';
 import type { HeldLock } from '../../backup/archiver/archiver.ts';
 import { pruneArchive } from '../../backup/archiver/retention.ts';
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
-import { connect, resolveTransport } from '../../connect.ts';
 import { formatDuration, parseDurationMs, parseRetentionMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { parseSizeBytes } from '../config/amounts.ts';
-import { endpointsOf, type GlobalOptions, resolveCredentials, tlsOf } from '../endpoints.ts';
+import { connectBy, type GlobalOptions, resolveCredentials, routeOf } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { onServiceSignals } from '../terminal/signals.ts';
 import { openArchive, type TargetFlags, withTargetFlags } from './target_flags.ts';
@@ -48,6 +46,7 @@ Credentials for object stores: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REG
 
 Examples:
   kvorum backup start --to /mnt/backup/kvorum
+  kvorum backup start --data ./data --to /mnt/backup/kvorum
   kvorum backup start --to s3://bucket/kvorum --keep 30d --compress --encrypt-key-file backup.key`,
     )
     .action((flags: StartFlags) => startBackup(program.opts<GlobalOptions>(), flags));
@@ -100,17 +99,17 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
   const leaseTtlMs = parseDurationMs('--takeover-after', flags.takeoverAfter, MIN_LEASE_TTL_MS);
   const rereadBytesPerDay = parseSizeBytes('--reread', flags.reread, 0);
   const credentials = await resolveCredentials(globals);
-  const tls = tlsOf(globals);
-  const transport = await resolveTransport({ endpoints: endpointsOf(globals), tls });
-  const [{ Archiver }, { ClusterLogSource }, { pinoLogger }] = await Promise.all([
+  const [{ Archiver, archiveIdOf }, { ClusterLogSource }, { pinoLogger }] = await Promise.all([
     import('../../backup/archiver/archiver.ts'),
     import('../../backup/archiver/log_source.ts'),
     import('../../foundation/observability/pino_logger.ts'),
   ]);
   const { target, key, ports } = await openArchive(flags, true);
-  const targetId = createHash('sha256').update(target.displayName).digest('hex').slice(0, 16);
+  const targetId = archiveIdOf(target);
+  // An archiver runs for good, so it would keep a directory from the application that restarts.
+  const route = await routeOf(globals, { takesOver: false });
   const client = (): ClusterClient =>
-    new ClusterClient({ ...transport, ...credentials, ports, name: 'kvorum-backup' });
+    new ClusterClient({ ...route, ...credentials, ports, name: 'kvorum-backup' });
   const source = new ClusterLogSource(client, targetId);
   const archiver = new Archiver({
     target,
@@ -126,7 +125,7 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
     id: Buffer.from(ports.random.bytes(8)).toString('hex'),
     holder: `${hostname()}:${process.pid}`,
     lock: async (signal): Promise<HeldLock> => {
-      const store = await connect({ endpoints: endpointsOf(globals), tls, ...credentials });
+      const store = await connectBy(route, credentials);
       try {
         const held = await store.lock(`${LOCK_PREFIX}${targetId}`, { signal, ttlMs: leaseTtlMs });
         return { signal: held.signal, release: () => held.release().finally(() => store.close()) };
@@ -151,6 +150,7 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
   } finally {
     metrics?.close();
     source.close();
+    await route.close();
   }
 }
 

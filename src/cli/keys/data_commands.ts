@@ -44,24 +44,28 @@ export function addDataCommands(program: Command): void {
       '\nExamples:\n  kvorum put colour blue\n  kvorum put session/42 alice --ttl 30s\n  kvorum put logo - < logo.png',
     )
     .action((key: string, value: string, flags: PutFlags) =>
-      withStore(globals(), async (store) => {
-        if (flags.tuple && flags.appendRevision)
-          throw new KvError(
-            'INVALID_ARGUMENT',
-            '--append-revision appends text, so it cannot be combined with --tuple',
-          );
-        const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
-        const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
-        const data = value === '-' ? await standardInput() : value;
-        const { keepTtl, appendRevision } = flags;
-        const options = { ttlMs, lease, keepTtl, appendRevision };
-        const { revision } = await store.put(parseKey(key, flags), data, options);
-        const written = appendRevision ? key + revisionSuffix(revision) : key;
-        if (globals().json) printJson({ key: written, revision });
-        else print(`OK revision ${revision}`);
-        if (flags.ttl !== undefined && ttlMs !== undefined)
-          reportTtl(keepTtl ? 'if the key is new, it expires in' : 'expires in', ttlMs, flags.ttl);
-      }),
+      withStore(
+        globals(),
+        async (store) => {
+          if (flags.tuple && flags.appendRevision)
+            throw new KvError(
+              'INVALID_ARGUMENT',
+              '--append-revision appends text, so it cannot be combined with --tuple',
+            );
+          const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
+          const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
+          const data = value === '-' ? await standardInput() : value;
+          const { keepTtl, appendRevision } = flags;
+          const options = { ttlMs, lease, keepTtl, appendRevision };
+          const { revision } = await store.put(parseKey(key, flags), data, options);
+          const written = appendRevision ? key + revisionSuffix(revision) : key;
+          if (globals().json) printJson({ key: written, revision });
+          else print(`OK revision ${revision}`);
+          if (flags.ttl !== undefined && ttlMs !== undefined)
+            reportTtl(keepTtl ? 'if the key is new, it expires in' : 'expires in', ttlMs, flags.ttl);
+        },
+        { creates: true },
+      ),
     );
 
   withReadFlags(program.command('get'))

@@ -211,7 +211,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   },
   LOCKED: {
     means: 'Another process has the data directory open.',
-    help: 'Stop it first, or use another directory.',
+    help: 'Stop it first, or use another directory. Programs can share a directory if each opens it with `shared: true`.',
   },
   CONFIG_INVALID: {
     means: 'A setting is invalid; the message names it, its source and the allowed values.',

@@ -26,6 +26,7 @@ import type { ChannelOptions } from '../types/channel.ts';
 import type { StoreMaintenance } from '../types/maintenance_types.ts';
 import { plainCall } from './call.ts';
 import { ClusterClient } from './cluster_client.ts';
+import type { AddressOf } from './endpoints.ts';
 import { TcpChannel } from './tcp_channel.ts';
 
 export interface AdminOptions {
@@ -33,6 +34,7 @@ export interface AdminOptions {
   readonly ports: Ports;
   /** Opens a connection to a node. Defaults to TCP. */
   readonly dial?: Dial | undefined;
+  readonly addressOf?: AddressOf | undefined;
   readonly timeoutMs?: number | undefined;
   /** The user to authenticate as. Requires `password`. */
   readonly user?: string | undefined;

@@ -226,6 +226,13 @@ export class Endpoints {
     }
   }
 
+  /** Skips the backoff, for a caller who knows that a node is back. */
+  redial(): void {
+    if (this.failedPermanently) return;
+    for (const endpoint of this.endpoints.values())
+      if (endpoint.connection === undefined && !endpoint.connecting) this.connect(endpoint);
+  }
+
   /** Applies the leader hint from a non-leader's error response. */
   applyLeaderHint(details: KvError['details']): void {
     const { leader, leaderAddress } = details;

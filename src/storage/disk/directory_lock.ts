@@ -673,26 +673,27 @@ function isListening(path: string): Promise<boolean> {
   });
 }
 
-/**
- * Calls `use` with a path to the directory that is short enough for socket addresses. If the real path is too
- * long, uses /proc/self/fd on Linux and a temporary symlink elsewhere.
- */
 async function withShortPath<T>(directory: string, use: (path: string) => Promise<T>): Promise<T> {
+  const short = shortPathTo(directory);
+  try {
+    return await use(short.path);
+  } finally {
+    short.close();
+  }
+}
+
+/**
+ * Returns a path to the directory that is short enough for socket addresses, valid until `close`. If the real
+ * path is too long, uses /proc/self/fd on Linux and a temporary symlink elsewhere.
+ */
+export function shortPathTo(directory: string): { readonly path: string; close(): void } {
   if (Buffer.byteLength(join(directory, `LOCK.${newId()}`, newId())) <= MAX_SOCKET_PATH_BYTES)
-    return use(directory);
+    return { path: directory, close: () => undefined };
   if (process.platform === 'linux') {
     const fd = fs.openSync(directory, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY);
-    try {
-      return await use(`/proc/self/fd/${fd}`);
-    } finally {
-      fs.closeSync(fd);
-    }
+    return { path: `/proc/self/fd/${fd}`, close: () => fs.closeSync(fd) };
   }
   const link = join(tmpdir(), `kv-${newId()}`);
   fs.symlinkSync(fs.realpathSync(directory), link);
-  try {
-    return await use(link);
-  } finally {
-    fs.rmSync(link);
-  }
+  return { path: link, close: () => fs.rmSync(link) };
 }

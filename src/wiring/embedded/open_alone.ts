@@ -4,13 +4,14 @@
  * Invariant: fails with LOCKED if any process, including this one, already has the directory open.
  */
 
+import { KvError } from '../../foundation/errors.ts';
 import { realPorts, unrefPorts } from '../../real_ports.ts';
 import { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { closeOnExit, keepProcessAlive } from './close_on_exit.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';
 import { startEmbeddedNode } from './embedded_node.ts';
-import type { AnyStore, OpenSettings } from './open_options.ts';
+import { type AnyStore, backupOf, type OpenSettings } from './open_options.ts';
 import { StoreReaders, sharedReadsFor } from './store_readers.ts';
 import { storeView } from './store_view.ts';
 
@@ -18,12 +19,15 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const { options, path, config, logger } = settings;
   const shared = sharedReadsFor(options.readers);
   const disk = options.memory ? new MemoryDisk() : new NodeDisk();
-  const node = await startEmbeddedNode({ path, disk, config, logger, shared });
+  const backup = await backupOf(settings);
+  const node = await startEmbeddedNode({ path, disk, config, logger, shared }).catch(explainLocked);
+  backup?.start(node);
   const readers = shared && new StoreReaders(shared, node, config, unrefPorts(), options.strict);
   const stop = (): Promise<void> => {
     unregister();
     return keepProcessAlive(async () => {
       await readers?.close();
+      await backup?.stop();
       await node.stop();
     });
   };
@@ -34,4 +38,13 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
     close: () => store.close(),
   });
   return store;
+}
+
+function explainLocked(error: unknown): never {
+  if (!(error instanceof KvError) || error.code !== 'LOCKED') throw error;
+  const reloaded = error.message.includes('(this one)')
+    ? ', or keep the store on `globalThis` if its module is loaded more than once'
+    : '';
+  const message = `${error.message}: pass \`shared: true\` to every open of this directory${reloaded}`;
+  throw new KvError('LOCKED', message, { cause: error.cause, details: error.details });
 }

@@ -14,12 +14,36 @@ import type { Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
 import { refuseEmptyPath } from '../../storage/disk/foreign_directory.ts';
 import { processMemory } from '../../storage/process_memory.ts';
+import type { EmbeddedBackup } from './embedded_backup.ts';
+
+/** A continuous backup, as `kvorum backup start` makes it. */
+export interface BackupOptions {
+  /** A directory, or `s3://BUCKET/PREFIX`. */
+  readonly to: string;
+  /** The interval between snapshots. Defaults to 6 hours. */
+  readonly everyMs?: number | undefined;
+  /** The retention period. Defaults to 7 days. `Infinity` deletes nothing. */
+  readonly keepMs?: number | undefined;
+  /** The longest delay before a write is archived. Defaults to 5 seconds. */
+  readonly logEveryMs?: number | undefined;
+  /** Compresses with gzip. */
+  readonly compress?: boolean | undefined;
+  /** A file with the encryption key. */
+  readonly encryptKeyFile?: string | undefined;
+}
 
 export interface OpenOptions extends KeyForm {
   /** The data directory, which is created if it is missing. Cannot be combined with `memory`. */
   readonly path?: string;
   /** Keeps all data in memory and discards it on close. Intended for tests. */
   readonly memory?: boolean;
+  /**
+   * Lets any number of processes open the directory. One serves the others, and another takes over when it
+   * ends. Cannot be combined with `memory` or `readers`.
+   */
+  readonly shared?: boolean | undefined;
+  /** Backs the store up continuously while it is open. */
+  readonly backup?: BackupOptions | undefined;
   /** Settings that differ from the defaults (config.ts). */
   readonly config?: ConfigInput;
   /** The number of reader threads, from 0 (the default) to 60. An unused thread costs only address space. */
@@ -63,6 +87,13 @@ export function settingsOf(options: AnyOptions): OpenSettings {
     logger: options.logger ?? processWarnings,
     config: parseConfig(options.config, processMemory().limitBytes),
   };
+}
+
+/** Imports the archiver only for a store that has a backup. @throws KvError as `prepareBackup` */
+export async function backupOf(settings: OpenSettings): Promise<EmbeddedBackup | undefined> {
+  const { backup } = settings.options;
+  if (backup === undefined) return undefined;
+  return (await import('./embedded_backup.ts')).prepareBackup(backup, settings);
 }
 
 /** @throws KvError INVALID_ARGUMENT */

@@ -1,4 +1,4 @@
-/** Opens a server's listeners: the shared client port, the dedicated etcd port, and the NATS subjects. */
+/** Opens a server's listeners: the shared client port, the etcd port, the NATS subjects, the local socket. */
 import { ClientTraffic } from '../../api/client_traffic.ts';
 import { ConnectionCounts, type RejectionLog } from '../../api/connection_limits.ts';
 import { EtcdApi } from '../../api/grpc/etcd_api.ts';
@@ -10,18 +10,22 @@ import { RequestBudget } from '../../api/request_budget.ts';
 import { ResponseBudget } from '../../api/response_budget.ts';
 import { restApi } from '../../api/rest/rest_api.ts';
 import { sharePort } from '../../api/shared_port.ts';
-import { startTcpListener } from '../../api/tcp/listener.ts';
+import { startTcpListener, type TcpListenerOptions } from '../../api/tcp/listener.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Metrics, MetricsRegistry, Sample } from '../../foundation/observability/metrics/registry.ts';
 import { prometheusText } from '../../foundation/observability/metrics/registry.ts';
 import type { Service } from '../../service/service.ts';
+import { keepProcessAlive } from '../embedded/close_on_exit.ts';
+import { DirectorySocket } from '../shared/directory_socket.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_ways.ts';
 import type { ClientTls } from './security/client_tls.ts';
 
 export interface ApiOptions {
+  /** The data directory, which the caller has locked. */
+  readonly path: string;
   readonly logger: Logger;
   /** Refuses unknown names in HTTP and JSON requests instead of warning of them. */
   readonly strict?: boolean | undefined;
@@ -123,6 +127,7 @@ export async function openListeners(
     });
     const tcp = await startTcpListener({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
     listeners.push(tcp);
+    listeners.push(...(await listenInDirectory(protocol, options)));
     if (bus !== undefined)
       listeners.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
     const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);
@@ -135,6 +140,31 @@ export async function openListeners(
     await close();
     throw error;
   }
+}
+
+/** Serves `kvorum --data` and `open({ shared: true })`, whose calls are authenticated like all others. */
+async function listenInDirectory(
+  protocol: TcpListenerOptions,
+  { path, logger }: ApiOptions,
+): Promise<{ close(): Promise<void> }[]> {
+  if (process.platform === 'win32') return [];
+  let socket: DirectorySocket;
+  try {
+    socket = await DirectorySocket.bind(path, 'server');
+  } catch (error) {
+    logger.warn('cannot create a socket in the data directory: `kvorum --data` cannot reach this node', {
+      error,
+    });
+    return [];
+  }
+  const listener = await startTcpListener({ ...protocol, listen: socket.listen });
+  const close = async (): Promise<void> => {
+    // Unlike a listening port, the socket's connections do not keep the process alive while they drain.
+    await keepProcessAlive(() => listener.close());
+    socket.remove();
+    socket.close();
+  };
+  return [{ close }];
 }
 
 async function listenForEtcd(

@@ -32,6 +32,7 @@ test('each entry point accepts the options of its type and rejects all others', 
   const dial = (more: object) => connect({ strict: true, ...more });
   const sites: readonly [call: (options: never) => unknown, names: readonly string[]][] = [
     [(options: object) => open({ strict: true, ...options }), [...namesOf('OpenOptions'), 'keys', 'codec']],
+    [(backup) => open({ strict: true, memory: true, backup }), namesOf('BackupOptions')],
     [dial, [...namesOf('ConnectOptions'), 'keys', 'codec']],
     [(tls) => dial({ endpoints, tls }), namesOf('TlsOptions')],
     [(nats) => dial({ nats }), [...namesOf('NatsOptions'), ...namesOf('NatsConnectOptions')]],
