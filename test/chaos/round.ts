@@ -233,7 +233,11 @@ class Round {
     writeFileSync(file('failures.txt'), `${this.failures.join('\n')}\n`);
     // Copy the data off each tmpfs, because unmounting discards it.
     for (const { smallDisk, slot, dataDirectory } of this.#cluster?.members ?? []) {
-      if (smallDisk) cpSync(dataDirectory, file(`node-${slot}-copy`), { recursive: true });
+      if (smallDisk)
+        cpSync(dataDirectory, file(`node-${slot}-copy`), {
+          recursive: true,
+          filter: (path) => !path.endsWith('.sock'),
+        });
     }
   }
 
