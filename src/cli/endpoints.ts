@@ -7,7 +7,6 @@ import { createConnection } from 'node:net';
 import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
 import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
 import type { LoginOptions } from '../client/cluster/credentials.ts';
-import type { AddressOf } from '../client/cluster/endpoints.ts';
 import { type ConnectOptions, connectWith } from '../client/connect.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { resolveTransport } from '../connect.ts';
@@ -15,12 +14,12 @@ import { parseAddress, parseEndpoints } from '../foundation/address.ts';
 import { formatDuration, parseDurationMs } from '../foundation/durations.ts';
 import { KvError } from '../foundation/errors.ts';
 import { readSecretFile } from '../foundation/private_file.ts';
-import type { Dial } from '../foundation/streams/byte_stream.ts';
 import { realPorts, unrefPorts } from '../real_ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { authorityFiles, clientFiles, holderFiles } from './certificates/folder_layout.ts';
 import { COMMAND_NAME } from './command_name.ts';
 import { CLIENT_VARIABLES } from './config/variables.ts';
+import type { Route, RouteOptions } from './data_directory.ts';
 import { askPassword, canPrompt } from './terminal/input.ts';
 import { note } from './terminal/output.ts';
 
@@ -143,22 +142,6 @@ export function positiveInteger(name: string, text: string, min = 1): number {
     'INVALID_ARGUMENT',
     `${name} is ${JSON.stringify(text)}, allowed: a whole number from ${min}`,
   );
-}
-
-/** How a client reaches the nodes. */
-export interface Route {
-  readonly endpoints: readonly string[];
-  readonly dial: Dial;
-  readonly addressOf?: AddressOf;
-  close(): Promise<void>;
-}
-
-/** What a command may do to the directory of `--data`. */
-export interface RouteOptions {
-  /** Whether to create a missing store. Default: no. */
-  readonly creates?: boolean;
-  /** Whether to open the store when the process that serves it ends. Default: yes. */
-  readonly takesOver?: boolean;
 }
 
 /** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, or as `routeToDirectory` */

@@ -43,6 +43,7 @@ const mailed = (...shops: Shop[]): Set<string> =>
 
 class Visitor {
   #cookie = '';
+  timeoutMs = LIMIT_MS;
 
   async send({ url }: Shop, route: string, body?: object, token = '') {
     const [method, path] = route.split(' ') as [string, string];
@@ -51,7 +52,12 @@ class Visitor {
       'content-type': 'application/json',
       authorization: `Bearer ${token}`,
     };
-    const response = await fetch(url + path, { method, headers, body: body ? JSON.stringify(body) : null });
+    const response = await fetch(url + path, {
+      method,
+      headers,
+      signal: AbortSignal.timeout(this.timeoutMs),
+      body: body ? JSON.stringify(body) : null,
+    });
     this.#cookie = response.headers.get('set-cookie')?.split(';')[0] ?? this.#cookie;
     const text = await response.text();
     return { status: response.status, body: response.ok ? JSON.parse(text) : text };
@@ -154,8 +160,13 @@ test('loses and repeats no order under node:cluster when the owner of the direct
   await started(3);
   const visitor = new Visitor();
   await visitor.send(shop, 'POST /login', { email: 'ann@example.com' });
-  // A request that the killed process had is sent again, with the same reference.
-  const order = (at: number) => eventually('an answer', () => visitor.order(shop, 'tea', 1, `order ${at}`));
+  // node:cluster leaves a connection unanswered that it has handed to a dying worker.
+  visitor.timeoutMs = 5_000;
+  const attempt = async (at: number) => {
+    const answer = await visitor.order(shop, 'tea', 1, `order ${at}`);
+    return answer.status === 503 ? undefined : answer;
+  };
+  const order = (at: number) => eventually('an answer other than 503', () => attempt(at), LIMIT_MS);
   const first = Array.from({ length: 12 }, (_, at) => order(at));
   await first[0];
   signal(ownerOf(env.SHOP_DATA), 'SIGKILL');

@@ -66,6 +66,8 @@ const NOT_SIMULATED = [
   'src/wiring/embedded/close_on_exit.ts',
   'src/connect.ts',
   'src/embedded.ts',
+  'src/wiring/embedded/',
+  'src/wiring/shared/',
   'src/index.ts',
   'src/api/http/http1.ts',
   'src/foundation/nats/nats_bus.ts',

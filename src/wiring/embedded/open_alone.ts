@@ -10,8 +10,8 @@ import { MemoryDisk } from '../../storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { closeOnExit, keepProcessAlive } from './close_on_exit.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';
-import { startEmbeddedNode } from './embedded_node.ts';
-import { type AnyStore, backupOf, type OpenSettings } from './open_options.ts';
+import { backupOf, startEmbeddedNode } from './embedded_node.ts';
+import type { AnyStore, OpenSettings } from './open_options.ts';
 import { StoreReaders, sharedReadsFor } from './store_readers.ts';
 import { storeView } from './store_view.ts';
 

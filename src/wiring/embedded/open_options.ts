@@ -14,7 +14,6 @@ import type { Tracer } from '../../foundation/observability/tracing/tracer.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
 import { refuseEmptyPath } from '../../storage/disk/foreign_directory.ts';
 import { processMemory } from '../../storage/process_memory.ts';
-import type { EmbeddedBackup } from './embedded_backup.ts';
 
 /** A continuous backup, as `kvorum backup start` makes it. */
 export interface BackupOptions {
@@ -87,13 +86,6 @@ export function settingsOf(options: AnyOptions): OpenSettings {
     logger: options.logger ?? processWarnings,
     config: parseConfig(options.config, processMemory().limitBytes),
   };
-}
-
-/** Imports the archiver only for a store that has a backup. @throws KvError as `prepareBackup` */
-export async function backupOf(settings: OpenSettings): Promise<EmbeddedBackup | undefined> {
-  const { backup } = settings.options;
-  if (backup === undefined) return undefined;
-  return (await import('./embedded_backup.ts')).prepareBackup(backup, settings);
 }
 
 /** @throws KvError INVALID_ARGUMENT */

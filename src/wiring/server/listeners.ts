@@ -18,7 +18,7 @@ import type { Metrics, MetricsRegistry, Sample } from '../../foundation/observab
 import { prometheusText } from '../../foundation/observability/metrics/registry.ts';
 import type { Service } from '../../service/service.ts';
 import { keepProcessAlive } from '../embedded/close_on_exit.ts';
-import { DirectorySocket } from '../shared/directory_socket.ts';
+import { DirectorySocket, HAS_DIRECTORY_SOCKETS } from '../shared/directory_socket.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_ways.ts';
 import type { ClientTls } from './security/client_tls.ts';
@@ -147,7 +147,7 @@ async function listenInDirectory(
   protocol: TcpListenerOptions,
   { path, logger }: ApiOptions,
 ): Promise<{ close(): Promise<void> }[]> {
-  if (process.platform === 'win32') return [];
+  if (!HAS_DIRECTORY_SOCKETS) return [];
   let socket: DirectorySocket;
   try {
     socket = await DirectorySocket.bind(path, 'server');

@@ -9,7 +9,7 @@ const TYPE_FILES = ['store', 'call', 'lease', 'auth', 'maintenance'].map(
 );
 /** Interfaces outside those files, by source file. */
 const OTHER_TYPES: Readonly<Record<string, readonly string[]>> = {
-  'src/embedded.ts': ['OpenOptions', 'EmbeddedStore'],
+  'src/wiring/embedded/open_options.ts': ['OpenOptions', 'BackupOptions', 'EmbeddedStore'],
   'src/client/connect.ts': ['ConnectOptions', 'NatsConnectOptions'],
   'src/foundation/nats/nats_options.ts': ['NatsOptions'],
   'src/security/tls/tls_options.ts': ['TlsOptions'],
