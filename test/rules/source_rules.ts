@@ -63,7 +63,6 @@ const NOT_SIMULATED = [
   'src/backup/',
   'src/security/certificates/',
   'src/cli/',
-  'src/wiring/embedded/close_on_exit.ts',
   'src/connect.ts',
   'src/embedded.ts',
   'src/wiring/embedded/',

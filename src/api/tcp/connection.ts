@@ -75,6 +75,7 @@ export interface ConnectionContext {
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
   readonly identity?: Identity | undefined;
+  readonly batchesWrites?: boolean | undefined;
   closed(connection: ListenerConnection, reason: string): void;
 }
 
@@ -310,8 +311,15 @@ export class ListenerConnection implements StreamOutput {
     const { service } = this.context;
     try {
       if (this.drainError !== undefined) throw this.drainError;
-      if (opcode === OPCODE.WRITE)
-        return this.respondLater(requestId, handleWrite(service, reader, this), writeResult, true);
+      if (opcode === OPCODE.WRITE) {
+        const moreFollow = this.context.batchesWrites === true && this.frames.unreadBytes > 0;
+        return this.respondLater(
+          requestId,
+          handleWrite(service, reader, this, moreFollow),
+          writeResult,
+          true,
+        );
+      }
       if (opcode === OPCODE.GET) {
         const response = handleGet(service, reader, this);
         if (response instanceof Promise) return this.respondLater(requestId, response, this.writeGet);

@@ -33,6 +33,8 @@ export interface TcpListenerOptions extends ApiOptions {
   readonly traces?: boolean | undefined;
   /** Who a client is until it logs in. Default: the user of its certificate, or nobody. */
   readonly identity?: Identity | undefined;
+  /** For an embedded node, which otherwise logs each write of a burst by itself (`CallOptions.moreFollow`). */
+  readonly batchesWrites?: boolean | undefined;
 }
 
 export interface TcpListener {
@@ -83,6 +85,7 @@ class ClientListener implements TcpListener {
       handshakeTimeoutMs: this.limits.handshakeTimeoutMs,
       traces: options.traces,
       identity: options.identity,
+      batchesWrites: options.batchesWrites,
       closed: (connection, reason) => this.closed(connection, reason),
     };
   }

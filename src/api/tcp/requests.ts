@@ -125,9 +125,12 @@ export function handleWrite(
   service: Service,
   reader: ByteReader,
   source: CallSource,
+  moreFollow = false,
 ): Promise<CommandResult> {
-  const timeoutMs = reader.varint();
-  return Promise.resolve(service.write(reader.rest(), callOptionsOf(timeoutMs, source)));
+  const call = callOptionsOf(reader.varint(), source);
+  return Promise.resolve(
+    service.write(reader.rest(), moreFollow ? Object.assign(call, { moreFollow }) : call),
+  );
 }
 
 /**
