@@ -33,7 +33,7 @@ export interface TcpListenerOptions extends ApiOptions {
   readonly traces?: boolean | undefined;
   /** Who a client is until it logs in. Default: the user of its certificate, or nobody. */
   readonly identity?: Identity | undefined;
-  /** For an embedded node, which otherwise logs each write of a burst by itself (`CallOptions.moreFollow`). */
+  /** For an embedded node, which otherwise logs each write by itself (`CallOptions.moreFollow`). */
   readonly batchesWrites?: boolean | undefined;
 }
 
