@@ -14,6 +14,7 @@ import {
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
 import { projectRoot } from '../rules/source_file.ts';
+import { ownerOf } from '../shared/participants.ts';
 import { test } from '../suite.ts';
 import { eventually, until } from '../waiting.ts';
 
@@ -25,8 +26,8 @@ interface Shop {
   readonly url: string;
 }
 
-async function startShop(env: NodeJS.ProcessEnv): Promise<Shop> {
-  const main = join(projectRoot, 'examples/shop/main.js');
+async function startShop(env: NodeJS.ProcessEnv, file = 'main.js'): Promise<Shop> {
+  const main = join(projectRoot, 'examples/shop', file);
   const command = new Command([], { main, env: { PORT: '0', SHOP_ADMIN_TOKEN: 'admin', ...env } });
   return { command, url: (await command.line(/^listening on /)).split(' ')[2]! };
 }
@@ -42,6 +43,7 @@ const mailed = (...shops: Shop[]): Set<string> =>
 
 class Visitor {
   #cookie = '';
+  timeoutMs = LIMIT_MS;
 
   async send({ url }: Shop, route: string, body?: object, token = '') {
     const [method, path] = route.split(' ') as [string, string];
@@ -50,7 +52,12 @@ class Visitor {
       'content-type': 'application/json',
       authorization: `Bearer ${token}`,
     };
-    const response = await fetch(url + path, { method, headers, body: body ? JSON.stringify(body) : null });
+    const response = await fetch(url + path, {
+      method,
+      headers,
+      signal: AbortSignal.timeout(this.timeoutMs),
+      body: body ? JSON.stringify(body) : null,
+    });
     this.#cookie = response.headers.get('set-cookie')?.split(';')[0] ?? this.#cookie;
     const text = await response.text();
     return { status: response.status, body: response.ok ? JSON.parse(text) : text };
@@ -155,6 +162,32 @@ test('loses and repeats no order when three shops are replicas and the leader is
   killLeaderUnderLoad((KVORUM_JOIN) =>
     [1, 2, 3].map(() => ({ KVORUM_JOIN, SHOP_DATA: temporaryDirectory() })),
   ));
+
+test('loses and repeats no order under node:cluster when the owner of the directory is killed', async () => {
+  const env = { SHOP_DATA: temporaryDirectory(), SHOP_ORDERS_PER_MINUTE: '100000' };
+  const shop = await startShop(env, 'cluster.js');
+  const started = (count: number): Promise<void> =>
+    until(() => shop.command.stdout.match(/^listening on /gm)?.length === count, 'the workers', LIMIT_MS);
+  await started(3);
+  const visitor = new Visitor();
+  await visitor.send(shop, 'POST /login', { email: 'ann@example.com' });
+  // node:cluster leaves a connection unanswered that it has handed to a dying worker.
+  visitor.timeoutMs = 5_000;
+  const attempt = async (at: number) => {
+    const answer = await visitor.order(shop, 'tea', 1, `order ${at}`);
+    return answer.status === 503 ? undefined : answer;
+  };
+  const order = (at: number) => eventually('an answer other than 503', () => attempt(at), LIMIT_MS);
+  const first = Array.from({ length: 12 }, (_, at) => order(at));
+  await first[0];
+  signal(ownerOf(env.SHOP_DATA), 'SIGKILL');
+  const answers = await Promise.all([...first, ...Array.from({ length: 12 }, (_, at) => order(12 + at))]);
+  assert.equal(new Set(answers.map(({ status }) => status)), new Set([200]));
+  assert.is(new Set(answers.map(({ body }) => body.id)).size, 24);
+  assert.equal((await visitor.send(shop, 'GET /stock')).body, { cup: 10, tea: FIRST_TEA - 24 });
+  await started(4);
+  await stopShop(shop);
+});
 
 test.after(killAll);
 

@@ -171,6 +171,8 @@ scenario('refuses wrong options before it creates anything', async (site) => {
   const cases: readonly [options: object, message: string][] = [
     [{ join: '' }, 'join'],
     [{ join: [] }, 'join'],
+    [{ shared: true }, '`shared` cannot be combined'],
+    [{ backup: { to: 'archive' } }, '`backup` cannot be combined'],
     [{ join: null }, 'join'],
     [{ join: `${site.address},` }, 'HOST:PORT'],
     [{ join: undefined, maxStaleMs: 500 }, 'applies only to a replica'],

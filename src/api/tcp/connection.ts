@@ -74,6 +74,8 @@ export interface ConnectionContext {
   readonly door: ApiName;
   readonly handshakeTimeoutMs: number;
   readonly traces?: boolean | undefined;
+  readonly identity?: Identity | undefined;
+  readonly batchesWrites?: boolean | undefined;
   closed(connection: ListenerConnection, reason: string): void;
 }
 
@@ -114,6 +116,7 @@ export class ListenerConnection implements StreamOutput {
   constructor(socket: ByteStream, context: ConnectionContext) {
     this.socket = socket;
     this.context = context;
+    this.signedIn = context.identity;
     this.caller = callerOf(context.door, socket);
     this.answers = context.answers.connect(socket.remoteAddress, (reason) => this.destroy(reason));
     this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);
@@ -308,8 +311,15 @@ export class ListenerConnection implements StreamOutput {
     const { service } = this.context;
     try {
       if (this.drainError !== undefined) throw this.drainError;
-      if (opcode === OPCODE.WRITE)
-        return this.respondLater(requestId, handleWrite(service, reader, this), writeResult, true);
+      if (opcode === OPCODE.WRITE) {
+        const moreFollow = this.context.batchesWrites === true && this.frames.unreadBytes > 0;
+        return this.respondLater(
+          requestId,
+          handleWrite(service, reader, this, moreFollow),
+          writeResult,
+          true,
+        );
+      }
       if (opcode === OPCODE.GET) {
         const response = handleGet(service, reader, this);
         if (response instanceof Promise) return this.respondLater(requestId, response, this.writeGet);

@@ -16,11 +16,34 @@ import { refuseEmptyPath } from '../../storage/disk/foreign_directory.ts';
 import { processMemory } from '../../storage/process_memory.ts';
 import type { ReplicaOptions } from './replica_options.ts';
 
+/** A continuous backup, as `kvorum backup start` makes it. */
+export interface BackupOptions {
+  /** A directory, or `s3://BUCKET/PREFIX`. */
+  readonly to: string;
+  /** The interval between snapshots. Defaults to 6 hours. */
+  readonly everyMs?: number | undefined;
+  /** The retention period. Defaults to 7 days. `Infinity` deletes nothing. */
+  readonly keepMs?: number | undefined;
+  /** The longest delay before a write is archived. Defaults to 5 seconds. */
+  readonly logEveryMs?: number | undefined;
+  /** Compresses with gzip. */
+  readonly compress?: boolean | undefined;
+  /** A file with the encryption key. */
+  readonly encryptKeyFile?: string | undefined;
+}
+
 export interface OpenOptions extends KeyForm, ReplicaOptions {
   /** The data directory, which is created if it is missing. Cannot be combined with `memory`. */
   readonly path?: string;
   /** Keeps all data in memory and discards it on close. Intended for tests. */
   readonly memory?: boolean;
+  /**
+   * Lets any number of processes open the directory. One serves the others, and another takes over when it
+   * ends. Cannot be combined with `memory` or `readers`.
+   */
+  readonly shared?: boolean | undefined;
+  /** Backs the store up continuously while it is open. */
+  readonly backup?: BackupOptions | undefined;
   /** Settings that differ from the defaults (config.ts). */
   readonly config?: ConfigInput;
   /** The number of reader threads, from 0 (the default) to 60. An unused thread costs only address space. */

@@ -5,6 +5,7 @@ import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
 import { TIMEOUT } from '../../client/requests/option_names.ts';
 import { resolveTransport } from '../../connect.ts';
+import { invalidArgument } from '../../foundation/errors.ts';
 import { unrefPorts } from '../../real_ports.ts';
 import { ApplicationReplica } from '../../replica/application_replica.ts';
 import { MemoryDisk } from '../../storage/disk/memory_disk.ts';
@@ -27,6 +28,12 @@ const JOIN_AS = new KnownOptions<NonNullable<OpenOptions['joinAs']>>('joinAs', {
 /** @throws KvError as `connect` and `ApplicationReplica.open` */
 export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
   const { options, path, logger } = settings;
+  if (options.shared)
+    throw invalidArgument('`shared` cannot be combined with `join`: give each process a replica of its own');
+  if (options.backup !== undefined)
+    throw invalidArgument(
+      '`backup` cannot be combined with `join`: back up the cluster with `kvorum backup start`',
+    );
   const shared = sharedReadsFor(options.readers);
   const disk = options.memory ? new MemoryDisk() : new NodeDisk();
   const { join, strict, onProgress, maxStaleMs = DEFAULT_MAX_STALE_MS } = options;
