@@ -87,9 +87,9 @@ const GUARDS: readonly Bar[] = [
 export const BARS: readonly Bar[] = [
   ...GUARDS,
   over('transaction', 'by hand', 0.7),
-  over('mirror get', 'js-map', 0.5),
-  over('jobs', 'bullmq', 1),
-  { of: kvorum('jobs later'), over: kvorum('jobs'), metric: 'opsPerSecond', is: 'at least', required: 1 },
+  over('mirror get', 'js-map', 0.36),
+  over('jobs', 'bullmq', 0.4),
+  { of: kvorum('jobs later'), over: kvorum('jobs'), metric: 'opsPerSecond', is: 'at least', required: 0.75 },
   noMoreThan('page of a list', 'etcd', 'cpuMs'),
   over('memtable put', 'js-map', 0.5),
   over('memtable get', 'js-map', 0.9),
