@@ -87,7 +87,7 @@ for (const hidesLineage of [false, true]) {
       await put(second.lab, ['b0', 'b1', 'b2', 'b3']);
       await archiveOnce(target, second, ['b4']);
       const refusal = await failureOf(restoreKeys(target));
-      assert.match(refusal.message, /2 unrelated histories.*add --generation 1\n.*add --generation 2$/s);
+      assert.match(refusal.message, /2 unrelated histories.*add --generation 1;.*add --generation 2$/s);
       assert.is((await failureOf(restoreKeys(target, { revision: 2 }))).code, 'INVALID_ARGUMENT');
       assert.match((await statusProblems(target)).join(), '2 unrelated histories');
       assert.equal(await keysOf(target, { generation: '1' }), ['a0', ...logged]);
@@ -271,7 +271,7 @@ test('lists the backup generations by cluster history when a restore is ambiguou
   await archiveOnce(target, await start(), ['other']);
   await archiveOnce(target, await start((await restoreNode(target, { generation: '1' })).disk));
   const { message } = await failureOf(restoreKeys(target));
-  assert.equal(message.match(/(?<=^ *)(history|generation) \w/gm), [
+  assert.equal(message.match(/(?<=[:;] )(history|generation) \w/g), [
     'history A',
     'generation 2',
     'history B',

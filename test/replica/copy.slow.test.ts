@@ -171,6 +171,7 @@ scenario('refuses wrong options before it creates anything', async (site) => {
   const cases: readonly [options: object, message: string][] = [
     [{ join: '' }, 'join'],
     [{ join: [] }, 'join'],
+    [{ join: undefined }, 'join is undefined'],
     [{ shared: true }, '`shared` cannot be combined'],
     [{ backup: { to: 'archive' } }, '`backup` cannot be combined'],
     [{ join: null }, 'join'],

@@ -107,9 +107,9 @@ function candidatesOf(
     if (histories.length === 1) return all;
     // Letters, because a number would be taken for that of a generation.
     const lists = histories.map(
-      (history, at) => `\nhistory ${(at + 10).toString(36).toUpperCase()}:${choicesOf(all, history)}`,
+      (history, at) => ` history ${(at + 10).toString(36).toUpperCase()}:${choicesOf(all, history)}`,
     );
-    const message = `the archive holds ${histories.length} unrelated histories; choose a generation:${lists.join('')}`;
+    const message = `the archive holds ${histories.length} unrelated histories; choose a generation:${lists.join(';')}`;
     throw new KvError('INVALID_ARGUMENT', message);
   }
   const found = all.filter(
@@ -129,9 +129,9 @@ const choicesOf = (all: readonly ArchivedGeneration[], listed = all): string =>
   listed
     .map((one) => {
       const choice = one.ranges.length === 0 ? noSnapshotText(one, all) : `add ${flagOf(one, all)}`;
-      return `\n  ${describeGeneration(one)}: ${choice}`;
+      return ` ${describeGeneration(one)}: ${choice}`;
     })
-    .join('');
+    .join(';');
 
 function notesOn(chosen: ArchivedGeneration, all: readonly ArchivedGeneration[]): string[] {
   if (all.length === 1) return [];

@@ -29,7 +29,7 @@ export interface BackupOptions {
   /** Compresses with gzip. */
   readonly compress?: boolean | undefined;
   /** A file with the encryption key. */
-  readonly encryptKeyFile?: string | undefined;
+  readonly encryptKeyFile?: string;
 }
 
 export interface OpenOptions extends KeyForm, ReplicaOptions {

@@ -9,7 +9,7 @@ export interface ReplicaOptions {
    * Makes the store a replica of the cluster at these endpoints (HOST:PORT): reads are served from a copy in
    * `path`, and writes go to the leader. `open` resolves when the copy is current.
    */
-  readonly join?: string | readonly string[] | undefined;
+  readonly join?: string | readonly string[];
   /** Credentials, TLS and timeout for `join`. With authentication, the user needs the action `replica`. */
   readonly joinAs?: Pick<ConnectOptions, 'tls' | 'user' | 'password' | 'token' | 'timeoutMs'> | undefined;
   /**
@@ -36,11 +36,15 @@ export const REPLICA_RULES: Rules<ReplicaOptions> = {
   onProgress: { allowed: 'a function', accepts: (value) => typeof value === 'function' },
 };
 
-/** @throws KvError INVALID_ARGUMENT if only `join` is missing, as it is when a variable is not set */
+/** @throws KvError INVALID_ARGUMENT if `join` is undefined, as it is when a variable is not set */
 export function isReplica(options: ReplicaOptions): boolean {
   if (options.join !== undefined) return true;
   for (const name of ['joinAs', 'maxStaleMs', 'onProgress'] as const)
     if (options[name] !== undefined)
       throw invalidArgument(`${name} applies only to a replica: set join to the cluster's endpoints`);
+  if ('join' in options)
+    throw invalidArgument(
+      "join is undefined: set it to the cluster's endpoints, or omit it for a store of its own",
+    );
   return false;
 }
