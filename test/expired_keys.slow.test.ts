@@ -81,6 +81,10 @@ test('open() does not wait for many expired keys to be deleted, and no call sees
     assert.equal(await Promise.all(codes), Array(4).fill('UNAVAILABLE'));
     const ofOneKey = await afterOpen('keys', async (store) => {
       assert.is(await store.get(last), undefined);
+      assert.equal(await store.getMany([backlogKey(BACKLOG - 7), backlogKey(BACKLOG - 8)]), [
+        undefined,
+        undefined,
+      ]);
       assert.is(await store.getEntry(backlogKey(BACKLOG - 2)), undefined);
       const compare = [{ key: backlogKey(BACKLOG - 3), exists: false }];
       const writes = [store.txn({ compare, then: [] }), store.put(backlogKey(BACKLOG - 4), 'a')] as const;
@@ -92,7 +96,6 @@ test('open() does not wait for many expired keys to be deleted, and no call sees
     assert.ok(ofOneKey > 1, 'calls on single keys waited for all expired keys');
     const waiting: Record<string, (store: EmbeddedStore) => Promise<void>> = {
       count: async (store) => assert.is(await store.count(), 1),
-      getMany: async (store) => assert.equal(await store.getMany([last]), [undefined]),
       deleteRange: async (store) => assert.is((await store.deleteRange({ prefix: 'old/' })).deleted, 0),
     };
     for (const [name, call] of Object.entries(waiting)) assert.is(await afterOpen(name, call), 0, name);

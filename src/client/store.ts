@@ -101,8 +101,9 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   override get(key: AnyKey, input: ReadCallOptions = NO_OPTIONS, extra?: unknown): Promise<Out | undefined> {
     const { core, form, limits } = this;
     if (extra !== undefined || core.channel.getValue === undefined) return super.get(key, input, extra);
-    const level = input === NO_OPTIONS ? 'linearizable' : soleLevelOf(input);
-    if (level === undefined) return super.get(key, input);
+    const level =
+      input === NO_OPTIONS ? 'linearizable' : core.channel.getsValueAtAnyLevel && soleLevelOf(input);
+    if (!level) return super.get(key, input);
     try {
       core.checkOpen();
       const stored =

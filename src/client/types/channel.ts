@@ -53,6 +53,8 @@ export interface Channel {
    * @throws KvError
    */
   getValue?(storedKey: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined>;
+  /** True if `getValue` serves every level. Otherwise it gets only `linearizable`. */
+  readonly getsValueAtAnyLevel?: boolean;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;

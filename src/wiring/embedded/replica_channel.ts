@@ -25,6 +25,7 @@ import type {
 import { LocalReadChannel } from './embedded_channel.ts';
 
 export class ReplicaChannel extends LocalReadChannel implements Channel {
+  readonly getsValueAtAnyLevel = true;
   readonly #replica: ApplicationReplica;
   readonly #remote: Channel;
   #remoteCalls = 0;
