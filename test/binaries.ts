@@ -12,6 +12,7 @@ import { skip } from './skip.ts';
 
 /** Maps each binary to the Debian package that provides it. */
 const PACKAGES = {
+  chromium: 'chromium',
   curl: 'curl',
   ip: 'iproute2',
   openssl: 'openssl',
@@ -38,6 +39,7 @@ const CONDA_PACKAGES = {
   bun: 'bun',
   deno: 'deno',
   helm: 'kubernetes-helm',
+  'kube-apiserver': 'kubernetes-server',
   node20: 'nodejs=20',
   node24: 'nodejs=24',
   weed: 'seaweedfs',
