@@ -86,6 +86,8 @@ export const ERROR_CODES = {
   SCHEMA_VIOLATION: [74, false],
   STALE: [75, true],
   JOB_LOST: [76, false],
+  IMPORT_UNFINISHED: [77, false],
+  IMPORT_FAILED: [78, false],
 } as const satisfies Record<string, readonly [number, boolean]>;
 
 export type ErrorCode = keyof typeof ERROR_CODES;

@@ -98,6 +98,7 @@ export function cannotGrowStore(command: Command): boolean {
     case 'txn':
       return command.success.every(isDeletion) && command.failure.every(isDeletion);
     case 'leaseGrant':
+    case 'import':
       return false;
     case 'asUser':
       return cannotGrowStore(command.command);
@@ -106,7 +107,7 @@ export function cannotGrowStore(command: Command): boolean {
   }
 }
 
-function changesKeys(command: Command): boolean {
+export function changesKeys(command: Command): boolean {
   switch (command.type) {
     case 'write':
     case 'expire':
@@ -114,6 +115,7 @@ function changesKeys(command: Command): boolean {
     case 'leaseGrant':
     case 'leaseRevoke':
     case 'leaseExpire':
+    case 'import':
       return true;
     case 'txn':
       return !(command.success.every(isRead) && command.failure.every(isRead));

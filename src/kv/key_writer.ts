@@ -14,6 +14,7 @@ import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
 import type { IncrementOp, KvEvent, TouchOp } from './model/command.ts';
 import { counterBytes, unexpiredRecord } from './model/counters.ts';
+import type { ImportedChange } from './model/import_types.ts';
 import { hashKey, SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
 import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
@@ -140,6 +141,26 @@ export class KeyWriter {
     if (!prevKv || previous === undefined) return undefined;
     // An embedded caller owns its result, and may change it before a watcher reads the event.
     return isWatched ? copyRecord(previous) : previous;
+  }
+
+  /**
+   * Writes a version whose create revision and version number come from another store.
+   * REQUIRES: the lease exists or is 0n, and the key has no expiry.
+   */
+  putImported({ key, value, createRevision, version, sub, lease }: ImportedChange): void {
+    const { revision } = this;
+    const old = liveRecord(this.engine.latest(key));
+    const isWatched = this.onEvents !== undefined && this.isWatched(key);
+    const previous = old !== undefined && isWatched && this.eventsWithPrevious ? copyRecord(old) : undefined;
+    const oldLease = old?.lease ?? 0n;
+    const oldBytes = old === undefined ? 0 : quotaBytes(key, old.value);
+    if (this.quotas.active) this.quotas.addUsage(key, quotaBytes(key, value) - oldBytes, old ? 0 : 1);
+    if (old === undefined) this.counts?.changed(key, 1, revision);
+    this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, 0);
+    this.versions.invalidate(key);
+    if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
+    if (isWatched)
+      this.events.push({ type: 'put', record: copyRecord(this.engine.latest(key) as StoredRecord), previous });
   }
 
   /** Rewrites a key's value with a new expiry. Returns false without writing if the key does not exist. */

@@ -172,7 +172,7 @@ export class Leases {
  * Returns the maximum stored size of a leased key, chosen so that one log entry can delete a full lease with
  * all its index rows.
  */
-function maxAttachedKeyBytes(maxLeaseKeys: number): number {
+export function maxAttachedKeyBytes(maxLeaseKeys: number): number {
   return Math.max(
     MIN_ATTACHED_KEY_BYTES,
     Math.floor(MAX_WRITE_AMPLIFICATION_BYTES / (3 * maxLeaseKeys)) - RECORD_OVERHEAD_BYTES,

@@ -5,7 +5,7 @@
  * Invariants:
  * - The same commands and contexts produce the same state and results on every node.
  * - A rejected command changes only session bookkeeping.
- * - The revision increments once per command that writes, and never otherwise.
+ * - The revision increments once per command that writes, and otherwise only in an import (imports.ts).
  * - All checks precede the first write.
  * - Records in results and events are copies.
  */
@@ -14,6 +14,7 @@ import type { KeyVersion, KvEngine, LoadRange, LoadRequest } from '../storage/en
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
 import { checkCommandAccess, type LeaseKeys } from './auth/auth_check.ts';
+import { Imports } from './imports.ts';
 import { KeyWriter, VersionCache } from './key_writer.ts';
 import { LeaseTable } from './lease_table.ts';
 import { Leases } from './leases.ts';
@@ -40,6 +41,7 @@ import type {
   TxnCommand,
   WriteCommand,
 } from './model/command.ts';
+import type { ImportState } from './model/import_types.ts';
 import { leaseIndexLoads, leaseRows } from './model/lease_rows.ts';
 import type { LeasesState } from './model/lease_state.ts';
 import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimits } from './model/limits.ts';
@@ -73,6 +75,7 @@ export interface KvState {
   readonly alarms?: readonly Alarm[];
   readonly times?: TimeRows;
   readonly quotas?: readonly QuotaState[];
+  readonly import?: ImportState;
 }
 
 /** Commands whose retries a session deduplicates. */
@@ -90,6 +93,8 @@ export class StateMachine {
   /** Callers must not modify this table. */
   readonly quotas = new QuotaTable();
   readonly versionCache: VersionCache;
+  /** Callers must not modify its state. */
+  readonly imports: Imports;
 
   private readonly engine: KvEngine;
   /** Limits for log entries that carry none. */
@@ -119,6 +124,8 @@ export class StateMachine {
     this.leaseCommands = new Leases(options.engine, this.writer, this.leases);
     this.loads = new LoadPlanner(() => this.writer.needsPrevious || this.quotas.active, this.writer);
     this.auth = new AuthTable((session) => this.sessions.has(session));
+    const { engine, writer, leases, auth } = this;
+    this.imports = new Imports({ engine, writer, leases, auth, compact: (to) => void this.compact(to) });
   }
 
   /** The revision of the latest write. */
@@ -182,6 +189,10 @@ export class StateMachine {
 
   private execute(context: ApplyContext, command: Command): CommandResult {
     if (context.timeMs > this.writer.timeMs) this.writer.timeMs = context.timeMs;
+    if (this.imports.state !== undefined) {
+      const refusal = this.imports.admit(command);
+      if (refusal !== undefined) return this.refuse(refusal);
+    }
     if (command.type === 'asUser') return this.asUser(context, command);
     if (this.auth.enabled && !INTERNAL_COMMANDS.has(command.type)) return this.refuse(AUTH_REQUIRED);
     return this.executePlain(context, command);
@@ -222,12 +233,10 @@ export class StateMachine {
         return this.refusedByAlarm(command) ?? this.expire(command);
       case 'compact':
         return this.refusedByAlarm(command) ?? this.compact(command.revision);
-      case 'authChange': {
-        const refusal = this.auth.apply(command.change, limits);
-        return refusal === undefined
-          ? { type: 'done', revision: this.writer.revision }
-          : this.refuse(refusal);
-      }
+      case 'authChange':
+        return this.doneUnless(this.auth.apply(command.change, limits));
+      case 'import':
+        return this.refusedByAlarm(command) ?? this.doneUnless(this.imports.apply(command, limits));
       case 'alarm':
         return this.changeAlarm(command);
       case 'quota':
@@ -251,6 +260,7 @@ export class StateMachine {
       ...(this.alarms.list.length > 0 && { alarms: this.alarms.list }),
       ...(times !== undefined && { times }),
       ...(this.quotas.active && { quotas: this.quotas.capture() }),
+      ...(this.imports.state !== undefined && { import: this.imports.state }),
     };
   }
 
@@ -268,6 +278,7 @@ export class StateMachine {
     this.leases.restore(state.leases);
     this.alarms.restore(state.alarms ?? []);
     this.quotas.restore(state.quotas ?? []);
+    this.imports.state = state.import;
     this.times.restore(state.times, state.timeMs, state.revision);
   }
 
@@ -363,9 +374,9 @@ export class StateMachine {
 
   private changeQuota({ prefix, limits }: QuotaCommand): CommandResult {
     const { revision } = this.writer;
-    const refusal =
-      limits === undefined ? this.quotas.remove(prefix) : this.quotas.set(prefix, limits, revision);
-    return refusal === undefined ? { type: 'done', revision } : this.refuse(refusal);
+    return this.doneUnless(
+      limits === undefined ? this.quotas.remove(prefix) : this.quotas.set(prefix, limits, revision),
+    );
   }
 
   private quotaCounted({ prefix, revision, bytes, keys }: QuotaCountedCommand): CommandResult {
@@ -376,6 +387,10 @@ export class StateMachine {
   private refusedByAlarm(command: Command): CommandResult | undefined {
     const refusal = this.alarms.refusalFor(command);
     return refusal === undefined ? undefined : this.refuse(refusal);
+  }
+
+  private doneUnless(refusal: Refusal | undefined): CommandResult {
+    return refusal === undefined ? { type: 'done', revision: this.writer.revision } : this.refuse(refusal);
   }
 
   private refuse(refusal: Refusal): CommandResult {
@@ -456,6 +471,9 @@ class LoadPlanner {
         return withLeases(this.plan(command.command, maxKeys), command.command);
       case 'expire':
         return { keys: command.keys, ranges: NO_RANGES };
+      case 'import':
+        if (command.step !== 'changes') return EMPTY_REQUEST;
+        return { keys: command.changes.map(({ key }) => key), ranges: NO_RANGES };
       case 'leaseRevoke':
         return { keys: [], ranges: NO_RANGES, naming: leaseIndexLoads([command.lease]) };
       case 'leaseExpire':

@@ -4,14 +4,18 @@
  *
  *     hash := version:u8(1) logN:u8 r:u8 p:u8 salt:16 bytes key:32 bytes
  *
+ * A user imported from etcd keeps etcd's bcrypt hash, as text, until the password changes.
+ *
  * Invariants:
- * - Rejecting an unknown user takes as long as rejecting a wrong password.
+ * - Rejecting an unknown user takes as long as rejecting a wrong password, unless its hash is bcrypt.
  * - Across all callers, at most `MAX_RUNNING` hashes run and `MAX_WAITING` wait. Hashing uses much memory and
  *   shares the thread pool with disk I/O.
  * - Parameters read from a hash are range-checked before use.
  * - No message contains a password.
  */
 import { scrypt, scryptSync, timingSafeEqual } from 'node:crypto';
+import { once } from 'node:events';
+import { Worker } from 'node:worker_threads';
 import { KvError } from '../foundation/errors.ts';
 
 const VERSION = 1;
@@ -31,6 +35,15 @@ const MAX_MEMORY_BYTES = 512 * 1024 * 1024;
 const MAX_RUNNING = 2;
 const MAX_WAITING = 128;
 export const MAX_PASSWORD_BYTES = 1_024;
+/** etcd's default is 10. Each step doubles the time, and this cost takes about a second. */
+export const MAX_BCRYPT_COST = 14;
+const MIN_BCRYPT_COST = 4;
+const BCRYPT_HASH = /^\$2[aby]\$(\d\d)\$[./A-Za-z\d]{53}$/;
+
+export function isBcryptHash(hash: Uint8Array): boolean {
+  const cost = Number(BCRYPT_HASH.exec(Buffer.from(hash).toString('latin1'))?.[1]);
+  return cost >= MIN_BCRYPT_COST && cost <= MAX_BCRYPT_COST;
+}
 
 interface Cost {
   readonly logN: number;
@@ -83,6 +96,8 @@ export class ScryptPasswords implements Passwords {
   }
 
   async verify(password: string, hash: Uint8Array | undefined, beforeHash?: () => void): Promise<boolean> {
+    if (hash !== undefined && isBcryptHash(hash) && !isInvalidPassword(password))
+      return this.#inTurn(beforeHash, () => matchesBcrypt(password, hash));
     const known = hash === undefined ? undefined : parseHash(hash);
     const targetHash =
       known === undefined || isInvalidPassword(password) ? this.#dummyHash : (hash as Uint8Array);
@@ -99,14 +114,22 @@ export class ScryptPasswords implements Passwords {
   ): Promise<Uint8Array> {
     const options = { N: 2 ** cost.logN, r: cost.r, p: cost.p, maxmem: MAX_MEMORY_BYTES };
     if (this.#onThisThread) return scryptSync(password, salt, KEY_BYTES, options);
+    return this.#inTurn(
+      beforeHash,
+      () =>
+        new Promise((resolve, reject) => {
+          scrypt(password, salt, KEY_BYTES, options, (error, key) =>
+            error === null ? resolve(key) : reject(error),
+          );
+        }),
+    );
+  }
+
+  async #inTurn<T>(beforeHash: (() => void) | undefined, hash: () => Promise<T>): Promise<T> {
     await this.#acquireSlot();
     try {
       beforeHash?.();
-      return await new Promise<Uint8Array>((resolve, reject) => {
-        scrypt(password, salt, KEY_BYTES, options, (error, key) =>
-          error === null ? resolve(key) : reject(error),
-        );
-      });
+      return await hash();
     } finally {
       this.#running--;
       this.#waiting.shift()?.();
@@ -124,6 +147,13 @@ export class ScryptPasswords implements Passwords {
     }
     this.#running++;
   }
+}
+
+async function matchesBcrypt(password: string, hash: Uint8Array): Promise<boolean> {
+  const { code } = await import('./bcrypt_worker_code.js');
+  const workerData = { password, hash: Buffer.from(hash).toString() };
+  const [matches] = await once(new Worker(code, { eval: true, execArgv: [], workerData }), 'message');
+  return matches === true;
 }
 
 interface ParsedHash {

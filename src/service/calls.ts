@@ -329,7 +329,7 @@ export type AdministrationCall = CallsWith<{ needs: AdminAction }>;
 
 /**
  * Maps each admin command to its equivalent call. Undefined means that key permissions apply, or that only
- * nodes may send the command (kv/auth/auth_check.ts).
+ * nodes or the root role may send the command (kv/auth/auth_check.ts).
  */
 export const COMMAND_CALLS: Readonly<Record<PlainCommand['type'], AdministrationCall | undefined>> = {
   write: undefined,
@@ -342,6 +342,7 @@ export const COMMAND_CALLS: Readonly<Record<PlainCommand['type'], Administration
   leaseRenew: undefined,
   leaseExpire: undefined,
   quotaCounted: undefined,
+  import: undefined,
   authChange: 'auth.change',
   compact: 'compact',
   alarm: 'changeAlarm',

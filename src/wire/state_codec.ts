@@ -20,6 +20,7 @@ import type { SessionState } from '../kv/sessions.ts';
 import type { KvState } from '../kv/state_machine.ts';
 import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 import { decodeAuthState, encodeAuthState } from './commands/auth_codec.ts';
+import { decodeImportSection, encodeImportSection } from './commands/import_codec.ts';
 import { decodeLeases, encodeLeases } from './commands/lease_codec.ts';
 import {
   decodeAlarmsSection,
@@ -41,6 +42,7 @@ const ALARMS_SECTION = 3;
 const QUOTAS_SECTION = 4;
 const TIMES_SECTION = 5;
 const FINGERPRINTS_SECTION = 6;
+const IMPORT_SECTION = 7;
 
 /** A separately encoded part of the state, such as leases or quotas. */
 interface Section {
@@ -56,6 +58,7 @@ const SECTIONS: readonly Section[] = [
   { tag: QUOTAS_SECTION, encode: ({ quotas }) => encodeQuotasSection(quotas) },
   { tag: TIMES_SECTION, encode: ({ times }) => encodeTimesSection(times) },
   { tag: FINGERPRINTS_SECTION, encode: encodeFingerprints },
+  { tag: IMPORT_SECTION, encode: (state) => encodeImportSection(state.import) },
 ];
 const NO_SECTIONS: ReadonlyMap<number, Uint8Array> = new Map();
 
@@ -135,6 +138,7 @@ export function decodeState(bytes: Uint8Array): KvState {
   const quotas = sections.get(QUOTAS_SECTION);
   const times = sections.get(TIMES_SECTION);
   const fingerprints = sections.get(FINGERPRINTS_SECTION);
+  const imported = sections.get(IMPORT_SECTION);
   return {
     revision,
     compactRevision,
@@ -146,6 +150,7 @@ export function decodeState(bytes: Uint8Array): KvState {
     ...(alarms !== undefined && { alarms: decodeAlarmsSection(alarms) }),
     ...(quotas !== undefined && { quotas: decodeQuotasSection(quotas, compactRevision, revision) }),
     ...(times !== undefined && { times: decodeTimesSection(times, revision, timeMs) }),
+    ...(imported !== undefined && { import: decodeImportSection(imported) }),
   };
 }
 

@@ -168,7 +168,7 @@ export const LAYERS: readonly Layer[] = [
       'src/foundation/observability/',
       'src/security/certificates/pem.ts',
     ],
-    packages: ['jose'],
+    packages: ['jose', 'bcryptjs'],
   },
   {
     name: 'audit',
@@ -338,6 +338,21 @@ export const LAYERS: readonly Layer[] = [
     ],
     mayImportTypes: ['src/foundation/observability/'],
     packages: ['aws4fetch', 'zod'],
+  },
+  {
+    name: 'etcd',
+    paths: ['src/etcd/'],
+    mayImport: [
+      ...FOUNDATION,
+      'src/kv/',
+      'src/wire/',
+      'src/api/grpc/',
+      'src/api/http2/byte_output.ts',
+      'src/storage/snapshot/snapshot_reader.ts',
+      'src/security/passwords.ts',
+      'src/client/internals.ts',
+    ],
+    mayImportTypes: ['src/storage/disk/disk.ts', 'src/client/types/'],
   },
   {
     name: 'replica',

@@ -81,6 +81,8 @@ const NOT_SIMULATED = [
   'src/wiring/server/security/client_tls.ts',
   'src/wiring/server/metrics/process_metrics.ts',
   'src/wiring/server/probes.ts',
+  'src/etcd/etcd_client.ts',
+  'src/etcd/live_import.ts',
   'src/sim/main.ts',
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',

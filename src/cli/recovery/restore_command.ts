@@ -50,13 +50,14 @@ interface RestoreFlags extends PrefixFlags {
   readonly intoCluster?: boolean;
 }
 
-export function addRestore(program: Command): void {
-  program
+/** @param parent `snapshot` has the command too, as etcdutl does. */
+export function addRestore(program: Command, parent = program): void {
+  parent
     .command('restore')
     .description('create a new cluster from a backup, or restore keys into the running cluster')
     .argument(
       '[file]',
-      "snapshot file from kvorum snapshot save, etcdctl snapshot save or a node's data directory",
+      "snapshot of Kvorum (kvorum snapshot save, a node's data directory), or of etcd 3.4 to 3.6",
     )
     .option(
       '--from <place>',
@@ -78,7 +79,7 @@ export function addRestore(program: Command): void {
     .option('--id <n>', 'id of this node in --cluster')
     .option('--cluster <list>', 'initial members, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
     .option('--tree <kind>', 'storage engine: tables or rocksdb', 'tables')
-    .option('--bump-revision <n>', 'amount to add to the revision (default 1000000000)')
+    .option('--bump-revision <n>', 'amount to add to the revision (default 1000000000; 0 for a snapshot of etcd)')
     .optionsGroup('For the running cluster:')
     .option(
       '--into-cluster',
@@ -106,8 +107,11 @@ export function addRestore(program: Command): void {
       if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);
       const isJson = globals.json === true;
       if (file === undefined) return restoreFromArchive(flags, moment, isJson);
+      const options = { ...(await directoryOptions(flags)), file: resolve(file) };
+      const { restoreIfEtcd } = await import('./etcd_restore.ts');
+      if (await restoreIfEtcd(options, flags.bumpRevision !== undefined, isJson)) return;
       const { restoreDirectory } = await import('../../node/offline/restore.ts');
-      const restored = await restoreDirectory({ ...(await directoryOptions(flags)), file: resolve(file) });
+      const restored = await restoreDirectory(options);
       if (isJson) return printJson(restored);
       print(`cluster ${restored.clusterId}: ${restored.records} records, at revision ${restored.revision}`);
     });

@@ -7,9 +7,11 @@ import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
+import { addRestore } from './restore_command.ts';
 
 export function addSnapshot(program: Command): void {
   const snapshot = program.command('snapshot').description('manage snapshots of the whole store');
+  addRestore(program, snapshot);
   snapshot
     .command('save')
     .description('save a snapshot to a file, for kvorum restore')

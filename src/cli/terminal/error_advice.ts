@@ -39,6 +39,7 @@ const RULES: readonly Rule[] = [
       '`kvorum backup verify --to PLACE` lists every damaged object; `kvorum backup list` shows other points to restore.',
   },
   // These messages name their own remedy.
+  { reasons: ['etcd'] },
   { codes: ['CORRUPT'], reasons: ['interrupted', 'foreignAuditLog'] },
   { codes: ['CORRUPT'], command: /^restore/, advice: 'Restore from another snapshot or backup.' },
   {
@@ -326,6 +327,11 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     means: "The CORRUPT alarm is active: the members' data differs. Writes are rejected until it is cleared.",
     help: '`kvorum hash` shows which member differs: replace it, then: kvorum alarm clear corrupt',
   },
+  IMPORT_UNFINISHED: {
+    means: 'An import from etcd has begun, and the cluster accepts no writes until it is finished.',
+    help: 'Let `kvorum import --from etcd://...` end, or run it again. If etcd is gone: kvorum import --finish',
+  },
+  IMPORT_FAILED: { means: 'An import from etcd cannot begin or continue; the message says why.' },
   QUOTA_EXCEEDED: {
     means: 'The write would exceed the quota of a key prefix.',
     help: 'Delete keys, or raise the quota with `kvorum quota set`.',

@@ -12,6 +12,7 @@
 import type { ErrorCode } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { AuthChange } from './auth_types.ts';
+import type { ImportCommand } from './import_types.ts';
 import type { StateMachineLimits } from './limits.ts';
 
 /** Identifies a write for exactly-once retries (Raft thesis 6.3). Session 0 disables deduplication. */
@@ -225,6 +226,7 @@ export type PlainCommand =
   | ExpireCommand
   | CompactCommand
   | AuthChangeCommand
+  | ImportCommand
   | MaintenanceCommand;
 export type Command = PlainCommand | AsUserCommand;
 

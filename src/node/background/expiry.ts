@@ -204,6 +204,7 @@ export class LeaseExpiry {
 
   async #expire(): Promise<void> {
     const { stateMachine, storeClock, propose } = this.#options;
+    if (stateMachine.imports.running !== undefined) return;
     const nowMs = storeClock.nowMs();
     for (;;) {
       const due = stateMachine.leases.due(nowMs, MAX_LEASES_PER_ROUND + this.#damaged.size);

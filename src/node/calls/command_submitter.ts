@@ -11,6 +11,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
+import type { ImportCommand } from '../../kv/model/import_types.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions } from '../../service/service.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';
@@ -72,6 +73,7 @@ export class CommandSubmitter {
       const submission = this.#submission(bytes, decoded, call);
       const command = submission.decoded;
       checkClientCommand(command, this.#replica.config.limits, bytes.length);
+      if (command.type === 'import') return this.#submitImport(submission, command);
       const needsLevel = usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
       if (needsLevel || this.#lastGated !== undefined) return this.#submitGated(submission, needsLevel);
       return hasFingerprint(command)
@@ -115,6 +117,18 @@ export class CommandSubmitter {
       'UNSUPPORTED',
       `${FEATURES.atomicWrites.what} requires a finished cluster upgrade: see "kvorum upgrade status"`,
     );
+  }
+
+  async #submitImport(submission: Submission, command: ImportCommand): Promise<CommandResult> {
+    const { gate, features, barrier } = this.#options;
+    this.#fixDeadline(submission);
+    // A step that will be refused must not raise the feature level.
+    await barrier();
+    await authorizeWrite(gate, barrier, command, submission.call?.identity);
+    const refusal = this.#replica.stateMachine.imports.refusalWhenIdle(command);
+    if (refusal !== undefined) throw new KvError(refusal.code, refusal.message);
+    await features.require('etcdImport');
+    return this.#authorize(submission);
   }
 
   /** Drops the fingerprint while a member may run a release that cannot decode it. */

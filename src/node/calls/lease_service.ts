@@ -84,7 +84,8 @@ export class NodeLeaseService implements LeaseService {
     if (lease === undefined) return { revision, lease: id, ttlMs: 0, remainingMs: -1, keys: [] };
     const { ttlMs } = lease;
     // A follower's clock estimate may lag, so cap the remaining time at the TTL.
-    const remainingMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
+    const leftMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
+    const remainingMs = stateMachine.imports.state === undefined ? leftMs : ttlMs;
     const keys = withKeys && lease.keys > 0 ? await this.#keysOf(id, revision) : [];
     for (const key of keys) gate.checkKeys(options?.identity, key, undefined);
     return { revision, lease: id, ttlMs, remainingMs, keys };

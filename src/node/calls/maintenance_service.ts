@@ -178,6 +178,8 @@ export class MaintenanceService {
    */
   async clusterHash(options?: CallOptions): Promise<ClusterHash> {
     const { raft, stateMachine } = this.#replica;
+    if (stateMachine.imports.running !== undefined)
+      throw new KvError('IMPORT_UNFINISHED', 'the members cannot be compared during an import from etcd');
     const { revision, compactRevision } = stateMachine;
     // With compactRevision 0, each member would use its own compact revision.
     const request: HashRequest = { revision, compactRevision: Math.max(1, compactRevision) };

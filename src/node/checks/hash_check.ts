@@ -105,7 +105,7 @@ export class HashCheck {
   async #round(peers: readonly NodeId[]): Promise<void> {
     const { applier, stateMachine, pendingInstall } = this.#options;
     // Index and revision must belong together, which they do not while a snapshot is being installed.
-    if (pendingInstall() !== undefined) return;
+    if (pendingInstall() !== undefined || !stateMachine.imports.isRevisionFinal) return;
     const [index, revision] = [applier.appliedIndex, stateMachine.revision];
     const start = this.#start;
     const range = { start, end: USER_SPACE_END, revision, compactRevision: revision };

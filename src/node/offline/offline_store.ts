@@ -16,7 +16,7 @@ import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { AppliedState, MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type { Config } from '../../foundation/settings/config.ts';
-import type { ApplyContext, CommandResult } from '../../kv/model/command.ts';
+import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import { type KvState, StateMachine } from '../../kv/state_machine.ts';
 import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } from '../../raft/types.ts';
@@ -139,10 +139,28 @@ export class OfflineStore {
       if (loading !== undefined) await loading;
       this.#applyCommands(entry, lastRevision);
     } else if (kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(data);
+    this.#endEntry(index, term);
+  }
+
+  #endEntry(index: number, term: number): void {
     this.#index = index;
     this.#term = term;
     this.#engine.afterEntry(index, term, () => this.#capture(this.#stateMachine.captureState()));
     if (this.#failure !== undefined) throw this.#failure;
+  }
+
+  /**
+   * Applies a command as the next entry, at store time 0 and under the configured limits.
+   * @throws KvError with which the command is refused; NO_SPACE, STORAGE_FAILED
+   */
+  async execute(command: Command, term: number): Promise<void> {
+    const { limits } = this.#options.config;
+    if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
+    await this.#engine.load(this.#stateMachine.reads(command, limits));
+    const index = this.#index + 1;
+    const result = this.#stateMachine.apply({ index, term, timeMs: 0, limits }, command);
+    if (result.type === 'failed') throw new KvError(result.code, result.message);
+    this.#endEntry(index, term);
   }
 
   /**

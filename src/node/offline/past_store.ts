@@ -16,7 +16,7 @@ import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import type { ParentHistory } from '../directory/lineage_record.ts';
 import { OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 
-const EMPTY_CONFIGURATION = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };
+export const EMPTY_CONFIGURATION = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };
 
 export interface PointInTimeSource {
   /** A snapshot file, with or without a trailer (storage/snapshot/portable_file.ts). */
@@ -118,6 +118,8 @@ async function replayUntil(
     }
   }
   report(count);
+  if (store.revision > revision)
+    throw new KvError('COMPACTED', `revision ${revision} was imported in one step with revision ${store.revision}`);
   if (revision !== Number.POSITIVE_INFINITY && store.revision < revision)
     throw new KvError(
       'FUTURE_REVISION',

@@ -17,6 +17,8 @@ import { createHash } from 'node:crypto';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import type { ImportStep } from '../../kv/model/import_types.ts';
+import type { KvState } from '../../kv/state_machine.ts';
 import type { Member } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { openPortable } from '../../storage/snapshot/portable_file.ts';
@@ -27,8 +29,10 @@ import { writeIdentity } from '../directory/identity.ts';
 import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
+import { FEATURES, levelCommand } from '../upgrade/features.ts';
 import { buildDirectoryAtomically, createLogAt } from './new_directory.ts';
-import { openAtPointInTime, type PointInTimeSource } from './past_store.ts';
+import { OfflineStore } from './offline_store.ts';
+import { EMPTY_CONFIGURATION, openAtPointInTime, type PointInTimeSource } from './past_store.ts';
 import { bumpBeyond, withRaisedRevision } from './raised_revision.ts';
 
 export interface NewDirectoryOptions {
@@ -135,28 +139,67 @@ export function restoreToPointInTime(
   options: NewDirectoryOptions,
   past: PointInTimeSource,
 ): Promise<PointInTimeRestoreResult> {
-  const { disk, ports, config, nodeId, members } = options;
+  const { disk, ports, config } = options;
   return buildDirectoryAtomically(options, async (tempPath) => {
     const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
     try {
       const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
       const parent = parentAt(past.parent, { index, term, revision: pastRevision });
       const bumpRevision = bumpBeyond(past.knownRevision ?? 0, pastRevision, options.bumpRevision);
-      const seed = clusterIdSeed({ ...options, bumpRevision }, parent);
-      const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
-      const start = await store.finish(identity.configuration, term, (state) =>
+      const { clusterId, revision } = await finishDirectory({ ...options, bumpRevision }, tempPath, store, parent, (state) =>
         withRaisedRevision(state, bumpRevision),
       );
-      await createLogAt(
-        { disk, path: `${tempPath}/log`, ports, config: config.storage },
-        start.index,
-        start.term,
-      );
-      await beginLineage(disk, tempPath, identity.clusterId, parent);
-      await writeIdentity(disk, tempPath, identity);
-      return { clusterId: identity.clusterId, revision: start.revision, pastRevision, pastTimeMs };
+      return { clusterId, revision, pastRevision, pastTimeMs };
     } finally {
       await store.close();
     }
   });
+}
+
+/**
+ * Like `restoreDirectory`, but builds the store by the steps of an import. Its leases begin when the cluster
+ * does. Without a bump, the history and the revision stay as they were.
+ * @param digest Identifies the source's content.
+ * @throws KvError as restoreDirectory; IMPORT_FAILED
+ */
+export function restoreImported(
+  options: NewDirectoryOptions,
+  digest: Uint8Array,
+  steps: AsyncIterable<ImportStep>,
+): Promise<Omit<RestoreResult, 'records'>> {
+  const { disk, ports, config, bumpRevision } = options;
+  return buildDirectoryAtomically(options, async (tempPath) => {
+    const path = `${tempPath}/tree`;
+    const store = await OfflineStore.open({ disk, path, ports, config, configuration: EMPTY_CONFIGURATION });
+    try {
+      const term = 1;
+      await store.execute(levelCommand(FEATURES.etcdImport.since), term);
+      for await (const step of steps) await store.execute({ type: 'import', ...step }, term);
+      const clusterId = createHash('sha256').update('etcd').update(digest).digest('hex').slice(0, 16);
+      const parent = { clusterId, index: store.index, term, mark: '', revision: store.revision };
+      return await finishDirectory(options, tempPath, store, parent, (state) => ({
+        ...(bumpRevision === 0 ? state : withRaisedRevision(state, bumpRevision)),
+        import: 'restored',
+      }));
+    } finally {
+      await store.close();
+    }
+  });
+}
+
+/** Closes the store in `path`, and adds the files that make it a new cluster's data directory. */
+async function finishDirectory(
+  options: NewDirectoryOptions,
+  path: string,
+  store: OfflineStore,
+  parent: LineageParent,
+  change: (state: KvState) => KvState,
+): Promise<Omit<RestoreResult, 'records'>> {
+  const { disk, ports, config, nodeId, members } = options;
+  const identity = restoredIdentity(nodeId, members, config.storage.tree, clusterIdSeed(options, parent));
+  const { index, term, revision } = await store.finish(identity.configuration, parent.term, change);
+  await createLogAt({ disk, path: `${path}/log`, ports, config: config.storage }, index, term);
+  await beginLineage(disk, path, identity.clusterId, parent);
+  await writeIdentity(disk, path, identity);
+  return { clusterId: identity.clusterId, revision };
 }

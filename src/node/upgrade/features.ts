@@ -37,6 +37,7 @@ export const FEATURES = {
   },
   writeFingerprints: { since: 2, what: 'detection of Idempotency-Key reuse', isStored: true },
   replicaAction: { since: 2, what: 'a role that grants the action replica', isStored: true },
+  etcdImport: { since: 2, what: 'an import from etcd', isStored: true },
   atomicWrites: {
     since: 2,
     what: 'an atomic increment, keepTtl, appendRevision, or a transaction that reads a range',

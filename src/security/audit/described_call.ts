@@ -170,6 +170,8 @@ function describeWrite(command: Command | undefined, answer: unknown): CallDescr
         operation: command.limits === undefined ? 'quotaRemove' : 'quotaSet',
         fields: quotaFields(command.prefix, command.limits),
       };
+    case 'import':
+      return { operation: 'import', fields: textField('step', command.step) };
     default:
       return { operation: command.type, fields: '' };
   }

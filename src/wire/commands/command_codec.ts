@@ -13,6 +13,7 @@
  *     kind 12    authChange    change                            (auth_codec.ts)
  *     kind 13    asUser        user:string generation:varint command  (no nesting; empty user: cluster)
  *     kinds 14-16 alarms, quotas                                 (maintenance_codec.ts)
+ *     kind 17    import                                          (import_codec.ts)
  *     id       := 0 | session:varint sequence:varint outstanding:varint     (operation_codec.ts)
  *     operation := number:u8 flags:u8 key ...                    (operation_codec.ts)
  *
@@ -39,6 +40,7 @@ import { SPACE_USER, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { keyWithRevision } from '../../kv/model/revision_keys.ts';
 import { ByteReader, ByteWriter, malformed, putVarint, varintBytes } from '../bytes/varint.ts';
 import { readAuthChange, writeAuthChange } from './auth_codec.ts';
+import { KIND_IMPORT, readImportCommand, writeImportCommand } from './import_codec.ts';
 import {
   checkLeaseId,
   KIND_LEASE_GRANT,
@@ -124,6 +126,9 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
     case 'leaseExpire':
       writeLeaseCommand(writer, command);
       break;
+    case 'import':
+      writeImportCommand(writer, command);
+      break;
     default:
       writeMaintenanceCommand(writer, command);
   }
@@ -195,6 +200,8 @@ function readBody(reader: ByteReader, kind: number): PlainCommand {
       return { type: 'compact', revision: reader.varint() };
     case KIND_AUTH_CHANGE:
       return { type: 'authChange', change: readAuthChange(reader) };
+    case KIND_IMPORT:
+      return readImportCommand(reader);
     default:
       return readLeaseOrMaintenance(reader, kind);
   }
@@ -356,6 +363,13 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
     case 'quota':
       checkBound(command.prefix, limits);
       return;
+    case 'import':
+      if (command.step === 'changes') for (const change of command.changes) checkRecord(change, limits);
+      if (command.step === 'begin')
+        for (const change of command.accounts)
+          if (change.type === 'roleGrant')
+            checkRange(change.grant.key, change.grant.end ?? change.grant.key, limits);
+      return;
     default:
       throw new KvError('INVALID_ARGUMENT', `clients are not allowed to send '${command.type}' commands`);
   }
@@ -446,14 +460,26 @@ function checkOperation(
   }
   const appends = operation.type === 'put' && operation.appendRevision;
   checkKey(appends ? keyWithRevision(operation.key, 0) : operation.key, limits);
-  if (operation.type === 'put' && operation.value.length > limits.maxValueBytes) {
-    const details = { limit: limits.maxValueBytes, sizeBytes: operation.value.length };
-    throw new KvError(
-      'VALUE_TOO_LARGE',
-      `value too large: ${details.sizeBytes} bytes, the limit is ${limits.maxValueBytes}`,
-      { details },
-    );
-  }
+  if (operation.type === 'put' && operation.value.length > limits.maxValueBytes)
+    throw valueTooLarge(operation.value, limits);
+}
+
+/** Validates a stored user key and its value. Throws INVALID_ARGUMENT, KEY_TOO_LARGE or VALUE_TOO_LARGE. */
+export function checkRecord(
+  { key, value }: { readonly key: Uint8Array; readonly value: Uint8Array },
+  limits: Pick<ClientCommandLimits, 'maxKeyBytes' | 'maxValueBytes'>,
+): void {
+  checkKey(key, limits);
+  if (value.length > limits.maxValueBytes) throw valueTooLarge(value, limits);
+}
+
+function valueTooLarge(value: Uint8Array, limits: Pick<ClientCommandLimits, 'maxValueBytes'>): KvError {
+  const details = { limit: limits.maxValueBytes, sizeBytes: value.length };
+  return new KvError(
+    'VALUE_TOO_LARGE',
+    `value too large: ${details.sizeBytes} bytes, the limit is ${limits.maxValueBytes}`,
+    { details },
+  );
 }
 
 /** Validates a range start or a possibly empty key. Throws INVALID_ARGUMENT or KEY_TOO_LARGE. */

@@ -31,6 +31,7 @@ import {
   KIND_TXN,
   KIND_WRITE,
 } from './command_codec.ts';
+import { KIND_IMPORT } from './import_codec.ts';
 import { KIND_LEASE_GRANT } from './lease_codec.ts';
 import { OP_PUT, OP_TOUCH, PUT_PREV_KV, PUT_TTL } from './operation_codec.ts';
 
@@ -290,6 +291,7 @@ export function dependsOnLimits(command: Uint8Array): boolean {
     case KIND_OPEN_SESSION:
     case KIND_LEASE_GRANT:
     case KIND_AUTH_CHANGE:
+    case KIND_IMPORT:
       return true;
     default:
       return false;

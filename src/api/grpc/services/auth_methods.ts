@@ -132,10 +132,9 @@ export function authService({ service }: EtcdContext): ServiceTable {
         ({ name, perm }) => {
           if (perm === undefined) throw etcdError('PermissionNotGiven');
           if (perm.key.length === 0) throw etcdError('InvalidAuthMgmt');
-          const kind = PERMISSION_KINDS[perm.permType];
-          if (kind === undefined)
+          const grant = grantOf(perm);
+          if (grant === undefined)
             throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown permission');
-          const grant: Grant = { kind, key: storedKey(perm.key), end: storedEndOf(perm.range_end) };
           return { type: 'roleGrant', role: name, grant };
         },
       ),
@@ -154,7 +153,15 @@ export function authService({ service }: EtcdContext): ServiceTable {
   };
 }
 
-function permissionOf({ kind, key, end }: Grant): ReturnType<typeof messages.Permission.create> {
+type Permission = ReturnType<typeof messages.Permission.create>;
+
+/** Returns undefined for an unknown type of permission. */
+export function grantOf({ permType, key, range_end }: Permission): Grant | undefined {
+  const kind = PERMISSION_KINDS[permType];
+  return kind && { kind, key: storedKey(key), end: storedEndOf(range_end) };
+}
+
+function permissionOf({ kind, key, end }: Grant): Permission {
   return { permType: PERMISSION_KINDS.indexOf(kind), key: userKey(key), range_end: toEtcdRangeEnd(end) };
 }
 
