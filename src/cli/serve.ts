@@ -16,6 +16,7 @@ import { type Config, isAddress } from '../foundation/settings/config.ts';
 import { decodeTextFile } from '../foundation/text_file.ts';
 import type { Member } from '../raft/types.ts';
 import type { Server, ServerOptions } from '../server.ts';
+import { etcdVariablesWarning, refuseEtcdFlags } from './config/etcd_options.ts';
 import {
   ETCD_LISTEN,
   readSettings,
@@ -89,6 +90,10 @@ Examples:
       --cluster 1=nats://a/10.0.0.1:7400,2=nats://b/10.0.0.2:7400,3=nats://c/10.0.0.3:7400`,
     )
     .action(serve);
+  // Before parsing, which would stop at the missing --data or at the first unknown flag.
+  program.hook('preSubcommand', (_program, chosen) => {
+    if (chosen === command) refuseEtcdFlags(program.args);
+  });
 }
 
 async function serve(options: ServeOptions, command: Command): Promise<void> {
@@ -106,7 +111,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   const join = options.join ?? joinFileAddress(options.joinFile);
   const facts = { data: options.data, founders, isJoining: join !== undefined };
   const { config, given } = await readSettings(options, certsDir, facts);
-  await warnOfUnknownVariables();
+  await warnOfUnknownVariables(command);
   // Imported lazily, so that client commands do not pay for loading the server.
   const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
     import('../server.ts'),
@@ -224,9 +229,11 @@ function stopOnSignals(
   process.on('disconnect', () => stop('disconnect'));
 }
 
-async function warnOfUnknownVariables(): Promise<void> {
+async function warnOfUnknownVariables(command: Command): Promise<void> {
   const { unknownVariables } = await import('./config/effective_settings.ts');
   for (const line of unknownVariables(process.env)) note(`kvorum: ${line}`);
+  const warning = await etcdVariablesWarning(process.env, command);
+  if (warning !== undefined) note(`kvorum: ${warning}`);
 }
 
 function foundersOf(options: ServeOptions): ServerOptions['founders'] {

@@ -49,7 +49,10 @@ if (binaries !== undefined) {
       startFollower(MAX_OPERATIONS),
       startEtcd(binaries.etcd, MAX_OPERATIONS),
     ]);
-    const methods = etcdMethods({ service: new FakeService(), limits: parseConfig({}).limits }, realPorts());
+    const methods = etcdMethods(
+      { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
+      realPorts(),
+    );
     const alone = new ServerPair(kvorum.url, etcd.url, methods);
     const behind = new ServerPair(follower.url, etcd.url, methods);
     const intended = new Map<string, number>();

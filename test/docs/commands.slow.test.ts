@@ -35,6 +35,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   'docs/reference/rest.md': ONE_NODE,
   'docs/security/authentication.md': { skip: 'security.slow.test.ts walks it' },
   'docs/operations/disaster_recovery.md': { skip: 'disasters.slow.test.ts walks it' },
+  'docs/operations/coming_from_etcd.md': { skip: 'moving/kubernetes.slow.test.ts walks it' },
   'docs/operations/growing.md': { skip: 'growing.slow.test.ts walks it' },
   'docs/operations/kubernetes.md': { skip: 'needs a cluster: test/deploy/ runs its pods without one' },
   'docs/operations/monitoring.md': ONE_NODE,

@@ -65,7 +65,10 @@ export async function fuzz({
     await root.auth.grant(USER.user, 'readwrite', { prefix: PREFIX });
     await root.auth.grantRole(USER.user, USER.user);
     await root.close();
-    const methods = etcdMethods({ service: new FakeService(), limits: parseConfig({}).limits }, realPorts());
+    const methods = etcdMethods(
+      { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
+      realPorts(),
+    );
     const { clients, peers, cluster } = target;
     const to: Addresses = {
       clients,

@@ -18,6 +18,7 @@ export const LONG_FILES: readonly string[] = [
   'drill/drill.slow.test.js',
   'foreign/all_clients.slow.test.js',
   'monitoring/real_metrics.slow.test.js',
+  'moving/kubernetes.slow.test.js',
   'package/projects.slow.test.js',
   'package/runtimes.slow.test.js',
   'sim/node_versions.slow.test.js',

@@ -80,7 +80,8 @@ export class EtcdApi {
   constructor(options: EtcdApiOptions) {
     const { service, config, limits, ports } = options;
     this.#options = options;
-    const methods = etcdMethods({ service, limits }, ports);
+    const { etcdVersion } = config;
+    const methods = etcdMethods({ service, limits, etcdVersion }, ports);
     this.counts = new GrpcCounts(methods, ports.clock);
     this.#ids = new RequestIds(ports.random);
     this.#maxMessageBytes =
@@ -96,6 +97,7 @@ export class EtcdApi {
     const httpHandler = gateway({
       ports,
       service,
+      etcdVersion,
       strict: options.strict,
       maxValues: maxRequestValues(limits),
       metrics: options.metrics,

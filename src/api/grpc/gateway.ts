@@ -26,7 +26,7 @@ import { LargeResponse, sendLargeJson } from './large_response.ts';
 import type { CallContext, Method, StreamCall, StreamHandler, StreamMethod, UnaryMethod } from './method.ts';
 import { fromJson, toJson, type UnknownField, writeJson } from './protobuf/json.ts';
 import type { AnyMessageType, GenericMessage } from './protobuf/message_type.ts';
-import { admitCaller, ETCD_VERSION } from './services/etcd_context.ts';
+import { admitCaller } from './services/etcd_context.ts';
 import { CODE, type Code, type GrpcError } from './status.ts';
 
 const JSON_TYPE = 'application/json';
@@ -60,6 +60,8 @@ const HTTP_STATUS: Partial<Record<Code, number>> = {
 interface GatewayOptions {
   readonly ports: Ports;
   readonly service: Service;
+  /** The setting `server.etcdVersion`. */
+  readonly etcdVersion: string;
   /** Refuses unknown fields instead of warning of them. */
   readonly strict?: boolean | undefined;
   /** The limit of values in a request. */
@@ -121,7 +123,7 @@ function sendPage(options: GatewayOptions, reply: HttpResponse, page: MaybePromi
 }
 
 function routePage(
-  { service, metrics }: GatewayOptions,
+  { service, metrics, etcdVersion }: GatewayOptions,
   life: NodeLifecycle,
   { method, path, query }: HttpHead,
 ): MaybePromise<Page> | undefined {
@@ -129,8 +131,8 @@ function routePage(
   switch (path) {
     case '/version': {
       const versions = {
-        etcdserver: ETCD_VERSION,
-        etcdcluster: ETCD_VERSION,
+        etcdserver: etcdVersion,
+        etcdcluster: etcdVersion,
         kvorum: service.status().version,
       };
       return { status: 200, type: JSON_TYPE, body: JSON.stringify(versions) };

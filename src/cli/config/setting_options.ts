@@ -162,6 +162,9 @@ export type SettingOptions = ConfigFlag & {
     : string;
 };
 
+export const settingOfFlag = (flag: string): SettingOption['setting'] | undefined =>
+  Object.values(OPTIONS).find(({ flags }) => flags.startsWith(`${flag} `))?.setting;
+
 export function withSettingOptions(command: Command): Command {
   const about =
     'JSON or YAML configuration file; KVORUM_... variables override it, and options override both';

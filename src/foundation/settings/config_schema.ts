@@ -236,6 +236,14 @@ const server = z.strictObject({
   etcdListen: addressOrNone(
     'Additional listen address for etcd clients; `none` to disable. `clientListen` also serves them. By default `kvorum serve` uses 127.0.0.1:2379 if it is free.',
   ).optional(),
+  // kubeadm 1.34 refuses less. No 3.6, whose clients would expect its downgrade calls and storage version.
+  etcdVersion: z
+    .string()
+    .regex(/^3\.\d{1,3}\.\d{1,3}$/, 'must be a version of etcd 3, such as 3.5.24')
+    .default('3.5.24')
+    .describe(
+      'Version of etcd that `Status` and `/version` report. Clients choose features by it; the behaviour of the node does not change.',
+    ),
   insecure: z
     .enum(['no', 'yes'])
     .default('no')

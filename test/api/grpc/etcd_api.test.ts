@@ -507,7 +507,7 @@ test('the JSON gateway serves puts and ranges, and returns errors for bad reques
   assert.equal(JSON.parse((await http(address, 'GET', '/health?serializable=true')).body), {
     health: 'true',
   });
-  assert.is(JSON.parse((await http(address, 'GET', '/version')).body).etcdserver, '3.5.13');
+  assert.is(JSON.parse((await http(address, 'GET', '/version')).body).etcdserver, '3.5.24');
   assert.is((await http(address, 'GET', '/metrics')).body, 'kvorum_up 1\n');
   await door.close();
 });
@@ -599,7 +599,7 @@ test('serves the JSON gateway over HTTP/2', async () => {
   assert.is(put.headers[':status'], 200);
   assert.is(JSON.parse(put.body.toString()).header.revision, '1');
   const version = await call(session, '/version', undefined, { ':method': 'GET', 'content-type': 'x' });
-  assert.is(JSON.parse(version.body.toString()).etcdcluster, '3.5.13');
+  assert.is(JSON.parse(version.body.toString()).etcdcluster, '3.5.24');
   session.close();
   await door.close();
 });

@@ -153,7 +153,7 @@ test('serves the etcd API on both the etcd port and the client port', async () =
       );
       client.close();
       const version = await fetch(`http://${address}/version`);
-      assert.is(((await version.json()) as { etcdserver: string }).etcdserver, '3.5.13');
+      assert.is(((await version.json()) as { etcdserver: string }).etcdserver, '3.5.24');
     }
   });
 });
@@ -161,7 +161,10 @@ test('serves the etcd API on both the etcd port and the client port', async () =
 test('gRPC reflection descriptors match the message definitions of every service', () => {
   const require = createRequire(import.meta.url);
   const descriptor: { FileDescriptorSet: protobuf.Type } = require('protobufjs/ext/descriptor');
-  const services = etcdServices({ service: new FakeService(), limits: parseConfig({}).limits }, realPorts());
+  const services = etcdServices(
+    { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
+    realPorts(),
+  );
   const files = descriptorFiles(services);
   const set = descriptor.FileDescriptorSet.create({
     file: [...files.values()].map(({ bytes }) =>

@@ -21,8 +21,9 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
   const onError = (error: unknown): never => {
     throw error;
   };
-  const methods = etcdMethods({ service, limits }, ports);
+  const methods = etcdMethods({ service, limits, etcdVersion: '' }, ports);
   const others = gateway({
+    etcdVersion: '',
     ports,
     service,
     methods,

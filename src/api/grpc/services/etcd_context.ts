@@ -16,15 +16,11 @@ import type { KeyValue, ResponseHeader } from '../messages/kv.ts';
 import type { CallContext, IdentityGetter, Method, ServiceTable } from '../method.ts';
 import type { GrpcError } from '../status.ts';
 
-/**
- * The etcd API version that Kvorum implements, not its own version number. Clients use it for feature
- * detection; Patroni, for example, selects its URL paths by it.
- */
-export const ETCD_VERSION = '3.5.13';
-
 export interface EtcdContext {
   readonly service: Service;
   readonly limits: Limits;
+  /** The setting `server.etcdVersion`. */
+  readonly etcdVersion: string;
 }
 
 const NO_BYTES = new Uint8Array(0);

@@ -26,15 +26,9 @@ import {
 } from '../messages/cluster.ts';
 import { type CallContext, type ServiceTable, sendAll, streaming, unary } from '../method.ts';
 import { CODE, GrpcError } from '../status.ts';
-import {
-  callOptionsOf,
-  ETCD_VERSION,
-  type EtcdContext,
-  ResponseHeaders,
-  resolveCallOptions,
-} from './etcd_context.ts';
+import { callOptionsOf, type EtcdContext, ResponseHeaders, resolveCallOptions } from './etcd_context.ts';
 
-export function maintenanceService({ service }: EtcdContext): ServiceTable {
+export function maintenanceService({ service, etcdVersion }: EtcdContext): ServiceTable {
   const headers = new ResponseHeaders(service);
   return {
     name: 'etcdserverpb.Maintenance',
@@ -46,7 +40,7 @@ export function maintenanceService({ service }: EtcdContext): ServiceTable {
         for (const alarm of status.alarms) errors.push(alarmText(alarm));
         return {
           header: headers.header(status.revision),
-          version: ETCD_VERSION,
+          version: etcdVersion,
           dbSize: status.dataBytes,
           leader: BigInt(status.leader),
           raftIndex: status.commitIndex,
