@@ -324,6 +324,12 @@ export const LAYERS: readonly Layer[] = [
     mayImportTypes: ['src/kv/', 'src/service/'],
   },
   {
+    name: 'transfer',
+    paths: ['src/transfer/'],
+    mayImport: [...FOUNDATION, 'src/client/', 'src/kv/model/limits.ts'],
+    packages: ['csv-parse', 'ioredis'],
+  },
+  {
     name: 'backup',
     paths: ['src/backup/'],
     mayImport: [

@@ -1,0 +1,24 @@
+/** What an import moves, and the interface of everything that it can read from. */
+import type { Key, Value } from '../client/types/store_types.ts';
+
+export interface TransferRecord {
+  readonly key: Key;
+  readonly value: Value;
+  /** Unix time in milliseconds. A record whose time has passed is counted, and not written. */
+  readonly expiresAtMs?: number | undefined;
+  /** Where the record begins in a file. Errors name the key of a record without one. */
+  readonly line?: number | undefined;
+}
+
+export interface RecordSource {
+  /** Names the source in messages, so it holds no password. */
+  readonly name: string;
+  /**
+   * Yields the records in groups of a bounded size, ideally a thousand or two: groups are never joined for a
+   * write. It is called once, and frees what it holds when it ends or `signal` aborts.
+   * @throws KvError after it has yielded every record that precedes the problem
+   */
+  read(signal: AbortSignal): AsyncIterable<readonly TransferRecord[]>;
+  /** Counts what was not yielded so far, by a plural that follows the number: `{ 'lists': 3 }`. */
+  leftOut(): Readonly<Record<string, number>>;
+}
