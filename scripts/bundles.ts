@@ -166,7 +166,7 @@ export const command: Step = {
         (entry): BuildOptions => ({
           ...MINIFIED,
           entryPoints: [`build/src/cli/${entry}`],
-          external: [...EXTERNAL, 'cli-progress', 'jsonc-parser', 'yaml', ...programs],
+          external: [...EXTERNAL, 'cli-progress', 'ioredis', 'jsonc-parser', 'yaml', ...programs],
           outdir: COMMAND_FOLDER,
           chunkNames: `${basename(entry, '.js')}-[name]-[hash]`,
           format: 'esm',

@@ -64,6 +64,8 @@ const RULES: readonly Rule[] = [
     reasons: ['lockHeld'],
     advice: 'Another client holds it: raise --wait, or omit it to wait indefinitely.',
   },
+  // The message has the remedy, and the usual advice is about Kvorum's nodes.
+  { when: ({ details }) => details['source'] === 'redis' },
   {
     codes: ['UNAVAILABLE'],
     reasons: ['auditRequired'],

@@ -4,8 +4,9 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import type { WriteFlags } from './import_run.ts';
+import type { RedisFlags } from './redis_import.ts';
 
-interface ImportFlags extends WriteFlags {
+interface ImportFlags extends WriteFlags, RedisFlags {
   readonly from?: string;
 }
 
@@ -18,10 +19,17 @@ export function addImport(program: Command): void {
     .option('--prefix <prefix>', 'put this before every key')
     .option('--overwrite', 'replace the values of existing keys (default: keep them)')
     .option('--dry-run', 'check and count the records, but write nothing')
+    .option('--from-user <name>', 'user in the other store')
+    .option('--from-password-file <file>', 'file with the password for the other store')
+    .option('--from-cacert <file>', 'CA certificate that verifies the other store')
+    .option('--from-cert <file>', 'client certificate for the other store')
+    .option('--from-key <file>', 'private key of --from-cert')
+    .option('--redis-hashes', 'import hashes as JSON objects')
+    .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
     .action(async (file: string | undefined, flags: ImportFlags) => {
       if (file !== undefined && flags.from !== undefined)
         throw invalidArgument('give either a file or --from');
-      const source = await sourceOf(file, flags);
+      const source = await sourceOf(file, flags, program.opts<GlobalOptions>());
       // Imported lazily, like the sources, because other commands do not need these modules.
       const { runImport } = await import('./import_run.ts');
       await runImport(program.opts<GlobalOptions>(), source, flags);
@@ -29,8 +37,16 @@ export function addImport(program: Command): void {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-async function sourceOf(file: string | undefined, flags: ImportFlags): Promise<RecordSource> {
+async function sourceOf(
+  file: string | undefined,
+  flags: ImportFlags,
+  globals: GlobalOptions,
+): Promise<RecordSource> {
   const { from } = flags;
+  if (from !== undefined && /^(redis|valkey)s?:/i.test(from))
+    return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
+  if (flags.redisHashes || flags.redisShard)
+    throw invalidArgument('--redis-hashes and --redis-shard need --from redis://HOST:PORT');
   if (from === undefined) throw invalidArgument(`cannot read ${file ?? 'standard input'}: use --from`);
   throw invalidArgument('--from names no known kind of store; give a file without --from');
 }
