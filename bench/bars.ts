@@ -179,6 +179,22 @@ export const BARS: readonly Bar[] = [
     is: 'at most',
     required: 1.1,
   },
+  ...['import JSON lines', 'import CSV'].map(
+    (name): Bar => ({
+      of: kvorum(name),
+      over: kvorum('load by batch'),
+      metric: 'opsPerSecond',
+      is: 'at least',
+      required: 0.5,
+    }),
+  ),
+  {
+    of: kvorum('import JSON lines'),
+    over: kvorum('import JSON lines, a quarter'),
+    metric: 'rssMb',
+    is: 'at most',
+    required: 1.25,
+  },
 ];
 
 export interface Verdict {

@@ -17,6 +17,7 @@ import { TREE_VARIABLE } from './engine/peers/kvorum.ts';
 import { run as engine, SECTION_NAMES } from './engine/run.ts';
 import { run as failover } from './failover.ts';
 import { run as grpc } from './grpc.ts';
+import { run as importFiles } from './import.ts';
 import { LAYER_SECTIONS, run as layers } from './layers/run.ts';
 import { run as memory } from './memory.ts';
 import { run as log } from './micro/log.ts';
@@ -53,13 +54,14 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   failover: [failover],
   memory: [memory],
   start: [start],
+  import: [importFiles],
 };
 
 const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, import; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -68,7 +70,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
   --only SECTION           engine, applications, layers: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications, processes: records (100000)
-  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs (1000000)
+  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into build/bench_engine.svg
   --progress               engine: print every step on standard error

@@ -26,6 +26,7 @@ import { addRestore } from './recovery/restore_command.ts';
 import { addSnapshot } from './recovery/snapshot_command.ts';
 import { addServe } from './serve.ts';
 import { addTop } from './top/top_command.ts';
+import { addExport } from './transfer/export_command.ts';
 import { addImport } from './transfer/import_command.ts';
 
 export const run = (): Promise<void> => runProgram(addAllCommands);
@@ -46,6 +47,7 @@ export function addAllCommands(program: Command): void {
   addMaintenanceCommands(program);
   addQuotaCommands(program);
   addCertsCommands(program);
+  addExport(program);
   addImport(program);
   addSnapshot(program);
   addBackupCommands(program);

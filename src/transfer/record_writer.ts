@@ -12,7 +12,7 @@ import { checkKey, keyText, storedPrefixOf } from '../client/requests/key_range.
 import { checkValue } from '../client/requests/operations.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
-import { KvError } from '../foundation/errors.ts';
+import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { TransferRecord } from './records.ts';
 
 export interface WriteOptions {
@@ -37,6 +37,7 @@ export interface WriteCounts {
   /** The key has another value, which stays. With `overwrite`, only a dry run counts these. */
   differing: number;
   expired: number;
+  skipped: number;
 }
 
 const MAX_BATCH_RECORDS = 4_096;
@@ -54,7 +55,14 @@ const nameOf = (key: Key): string =>
   typeof key === 'string' ? key : (tryDecodeUtf8(key) ?? `\ud800${Buffer.from(key).toString('latin1')}`);
 
 export class RecordWriter {
-  readonly counts: WriteCounts = { records: 0, written: 0, unchanged: 0, differing: 0, expired: 0 };
+  readonly counts: WriteCounts = {
+    records: 0,
+    written: 0,
+    unchanged: 0,
+    differing: 0,
+    expired: 0,
+    skipped: 0,
+  };
   /** The first key of the import, with the prefix. */
   firstKey: Uint8Array | undefined;
   private readonly store: Store;
@@ -75,6 +83,9 @@ export class RecordWriter {
   async write(groups: AsyncIterable<readonly TransferRecord[]>): Promise<void> {
     try {
       for await (const group of groups) await this.writeGroup(group);
+      const { skip = 0 } = this.options;
+      if (this.counts.skipped < skip)
+        throw invalidArgument(`--skip is ${skip}, but there are only ${this.counts.skipped} records`);
     } finally {
       await this.inFlight;
     }
@@ -85,8 +96,9 @@ export class RecordWriter {
     const maxRecords = Math.min(MAX_BATCH_RECORDS, maxTxnOperations);
     // The settings guarantee that a command of this size is accepted.
     const maxBytes = Math.min(MAX_BATCH_BYTES, maxKeyBytes + maxValueBytes);
-    const skipped = Math.min(group.length, Math.max(0, (this.options.skip ?? 0) - this.counts.records));
+    const skipped = Math.min(group.length, Math.max(0, (this.options.skip ?? 0) - this.counts.skipped));
     this.counts.records += skipped;
+    this.counts.skipped += skipped;
     let batch: TransferRecord[] = [];
     let batchBytes = 0;
     try {

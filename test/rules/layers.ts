@@ -326,7 +326,12 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'transfer',
     paths: ['src/transfer/'],
-    mayImport: [...FOUNDATION, 'src/client/', 'src/kv/model/limits.ts'],
+    mayImport: [
+      ...FOUNDATION,
+      'src/client/',
+      'src/kv/model/limits.ts',
+      'src/foundation/observability/text_lines.ts',
+    ],
     packages: ['csv-parse', 'ioredis'],
   },
   {

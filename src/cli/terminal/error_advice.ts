@@ -16,7 +16,7 @@ interface Rule {
   readonly advice?: string;
 }
 
-const FILE_COMMANDS = /^(audit|backup|certs|check|recover|restore|snapshot)\b/;
+const FILE_COMMANDS = /^(audit|backup|certs|check|export|recover|restore|snapshot)\b/;
 
 /** The first rule that applies wins. */
 const RULES: readonly Rule[] = [
@@ -102,6 +102,12 @@ const RULES: readonly Rule[] = [
   {
     reasons: ['certificate'],
     advice: 'Check --cacert, --cert and --key.',
+  },
+  {
+    codes: ['COMPACTED'],
+    command: /^export/,
+    advice:
+      'The export took longer than the store keeps its history: export by --prefix, or raise `node.historyHours`.',
   },
   { codes: ['COMPACTED'], command: /^(compact|hash|backup)/ },
   {

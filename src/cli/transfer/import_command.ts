@@ -1,13 +1,19 @@
 /** `kvorum import`: its flags, and the choice of the source. import_run.ts does the work. */
-import type { Command } from 'commander';
+import { createReadStream } from 'node:fs';
+import { addAbortSignal } from 'node:stream';
+import { type Command, Option } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
+import type { FileOptions } from '../../transfer/file_source.ts';
+import { FORMATS, formatOfName } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import type { WriteFlags } from './import_run.ts';
 
-interface ImportFlags extends WriteFlags {
+interface ImportFlags extends WriteFlags, FileOptions {
   readonly from?: string;
 }
+
+const fileOption = (flags: string, help: string): Option => new Option(flags, help).conflicts('from');
 
 export function addImport(program: Command): void {
   program
@@ -18,6 +24,19 @@ export function addImport(program: Command): void {
     .option('--prefix <prefix>', 'put this before every key')
     .option('--overwrite', 'replace the values of existing keys (default: keep them)')
     .option('--dry-run', 'check and count the records, but write nothing')
+    .addOption(
+      fileOption('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
+    )
+    .addOption(fileOption('--key-column <name>', 'the column or field that has the key'))
+    .addOption(
+      fileOption('--value-column <name>', 'the one that has the value (default: the record as JSON)'),
+    )
+    .addOption(fileOption('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)'))
+    .addOption(fileOption('--skip <n>', 'pass over the records that an interrupted import has done'))
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
+    )
     .action(async (file: string | undefined, flags: ImportFlags) => {
       if (file !== undefined && flags.from !== undefined)
         throw invalidArgument('give either a file or --from');
@@ -31,6 +50,23 @@ export function addImport(program: Command): void {
 /** @throws KvError INVALID_ARGUMENT */
 async function sourceOf(file: string | undefined, flags: ImportFlags): Promise<RecordSource> {
   const { from } = flags;
-  if (from === undefined) throw invalidArgument(`cannot read ${file ?? 'standard input'}: use --from`);
+  if (from === undefined) return sourceOfFile(file, flags);
   throw invalidArgument('--from names no known kind of store; give a file without --from');
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+async function sourceOfFile(file: string | undefined, flags: FileOptions): Promise<RecordSource> {
+  if (file === undefined && process.stdin.isTTY)
+    throw invalidArgument('name a file or --from, or pipe the records in');
+  if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
+  const { CHUNK_BYTES } = await import('../../transfer/text_input.ts');
+  const { fileSource } = await import('../../transfer/file_source.ts');
+  if (file === undefined || file === '-')
+    return fileSource('standard input', (signal) => addAbortSignal(signal, process.stdin), flags);
+  const options = { ...flags, format: flags.format ?? formatOfName(file) };
+  return fileSource(
+    file,
+    (signal) => createReadStream(file, { signal, highWaterMark: CHUNK_BYTES }),
+    options,
+  );
 }

@@ -1,40 +1,131 @@
 /**
  * Runs an import from any source: connects, reports progress, and says what was done.
  *
- * Invariant: an import that stops early says how far it came, and has a status other than 0.
+ * Invariants:
+ * - An import that stops early says how far it came, and has a status other than 0.
+ * - No store is created for a source whose first records cannot be read, or in a dry run.
  */
+import { keyText, storedPrefixOf } from '../../client/requests/key_range.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { realPorts } from '../../real_ports.ts';
 import { RecordWriter, type WriteCounts } from '../../transfer/record_writer.ts';
-import type { RecordSource } from '../../transfer/records.ts';
-import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { note, parseKeyArgument, print, printJson, progressReporter } from '../terminal/output.ts';
+import type { RecordSource, TransferRecord } from '../../transfer/records.ts';
+import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { storeClockOffsetMs } from '../store_time.ts';
+import {
+  EXIT_FAILED,
+  note,
+  parseKeyArgument,
+  print,
+  printJson,
+  progressReporter,
+} from '../terminal/output.ts';
+import { onSignals, signalExitStatus } from '../terminal/signals.ts';
 
 export interface WriteFlags {
+  /** Absent for a file, whose records keep their order and have their expiry from a store's clock. */
+  readonly from?: string;
   readonly prefix?: string;
   readonly overwrite?: boolean;
   readonly dryRun?: boolean;
+  readonly skip?: string;
 }
 
-export function runImport(globals: GlobalOptions, source: RecordSource, flags: WriteFlags): Promise<void> {
+type Groups = AsyncIterable<readonly TransferRecord[]>;
+
+export async function runImport(
+  globals: GlobalOptions,
+  source: RecordSource,
+  flags: WriteFlags,
+): Promise<void> {
   const { overwrite, dryRun } = flags;
   const prefix = flags.prefix === undefined ? undefined : parseKeyArgument(flags.prefix);
-  const onProgress = progressReporter(realPorts().clock, ({ records }: WriteCounts) => `${records} records`);
-  const nowMs = async (): Promise<number> => Date.now();
-  return withStore(
-    globals,
-    async (store) => {
-      const writer = new RecordWriter(store, { prefix, overwrite, dryRun, nowMs, onProgress });
-      try {
-        await writer.write(source.read(new AbortController().signal));
-      } catch (error) {
-        if (error instanceof KvError) note(`stopped after ${writer.counts.records} records`);
-        throw error;
-      }
-      if (globals.json) return printJson({ ...writer.counts, leftOut: source.leftOut() });
-      print(`imported ${writer.counts.written} of ${writer.counts.records} records`);
-      for (const [what, count] of Object.entries(source.leftOut())) print(`left out ${count} ${what}`);
-    },
-    { creates: !dryRun },
+  const skip = flags.skip === undefined ? 0 : positiveInteger('--skip', flags.skip, 0);
+  const onProgress = progressReporter(
+    realPorts().clock,
+    ({ records }: WriteCounts) => `${records} records done`,
   );
+  let offsetMs = flags.from === undefined ? undefined : 0;
+  const stop = new AbortController();
+  const iterator = source.read(stop.signal)[Symbol.asyncIterator]();
+
+  const write = async (store: Store, groups: Groups): Promise<void> => {
+    const nowMs = async (): Promise<number> => {
+      offsetMs ??= await storeClockOffsetMs(globals);
+      return Date.now() + offsetMs;
+    };
+    const report = globals.json ? () => undefined : onProgress;
+    const writer = new RecordWriter(store, { prefix, overwrite, dryRun, skip, nowMs, onProgress: report });
+    // A closed pipe ends the process with the status that is set.
+    const { exitCode } = process;
+    process.exitCode = EXIT_FAILED;
+    // The second signal finds no listener, and ends the process at once.
+    const stopListening = onSignals((signal) => {
+      stopListening();
+      process.exitCode = signalExitStatus(signal);
+      stop.abort();
+    });
+    let isComplete = false;
+    try {
+      await writer.write(groups);
+      isComplete = true;
+      process.exitCode = exitCode;
+    } catch (error) {
+      if (!stop.signal.aborted || (error instanceof KvError && error.maybeApplied)) throw error;
+    } finally {
+      stopListening();
+      if (globals.json) printJson({ complete: isComplete, ...writer.counts, leftOut: source.leftOut() });
+      else for (const line of summary(writer, source, flags, isComplete)) (isComplete ? print : note)(line);
+    }
+  };
+
+  try {
+    let next = await iterator.next();
+    async function* groups(): Groups {
+      for (; !next.done && !stop.signal.aborted; next = await iterator.next()) yield next.value;
+      stop.signal.throwIfAborted();
+    }
+    await withStore(globals, (store) => write(store, groups()), { creates: !dryRun }).catch(async (error) => {
+      if (!dryRun || globals.data === undefined || error?.code !== 'NOT_FOUND') throw error;
+      if (!globals.json) note(`${globals.data} has no store yet: the import would create one`);
+      offsetMs = 0;
+      await using empty = await (await import('../../embedded.ts')).open({ memory: true });
+      await write(empty, groups());
+    });
+  } finally {
+    stop.abort();
+    await iterator.return?.();
+  }
+}
+
+function summary(
+  { counts, firstKey }: RecordWriter,
+  source: RecordSource,
+  { dryRun, overwrite, from }: WriteFlags,
+  isComplete: boolean,
+): string[] {
+  const { records, written, unchanged, differing, expired, skipped } = counts;
+  const first = firstKey === undefined ? '' : `, beginning with the key ${keyText(storedPrefixOf(firstKey))}`;
+  const keep = dryRun ? 'would keep' : 'kept';
+  const details: (readonly [number, string])[] = [
+    [skipped, `skipped the first ${skipped}`],
+    [unchanged, `${keep} ${unchanged} existing keys that have the same value`],
+    [
+      differing,
+      overwrite
+        ? `would replace ${differing} values by others`
+        : `${keep} ${differing} existing keys that have another value; --overwrite replaces them`,
+    ],
+    ...Object.entries({ 'keys that have expired': expired, ...source.leftOut() }).map(
+      ([what, count]) => [count, `left out ${count} ${what}`] as const,
+    ),
+  ];
+  const lines = [
+    `${dryRun ? 'would import' : 'imported'} ${written} of ${records} records from ${source.name}${first}`,
+    ...details.filter(([count]) => count > 0).map(([, line]) => line),
+  ];
+  if (isComplete) return lines;
+  const faster = from === undefined && records > 0 ? `; --skip ${records} saves checking those` : '';
+  return [...lines, `stopped after ${records} records${dryRun ? '' : `: run it again to go on${faster}`}`];
 }

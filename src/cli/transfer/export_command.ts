@@ -1,0 +1,26 @@
+/** `kvorum export`: its flags. export_run.ts does the work. */
+import { type Command, Option } from 'commander';
+import { FORMATS } from '../../transfer/formats.ts';
+import type { GlobalOptions } from '../endpoints.ts';
+import type { ExportFlags } from './export_run.ts';
+
+export function addExport(program: Command): void {
+  program
+    .command('export')
+    .description('write keys and values, as of one revision, to a file for kvorum import')
+    .argument('[file]', 'an existing file is replaced once the export is complete (default: standard output)')
+    .addOption(new Option('--format <format>', "default: the file's extension, else jsonl").choices(FORMATS))
+    .option('--gzip', 'compress (default: if the name ends in .gz)')
+    .option('--prefix <prefix>', 'export only the keys with this prefix')
+    .option('--tuple', '--prefix is a tuple, written as a JSON array')
+    .option('--leased', 'export keys that have a lease too, as permanent keys')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum export all.jsonl.gz\n  kvorum export users.csv --prefix users/',
+    )
+    .action(async (file: string | undefined, flags: ExportFlags) => {
+      // Imported lazily, because other commands do not need these modules.
+      const { runExport } = await import('./export_run.ts');
+      await runExport(program.opts<GlobalOptions>(), file === '-' ? undefined : file, flags);
+    });
+}

@@ -1,0 +1,10 @@
+/** The names of the file formats. Kept apart from their code, which the command line loads only on demand. */
+
+export const FORMATS = ['jsonl', 'json', 'csv', 'tsv'] as const;
+export type Format = (typeof FORMATS)[number];
+
+/** Returns the format that a file's extension names, also before `.gz`. */
+export function formatOfName(file = ''): Format | undefined {
+  const extension = /\.(\w+?)(\.gz)?$/.exec(file.toLowerCase())?.[1];
+  return extension === 'ndjson' ? 'jsonl' : FORMATS.find((format) => format === extension);
+}
