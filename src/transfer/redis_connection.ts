@@ -93,7 +93,7 @@ export class RedisConnection {
     const { name, tls } = this.#address;
     if (!(error instanceof Error && error.name === 'ReplyError')) {
       // A name with several addresses fails with an error for each, and without a message.
-      const cause = this.#socketError ?? error;
+      const cause = this.#socketError ?? (this.#redis.status === 'ready' ? error : 'the connection closed');
       const why = messageOf(cause instanceof AggregateError ? cause.errors[0] : cause).trim();
       const remedy = tls === undefined ? 'whether it needs rediss://' : 'the certificates';
       const message = `no answer from ${name} (${why}): check that it runs, and ${remedy}`;

@@ -51,21 +51,6 @@ const KINDS: Readonly<Record<string, string>> = {
   stream: 'streams',
 };
 
-/**
- * Checks the server before the import touches its target.
- * @throws KvError
- */
-export async function redisSource(options: RedisOptions): Promise<RecordSource> {
-  const redis = new RedisConnection(options);
-  try {
-    await redis.open();
-    await checkServer(redis, options);
-  } finally {
-    redis.close();
-  }
-  return new RedisSource(options);
-}
-
 async function checkServer(
   redis: RedisConnection,
   { name, database, shard, onNote }: RedisOptions,
@@ -94,7 +79,7 @@ async function checkServer(
       onNote(`database ${other} has ${keys} keys too: to import them, end the URL with /${other}`);
 }
 
-class RedisSource implements RecordSource {
+export class RedisSource implements RecordSource {
   readonly name: string;
   readonly #options: RedisOptions;
   readonly #redis: RedisConnection;
@@ -118,6 +103,7 @@ class RedisSource implements RecordSource {
     try {
       signal.throwIfAborted();
       await this.#redis.open();
+      await checkServer(this.#redis, this.#options);
       let cursor = '0';
       do {
         const [next, keys] = await this.#redis.call<Page>('SCAN', cursor, 'COUNT', KEYS_PER_SCAN);

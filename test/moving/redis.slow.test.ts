@@ -171,7 +171,7 @@ test('counts keys when they vanish or change type between the scan and the read'
   ]) {
     // Each of these values fills a group.
     await redis.mset('a', Buffer.alloc(MAX_VALUE_BYTES), 'b', Buffer.alloc(MAX_VALUE_BYTES));
-    const source = await openRedis(url, {});
+    const source = openRedis(url, {});
     assert.is((await readAll(source, change)).length, 1);
     assert.equal(source.leftOut(), { 'keys that vanished or changed type meanwhile': 1 });
   }
@@ -206,7 +206,7 @@ test('logs in, and shows no password, when the server has users', async () => {
   }
   await assertRefused([url], /NOAUTH.*--from-password-file/);
   await assertRefused([`redis://reader:secret@${address}`], 'WRONGPASS');
-  const narrow = await openRedis(`redis://narrow:secret@${address}`, {});
+  const narrow = openRedis(`redis://narrow:secret@${address}`, {});
   assert.match((await failureOf(() => readAll(narrow))).message, /NOPERM.*the user needs/);
 });
 
@@ -257,13 +257,13 @@ test('ends with an error when the import is aborted, or the server hangs or dies
   const { url, redis, child } = await startRedis();
   await redis.mset(numbered(3_000));
   const stop = new AbortController();
-  const aborted = await openRedis(url, {});
+  const aborted = openRedis(url, {});
   assert.is(await thrownBy(() => readAll(aborted, () => stop.abort('enough'), stop.signal)), 'enough');
-  const hanging = await openRedis(url, {}, '2s');
+  const hanging = openRedis(url, {}, '2s');
   const timedOut = await rejects(() => readAll(hanging, () => child.kill('SIGSTOP')), 'UNAVAILABLE');
   assert.match(timedOut.message, 'timed out');
   child.kill('SIGCONT');
-  const dying = await openRedis(url, {});
+  const dying = openRedis(url, {});
   await rejects(() => readAll(dying, () => child.kill('SIGKILL') && once(child, 'exit')), 'UNAVAILABLE');
   await assertRefused([url], 'ECONNREFUSED');
 });
@@ -289,6 +289,7 @@ test('refuses a URL or flags when they are malformed or have no effect', async (
   await assertRefused([`rediss://${address}`, '--from-cert', 'x'], 'together');
   await assertRefused([url, '--redis-shard'], 'omit --redis-shard');
   await assertRefused([`etcd://${address}`, '--redis-hashes'], '--redis-hashes');
+  assert.match((await kvorum(['import', 'all.jsonl', '--from-user', 'a'])).stderr, 'need --from');
 });
 
 anyTest.after.each(() => {

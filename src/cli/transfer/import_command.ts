@@ -1,14 +1,20 @@
 /** `kvorum import`: its flags, and the choice of the source. import_run.ts does the work. */
-import type { Command } from 'commander';
+import { createReadStream } from 'node:fs';
+import { addAbortSignal } from 'node:stream';
+import { type Command, Option } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
+import type { FileOptions } from '../../transfer/file_source.ts';
+import { FORMATS, formatOfName } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import type { WriteFlags } from './import_run.ts';
 import type { RedisFlags } from './redis_import.ts';
 
-interface ImportFlags extends WriteFlags, RedisFlags {
+interface ImportFlags extends WriteFlags, FileOptions, RedisFlags {
   readonly from?: string;
 }
+
+const fileOption = (flags: string, help: string): Option => new Option(flags, help).conflicts('from');
 
 export function addImport(program: Command): void {
   program
@@ -26,6 +32,19 @@ export function addImport(program: Command): void {
     .option('--from-key <file>', 'private key of --from-cert')
     .option('--redis-hashes', 'import hashes as JSON objects')
     .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
+    .addOption(
+      fileOption('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
+    )
+    .addOption(fileOption('--key-column <name>', 'the column or field that has the key'))
+    .addOption(
+      fileOption('--value-column <name>', 'the one that has the value (default: the record as JSON)'),
+    )
+    .addOption(fileOption('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)'))
+    .addOption(fileOption('--skip <n>', 'pass over the records that an interrupted import has done'))
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
+    )
     .action(async (file: string | undefined, flags: ImportFlags) => {
       if (file !== undefined && flags.from !== undefined)
         throw invalidArgument('give either a file or --from');
@@ -47,6 +66,25 @@ async function sourceOf(
     return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
   if (flags.redisHashes || flags.redisShard)
     throw invalidArgument('--redis-hashes and --redis-shard need --from redis://HOST:PORT');
-  if (from === undefined) throw invalidArgument(`cannot read ${file ?? 'standard input'}: use --from`);
+  if (from === undefined && Object.keys(flags).some((name) => name.startsWith('from')))
+    throw invalidArgument('the --from-... options need --from');
+  if (from === undefined) return sourceOfFile(file, flags);
   throw invalidArgument('--from names no known kind of store; give a file without --from');
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+async function sourceOfFile(file: string | undefined, flags: FileOptions): Promise<RecordSource> {
+  if (file === undefined && process.stdin.isTTY)
+    throw invalidArgument('name a file or --from, or pipe the records in');
+  if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
+  const { CHUNK_BYTES } = await import('../../transfer/text_input.ts');
+  const { fileSource } = await import('../../transfer/file_source.ts');
+  if (file === undefined || file === '-')
+    return fileSource('standard input', (signal) => addAbortSignal(signal, process.stdin), flags);
+  const options = { ...flags, format: flags.format ?? formatOfName(file) };
+  return fileSource(
+    file,
+    (signal) => createReadStream(file, { signal, highWaterMark: CHUNK_BYTES }),
+    options,
+  );
 }

@@ -7,7 +7,7 @@ import { parseDurationMs } from '../../foundation/durations.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { checkPrivateFile, readSecretFile } from '../../foundation/private_file.ts';
 import type { RecordSource } from '../../transfer/records.ts';
-import { type RedisOptions, redisSource } from '../../transfer/redis_source.ts';
+import { type RedisOptions, RedisSource } from '../../transfer/redis_source.ts';
 import { displayKey, note } from '../terminal/output.ts';
 
 export interface RedisFlags {
@@ -27,7 +27,7 @@ const URL_FORM =
   /^(?:redis|valkey)(s?):\/\/(?:([^:/]*)(?::([^/]*))?@)?([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?(?:\/(\d{0,9}))?$/i;
 
 /** @throws KvError */
-export function openRedis(url: string, flags: RedisFlags, timeout = DEFAULT_TIMEOUT): Promise<RecordSource> {
+export function openRedis(url: string, flags: RedisFlags, timeout = DEFAULT_TIMEOUT): RecordSource {
   const [, secure, user, password, host, port = DEFAULT_PORT, database] = URL_FORM.exec(url) ?? [];
   if (host === undefined || Number(port) > 65_535)
     throw invalidArgument(
@@ -38,7 +38,7 @@ export function openRedis(url: string, flags: RedisFlags, timeout = DEFAULT_TIME
     throw invalidArgument('--from-user takes only a name: give the password with --from-password-file');
   if (password && flags.fromPasswordFile !== undefined)
     throw invalidArgument('--from includes a password: omit --from-password-file');
-  return redisSource({
+  return new RedisSource({
     name: `${url.slice(0, url.indexOf(':'))}://${host}:${port}/${Number(database ?? 0)}`,
     host: host.replace(/^\[|\]$/g, ''),
     port: Number(port),
