@@ -9,7 +9,11 @@ import { pathToFileURL } from 'node:url';
 import { type BuildOptions, build, type Plugin } from 'esbuild';
 import { filesBelow, type Step } from './step.ts';
 
-const THREADS = ['build/src/storage/tables/jobs/job_worker', 'build/src/api/threads/reader_worker', 'build/src/security/bcrypt_worker'];
+const THREADS = [
+  'build/src/storage/tables/jobs/job_worker',
+  'build/src/api/threads/reader_worker',
+  'build/src/security/bcrypt_worker',
+];
 /** The entry points, as paths below src/. Each bundle has the name of its file. */
 const ENTRIES = [
   ...['index', 'client', 'otel', 'readers'],

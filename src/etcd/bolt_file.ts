@@ -107,14 +107,20 @@ export class BoltFile {
     budget: { bytes: number },
     depth: number,
   ): AsyncGenerator<BoltEntry[], void, void> {
-    const [flags, count] = node.length < HEADER_BYTES ? [0, 0] : [node.readUInt16LE(8), node.readUInt16LE(10)];
+    const [flags, count] =
+      node.length < HEADER_BYTES ? [0, 0] : [node.readUInt16LE(8), node.readUInt16LE(10)];
     if ((flags !== BRANCH && flags !== LEAF) || HEADER_BYTES + count * ELEMENT_BYTES > node.length)
       throw this.damaged('a page is neither a branch nor a leaf');
     if (depth > MAX_DEPTH) throw this.damaged('the pages form a cycle');
     const elements = Array.from({ length: count }, (_, i) => HEADER_BYTES + i * ELEMENT_BYTES);
     if (flags === BRANCH) {
       for (const at of reverse ? elements.reverse() : elements)
-        yield* this.#walk(await this.#readNode(node.readBigUInt64LE(at + 8), budget), reverse, budget, depth + 1);
+        yield* this.#walk(
+          await this.#readNode(node.readBigUInt64LE(at + 8), budget),
+          reverse,
+          budget,
+          depth + 1,
+        );
       return;
     }
     let end = 0;
@@ -157,6 +163,10 @@ async function verifiedDigest(file: ReadableFile): Promise<Uint8Array> {
     hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
   const digest = hash.digest();
   if (!digest.equals(await readBytes(file, end, DIGEST_BYTES)))
-    throw corruptFile(file.path, end, 'the snapshot of etcd does not match its SHA-256: save or copy it again');
+    throw corruptFile(
+      file.path,
+      end,
+      'the snapshot of etcd does not match its SHA-256: save or copy it again',
+    );
   return digest;
 }

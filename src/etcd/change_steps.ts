@@ -16,7 +16,8 @@ const LARGEST_STEP = { bytes: 4 * 1024 * 1024, changes: 25_000 };
 const LEASES_PER_STEP = 10_000;
 const SHOWN_KEY_BYTES = 80;
 
-export const leaseTtlMs = (seconds: number): number => Math.min(Math.max(0, seconds) * 1_000, MAX_LEASE_TTL_MS);
+export const leaseTtlMs = (seconds: number): number =>
+  Math.min(Math.max(0, seconds) * 1_000, MAX_LEASE_TTL_MS);
 
 /**
  * Converts a version of a key. A delete has version 0.

@@ -192,7 +192,8 @@ async function* messagesOf<T extends object>(
   bucket: string,
   type: MessageType<T>,
 ): AsyncGenerator<T, void, void> {
-  for await (const entries of bolt.leaves(bucket)) yield* entries.map(({ value }) => decode(bolt, type, value));
+  for await (const entries of bolt.leaves(bucket))
+    yield* entries.map(({ value }) => decode(bolt, type, value));
 }
 
 function decode<T extends object>(bolt: BoltFile, type: MessageType<T>, value: Buffer): T {

@@ -131,7 +131,8 @@ export class LiveImport {
     const { etcd, store, signal, note } = this.#options;
     const revision = this.revision ?? 0;
     const ttlsMs = new Map<bigint, number>();
-    for (const { ID } of (await etcd.call(LEASES, {}, signal)).leases) ttlsMs.set(ID, await this.#ttlMsOf(ID));
+    for (const { ID } of (await etcd.call(LEASES, {}, signal)).leases)
+      ttlsMs.set(ID, await this.#ttlMsOf(ID));
     for (const step of leaseSteps(this.#run, ttlsMs)) await this.#send(step);
     const keys = await store.count({ prefix: '', signal, timeoutMs: COUNT_TIMEOUT_MS });
     const { count, header } = await etcd.call(RANGE, { ...ALL_KEYS, revision, count_only: true }, signal);
@@ -167,7 +168,11 @@ export class LiveImport {
       const snapshot = await readEtcdSnapshot(file);
       const { accounts } = snapshot;
       const source = { ...snapshot.source, clusterId: this.#clusterId };
-      const storeRevision = await sendStep(store, { step: 'begin', run: this.#run, source, accounts }, signal);
+      const storeRevision = await sendStep(
+        store,
+        { step: 'begin', run: this.#run, source, accounts },
+        signal,
+      );
       this.#users = accounts.filter(({ type }) => type === 'userAdd').length;
       this.#hasAccounts = accounts.length > 0;
       this.#leaseTtlsMs = snapshot.leaseTtlsMs;
@@ -201,7 +206,11 @@ export class LiveImport {
   async #watch(lastRevision: number, signal: AbortSignal): Promise<void> {
     let from: Position = { revision: (this.revision ?? 0) + 1, sub: 0 };
     const create = WatchCreateRequest.create({ ...ALL_KEYS, start_revision: from.revision, fragment: true });
-    const responses = this.#options.etcd.stream(WATCH, { create_request: create }, { signal, isEndless: true });
+    const responses = this.#options.etcd.stream(
+      WATCH,
+      { create_request: create },
+      { signal, isEndless: true },
+    );
     for await (const { canceled, compact_revision, cancel_reason, events, fragment } of responses) {
       if (compact_revision > 0) throw historyLost(from.revision);
       if (canceled) throw new KvError('UNAVAILABLE', `etcd ended the watch: ${cancel_reason}`);
@@ -209,7 +218,8 @@ export class LiveImport {
       const changes: ImportedChange[] = [];
       let next = from;
       for (const { kv = KeyValue.create() } of events) {
-        if (next.sub > 0 && kv.mod_revision === next.revision + 1) next = { revision: kv.mod_revision, sub: 0 };
+        if (next.sub > 0 && kv.mod_revision === next.revision + 1)
+          next = { revision: kv.mod_revision, sub: 0 };
         if (kv.mod_revision !== next.revision) throw historyLost(next.revision);
         changes.push(changeOf(next, kv, await this.#ttlMsOf(kv.lease)));
         next = { revision: next.revision, sub: next.sub + 1 };

@@ -70,7 +70,10 @@ export class Imports {
     const { type } = command.type === 'asUser' ? command.command : command;
     if (type === 'import' || type === 'compact' || !(changesKeys(command) || type === 'authChange'))
       return undefined;
-    return { code: 'IMPORT_UNFINISHED', message: 'the cluster rejects writes until its import from etcd ends' };
+    return {
+      code: 'IMPORT_UNFINISHED',
+      message: 'the cluster rejects writes until its import from etcd ends',
+    };
   }
 
   /** Returns a refusal if the step is impossible because no import runs. */
@@ -109,7 +112,9 @@ export class Imports {
         return refusal(`the unfinished import came from another etcd: name that one, or ${START_AGAIN}`);
       // Deletes that the store has not seen may be gone from the source.
       if (source.compactRevision >= next.revision && source.compactRevision > first.settledRevision)
-        return refusal(`etcd has compacted revision ${next.revision}, where the import stopped: ${START_AGAIN}`);
+        return refusal(
+          `etcd has compacted revision ${next.revision}, where the import stopped: ${START_AGAIN}`,
+        );
     }
     const hadAccounts = running?.ownsAccounts === true;
     const ownsAccounts = hadAccounts || accounts.length > 0;
@@ -136,7 +141,10 @@ export class Imports {
     const { writer, compact } = this.#options;
     const { next, source } = running;
     if (comparePositions(step.to, next) <= 0) return undefined;
-    if (comparePositions(step.from, next) > 0 || writer.revision > Math.max(next.revision, NEW_STORE_REVISION))
+    if (
+      comparePositions(step.from, next) > 0 ||
+      writer.revision > Math.max(next.revision, NEW_STORE_REVISION)
+    )
       return refusal(`this cluster does not continue at revision ${step.from.revision}: ${START_AGAIN}`);
     const changes = step.changes.filter((change) => comparePositions(change, next) >= 0);
     const replaced = new Set<ImportedChange>();
@@ -192,7 +200,9 @@ export class Imports {
       if (before.lease !== 0n) countKey(before.lease, -1);
       if (version === 0 || lease === 0n) continue;
       if (countKey(lease, 1) > limits.maxLeaseKeys || key.length > maxAttachedKeyBytes(limits.maxLeaseKeys))
-        return refusal(`at revision ${revision}, lease ${lease} has more or longer keys than limits.maxLeaseKeys (${limits.maxLeaseKeys}) allows`);
+        return refusal(
+          `at revision ${revision}, lease ${lease} has more or longer keys than limits.maxLeaseKeys (${limits.maxLeaseKeys}) allows`,
+        );
       if (leaseCount > limits.maxLeases) return tooManyLeases(limits);
     }
     return undefined;

@@ -160,7 +160,11 @@ export class KeyWriter {
     this.versions.invalidate(key);
     if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
     if (isWatched)
-      this.events.push({ type: 'put', record: copyRecord(this.engine.latest(key) as StoredRecord), previous });
+      this.events.push({
+        type: 'put',
+        record: copyRecord(this.engine.latest(key) as StoredRecord),
+        previous,
+      });
   }
 
   /** Rewrites a key's value with a new expiry. Returns false without writing if the key does not exist. */

@@ -27,7 +27,11 @@ const ROOTS = [
   'src/sim/',
 ];
 /** Entry points of worker threads. They are loaded by URL, not imported. */
-const WORKERS = ['src/api/threads/reader_worker.ts', 'src/storage/tables/jobs/job_worker.ts', 'src/security/bcrypt_worker.ts'];
+const WORKERS = [
+  'src/api/threads/reader_worker.ts',
+  'src/storage/tables/jobs/job_worker.ts',
+  'src/security/bcrypt_worker.ts',
+];
 /** Entry points of the development tools. */
 const TOOLS = ['deploy/grafana/source/main.ts', 'scripts/build.ts', 'scripts/reference/main.ts'];
 const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...TOOLS, 'test/', 'bench/'];

@@ -10,7 +10,11 @@ import { note, print, printJson, progressReporter } from '../terminal/output.ts'
  * Returns false, and does nothing, unless the file is etcd's. The revision is raised only on request, so that
  * the watches of etcd's clients resume.
  */
-export async function restoreIfEtcd(options: RestoreOptions, isBumped: boolean, isJson: boolean): Promise<boolean> {
+export async function restoreIfEtcd(
+  options: RestoreOptions,
+  isBumped: boolean,
+  isJson: boolean,
+): Promise<boolean> {
   const { disk, ports, bumpRevision } = options;
   const asError = (error: unknown): Promise<never> => Promise.reject(asStorageError(error));
   if (!(await disk.exists(options.file).catch(asError))) return false;
@@ -33,7 +37,9 @@ export async function restoreIfEtcd(options: RestoreOptions, isBumped: boolean, 
     if (isJson) printJson({ clusterId, revision, etcdRevision: source.revision, leases, users, authEnabled });
     else {
       const auth = `authentication ${authEnabled ? 'enabled' : 'disabled'}`;
-      print(`cluster ${clusterId}: etcd's keys at revision ${revision}; leases: ${leases}, users: ${users}, ${auth}`);
+      print(
+        `cluster ${clusterId}: etcd's keys at revision ${revision}; leases: ${leases}, users: ${users}, ${auth}`,
+      );
       if (!isBumped)
         note('If etcd took writes after this snapshot, restore again with --bump-revision 1000000000.');
     }

@@ -38,7 +38,7 @@ import {
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
 interface RestoreFlags extends PrefixFlags {
-  readonly data?: string;
+  readonly data?: string | undefined;
   readonly listen: string;
   readonly peerListen: string;
   readonly id?: string;
@@ -79,7 +79,10 @@ export function addRestore(program: Command, parent = program): void {
     .option('--id <n>', 'id of this node in --cluster')
     .option('--cluster <list>', 'initial members, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
     .option('--tree <kind>', 'storage engine: tables or rocksdb', 'tables')
-    .option('--bump-revision <n>', 'amount to add to the revision (default 1000000000; 0 for a snapshot of etcd)')
+    .option(
+      '--bump-revision <n>',
+      'amount to add to the revision (default 1000000000; 0 for a snapshot of etcd)',
+    )
     .optionsGroup('For the running cluster:')
     .option(
       '--into-cluster',
@@ -100,8 +103,10 @@ export function addRestore(program: Command, parent = program): void {
         'kvorum serve --data ./restored\n  kvorum restore --from ./archive --at "2h ago" --data ' +
         './restored\n  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
     )
-    .action(async (file: string | undefined, flags: RestoreFlags) => {
+    .action(async (file: string | undefined, given: RestoreFlags) => {
       const globals = program.opts<GlobalOptions>();
+      // Below `snapshot`, the program keeps --data for itself.
+      const flags = { ...given, data: given.data ?? globals.data };
       const moment = parseRestorePoint(flags);
       checkOptions(file, flags, moment);
       if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);

@@ -3,12 +3,11 @@ import type { Command } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
+import type { EtcdFlags } from './etcd_import.ts';
 import type { WriteFlags } from './import_run.ts';
 import type { RedisFlags } from './redis_import.ts';
 
-interface ImportFlags extends WriteFlags, RedisFlags {
-  readonly from?: string;
-}
+interface ImportFlags extends WriteFlags, RedisFlags, EtcdFlags {}
 
 export function addImport(program: Command): void {
   program
@@ -26,7 +25,13 @@ export function addImport(program: Command): void {
     .option('--from-key <file>', 'private key of --from-cert')
     .option('--redis-hashes', 'import hashes as JSON objects')
     .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
+    .option('--follow', 'etcd: keep copying its writes until Ctrl-C, which completes the switch')
+    .option('--finish', 'etcd: open the cluster for writes after an interrupted import, without asking etcd')
     .action(async (file: string | undefined, flags: ImportFlags) => {
+      if (file === undefined && (flags.finish || /^etcds?:/i.test(flags.from ?? '')))
+        return (await import('./etcd_import.ts')).importFromEtcd(program.opts<GlobalOptions>(), flags);
+      if (flags.follow || flags.finish)
+        throw invalidArgument('--follow and --finish belong to --from etcd://HOST:PORT, and take no file');
       if (file !== undefined && flags.from !== undefined)
         throw invalidArgument('give either a file or --from');
       const source = await sourceOf(file, flags, program.opts<GlobalOptions>());

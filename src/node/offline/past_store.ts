@@ -119,7 +119,10 @@ async function replayUntil(
   }
   report(count);
   if (store.revision > revision)
-    throw new KvError('COMPACTED', `revision ${revision} was imported in one step with revision ${store.revision}`);
+    throw new KvError(
+      'COMPACTED',
+      `revision ${revision} was imported in one step with revision ${store.revision}`,
+    );
   if (revision !== Number.POSITIVE_INFINITY && store.revision < revision)
     throw new KvError(
       'FUTURE_REVISION',

@@ -146,8 +146,12 @@ export function restoreToPointInTime(
       const { index, term, revision: pastRevision, timeMs: pastTimeMs } = store;
       const parent = parentAt(past.parent, { index, term, revision: pastRevision });
       const bumpRevision = bumpBeyond(past.knownRevision ?? 0, pastRevision, options.bumpRevision);
-      const { clusterId, revision } = await finishDirectory({ ...options, bumpRevision }, tempPath, store, parent, (state) =>
-        withRaisedRevision(state, bumpRevision),
+      const { clusterId, revision } = await finishDirectory(
+        { ...options, bumpRevision },
+        tempPath,
+        store,
+        parent,
+        (state) => withRaisedRevision(state, bumpRevision),
       );
       return { clusterId, revision, pastRevision, pastTimeMs };
     } finally {
