@@ -170,8 +170,9 @@ export class RecordWriter {
     while (!dryRun && !(await this.put(records, nowMs))) records = await this.missingAmong(records, counts);
     this.readsFirst = records.length < distinct;
     counts.written += overwrite ? distinct : records.length;
-    for (const { key, value } of repeated)
-      counts[isSame(value, byKey.get(nameOf(key))!.value) ? 'unchanged' : 'differing']++;
+    // A repeated key is missing only in a dry run, or if it was deleted at once.
+    const missing = await this.missingAmong(repeated, counts);
+    counts[dryRun ? 'written' : 'differing'] += missing.length;
     this.options.onProgress(Object.assign(this.counts, counts));
   }
 

@@ -16,7 +16,7 @@ export interface RecordSource {
   /**
    * Yields the records in groups of a bounded size, ideally a thousand or two: groups are never joined for a
    * write. It is called once, and frees what it holds when it ends or `signal` aborts.
-   * @throws KvError after it has yielded every record that precedes the problem
+   * @throws KvError; the records that were yielded before are still written
    */
   read(signal: AbortSignal): AsyncIterable<readonly TransferRecord[]>;
   /** Counts what was not yielded so far, by a plural that follows the number: `{ 'lists': 3 }`. */

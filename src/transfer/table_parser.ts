@@ -24,9 +24,11 @@ import { lineEndsIn } from './text_input.ts';
 
 const DELIMITERS = [',', ';', '\t', '|'];
 const MAX_TITLE_LINES = 50;
+const TOTALS = /^\s*((grand )?totals?|sum):?\s*$/i;
 const STRAY_QUOTE = 'a quote stands within a cell: put the cell in quotes, and double the quotes in it';
+const NOT_CLOSED = 'a quote is never closed, or the file is cut short';
 const PROBLEMS: Readonly<Record<string, string>> = {
-  CSV_QUOTE_NOT_CLOSED: 'a quote is never closed, or the file is cut short',
+  CSV_QUOTE_NOT_CLOSED: NOT_CLOSED,
   CSV_MAX_RECORD_SIZE: `the row is longer than ${MAX_RECORD_LENGTH} bytes, or a quote is never closed`,
 };
 
@@ -64,6 +66,9 @@ interface Header {
 }
 
 const isBlank = (cell: string): boolean => cell.trim() === '';
+/** In TSV, an open quote ends at the next quote of any later row, and stays in the cell. */
+const hasSwallowedRows = (cell: string): boolean =>
+  cell[0] === '"' && cell.includes('\n') && cell.includes('\t');
 
 /** @throws KvError INVALID_ARGUMENT */
 function findHeader(head: string, keyColumn: string | undefined): Header {
@@ -106,6 +111,8 @@ export class TableParser implements RecordParser {
   private line: number;
   private toRecord: ((cells: string[], line: number) => TransferRecord) | undefined;
   private header: readonly string[] = [];
+  /** A row that is a record only if another follows. */
+  private totals: TransferRecord | undefined;
 
   /** @throws KvError INVALID_ARGUMENT */
   constructor(head: string, columns: Columns) {
@@ -130,17 +137,27 @@ export class TableParser implements RecordParser {
       this.line++;
       for (const cell of cells) this.line += lineEndsIn(cell);
       if (cells.every(isBlank)) continue;
+      if (this.totals !== undefined) records.push(this.totals);
+      this.totals = undefined;
+      if (this.line > line + 1 && cells.some(hasSwallowedRows)) throw badLine(line, NOT_CLOSED);
       if (this.toRecord === undefined) {
         this.header = cells.slice(0, cells.findLastIndex((cell) => !isBlank(cell)) + 1);
         this.toRecord = rowReader(this.header, this.columns, line);
       } else if (cells.length < header.length || !cells.slice(header.length).every(isBlank)) {
-        throw badLine(line, `the row has ${cells.length} cells, but the header has ${header.length}`);
+        throw badLine(line, `the header has ${header.length} cells, but this row has ${cells.length}`);
       } else if (header.every((name, at) => name === cells[at]!.replace('\ufeff', ''))) {
         this.leftOut['repeated headers'] = (this.leftOut['repeated headers'] ?? 0) + 1;
+      } else if (this.columns.keyColumn !== undefined && TOTALS.test(cells[0]!) && cells.some(isBlank)) {
+        this.totals = this.toRecord(cells, line);
       } else records.push(this.toRecord(cells, line));
     }
     if (error instanceof CsvError) throw badLine(this.line, PROBLEMS[error.code] ?? STRAY_QUOTE);
     if (error !== undefined) throw error;
+    if (isLast && this.totals !== undefined)
+      throw badLine(
+        this.totals.line!,
+        'the last row looks like totals: remove it, or move it up if it is a record',
+      );
   }
 }
 

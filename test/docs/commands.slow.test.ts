@@ -28,6 +28,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   },
   'docs/reference/configuration.md': { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] },
   'docs/getting_started.md': { replace: { './kvorum ': 'kvorum ' } },
+  'docs/guide/import_and_export.md': ONE_NODE,
   'docs/guide/transactions.md': ONE_NODE,
   'docs/guide/leases_and_locks.md': {
     before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],

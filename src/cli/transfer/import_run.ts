@@ -49,6 +49,12 @@ export async function runImport(
   let offsetMs = flags.from === undefined ? undefined : 0;
   const stop = new AbortController();
   const iterator = source.read(stop.signal)[Symbol.asyncIterator]();
+  // A read from a named pipe cannot be cancelled, so an interruption must not wait for it.
+  const nextGroup = (): ReturnType<typeof iterator.next> =>
+    new Promise((resolve, reject) => {
+      stop.signal.onabort = () => resolve({ done: true, value: undefined });
+      iterator.next().then(resolve, reject);
+    });
 
   const write = async (store: Store, groups: Groups): Promise<void> => {
     const nowMs = async (): Promise<number> => {
@@ -83,7 +89,10 @@ export async function runImport(
   try {
     let next = await iterator.next();
     async function* groups(): Groups {
-      for (; !next.done && !stop.signal.aborted; next = await iterator.next()) yield next.value;
+      for (; !next.done; next = await nextGroup()) {
+        yield next.value;
+        stop.signal.throwIfAborted();
+      }
       stop.signal.throwIfAborted();
     }
     await withStore(globals, (store) => write(store, groups()), { creates: !dryRun }).catch(async (error) => {

@@ -1,0 +1,262 @@
+/** Tests the reading of files as people save them, and the parsers with random files in random pieces. */
+import { gzipSync } from 'node:zlib';
+import fc from 'fast-check';
+import * as assert from 'uvu/assert';
+import { type FileOptions, HEAD_LENGTH } from '../../src/transfer/file_source.ts';
+import { formatOfName } from '../../src/transfer/formats.ts';
+import { JsonParser } from '../../src/transfer/json_parser.ts';
+import { MAX_RECORD_LENGTH, type RecordParser } from '../../src/transfer/record_parser.ts';
+import type { TransferRecord } from '../../src/transfer/records.ts';
+import { TableParser } from '../../src/transfer/table_parser.ts';
+import { failureIfAnySync, failureOfSync, rejects } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { pairsOf, sourceOf } from './file_records.ts';
+
+type Content = string | Uint8Array;
+const RANDOM = { seed: Number(process.env['KVORUM_SEED'] ?? 39), numRuns: 300 };
+const BY_ID = { keyColumn: 'id' };
+const NAME_BY_ID = { keyColumn: 'id', valueColumn: 'full name' };
+const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le');
+
+const CLEAN = 'id,full name,city\n007,Zoë €,Oslo\n8,"Bob ""B"" Jr.",Köln\n';
+const PEOPLE = [
+  ['007', 'Zoë €'],
+  ['8', 'Bob "B" Jr.'],
+];
+const SAVED: Readonly<Record<string, Content>> = {
+  'no change': CLEAN,
+  'a byte order mark': `\ufeff${CLEAN}`,
+  'UTF-16': utf16(`\ufeff${CLEAN}`),
+  'UTF-16 without a mark': utf16(CLEAN),
+  'big-endian UTF-16': utf16(`\ufeff${CLEAN}`).swap16(),
+  'gzip around UTF-16': gzipSync(utf16(CLEAN)),
+  CRLF: CLEAN.replaceAll('\n', '\r\n'),
+  CR: CLEAN.replaceAll('\n', '\r'),
+  'mixed line ends, and no last one': CLEAN.replace('\n', '\r\n').trimEnd(),
+  semicolons: CLEAN.replaceAll(',', ';'),
+  tabs: CLEAN.replaceAll(',', '\t'),
+  'tabs and no quoting': 'id\tfull name\n007\tZoë €\n8\tBob "B" Jr.\n',
+  'a sep= line': `sep=:\n${CLEAN.replaceAll(',', ':')}`,
+  'quotes around all cells': '"id","full name"\n"007","Zoë €"\n"8","Bob ""B"" Jr."\n',
+  'spaces after the commas': CLEAN.replaceAll(',', ', '),
+  'a title': `Staff, by "id\n\nid,,\n${CLEAN}`,
+  'empty rows': CLEAN.replaceAll('\n', '\n\n,,\n \n'),
+  'empty columns': CLEAN.replaceAll('\n', ',,\n').replace(/^(?=.)/gm, ','),
+  'another case and spaces in the header': CLEAN.replace('id,full name', ' ID ,Full  Name '),
+  'a wrapped header': CLEAN.replace('full name', '"full\nname"'),
+  'a repeated header': CLEAN.replace('\n8', '\n\ufeffid,full name,city\n8'),
+};
+for (const [kind, file] of Object.entries(SAVED))
+  test(`reads the same records when a table has ${kind}`, async () => {
+    for (const chunkBytes of [1, 1_000])
+      assert.equal(await pairsOf(sourceOf(file, NAME_BY_ID, chunkBytes)), PEOPLE);
+  });
+
+test('reads Windows-1252 when it is named, unless a byte order mark says otherwise', async () => {
+  const options = { ...NAME_BY_ID, encoding: 'windows-1252' };
+  assert.equal(await pairsOf(sourceOf(Buffer.from(CLEAN.replace('€', '\x80'), 'latin1'), options)), PEOPLE);
+  assert.equal(await pairsOf(sourceOf(`\ufeff${CLEAN}`, options)), PEOPLE);
+});
+
+test('counts the lines that it leaves out when a table has a title and a repeated header', async () => {
+  const source = sourceOf('sep=,\nStaff\n,,\nid,a\nTotal,\nid,a\n1,x\n', BY_ID);
+  assert.equal(await pairsOf(source), [
+    ['Total', '{"id":"Total","a":""}'],
+    ['1', '{"id":"1","a":"x"}'],
+  ]);
+  assert.equal(source.leftOut(), { 'lines above the header': 1, 'repeated headers': 1 });
+});
+
+const BIG = '{ "n": 12345678901234567890, "x": [1.0, "]\\\\"] }';
+const READ: readonly (readonly [string, string, FileOptions, string[][]])[] = [
+  [
+    'an object',
+    `{"a": "x\\n", "b": ${BIG},\n"c":1e400}`,
+    {},
+    [
+      ['a', 'x\n'],
+      ['b', BIG],
+      ['c', '1e400'],
+    ],
+  ],
+  [
+    'an object with a field "key"',
+    '{"key": "k", "b": null}',
+    {},
+    [
+      ['key', 'k'],
+      ['b', 'null'],
+    ],
+  ],
+  ['one record', `{"value": ${BIG}, "key": 12345678901234567890}`, {}, [['12345678901234567890', BIG]]],
+  [
+    'an array of records',
+    '[{"key":"a","value":""},\n{"key":"b","value":2}]',
+    {},
+    [
+      ['a', ''],
+      ['b', '2'],
+    ],
+  ],
+  ['an array of objects', `[${BIG}]`, { keyColumn: 'N' }, [['12345678901234567890', BIG]]],
+  [
+    'lines of objects',
+    `${BIG}\r\n\r\n`,
+    { keyColumn: 'n', valueColumn: 'x' },
+    [['12345678901234567890', '[1.0, "]\\\\"]']],
+  ],
+  ['an empty array', '[]', {}, []],
+  ['a table of one column', 'id\n1\n', BY_ID, [['1', '{"id":"1"}']]],
+  ["another program's keys and values", "Key;Value\n'a;base64:AA==\n", {}, [["'a", 'base64:AA==']]],
+];
+for (const [kind, file, options, pairs] of READ)
+  test(`keeps the text of the values when the file is ${kind}`, async () => {
+    assert.equal(await pairsOf(sourceOf(file, options)), pairs);
+  });
+
+const RECORD = '{"key":"a","value":"b"}\n';
+const START = '{"kvorum":"export","format":1}\n';
+const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
+  [' \n', /nothing to read/],
+  [
+    Buffer.from('key,value\na,b\nc,Zoë\n', 'latin1'),
+    /line 3: the text is not UTF-8.*--encoding windows-1252/,
+  ],
+  [Buffer.from('key,value\na,€').subarray(0, -1), /line 2: the text is not UTF-8/],
+  [utf16('key,value\na,\ud800b'), /line 2: the text is not UTF-16LE/],
+  ['PK\x03\x04', /a workbook/],
+  [gzipSync(CLEAN).subarray(0, -3), /gzip data is cut short/],
+  [CLEAN, /no header with the column "key".*"id", "full name", "city".*--key-column/],
+  [CLEAN, /no header with the column "idd"/, { keyColumn: 'idd' }],
+  [CLEAN, /line 1: .* has no column "name"/, { keyColumn: 'id', valueColumn: 'name' }],
+  ['key,value,note\n', /is not key, value/],
+  ['key,value,expiresAtMs\n', /omit --key-column/, { keyColumn: 'key' }],
+  ['key,value,expiresAtMs\na,b,1.9E+12', /line 2: expiresAtMs is "1.9E\+12"/],
+  ['id,a,a\n', /more than one column "a"/, BY_ID],
+  ['id,,a\n1,x,y', /line 2: column 2 has no name/, BY_ID],
+  ['Title\r\nid,a\r\n1,"x\r\ny"\r\n\r\n2,x,y', /line 6: the header has 2 cells, but this row has 3/, BY_ID],
+  ['id,a\n1', /line 2: the header has 2 cells, but this row has 1/, BY_ID],
+  ['id,a\n1,x\n2,"y\n3,z\n', /line 3: a quote is never closed/, BY_ID],
+  ['id\ta\n1\t"x\n2\t"y"\n', /line 2: a quote is never closed/, BY_ID],
+  ['id,a\n1,5" disk\n', /line 2: a quote stands within a cell/, BY_ID],
+  ['id,a,n\n1,x,2\nTotal,,2\n\n', /line 3: the last row looks like totals/, BY_ID],
+  [`${RECORD}{"key":"a",\n"value":"b",}`, /line 3: invalid JSON/],
+  [`${RECORD}{"key":"a"\n${RECORD}`, /line 2: the record does not end/],
+  [`${RECORD}// note`, /line 2: expected a JSON object, found "\/\/ note"/],
+  [`[${RECORD}`, /cut short: its last ] is missing/],
+  [`[${RECORD}${RECORD}]`, /line 2: expected a comma or ]/],
+  ['{"id":1}\n{"id":2}', /line 1: the record has the fields "id".*--key-column/],
+  ['{"id":1}', /the record has the fields "id"/, { format: 'jsonl' }],
+  ['{"users":[]}', /no field "id"; its fields are: "users"/, BY_ID],
+  ['{"id":null}', /the key is "null"/, BY_ID],
+  ['{"id":[9007199254740993]}', /numbers below 2\^53/, BY_ID],
+  ['{"a":1} 2', /expected the end of the file/],
+  ['{"a":1, b:2', /expected a key in double quotes/],
+  ['{"a" 1', /expected a colon/],
+  ['{"a":NaN}', /line 1: invalid JSON/],
+  ['{"key":"a","value":"\\ud800"}', /lone surrogate.*valueBase64/],
+  ['{"key":"a","valueBase64":"A!=="}', /"A!==" is not base64/],
+  ['{"key":"a","value":"","valueBase64":""}', /both as text and as base64/],
+  ['{"key":"a","value":"","expiresAtMs":1900000000}', /allowed: milliseconds since 1970/],
+  [START + RECORD + START, /line 3: the export before this line is cut short/],
+  [`${START}${RECORD}{"kvorum":"end","records":2}`, /had 2 records, but 1 are left/],
+  [START.replace('1', '2'), /format 1 only/],
+];
+for (const [file, message, options] of REFUSED)
+  test(`says ${message} when a file is wrong in that way`, async () => {
+    assert.match((await rejects(pairsOf(sourceOf(file, options)), 'INVALID_ARGUMENT')).message, message);
+  });
+
+test('refuses options that cannot work before it reads', () => {
+  assert.match(failureOfSync(() => sourceOf('', { valueColumn: 'a' })).message, 'requires --key-column');
+  assert.match(failureOfSync(() => sourceOf('', { keyColumn: ' ' })).message, 'is empty');
+  assert.match(failureOfSync(() => sourceOf('', { encoding: 'ansi' })).message, '--encoding is "ansi"');
+});
+
+test('takes the format from the extension when it names one', () => {
+  const names = ['a.b.CSV', 'a.ndjson.gz', 'a.json', 'a.gz', 'csv', undefined];
+  assert.equal(names.map(formatOfName), ['csv', 'jsonl', 'json', undefined, undefined, undefined]);
+});
+
+test('tells an object from records when the first one is longer than the head of the file', async () => {
+  const long = 'x'.repeat(3 * HEAD_LENGTH);
+  for (const file of [{ a: long }, { key: 'a', value: long }])
+    assert.ok((await pairsOf(sourceOf(JSON.stringify(file)))).join() === `a,${long}`);
+});
+
+test('stops collecting when a record never ends', () => {
+  const text = `{"key":"${'x'.repeat(MAX_RECORD_LENGTH)}`;
+  assert.match(
+    failureOfSync(() => new JsonParser('', {}, true).parse(text, false, [])).message,
+    'longer than',
+  );
+});
+
+const TEXT = fc.string({ unit: fc.constantFrom(...'ab1 "\\,;:{}[]\n\r\té😀') });
+const PIECE = fc.integer({ min: 1, max: 40 });
+
+function parseInPieces(parser: RecordParser, file: string, length: number): unknown[][] {
+  const records: TransferRecord[] = [];
+  const chars = [...file];
+  for (let at = 0; at < chars.length; at += length)
+    parser.parse(chars.slice(at, at + length).join(''), false, records);
+  parser.parse('', true, records);
+  return records.map(({ key, value }) => [key, value]);
+}
+
+test('finds the source of every JSON value, wherever the pieces end', () => {
+  const value = fc.oneof(TEXT, fc.jsonValue({ stringUnit: 'grapheme' }), fc.dictionary(TEXT, fc.array(TEXT)));
+  const indent = fc.constantFrom('', '\t', '\r\n ');
+  fc.assert(
+    fc.property(fc.array(fc.tuple(TEXT, value)), indent, PIECE, (pairs, space, length) => {
+      const json = (one: unknown): string => JSON.stringify(one, undefined, space);
+      const expected = pairs.map(([key, one]) => [key, typeof one === 'string' ? one : json(one)]);
+      const records = pairs.map(([key, one]) => `{"value":${space}${json(one)}${space},"key":${json(key)}}`);
+      const fields = pairs.map(([key, one]) => `${json(key)}${space}:${space}${json(one)}`);
+      const parse = (head: string, file: string): unknown =>
+        parseInPieces(new JsonParser(head, {}, false), file, length);
+      assert.equal(parse('[', records.join('\n')), expected);
+      assert.equal(parse('[', `[${records.join(`,${space}`)}]`), expected);
+      assert.equal(parse('{', `{${fields.join(`${space},`)}}`), expected);
+    }),
+    RANDOM,
+  );
+});
+
+test('accepts a damaged JSON object only when JSON.parse does, but for a last comma', () => {
+  const file = '{"a": [1, {"b": "\\"}"}], "c": -1.5e3, "d": "x", "e": true}';
+  const damage = fc.tuple(fc.nat(file.length), fc.nat(3), fc.constantFrom('', ...'"\\,:{}[] x1'));
+  fc.assert(
+    fc.property(damage, PIECE, ([at, removed, added], length) => {
+      const damaged = `{${file.slice(1, at + 1)}${added}${file.slice(at + 1 + removed)}`;
+      if (
+        failureIfAnySync(() => parseInPieces(new JsonParser('{', {}, false), damaged, length)) === undefined
+      )
+        JSON.parse(damaged.replace(/,\s*\}$/, '}'));
+    }),
+    { ...RANDOM, numRuns: 2_000 },
+  );
+});
+
+test('finds every cell of a table, whatever its delimiter and wherever the pieces end', () => {
+  const rows = fc.array(
+    fc.tuple(
+      TEXT.map((text) => `k${text}`),
+      TEXT.map((text) => text.replace(/^"/, '')),
+    ),
+  );
+  const [delimiters, ends] = [fc.constantFrom(...',;\t|'), fc.constantFrom('\n', '\r\n', '\r')];
+  fc.assert(
+    fc.property(rows, delimiters, ends, PIECE, (pairs, delimiter, end, length) => {
+      const cell = (text: string): string => (/^\w*$/.test(text) ? text : `"${text.replaceAll('"', '""')}"`);
+      const file = [['key', 'value'], ...pairs].map((row) => row.map(cell).join(delimiter)).join(end);
+      assert.equal(
+        parseInPieces(new TableParser(file, {}), file, length),
+        pairs.map((pair) => [...pair]),
+      );
+    }),
+    RANDOM,
+  );
+});
+
+test.run();
