@@ -127,8 +127,8 @@ export class EtcdClient {
     if (this.#session?.closed === false && !this.#session.destroyed) return this.#session;
     const { address, tls } = this.#target;
     const session = connect(`${tls ? 'https' : 'http'}://${address}`, { ...tls });
-    const timer = setTimeout(() => session.destroy(new Error('timed out connecting')), CONNECT_TIMEOUT_MS);
-    session.once('remoteSettings', () => clearTimeout(timer)).once('close', () => clearTimeout(timer));
+    session.setTimeout(CONNECT_TIMEOUT_MS, () => session.destroy(new Error('timed out connecting')));
+    session.once('remoteSettings', () => session.setTimeout(0));
     session.once('connect', (_session, socket) => socket.setKeepAlive(true, KEEP_ALIVE_MS));
     session.on('error', () => {
       // Each open stream fails with this error too.

@@ -35,7 +35,7 @@ import {
   type Position,
   START,
 } from '../kv/model/import_types.ts';
-import { isBcryptHash, MAX_BCRYPT_COST } from '../security/passwords.ts';
+import { isBcryptHash, MAX_BCRYPT_COST } from '../security/bcrypt.ts';
 import { MAX_IMPORTED_REVISION } from '../wire/commands/import_codec.ts';
 import { type BoltEntry, BoltFile, type ReadableFile } from './bolt_file.ts';
 import { changeOf, changeSteps, leaseSteps, leaseTtlMs } from './change_steps.ts';

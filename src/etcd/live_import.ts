@@ -6,7 +6,6 @@
  * - The cluster accepts writes only after `finish`, which follows a count of the keys on both sides.
  * - The position is kept in the cluster (kv/imports.ts), so any later run can continue.
  */
-import { randomBytes, randomInt } from 'node:crypto';
 import { mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -38,6 +37,7 @@ const TTL = ['Lease/LeaseTimeToLive', leases.LeaseTimeToLiveRequest, leases.Leas
 const LOWEST_KEY = Uint8Array.of(0);
 const ALL_KEYS = { key: LOWEST_KEY, range_end: LOWEST_KEY };
 const STEP_TIMEOUT_MS = 30_000;
+const RUN_BYTES = 6;
 const STEP_ATTEMPTS = 4;
 const COUNT_TIMEOUT_MS = 600_000;
 const PAUSE_MS = 1_000;
@@ -63,7 +63,7 @@ export interface ImportSummary {
 
 export class LiveImport {
   readonly #options: LiveImportOptions;
-  readonly #run = randomInt(1, 2 ** 47);
+  readonly #run: number;
   #clusterId = 0n;
   #users = 0;
   #hasAccounts = false;
@@ -73,6 +73,7 @@ export class LiveImport {
 
   constructor(options: LiveImportOptions) {
     this.#options = options;
+    this.#run = 1 + Buffer.from(randomBytes(options.store, RUN_BYTES)).readUIntLE(0, RUN_BYTES);
   }
 
   /** Copies etcd up to the revision that it has when the copy of its snapshot ends. */
@@ -259,7 +260,7 @@ export class LiveImport {
  * @throws KvError IMPORT_FAILED without an import, or if it lacks a part of its snapshot
  */
 export const finishImport = (store: Store, run = 0): Promise<number> =>
-  sendStep(store, { step: 'finish', run, secret: randomBytes(SECRET_BYTES) });
+  sendStep(store, { step: 'finish', run, secret: randomBytes(store, SECRET_BYTES) });
 
 /** Returns the store's revision. Steps have no session, because a repeated one has no effect. */
 async function sendStep(store: Store, step: ImportStep, signal?: AbortSignal): Promise<number> {
@@ -284,6 +285,9 @@ function cannotStoreSnapshot(error: NodeJS.ErrnoException): never {
     `cannot store etcd's snapshot in ${tmpdir()} (${error.message}): set TMPDIR to a directory with space`,
   );
 }
+
+const randomBytes = (store: Store, count: number): Uint8Array =>
+  internalsOf(store).core.ports.random.bytes(count);
 
 const failure = (message: string): KvError => new KvError('IMPORT_FAILED', message);
 

@@ -1,6 +1,6 @@
 /**
  * Applies the steps of an import, which replays another store's history with its revisions, versions and
- * lease IDs (docs/internals/decisions/0028_an_import_replays_history.md).
+ * lease IDs (docs/internals/decisions/0029_an_import_replays_history.md).
  *
  * Invariants:
  * - An import begins only in a store that no client has written to. Until it is finished, nothing else

@@ -14,9 +14,8 @@
  * - No message contains a password.
  */
 import { scrypt, scryptSync, timingSafeEqual } from 'node:crypto';
-import { once } from 'node:events';
-import { Worker } from 'node:worker_threads';
 import { KvError } from '../foundation/errors.ts';
+import { isBcryptHash, matchesBcrypt } from './bcrypt.ts';
 
 const VERSION = 1;
 const HEADER_BYTES = 4;
@@ -35,15 +34,6 @@ const MAX_MEMORY_BYTES = 512 * 1024 * 1024;
 const MAX_RUNNING = 2;
 const MAX_WAITING = 128;
 export const MAX_PASSWORD_BYTES = 1_024;
-/** etcd's default is 10. Each step doubles the time, and this cost takes about a second. */
-export const MAX_BCRYPT_COST = 14;
-const MIN_BCRYPT_COST = 4;
-const BCRYPT_HASH = /^\$2[aby]\$(\d\d)\$[./A-Za-z\d]{53}$/;
-
-export function isBcryptHash(hash: Uint8Array): boolean {
-  const cost = Number(BCRYPT_HASH.exec(Buffer.from(hash).toString('latin1'))?.[1]);
-  return cost >= MIN_BCRYPT_COST && cost <= MAX_BCRYPT_COST;
-}
 
 interface Cost {
   readonly logN: number;
@@ -147,13 +137,6 @@ export class ScryptPasswords implements Passwords {
     }
     this.#running++;
   }
-}
-
-async function matchesBcrypt(password: string, hash: Uint8Array): Promise<boolean> {
-  const { code } = await import('./bcrypt_worker_code.js');
-  const workerData = { password, hash: Buffer.from(hash).toString() };
-  const [matches] = await once(new Worker(code, { eval: true, execArgv: [], workerData }), 'message');
-  return matches === true;
 }
 
 interface ParsedHash {

@@ -61,13 +61,14 @@ export async function startEtcd(
   binary: string,
   maxTxnOperations: number,
   more: readonly string[] = [],
+  secondUrl?: string,
 ): Promise<RunningServer> {
   const [client, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`) as [string, string];
   const child = spawn(
     binary,
     [
       ...['--data-dir', temporaryDirectory(), '--unsafe-no-fsync', '--bcrypt-cost', '4'],
-      ...['--listen-client-urls', client, '--advertise-client-urls', client],
+      ...['--listen-client-urls', [client, secondUrl ?? []].flat().join(), '--advertise-client-urls', client],
       ...['--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer],
       ...['--initial-cluster', `default=${peer}`, '--max-txn-ops', String(maxTxnOperations)],
       ...['--logger', 'zap', '--log-level', 'error'],

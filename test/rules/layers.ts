@@ -355,7 +355,7 @@ export const LAYERS: readonly Layer[] = [
       'src/api/grpc/',
       'src/api/http2/byte_output.ts',
       'src/storage/snapshot/snapshot_reader.ts',
-      'src/security/passwords.ts',
+      'src/security/bcrypt.ts',
       'src/client/internals.ts',
     ],
     mayImportTypes: ['src/storage/disk/disk.ts', 'src/client/types/'],

@@ -76,6 +76,8 @@ const NOT_SIMULATED = [
   'src/foundation/observability/pino_logger.ts',
   'src/readers.ts',
   'src/real_ports.ts',
+  'src/security/bcrypt.ts',
+  'src/security/bcrypt_worker.ts',
   'src/security/jwt/',
   'src/server.ts',
   'src/wiring/server/security/client_tls.ts',

@@ -1,0 +1,242 @@
+/** Imports a real, running etcd with `kvorum import`, and compares the result with that etcd. */
+// needs: etcd
+import { writeFileSync } from 'node:fs';
+import * as assert from 'uvu/assert';
+import { open } from '../../src/index.ts';
+import { requireBinaries } from '../binaries.ts';
+import { firstSeed } from '../budget.ts';
+import { base64 } from '../bytes.ts';
+import { testCertificates } from '../certificates.ts';
+import { type RunningServer, startEtcd, startFollower } from '../differential/servers.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
+import { freePort } from '../free_ports.ts';
+import { thrownBy } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { eventually, until } from '../waiting.ts';
+import { ALL_KEYS, assertSameContent, enableAuth, Gateway, writeRandomly } from './etcd_content.ts';
+
+const binaries = requireBinaries(['etcd']);
+const running: RunningServer[] = [];
+reuseCommandProcess();
+test.after.each(() => Promise.all(running.splice(0).map((one) => one.stop())).then(() => undefined));
+test.after(killAll);
+
+async function gatewayOf(starting: Promise<RunningServer>): Promise<Gateway> {
+  running.push(await starting);
+  return new Gateway((await starting).url);
+}
+const newEtcd = (...more: string[]): Promise<Gateway> => gatewayOf(startEtcd(binaries!.etcd, 10_000, more));
+const newCluster = (): Promise<Gateway> => gatewayOf(startFollower(10_000));
+const stopServer = ({ url }: Gateway): Promise<void> => running.find((one) => one.url === url)!.stop();
+
+const importArguments = (etcd: Gateway, cluster: Gateway, ...more: string[]): string[] => [
+  ...['import', '--from', `etcd://${etcd.address}`, '--endpoints', cluster.address],
+  ...more,
+];
+
+const says = (command: Command, text: string): Promise<unknown> =>
+  eventually(text, () => command.stderr.includes(text) || Promise.reject(command.stderr));
+
+async function follow(etcd: Gateway, cluster: Gateway, ...more: string[]): Promise<Command> {
+  const command = new Command(importArguments(etcd, cluster, '--follow', ...more));
+  await says(command, 'following');
+  return command;
+}
+
+/** The switch may take longer than `Command.stop` waits. */
+function endWith(command: Command, signal: NodeJS.Signals): Command['ended'] {
+  command.child.kill(signal);
+  return command.ended;
+}
+
+async function caughtUp(cluster: Gateway, etcd: Gateway): Promise<void> {
+  const revision = await etcd.revision();
+  await until(async () => (await cluster.revision()) === revision, 'caught up', 30_000);
+}
+
+async function assertFails(args: readonly string[], message: RegExp): Promise<void> {
+  const { status, stderr } = await kvorum(args);
+  assert.match(stderr, message, stderr);
+  assert.is(status, 1);
+}
+
+if (binaries !== undefined) {
+  test('follows etcd through a kill of the importer, and equals it after the switch', async () => {
+    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+    await writeRandomly(etcd, firstSeed(), 200);
+    const compacted = await etcd.revision();
+    await etcd.call('kv/compaction', { revision: compacted, physical: true });
+    const [first] = await Promise.all([follow(etcd, cluster), writeRandomly(etcd, firstSeed() + 1, 300)]);
+    await first.stop('SIGKILL');
+    assert.match(String(await thrownBy(cluster.put('early'))), 'until its import from etcd ends');
+    await assertFails(['hash', '--endpoints', cluster.address], /IMPORT_UNFINISHED/);
+    await writeRandomly(etcd, firstSeed() + 2, 100);
+    const second = await follow(etcd, cluster);
+    await writeRandomly(etcd, firstSeed() + 3, 200);
+    const { status, stdout, stderr } = await endWith(second, 'SIGINT');
+    assert.is(status, 0, stderr);
+    assert.match(stdout, `imported at revision ${await etcd.revision()}; keys: `);
+    await assertSameContent(cluster, etcd, compacted);
+    await cluster.put('later');
+    assert.is((await kvorum(['hash', '--endpoints', cluster.address])).status, 0);
+    await assertFails(importArguments(etcd, cluster), /needs a new cluster without writes/);
+  });
+
+  test('follows an empty etcd, and revisions that are larger than one command', async () => {
+    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+    const importer = await follow(etcd, cluster);
+    for (let batch = 0; batch < 7; batch++) {
+      const keys = Array.from({ length: 4_000 }, (_, i) => base64(`${batch}/${i}/${'k'.repeat(60)}`));
+      await etcd.call('kv/txn', { success: keys.map((key) => ({ request_put: { key } })) });
+    }
+    await etcd.call('kv/deleterange', { key: base64('0/1'), range_end: base64('7') });
+    assert.match((await endWith(importer, 'SIGTERM')).stdout, 'imported at revision 9; keys: 1,');
+    const data = temporaryDirectory();
+    const fromSnapshot = await kvorum([
+      'import',
+      '--from',
+      `etcd://${etcd.address}`,
+      '--data',
+      data,
+      '--json',
+    ]);
+    assert.equal(JSON.parse(fromSnapshot.stdout), { revision: 9, keys: 1, leases: 0, users: 0 });
+    await using store = await open({ path: data });
+    assert.is(await store.count({ prefix: '', revision: 8 }), 28_000);
+    assert.is(
+      (await cluster.call('kv/range', { ...ALL_KEYS, revision: 8, count_only: true })).count,
+      '28000',
+    );
+  });
+
+  test('holds leases until the switch, and then lets them expire', async () => {
+    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+    const importer = await follow(etcd, cluster);
+    await etcd.call('lease/grant', { ID: 1, TTL: 3 });
+    await etcd.put('service', 'up', '1');
+    await caughtUp(cluster, etcd);
+    await importer.stop('SIGKILL');
+    await until(async () => (await etcd.call('kv/range', ALL_KEYS)).kvs === undefined, 'expired', 30_000);
+    assert.is((await cluster.call('lease/timetolive', { ID: 1 })).TTL, '3');
+    assert.is((await cluster.call('kv/range', ALL_KEYS)).count, '1');
+    const { stdout } = await kvorum(['import', '--finish', '--endpoints', cluster.address]);
+    assert.match(stdout, 'lacks whatever etcd wrote after revision 2');
+    await until(async () => (await cluster.call('kv/range', ALL_KEYS)).kvs === undefined, 'expired', 30_000);
+    await assertFails(['import', '--finish', '--endpoints', cluster.address], /has no unfinished import/);
+  });
+
+  test('refuses the switch while etcd is written to, and when etcd is gone', async () => {
+    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+    const busy = await follow(etcd, cluster);
+    let isWriting = true;
+    const writing = until(() => etcd.put('a').then(() => !isWriting), 'the importer ends', 60_000);
+    const refused = await endWith(busy, 'SIGINT');
+    isWriting = false;
+    await writing;
+    assert.match(refused.stderr, /import is unfinished.*still receiving writes/s);
+    assert.is(refused.status, 1);
+    assert.is((await (await follow(etcd, cluster)).stop('SIGHUP')).status, 129);
+    const orphan = await follow(etcd, cluster);
+    await stopServer(etcd);
+    await says(orphan, 'retrying');
+    assert.match((await endWith(orphan, 'SIGINT')).stderr, /kvorum import --finish.*ECONNREFUSED/s);
+    assert.match(String(await thrownBy(cluster.put('early'))), 'until its import from etcd ends');
+  });
+
+  test('refuses to go on from another etcd, after a takeover, or past a compaction', async () => {
+    const [etcd, other, cluster] = await Promise.all([newEtcd(), newEtcd(), newCluster()]);
+    for (const server of [etcd, other]) await server.put('a').then(() => server.put('b'));
+    const first = await follow(etcd, cluster);
+    await assertFails(importArguments(other, cluster), /came from another etcd/);
+    const second = await follow(etcd, cluster);
+    await etcd.put('c');
+    assert.match((await first.ended).stderr, 'has taken over');
+    await caughtUp(cluster, etcd);
+    await second.stop('SIGKILL');
+    await etcd.call('kv/deleterange', { key: base64('a') });
+    await etcd.call('kv/compaction', { revision: 5, physical: true });
+    await assertFails(importArguments(etcd, cluster), /etcd has compacted revision 5/);
+  });
+
+  test('brings the users and passwords that etcd has at the switch', async () => {
+    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+    await enableAuth(etcd);
+    await assertFails(importArguments(etcd, cluster), /name a user with the root role in --from-user/);
+    const file = `${temporaryDirectory()}/password`;
+    writeFileSync(file, 'secret\r\n', { mode: 0o600 });
+    await assertFails(
+      importArguments(etcd, cluster, '--from-user', 'zoë', '--from-password-file', file),
+      /authentication failed/,
+    );
+    const importer = await follow(etcd, cluster, '--from-user', 'root', '--from-password-file', file);
+    await etcd.call('auth/user/changepw', { name: 'zoë', password: 'new' });
+    await etcd.call('auth/user/delete', { name: 'machine' });
+    await writeRandomly(etcd, firstSeed(), 50);
+    assert.match((await endWith(importer, 'SIGINT')).stdout, 'users: 2');
+    assert.match(String(await thrownBy(cluster.put('key/a'))), 'user name is empty');
+    assert.match(String(await thrownBy(cluster.logIn('zoë', 'pässword 🔑'))), 'authentication failed');
+    await cluster.logIn('zoë', 'new');
+    await cluster.logIn('root', 'secret');
+    assert.equal((await cluster.call('auth/user/list')).users, ['root', 'zoë']);
+    await assertSameContent(cluster, etcd, 0);
+  });
+
+  test('reaches an etcd that demands a client certificate', async () => {
+    const { ca, server, client, remove } = testCertificates();
+    const [plain, secure] = [await freePort(), await freePort()];
+    const tls = ['--cert-file', server.certificate, '--key-file', server.key, '--client-cert-auth'];
+    const etcd = await gatewayOf(
+      startEtcd(
+        binaries.etcd,
+        128,
+        [...tls, '--trusted-ca-file', ca.certificate],
+        `https://127.0.0.1:${secure}`,
+      ),
+    );
+    await etcd.put('a');
+    const from = (url: string): string[] => ['import', '--from', url, '--data', temporaryDirectory()];
+    const url = `etcds://127.0.0.1:${secure}`;
+    await assertFails(from(url), /etcd at 127.0.0.1:\d+: .*certificate/);
+    await assertFails([...from(url), '--from-cacert', ca.certificate], /etcd at 127/);
+    await assertFails(from(`etcd://127.0.0.1:${secure}`), /etcd at 127/);
+    await assertFails(from(`etcd://127.0.0.1:${plain}`), /ECONNREFUSED/);
+    const identity = [
+      '--from-cacert',
+      ca.certificate,
+      '--from-cert',
+      client.certificate,
+      '--from-key',
+      client.key,
+    ];
+    assert.match((await kvorum([...from(url), ...identity])).stdout, 'keys: 1');
+    remove();
+  });
+}
+
+test('refuses a source that is Kvorum, and flags that would have no effect', async () => {
+  const cluster = await newCluster();
+  await assertFails(importArguments(cluster, cluster), /--from is not etcd/);
+  await assertFails(
+    importArguments(cluster, cluster, '--dry-run'),
+    /--dry-run does not go with an import from etcd/,
+  );
+  await assertFails(importArguments(cluster, cluster, '--finish'), /--from does not go with --finish/);
+  await assertFails(
+    importArguments(cluster, cluster, '--from-user', 'root'),
+    /--from-password-file together/,
+  );
+  await assertFails(
+    ['import', '--from', 'etcd://a:1,b:2'],
+    /allowed: etcd:\/\/\[USER@\]HOST\[:PORT\], or etcds/,
+  );
+  await assertFails(['import', 'all.jsonl', '--follow'], /take no file/);
+  assert.is(await cluster.revision(), 1);
+});
+
+test.run();
