@@ -5,7 +5,6 @@
  * - It never reconnects: a server that has restarted may have other keys, and does not know the cursor.
  * - No error holds the password. Those of ioredis do, so they never become a `cause`.
  */
-import { isIP } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import { Redis } from 'ioredis';
 import { KvError, messageOf } from '../foundation/errors.ts';
@@ -51,7 +50,7 @@ export class RedisConnection {
     this.#redis = new Redis({
       host,
       port,
-      ...(tls && { tls: isIP(host) === 0 ? { ...tls, servername: host } : tls }),
+      ...(tls && { tls }),
       lazyConnect: true,
       retryStrategy: null,
       enableOfflineQueue: false,

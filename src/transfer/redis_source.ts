@@ -9,11 +9,13 @@
  */
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument } from '../foundation/errors.ts';
+import type { Clock } from '../foundation/ports.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../kv/model/limits.ts';
 import type { RecordSource, TransferRecord } from './records.ts';
 import { isRefusal, type RedisAddress, RedisConnection } from './redis_connection.ts';
 
 export interface RedisOptions extends RedisAddress {
+  readonly clock: Clock;
   readonly hashes: boolean;
   /** Accepts a node of a Redis Cluster, which has only a part of the keys. */
   readonly shard: boolean;
@@ -152,12 +154,13 @@ export class RedisSource implements RecordSource {
   }
 
   async #record({ key, isHash }: Candidate): Promise<TransferRecord | undefined> {
+    const { clock } = this.#options;
     const json = isHash ? await this.#jsonOf(key) : undefined;
     if (isHash && json === undefined) return undefined;
     // The remaining time, not the server's deadline, because its clock may differ from ours.
     const [value, expiry] = await Promise.all([
       json ?? this.#redis.call<Buffer | null>('GET', key),
-      this.#redis.call<number>('PTTL', key).then((ttlMs) => (ttlMs < 0 ? ttlMs : Date.now() + ttlMs)),
+      this.#redis.call<number>('PTTL', key).then((ttlMs) => (ttlMs < 0 ? ttlMs : clock.wallMs() + ttlMs)),
     ]);
     if (value === null || expiry === MISSING) return this.#leaveOut(CHANGED);
     if (value.length > MAX_VALUE_BYTES) return this.#leaveOut(TOO_LARGE, key);

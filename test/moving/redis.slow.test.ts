@@ -232,7 +232,7 @@ test('verifies the server and shows its own certificate when the URL asks for TL
   assert.is((await imported(newDirectory(), [url, '--from-cacert', ca, ...own])).written, 1);
   await assertRefused([url, ...own], /\(.*certificate.*\): check/);
   await assertRefused([url, '--from-cacert', ca], 'the certificates');
-  await assertRefused([url, '--from-cert', key, '--from-key', key], 'the certificates');
+  await assertRefused([url, '--from-cert', key, '--from-key', key], key);
   await assertRefused([`redis://127.0.0.1:${port}`], 'whether it needs rediss://');
 });
 
