@@ -116,6 +116,7 @@ function summary(
 ): string[] {
   const { records, written, unchanged, differing, expired, skipped } = counts;
   const first = firstKey === undefined ? '' : `, beginning with the key ${keyText(storedPrefixOf(firstKey))}`;
+  const read = isComplete ? records : `the first ${records}`;
   const keep = dryRun ? 'would keep' : 'kept';
   const details: (readonly [number, string])[] = [
     [skipped, `skipped the first ${skipped}`],
@@ -131,7 +132,7 @@ function summary(
     ),
   ];
   const lines = [
-    `${dryRun ? 'would import' : 'imported'} ${written} of ${records} records from ${source.name}${first}`,
+    `${dryRun ? 'would import' : 'imported'} ${written} of ${read} records from ${source.name}${first}`,
     ...details.filter(([count]) => count > 0).map(([, line]) => line),
   ];
   if (isComplete) return lines;
