@@ -7,11 +7,11 @@ import type { FileOptions } from '../../transfer/file_source.ts';
 import { FORMATS, formatOfName } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
+import type { EtcdFlags } from './etcd_import.ts';
 import type { WriteFlags } from './import_run.ts';
+import type { RedisFlags } from './redis_import.ts';
 
-interface ImportFlags extends WriteFlags, FileOptions {
-  readonly from?: string;
-}
+interface ImportFlags extends WriteFlags, FileOptions, RedisFlags, EtcdFlags {}
 
 const fileOption = (flags: string, help: string): Option => new Option(flags, help).conflicts('from');
 
@@ -37,10 +37,23 @@ export function addImport(program: Command): void {
       'after',
       '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
     )
+    .option('--from-user <name>', 'user in the other store')
+    .option('--from-password-file <file>', 'file with the password for the other store')
+    .option('--from-cacert <file>', 'CA certificate that verifies the other store')
+    .option('--from-cert <file>', 'client certificate for the other store')
+    .option('--from-key <file>', 'private key of --from-cert')
+    .option('--redis-hashes', 'import hashes as JSON objects')
+    .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
+    .option('--follow', 'etcd: keep copying its writes until Ctrl-C, which completes the switch')
+    .option('--finish', 'etcd: open the cluster for writes after an interrupted import, without asking etcd')
     .action(async (file: string | undefined, flags: ImportFlags) => {
+      if (file === undefined && (flags.finish || /^etcds?:/i.test(flags.from ?? '')))
+        return (await import('./etcd_import.ts')).importFromEtcd(program.opts<GlobalOptions>(), flags);
+      if (flags.follow || flags.finish)
+        throw invalidArgument('--follow and --finish belong to --from etcd://HOST:PORT, and take no file');
       if (file !== undefined && flags.from !== undefined)
         throw invalidArgument('give either a file or --from');
-      const source = await sourceOf(file, flags);
+      const source = await sourceOf(file, flags, program.opts<GlobalOptions>());
       // Imported lazily, like the sources, because other commands do not need these modules.
       const { runImport } = await import('./import_run.ts');
       await runImport(program.opts<GlobalOptions>(), source, flags);
@@ -48,14 +61,24 @@ export function addImport(program: Command): void {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-async function sourceOf(file: string | undefined, flags: ImportFlags): Promise<RecordSource> {
+async function sourceOf(
+  file: string | undefined,
+  flags: ImportFlags,
+  globals: GlobalOptions,
+): Promise<RecordSource> {
   const { from } = flags;
+  if (from !== undefined && /^(redis|valkey)s?:/i.test(from))
+    return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
+  if (flags.redisHashes || flags.redisShard)
+    throw invalidArgument('--redis-hashes and --redis-shard need --from redis://HOST:PORT');
   if (from === undefined) return sourceOfFile(file, flags);
   throw invalidArgument('--from names no known kind of store; give a file without --from');
 }
 
 /** @throws KvError INVALID_ARGUMENT */
 async function sourceOfFile(file: string | undefined, flags: FileOptions): Promise<RecordSource> {
+  if (Object.keys(flags).some((name) => name.startsWith('from')))
+    throw invalidArgument('the flags that begin with --from- need --from');
   if (file === undefined && process.stdin.isTTY)
     throw invalidArgument('name a file or --from, or pipe the records in');
   if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
