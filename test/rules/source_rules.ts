@@ -88,6 +88,7 @@ const NOT_SIMULATED = [
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/process_memory.ts',
+  'src/transfer/text_input.ts',
   'src/storage/rocksdb/',
   'src/storage/tables/jobs/job_worker.ts',
   'src/storage/tables/jobs/thread_output.ts',

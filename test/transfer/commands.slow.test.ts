@@ -108,7 +108,7 @@ test('refuses wrong use, and creates nothing', async () => {
     ['either a file or --from', 'import', file, '--from', 'other://'],
     ['--from', 'import', '--from', 'other://'],
     ['give it with --from', 'import', 'other://'],
-    ['cannot be used with', 'import', '--from', 'other://', '--skip', '1'],
+    ['are for files', 'import', '--from', 'other://', '--skip', '1'],
     ['need --from', 'import', file, '--from-user', 'ann'],
     ['NOT_FOUND', 'export', `${home}/out`],
     ['is empty', 'export', ''],

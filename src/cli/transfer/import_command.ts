@@ -13,7 +13,7 @@ import type { RedisFlags } from './redis_import.ts';
 
 interface ImportFlags extends WriteFlags, FileOptions, RedisFlags, EtcdFlags {}
 
-const fileOption = (flags: string, help: string): Option => new Option(flags, help).conflicts('from');
+const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'encoding', 'skip'];
 
 export function addImport(program: Command): void {
   program
@@ -25,14 +25,12 @@ export function addImport(program: Command): void {
     .option('--overwrite', 'replace the values of existing keys (default: keep them)')
     .option('--dry-run', 'check and count the records, but write nothing')
     .addOption(
-      fileOption('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
+      new Option('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
     )
-    .addOption(fileOption('--key-column <name>', 'the column or field that has the key'))
-    .addOption(
-      fileOption('--value-column <name>', 'the one that has the value (default: the record as JSON)'),
-    )
-    .addOption(fileOption('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)'))
-    .addOption(fileOption('--skip <n>', 'pass over the records that an interrupted import has done'))
+    .option('--key-column <name>', 'the column or field that has the key')
+    .option('--value-column <name>', 'the one that has the value (default: the record as JSON)')
+    .option('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)')
+    .option('--skip <n>', 'pass over the records that an interrupted import has done')
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
@@ -67,6 +65,10 @@ async function sourceOf(
   globals: GlobalOptions,
 ): Promise<RecordSource> {
   const { from } = flags;
+  if (from !== undefined && FILE_FLAGS.some((name) => name in flags))
+    throw invalidArgument(
+      '--format, --key-column, --value-column, --encoding and --skip are for files, not --from',
+    );
   if (from !== undefined && /^(redis|valkey)s?:/i.test(from))
     return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
   if (flags.redisHashes || flags.redisShard)
