@@ -108,7 +108,8 @@ test('refuses wrong use, and creates nothing', async () => {
     ['either a file or --from', 'import', file, '--from', 'other://'],
     ['--from', 'import', '--from', 'other://'],
     ['give it with --from', 'import', 'other://'],
-    ['cannot be used with', 'import', '--from', 'other://', '--skip', '1'],
+    ['are for files', 'import', '--from', 'other://', '--skip', '1'],
+    ['need --from', 'import', file, '--from-user', 'ann'],
     ['NOT_FOUND', 'export', `${home}/out`],
     ['is empty', 'export', ''],
     ['requires --prefix', 'export', '--tuple'],
@@ -149,7 +150,7 @@ test('keeps the old file and no draft when an export cannot be written', async (
   assert.equal([readdirSync(home), readFileSync(`${home}/out.gz`, 'utf8')], [['out.gz'], 'old']);
 });
 
-test('goes on after Ctrl-C, kill -9 and the loss of the node', async () => {
+test('goes on after Ctrl-C, kill -9 and the loss of the node, and leaves no export on a full disk', async () => {
   const home = temporaryDirectory();
   const [clientPort, peerPort] = await freePorts(2);
   const start = () => serve({ data: `${home}/node`, clientPort: clientPort!, peerPort: peerPort! });
@@ -176,6 +177,13 @@ test('goes on after Ctrl-C, kill -9 and the loss of the node', async () => {
     const again = await run(0, ...endpoints, 'import', fileWith('a.jsonl', linesOf(cause, 0, 1_500)));
     assert.match(again, /imported 500 of 1500.*\nkept 1000 existing keys that have the same value/);
   }
+
+  // The limit on a file's size stands for a full disk.
+  const launcher = ['sh', '-c', 'trap "" XFSZ; ulimit -f 100; exec "$@"', 'sh'];
+  const env = { NODE_V8_COVERAGE: undefined };
+  const full = await kvorum([...endpoints, 'export', `${home}/out`], { launcher, env });
+  assert.match(full.stderr, /cannot write .*EFBIG/);
+  assert.equal([full.status, readdirSync(home).filter((name) => name.startsWith('out'))], [1, []]);
   await node.command.stop();
 });
 

@@ -13,7 +13,7 @@ import type { RedisFlags } from './redis_import.ts';
 
 interface ImportFlags extends WriteFlags, FileOptions, RedisFlags, EtcdFlags {}
 
-const fileOption = (flags: string, help: string): Option => new Option(flags, help).conflicts('from');
+const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'encoding', 'skip'];
 
 export function addImport(program: Command): void {
   program
@@ -24,6 +24,17 @@ export function addImport(program: Command): void {
     .option('--prefix <prefix>', 'put this before every key')
     .option('--overwrite', 'replace the values of existing keys (default: keep them)')
     .option('--dry-run', 'check and count the records, but write nothing')
+    .addOption(
+      new Option('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
+    )
+    .option('--key-column <name>', 'the column or field that has the key')
+    .option('--value-column <name>', 'the one that has the value (default: the record as JSON)')
+    .option('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)')
+    .option('--skip <n>', 'pass over the records that an interrupted import has done')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
+    )
     .option('--from-user <name>', 'user in the other store')
     .option('--from-password-file <file>', 'file with the password for the other store')
     .option('--from-cacert <file>', 'CA certificate that verifies the other store')
@@ -33,19 +44,6 @@ export function addImport(program: Command): void {
     .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
     .option('--follow', 'etcd: keep copying its writes until Ctrl-C, which completes the switch')
     .option('--finish', 'etcd: open the cluster for writes after an interrupted import, without asking etcd')
-    .addOption(
-      fileOption('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
-    )
-    .addOption(fileOption('--key-column <name>', 'the column or field that has the key'))
-    .addOption(
-      fileOption('--value-column <name>', 'the one that has the value (default: the record as JSON)'),
-    )
-    .addOption(fileOption('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)'))
-    .addOption(fileOption('--skip <n>', 'pass over the records that an interrupted import has done'))
-    .addHelpText(
-      'after',
-      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
-    )
     .action(async (file: string | undefined, flags: ImportFlags) => {
       if (file === undefined && (flags.finish || /^etcds?:/i.test(flags.from ?? '')))
         return (await import('./etcd_import.ts')).importFromEtcd(program.opts<GlobalOptions>(), flags);
@@ -67,18 +65,22 @@ async function sourceOf(
   globals: GlobalOptions,
 ): Promise<RecordSource> {
   const { from } = flags;
+  if (from !== undefined && FILE_FLAGS.some((name) => name in flags))
+    throw invalidArgument(
+      '--format, --key-column, --value-column, --encoding and --skip are for files, not --from',
+    );
   if (from !== undefined && /^(redis|valkey)s?:/i.test(from))
     return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
   if (flags.redisHashes || flags.redisShard)
     throw invalidArgument('--redis-hashes and --redis-shard need --from redis://HOST:PORT');
-  if (from === undefined && Object.keys(flags).some((name) => name.startsWith('from')))
-    throw invalidArgument('the --from-... options need --from');
   if (from === undefined) return sourceOfFile(file, flags);
   throw invalidArgument('--from names no known kind of store; give a file without --from');
 }
 
 /** @throws KvError INVALID_ARGUMENT */
 async function sourceOfFile(file: string | undefined, flags: FileOptions): Promise<RecordSource> {
+  if (Object.keys(flags).some((name) => name.startsWith('from')))
+    throw invalidArgument('the flags that begin with --from- need --from');
   if (file === undefined && process.stdin.isTTY)
     throw invalidArgument('name a file or --from, or pipe the records in');
   if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
