@@ -60,13 +60,14 @@ Examples:
     );
 
   // The program consumes its options wherever they stand, but some commands have a --data of their own.
-  program.hook('preSubcommand', (_program, command) => {
+  const passData = (_parent: Command, command: Command): void => {
     const { data } = program.opts<{ data?: string }>();
     if (data === undefined || !command.options.some(({ long }) => long === '--data')) return;
     command.setOptionValueWithSource('data', data, 'cli');
     program.setOptionValue('data', undefined);
-  });
+  };
   addCommands(program);
+  for (const parent of [program, ...program.commands]) parent.hook('preSubcommand', passData);
   return program;
 }
 

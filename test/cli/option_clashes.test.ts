@@ -6,7 +6,14 @@ import { createProgram } from '../../src/cli/program.ts';
 import { test } from '../suite.ts';
 
 /** Commands that never connect may reuse the name of a connection option, if the value reaches them. */
-const SHARED = ['serve --data', 'local --data', 'restore --data', 'audit verify --key', 'audit show --user'];
+const SHARED = [
+  'serve --data',
+  'local --data',
+  'snapshot restore --data',
+  'restore --data',
+  'audit verify --key',
+  'audit show --user',
+];
 
 const treeOf = (command: Command): Command[] => [command, ...command.commands.flatMap(treeOf)];
 const lineOf = (command: Command): Command[] =>

@@ -231,10 +231,7 @@ test('refuses a source that is Kvorum, and flags that would have no effect', asy
     importArguments(cluster, cluster, '--from-user', 'root'),
     /--from-password-file together/,
   );
-  await assertFails(
-    ['import', '--from', 'etcd://a:1,b:2'],
-    /allowed: etcd:\/\/\[USER@\]HOST\[:PORT\], or etcds/,
-  );
+  await assertFails(['import', '--from', 'etcd://a:1,b:2'], /allowed: etcd:\/\/HOST\[:PORT\], or etcds/);
   await assertFails(['import', 'all.jsonl', '--follow'], /take no file/);
   assert.is(await cluster.revision(), 1);
 });

@@ -129,6 +129,20 @@ function presentedCertificate(): Promise<string> {
   });
 }
 
+test('causes no process warning when an HTTP/1.1 client has a certificate', async () => {
+  const warnings: string[] = [];
+  const record = ({ name }: Error): unknown => warnings.push(name);
+  process.on('warning', record);
+  await new Promise((resolve, reject) => {
+    const options = { ...pem, agent: false, ALPNProtocols: ['http/1.1'] };
+    request(`https://${node.tcp}/version`, options, (response) => response.resume().on('end', resolve))
+      .on('error', reject)
+      .end();
+  });
+  process.off('warning', record);
+  assert.equal(warnings, []);
+});
+
 test('drains HTTP/1.1 and HTTP/2 connections on certificate rotation without a failed request', async () => {
   const agent = new Agent({ keepAlive: true, maxSockets: 1, ...pem });
   assert.equal(await get(agent), { status: 200, connection: 'keep-alive' });

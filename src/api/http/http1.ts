@@ -31,6 +31,8 @@ const REQUEST_TIMEOUT_MS = 60_000;
 const KEEP_ALIVE_MS = 60_000;
 const QUEUE_BYTES = 1024 * 1024;
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?]*)(.*)$/i;
+/** With a client certificate, more layers await the close of a socket than Node.js expects by default. */
+const MAX_SOCKET_LISTENERS = 20;
 const CLOSE = { connection: 'close' };
 const NO_BODY = Buffer.alloc(0);
 /** The statuses of the parser's errors. Any other is 400. */
@@ -109,6 +111,7 @@ class Http1Server implements Http1 {
       stream.destroy();
       return;
     }
+    stream.setMaxListeners(MAX_SOCKET_LISTENERS);
     this.#outputs.set(stream, new Http1Output(stream, this.#options.responseBudget, this.#batcher));
     this.#server.emit('connection', stream);
   }

@@ -38,7 +38,7 @@ import {
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
 interface RestoreFlags extends PrefixFlags {
-  readonly data?: string | undefined;
+  readonly data?: string;
   readonly listen: string;
   readonly peerListen: string;
   readonly id?: string;
@@ -103,10 +103,8 @@ export function addRestore(program: Command, parent = program): void {
         'kvorum serve --data ./restored\n  kvorum restore --from ./archive --at "2h ago" --data ' +
         './restored\n  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
     )
-    .action(async (file: string | undefined, given: RestoreFlags) => {
+    .action(async (file: string | undefined, flags: RestoreFlags) => {
       const globals = program.opts<GlobalOptions>();
-      // Below `snapshot`, the program keeps --data for itself.
-      const flags = { ...given, data: given.data ?? globals.data };
       const moment = parseRestorePoint(flags);
       checkOptions(file, flags, moment);
       if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);

@@ -44,7 +44,7 @@ export function parseSourceUrl(url: string, flags: SourceFlags, form: UrlForm): 
   const [, user, password, host, port = defaultPort, database] = URL_FORM.exec(url) ?? [];
   if (host === undefined || Number(port) > 65_535 || (database && !hasDatabase))
     throw invalidArgument(
-      `--from is malformed, allowed: ${scheme}://[USER@]HOST[:PORT]${hasDatabase ? '[/DATABASE]' : ''}, or ${scheme}s:// for TLS`,
+      `--from is malformed, allowed: ${scheme}://HOST[:PORT]${hasDatabase ? '[/DATABASE]' : ''}, or ${scheme}s:// for TLS`,
     );
   if (user && fromUser !== undefined) throw invalidArgument('--from names a user: omit --from-user');
   if (fromUser?.includes(':'))

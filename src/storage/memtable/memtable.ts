@@ -13,8 +13,8 @@ import { reportUnusedMemory, type WasmBuild, type WasmMemory } from '../wasm_mod
 import { MemtableMemory, SLOT_BYTES } from './memtable_memory.ts';
 import { MemtableReads } from './memtable_reads.ts';
 
-/** A 64 KiB key plus its one-byte keyspace prefix. */
-export const MAX_STORED_KEY_BYTES = 65536 + 1;
+/** A 64 KiB key with its keyspace prefix, inside a row of the expiry or lease index. */
+export const MAX_STORED_KEY_BYTES = 65536 + 1 + 10;
 export const MAX_STORED_VALUE_BYTES = 8 * 1024 * 1024;
 
 /** Fixed overhead would dominate a smaller memtable. */
