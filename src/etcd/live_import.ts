@@ -73,7 +73,7 @@ export class LiveImport {
 
   constructor(options: LiveImportOptions) {
     this.#options = options;
-    this.#run = 1 + Buffer.from(randomBytes(options.store, RUN_BYTES)).readUIntLE(0, RUN_BYTES);
+    this.#run = 1 + Buffer.from(drawBytes(options.store, RUN_BYTES)).readUIntLE(0, RUN_BYTES);
   }
 
   /** Copies etcd up to the revision that it has when the copy of its snapshot ends. */
@@ -260,7 +260,7 @@ export class LiveImport {
  * @throws KvError IMPORT_FAILED without an import, or if it lacks a part of its snapshot
  */
 export const finishImport = (store: Store, run = 0): Promise<number> =>
-  sendStep(store, { step: 'finish', run, secret: randomBytes(store, SECRET_BYTES) });
+  sendStep(store, { step: 'finish', run, secret: drawBytes(store, SECRET_BYTES) });
 
 /** Returns the store's revision. Steps have no session, because a repeated one has no effect. */
 async function sendStep(store: Store, step: ImportStep, signal?: AbortSignal): Promise<number> {
@@ -286,7 +286,7 @@ function cannotStoreSnapshot(error: NodeJS.ErrnoException): never {
   );
 }
 
-const randomBytes = (store: Store, count: number): Uint8Array =>
+const drawBytes = (store: Store, count: number): Uint8Array =>
   internalsOf(store).core.ports.random.bytes(count);
 
 const failure = (message: string): KvError => new KvError('IMPORT_FAILED', message);
