@@ -283,6 +283,7 @@ function cannotStoreSnapshot(error: NodeJS.ErrnoException): never {
   throw new KvError(
     error.code === 'ENOSPC' ? 'NO_SPACE' : 'STORAGE_FAILED',
     `cannot store etcd's snapshot in ${tmpdir()} (${error.message}): set TMPDIR to a directory with space`,
+    { details: { reason: 'etcd' } },
   );
 }
 
