@@ -1,4 +1,4 @@
-/** A reduced CLI with only `get`, `put` and `del`. */
+/** A reduced CLI with only `get`, `put`, `del` and `incr`. */
 import { addDataCommands } from './keys/data_commands.ts';
 import { runProgram } from './program.ts';
 

@@ -4,10 +4,11 @@
  */
 
 import { createConnection } from 'node:net';
-import { type AdminClient, connectAdmin } from '../client/cluster/admin.ts';
-import { DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
+import { AdminClient, connectAdmin } from '../client/cluster/admin.ts';
+import { ClusterClient, DEFAULT_TIMEOUT_MS } from '../client/cluster/cluster_client.ts';
 import type { LoginOptions } from '../client/cluster/credentials.ts';
-import { type ConnectOptions, connectWith } from '../client/connect.ts';
+import { type ConnectOptions, connectWith, storeOnCluster } from '../client/connect.ts';
+import { cancelled, onAbort, withSignalAndTimeout } from '../client/requests/call_options.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { resolveTransport } from '../connect.ts';
 import { parseAddress, parseEndpoints } from '../foundation/address.ts';
@@ -22,6 +23,7 @@ import { CLIENT_VARIABLES } from './config/variables.ts';
 import type { Route, RouteOptions } from './data_directory.ts';
 import { askPassword, canPrompt } from './terminal/input.ts';
 import { note } from './terminal/output.ts';
+import { shell } from './terminal/shell_line.ts';
 
 /**
  * The client port of the first local node. Its peer port is one higher, and each further node adds
@@ -160,11 +162,123 @@ export function connectBy(route: Route, options: ConnectOptions): Promise<Store>
   return connectWith({ ...options, endpoints }, realPorts(), { background: unrefPorts(), dial, addressOf });
 }
 
+/** Both share one connection to each node, which closing the store ends. */
+interface Clients {
+  readonly store: Store;
+  readonly admin: AdminClient;
+}
+
+interface HeldConnection {
+  /** The options that lead to it, as by `connectionKey`. */
+  readonly key: string;
+  /** Connects, unless it is connected. */
+  clients(routeOptions?: RouteOptions): Promise<Clients>;
+  disconnect(): Promise<void>;
+}
+
+let held: HeldConnection | undefined;
+
+const connectionKey = ({ json: _json, ...options }: GlobalOptions): string =>
+  JSON.stringify(
+    Object.entries(options)
+      .filter(([, value]) => value !== undefined)
+      .sort(),
+  );
+
+/**
+ * Connects, and makes `withStore` and `withAdmin` use this connection whenever they get the same options.
+ * Returns the function that closes it.
+ * @throws KvError as `withStore`, except that a directory's store may be created by a later command
+ */
+export async function holdConnection(options: GlobalOptions): Promise<() => Promise<void>> {
+  const credentials = await resolveCredentials(options);
+  const timeoutMs = timeoutOf(options);
+  let route: Route | undefined;
+  let clients: Promise<Clients> | undefined;
+  const connect = async (routeOptions?: RouteOptions): Promise<Clients> => {
+    route ??= await routeOf(options, routeOptions);
+    const ports = { ports: realPorts(), background: unrefPorts() };
+    const cluster = new ClusterClient({
+      ...route,
+      ...credentials,
+      ...ports,
+      timeoutMs,
+      name: 'kvorum-shell',
+    });
+    const cancelWarning = warnUntilConnected(options, route.endpoints, timeoutMs);
+    return { store: await storeOnCluster(cluster).finally(cancelWarning), admin: new AdminClient(cluster) };
+  };
+  const connection: HeldConnection = {
+    key: connectionKey(options),
+    clients(routeOptions) {
+      clients ??= connect(routeOptions).catch((error: unknown) => {
+        clients = undefined;
+        throw error;
+      });
+      return clients;
+    },
+    async disconnect() {
+      const closing = clients;
+      clients = undefined;
+      // Whoever asked for a connection that failed has got the error.
+      await closing?.then(
+        ({ store }) => store.close(),
+        () => undefined,
+      );
+    },
+  };
+  const release = async (): Promise<void> => {
+    held = undefined;
+    await connection.disconnect();
+    await route?.close();
+  };
+  try {
+    await connection.clients();
+  } catch (error) {
+    if (options.data === undefined || !(error instanceof KvError && error.code === 'NOT_FOUND')) {
+      await release();
+      throw error;
+    }
+    if (!options.json) note(`${options.data} holds no store yet: the first put creates one`);
+  }
+  held = connection;
+  return release;
+}
+
+/** In the shell, Ctrl-C closes a command's client. That ends all its calls and streams, as an exit would. */
+async function interruptibly<T>(use: () => Promise<T>, close: () => Promise<void>): Promise<T> {
+  const signal = shell.line?.signal;
+  if (signal?.aborted) throw cancelled(false);
+  let closing: Promise<void> | undefined;
+  const ignoreSignal =
+    signal &&
+    onAbort(signal, () => {
+      closing = close();
+    });
+  try {
+    return await use();
+  } finally {
+    ignoreSignal?.();
+    await closing;
+  }
+}
+
+async function withHeld<T>(
+  connection: HeldConnection,
+  use: (clients: Clients) => Promise<T>,
+  routeOptions?: RouteOptions,
+): Promise<T> {
+  const call = { signal: shell.line?.signal };
+  const clients = await withSignalAndTimeout(call, false, undefined, () => connection.clients(routeOptions));
+  return interruptibly(() => use(clients), connection.disconnect);
+}
+
 export async function withStore<T>(
   options: GlobalOptions,
   use: (store: Store) => Promise<T>,
   routeOptions?: RouteOptions,
 ): Promise<T> {
+  if (held?.key === connectionKey(options)) return withHeld(held, ({ store }) => use(store), routeOptions);
   const credentials = await resolveCredentials(options);
   const timeoutMs = timeoutOf(options);
   const route = await routeOf(options, routeOptions);
@@ -173,7 +287,10 @@ export async function withStore<T>(
     const store = await connectBy(route, { timeoutMs, ...credentials });
     cancelWarning();
     try {
-      return await use(store);
+      return await interruptibly(
+        () => use(store),
+        () => store.close(),
+      );
     } finally {
       await store.close();
     }
@@ -187,13 +304,17 @@ export async function withAdmin<T>(
   options: GlobalOptions,
   use: (admin: AdminClient) => Promise<T>,
 ): Promise<T> {
+  if (held?.key === connectionKey(options)) return withHeld(held, ({ admin }) => use(admin));
   const credentials = await resolveCredentials(options);
   const timeoutMs = timeoutOf(options);
   const route = await routeOf(options);
   const cancelWarning = warnUntilConnected(options, route.endpoints, timeoutMs);
   const admin = connectAdmin({ ...route, timeoutMs, ports: realPorts(), ...credentials });
   try {
-    return await use(admin);
+    return await interruptibly(
+      () => use(admin),
+      () => admin.close(),
+    );
   } finally {
     cancelWarning();
     await admin.close();
@@ -222,17 +343,17 @@ const PROBE_DELAY_MS = 60;
  * Schedules the warning and returns a function that cancels it.
  */
 function warnIfUnreachable(endpoints: readonly string[], timeoutMs: number): () => void {
-  let cancelled = false;
+  let isCancelled = false;
   const timer = setTimeout(async () => {
     const listens = await Promise.all(endpoints.map(isListening));
-    if (cancelled || listens.includes(true)) return;
+    if (isCancelled || listens.includes(true)) return;
     note(
       `no node is listening at ${endpoints.join(', ')}; retrying for ${formatDuration(timeoutMs)}. To start nodes on this machine: ${COMMAND_NAME} local`,
     );
   }, PROBE_DELAY_MS);
   timer.unref();
   return () => {
-    cancelled = true;
+    isCancelled = true;
     clearTimeout(timer);
   };
 }

@@ -25,6 +25,7 @@ import { addRecover } from './recovery/recover_command.ts';
 import { addRestore } from './recovery/restore_command.ts';
 import { addSnapshot } from './recovery/snapshot_command.ts';
 import { addServe } from './serve.ts';
+import { addShell } from './shell/shell_command.ts';
 import { addTop } from './top/top_command.ts';
 
 export const run = (): Promise<void> => runProgram(addAllCommands);
@@ -36,6 +37,7 @@ export function addAllCommands(program: Command): void {
   addDataCommands(program);
   addRangeCommands(program);
   addTxn(program);
+  addShell(program, addAllCommands);
   addLeaseCommands(program);
   addLockCommands(program);
   addClusterCommands(program);

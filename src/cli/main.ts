@@ -1,11 +1,11 @@
 #!/usr/bin/env node
 /**
- * The command `kvorum`. Scripts run `get`, `put` and `del` in loops, so these start without the other
- * commands. The benchmark case `start command` shows the gain.
+ * The command `kvorum`. Scripts run `get`, `put`, `del` and `incr` in loops, so these start without the
+ * other commands. The benchmark case `start command` shows the gain.
  */
 import { hideArguments } from './hidden_arguments.ts';
 
-const DATA_COMMANDS: readonly string[] = ['get', 'put', 'del'];
+const DATA_COMMANDS: readonly string[] = ['get', 'put', 'del', 'incr'];
 /** Matches a global option. All except `--json` take a value, after `=` or as the next argument. */
 const GLOBAL_OPTION = /^--(?!help)/;
 const VALUE_FOLLOWS = /^--(?!json)[^=]+$/;

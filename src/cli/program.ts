@@ -6,14 +6,18 @@ import { hideSecrets } from './hidden_arguments.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
 
 /** Commands that run until they are stopped. `start` is `backup start`. */
-const SERVICE_COMMANDS: readonly string[] = ['serve', 'local', 'start'];
+export const SERVICE_COMMANDS: readonly string[] = ['serve', 'local', 'start'];
 /** How long a service that has stopped waits for the reader of its output. */
 const OUTPUT_WAIT_MS = 2_000;
 
 /** The value of a mistyped option may be a password. */
 const UNKNOWN_OPTION = /(unknown option '[^=']*=).*'/s;
 
-type AddCommands = (program: Command) => void;
+export type AddCommands = (program: Command) => void;
+
+/** Names a command without the program, such as `backup verify`. */
+export const commandPath = (command: Command): string =>
+  command.parent?.parent ? `${commandPath(command.parent)} ${command.name()}` : command.name();
 
 export function createProgram(addCommands: AddCommands): Command {
   const program = new Command('kvorum')
@@ -54,6 +58,7 @@ Examples:
   kvorum get colour                read
   kvorum --data ./data scan        read a directory, without a server
   kvorum watch colour              see changes
+  kvorum shell                     a prompt with completion and history
   kvorum status                    show the leader and followers
   kvorum top                       live status with rates and latencies
   kvorum COMMAND --help            help for one command`,
@@ -76,9 +81,7 @@ export async function runProgram(addCommands: AddCommands): Promise<void> {
   program.hook('preAction', (_program, command) => {
     isService = SERVICE_COMMANDS.includes(command.name());
     exitOnBrokenPipe(isService);
-    setRunningCommand(
-      command.parent === program ? command.name() : `${command.parent?.name()} ${command.name()}`,
-    );
+    setRunningCommand(commandPath(command));
   });
   // Libraries export the arguments: OpenTelemetry adds them to every trace.
   const args = process.argv;

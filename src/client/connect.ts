@@ -4,7 +4,7 @@ import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
 import { tracedChannel } from './channel_wrappers.ts';
-import { ClusterClient, type ClusterClientOptions, DEFAULT_TIMEOUT_MS } from './cluster/cluster_client.ts';
+import { ClusterClient, type ClusterClientOptions } from './cluster/cluster_client.ts';
 import type { ReadRouting } from './cluster/read_router.ts';
 import { TcpChannel } from './cluster/tcp_channel.ts';
 import { createStore } from './store.ts';
@@ -59,8 +59,7 @@ export async function connectWith(
   ports: Ports,
   transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
 ): Promise<Store> {
-  const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
-  const { endpoints = [], name, user, password, token, tracer } = options;
+  const { endpoints = [], timeoutMs, name, user, password, token } = options;
   const cluster = new ClusterClient({
     endpoints,
     ports,
@@ -71,10 +70,16 @@ export async function connectWith(
     password,
     token,
   });
+  return storeOnCluster(cluster, options);
+}
+
+/** Like `connectWith`, on a client that the caller has made. Closes it on failure, or with the store. */
+export async function storeOnCluster(cluster: ClusterClient, options: ConnectOptions = {}): Promise<Store> {
+  const { ports, timeoutMs } = cluster;
   try {
     const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
     return createStore({
-      channel: tracedChannel(new TcpChannel(cluster, options.reads ?? 'leader'), tracer),
+      channel: tracedChannel(new TcpChannel(cluster, options.reads ?? 'leader'), options.tracer),
       limits: { ...limits, strict: options.strict },
       ports,
       maxSessionResults: limits.maxSessionResults,

@@ -20,4 +20,5 @@ export const CLIENT_VARIABLES = {
   cert: 'KVORUM_CERT',
   key: 'KVORUM_KEY',
   passwordFile: 'KVORUM_PASSWORD_FILE',
+  history: 'KVORUM_HISTORY',
 } as const;

@@ -1,4 +1,4 @@
-/** `kvorum put get del watch`: reading and writing data from the command line. */
+/** `kvorum put get del incr watch`: reading and writing data from the command line. */
 
 import type { Command } from 'commander';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
@@ -8,6 +8,8 @@ import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';
 import { deleteAliases, displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
+import { shell } from '../terminal/shell_line.ts';
+import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
 import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId, reportTtl } from './lease_commands.ts';
@@ -16,6 +18,7 @@ import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './r
 interface DeleteFlags extends KeyFlags {
   readonly prefix?: boolean;
   readonly all?: boolean;
+  readonly yes?: boolean;
 }
 
 interface PutFlags extends KeyFlags {
@@ -61,8 +64,7 @@ export function addDataCommands(program: Command): void {
           const written = appendRevision ? key + revisionSuffix(revision) : key;
           if (globals().json) printJson({ key: written, revision });
           else print(`OK revision ${revision}`);
-          if (flags.ttl !== undefined && ttlMs !== undefined)
-            reportTtl(keepTtl ? 'if the key is new, it expires in' : 'expires in', ttlMs, flags.ttl);
+          reportExpiry(ttlMs, flags);
         },
         { creates: true },
       ),
@@ -91,8 +93,8 @@ export function addDataCommands(program: Command): void {
           if (globals().json) printJson(null);
           else note(`no key ${quoted(key, flags)}`);
         } else if (globals().json) printJson(entryJson(entry, flags));
-        else if (process.stdout.isTTY) print(displayBytes(entry.value));
-        // Write the raw bytes when stdout is a pipe or file.
+        else if (process.stdout.isTTY || shell.line !== undefined) print(displayBytes(entry.value));
+        // Write the raw bytes when they are all that a pipe or file receives.
         else process.stdout.write(entry.value);
       }),
     );
@@ -104,6 +106,7 @@ export function addDataCommands(program: Command): void {
     .argument('[key]')
     .option('--prefix', 'delete all keys that begin with KEY')
     .option('--all', 'delete all keys')
+    .option(...YES_OPTION)
     .option(...TUPLE_OPTION)
     .addHelpText('after', '\nExamples:\n  kvorum del colour\n  kvorum del user/ --prefix')
     .action((key: string | undefined, flags: DeleteFlags) =>
@@ -113,6 +116,20 @@ export function addDataCommands(program: Command): void {
           : deleteOne(store, key, flags, globals()),
       ),
     );
+
+  program
+    .command('incr')
+    .description('add to a counter atomically and print its new value; a missing key counts as 0')
+    .argument('<key>')
+    .argument('[amount]', 'a whole number, which may be negative', '1')
+    .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h (default: the key keeps its expiry)')
+    .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
+    .option(...TUPLE_OPTION)
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum incr visits\n  kvorum incr stock -3\n  kvorum incr logins/ann --ttl 1m --keep-ttl',
+    )
+    .action((key: string, amount: string, flags: PutFlags) => increment(key, amount, flags, globals()));
 
   program
     .command('watch')
@@ -154,14 +171,44 @@ function describeWatch(key: string | undefined, flags: KeyFlags & { prefix?: boo
   return `watching the key ${quoted(key, flags)}${hint}`;
 }
 
+async function increment(
+  key: string,
+  amount: string,
+  flags: PutFlags,
+  globals: GlobalOptions,
+): Promise<void> {
+  const by = Number(amount);
+  if (!/^[+-]?\d+$/.test(amount) || !Number.isSafeInteger(by))
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `the amount is ${JSON.stringify(amount)}, allowed: a whole number within ±${Number.MAX_SAFE_INTEGER}`,
+    );
+  const { ttl, keepTtl } = flags;
+  if (keepTtl && ttl === undefined)
+    throw new KvError('INVALID_ARGUMENT', '--keep-ttl needs --ttl: without it a counter keeps its expiry');
+  const ttlMs = ttl === undefined ? undefined : parseDurationMs('--ttl', ttl);
+  const counter = parseKey(key, flags);
+  const add = (store: Store): Promise<number> => store.increment(counter, { by, ttlMs, keepTtl });
+  const value = await withStore(globals, add, { creates: true });
+  if (globals.json) printJson({ key, value });
+  else print(String(value));
+  reportExpiry(ttlMs, flags);
+}
+
+function reportExpiry(ttlMs: number | undefined, { ttl, keepTtl }: PutFlags): void {
+  if (ttl !== undefined && ttlMs !== undefined)
+    reportTtl(keepTtl ? 'if the key is new, it expires in' : 'expires in', ttlMs, ttl);
+}
+
 async function deleteOne(
   store: Store,
   key: string | undefined,
-  flags: KeyFlags,
+  flags: DeleteFlags,
   { json }: GlobalOptions,
 ): Promise<void> {
   if (key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'missing key: specify KEY, KEY --prefix, or --all');
+  await confirmDeleting(store, [], flags);
   const { deleted, revision } = await store.delete(parseKey(key, flags));
   if (!deleted) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ key, deleted, revision });
@@ -191,7 +238,9 @@ async function deleteMany(
   flags: DeleteFlags,
   { json }: GlobalOptions,
 ): Promise<void> {
-  const { deleted, revision } = await deletePrefix(store, flags.all ? '' : parseKey(prefix, flags));
+  const keys = flags.all ? '' : parseKey(prefix, flags);
+  await confirmDeleting(store, [{ prefix: keys }], flags);
+  const { deleted, revision } = await deletePrefix(store, keys);
   if (deleted === 0) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ prefix, deleted, revision });
   else print(`deleted ${deleted}, revision ${revision}`);

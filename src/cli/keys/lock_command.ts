@@ -16,6 +16,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { displayBytes, displayKey, note, print, printJson } from '../terminal/output.ts';
+import { isInScript } from '../terminal/shell_line.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { waitForSignal } from './lease_commands.ts';
 
@@ -155,7 +156,7 @@ async function holdLock(lock: Lock, json: boolean): Promise<void> {
  */
 async function runWithLock(lock: Lock, [command = '', ...args]: readonly string[]): Promise<number> {
   const child = spawn(command, args, {
-    stdio: 'inherit',
+    stdio: [isInScript() ? 'ignore' : 'inherit', 'inherit', 'inherit'],
     env: {
       ...process.env,
       KVORUM_LOCK_KEY: displayBytes(lock.key),

@@ -24,24 +24,28 @@ import type { Command } from 'commander';
 import type {
   IncrementFields,
   Key,
+  KeyBounds,
   KeyEntry,
   KeySelection,
   RangeView,
   TxnCompare,
   TxnOperation,
   TxnOperationResult,
+  TxnRequest,
 } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseFromText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, parseKeyArgument, print, printJson } from '../terminal/output.ts';
+import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, entryLine } from './entry_format.ts';
 
 interface TxnFlags {
   if: string[];
   then: string[];
   else: string[];
+  yes?: boolean;
 }
 
 export function addTxn(program: Command): void {
@@ -52,6 +56,7 @@ export function addTxn(program: Command): void {
     .option('--if <condition>', 'condition; may be repeated, and all must be true', collect, [])
     .option('--then <operation>', 'operation to run if all conditions are true; may be repeated', collect, [])
     .option('--else <operation>', 'operation to run if a condition is false; may be repeated', collect, [])
+    .option(...YES_OPTION)
     .addHelpText(
       'after',
       `
@@ -82,6 +87,7 @@ Examples:
         else: flags.else.map(parseOperation),
       };
       return withStore(globals, async (store) => {
+        await confirmDeleting(store, deletedRanges(request), flags);
         const { succeeded, revision, results } = await store.txn(request);
         if (!succeeded) process.exitCode = EXIT_ABSENT;
         if (globals.json) return printJson({ succeeded, revision, results: results.map(resultJson) });
@@ -89,6 +95,14 @@ Examples:
         for (const line of results.flatMap((result) => resultLines(result))) print(line);
       });
     });
+}
+
+/** Includes both branches, because either may run. */
+function deletedRanges(txn: Pick<TxnRequest, 'then' | 'else'>): KeyBounds[] {
+  return [...(txn.then ?? []), ...(txn.else ?? [])].flatMap((operation) => {
+    if (operation.type === 'txn') return deletedRanges(operation);
+    return operation.type === 'deleteRange' ? [operation] : [];
+  });
 }
 
 /** Formats the result of one operation. A put without a previous value produces no lines. */

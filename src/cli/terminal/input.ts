@@ -5,28 +5,33 @@
 import { Writable } from 'node:stream';
 import { KvError } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { shell } from './shell_line.ts';
 import { signalExitStatus } from './signals.ts';
 
 export const canPrompt = (): boolean => process.stdin.isTTY === true && process.stderr.isTTY === true;
 
-export async function askPassword(question: string): Promise<string> {
+/** Ctrl-D is an empty answer. @throws KvError CANCELLED after Ctrl-C in the shell */
+async function ask(question: string, isSecret: boolean): Promise<string> {
   // Imported lazily, because most commands never prompt.
-  const { createInterface } = await import('node:readline/promises');
-  const nullOutput = new Writable({ write: (_chunk, _encoding, done) => done() });
-  const lines = createInterface({ input: process.stdin, output: nullOutput, terminal: true, historySize: 0 });
-  // readline intercepts Ctrl-C, so exit explicitly.
-  lines.once('SIGINT', () => {
-    process.stderr.write('\n');
-    process.exit(signalExitStatus('SIGINT'));
+  const { createInterface } = await import('node:readline');
+  const output = isSecret ? new Writable({ write: (_chunk, _encoding, done) => done() }) : process.stderr;
+  const lines = createInterface({ input: process.stdin, output, terminal: true, historySize: 0 });
+  if (isSecret) process.stderr.write(question);
+  const answer = await new Promise<string | undefined>((resolve) => {
+    lines.once('SIGINT', () => resolve(undefined));
+    lines.once('close', () => resolve(''));
+    lines.question(question, resolve);
   });
-  process.stderr.write(`${question}: `);
-  try {
-    return await lines.question('');
-  } finally {
-    lines.close();
-    process.stderr.write('\n');
-  }
+  lines.close();
+  if (isSecret || answer === undefined) process.stderr.write('\n');
+  if (answer !== undefined) return answer;
+  // readline intercepts Ctrl-C, so end the command explicitly.
+  if (shell.line === undefined) process.exit(signalExitStatus('SIGINT'));
+  shell.line.abort();
+  throw new KvError('CANCELLED', 'the question was not answered');
 }
+
+export const askPassword = (question: string): Promise<string> => ask(`${question}: `, true);
 
 /**
  * Returns true if the user answers yes.
@@ -35,21 +40,21 @@ export async function askPassword(question: string): Promise<string> {
 export async function isConfirmed(question: string): Promise<boolean> {
   if (!canPrompt())
     throw new KvError('INVALID_ARGUMENT', `${question} Cannot prompt without a terminal: confirm with --yes`);
-  // Imported lazily, because most commands never prompt.
-  const { createInterface } = await import('node:readline/promises');
-  const lines = createInterface({ input: process.stdin, output: process.stderr });
-  // readline intercepts Ctrl-C, so exit explicitly.
-  lines.once('SIGINT', () => process.exit(signalExitStatus('SIGINT')));
-  try {
-    return /^\s*y(es)?\s*$/i.test(await lines.question(`${question} [y/N] `));
-  } finally {
-    lines.close();
-  }
+  return /^\s*y(es)?\s*$/i.test(await ask(`${question} [y/N] `, false));
+}
+
+/** Returns standard input, to be read to its end. @throws KvError INVALID_ARGUMENT in the shell */
+export function inputStream(): NodeJS.ReadStream {
+  if (shell.line === undefined) return process.stdin;
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    "standard input holds the shell's own lines: give the data another way, or run this command outside the shell",
+  );
 }
 
 export async function standardInput(): Promise<Buffer> {
   const chunks: Buffer[] = [];
-  for await (const chunk of process.stdin) chunks.push(chunk);
+  for await (const chunk of inputStream()) chunks.push(chunk);
   return Buffer.concat(chunks);
 }
 

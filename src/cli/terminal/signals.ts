@@ -3,7 +3,7 @@ import { closeSync } from 'node:fs';
 import { constants } from 'node:os';
 import { isatty } from 'node:tty';
 
-const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
+export const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 export type TerminationSignal = (typeof SIGNALS)[number];
 
 /**
@@ -25,8 +25,7 @@ export function onServiceSignals(stop: (signal: TerminationSignal) => void, onIg
   const terminals = [process.stdout, process.stderr].filter(({ isTTY }) => isTTY);
   // Node.js writes to terminals synchronously, so one that is paused (Ctrl-S) would block the exit.
   for (const terminal of terminals) Reflect.get(terminal, '_handle')?.setBlocking?.(false);
-  // At exit, Node.js 20 aborts if it cannot restore the modes of a terminal. It skips closed descriptors.
-  for (const fd of [0, 1, 2].filter(isatty)) process.on('exit', () => isatty(fd) || closeSync(fd));
+  exitCleanlyAfterHangup();
   let signalled = false;
   onSignals((signal) => {
     // A terminal that closes sends SIGHUP twice, which must not count as a request to exit at once.
@@ -36,6 +35,11 @@ export function onServiceSignals(stop: (signal: TerminationSignal) => void, onIg
   });
   // Log rotation scripts send this too, and by default it ends the process.
   process.on('SIGUSR2', () => undefined);
+}
+
+/** At exit, Node.js 20 aborts if it cannot restore the modes of a terminal. It skips closed descriptors. */
+export function exitCleanlyAfterHangup(): void {
+  for (const fd of [0, 1, 2].filter(isatty)) process.on('exit', () => isatty(fd) || closeSync(fd));
 }
 
 /** Returns the conventional shell exit status of a process killed by `signal`. */

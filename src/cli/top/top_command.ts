@@ -12,6 +12,7 @@ import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
+import { isInScript } from '../terminal/shell_line.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { type ClusterSample, takeSample, viewOf } from './cluster_sample.ts';
 import { plainTable, topLines } from './top_lines.ts';
@@ -30,7 +31,7 @@ export function addTop(program: Command): void {
     .action(({ interval, once }: { interval: string; once?: boolean }) => {
       const globals = program.opts<GlobalOptions>();
       const intervalMs = parseDurationMs('--interval', interval, MIN_INTERVAL_MS);
-      const isLive = once !== true && globals.json !== true && canRedraw();
+      const isLive = once !== true && globals.json !== true && canRedraw() && !isInScript();
       return withAdmin(globals, (admin) =>
         isLive ? runLive(admin, intervalMs) : printOnce(admin, globals.json === true),
       );
@@ -141,7 +142,8 @@ class LiveScreen {
   open(): void {
     const { input, output, onRedraw } = this.#options;
     this.#enter();
-    input.on('data', this.#onKeys);
+    // An earlier prompt leaves the input paused.
+    input.on('data', this.#onKeys).resume();
     output.on('resize', onRedraw);
     process.on('SIGCONT', this.#onContinued);
     process.on('exit', this.#leave);
