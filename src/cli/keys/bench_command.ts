@@ -4,6 +4,7 @@ import type { Command } from 'commander';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
 import { deletePrefix } from './data_commands.ts';
+import { runInterruptible } from './lock_command.ts';
 
 const PREFIX = 'kvorum-bench/';
 
@@ -32,19 +33,21 @@ export function addBench(program: Command): void {
       const value = randomBytes(positiveInteger('--value-size', flags.valueSize));
       return withStore(globals, async (store) => {
         const keyOf = (i: number): string => PREFIX + String(i).padStart(10, '0');
-        const rows: Row[] = [];
-        try {
-          rows.push(await measure('put', operations, concurrency, (i) => store.put(keyOf(i), value)));
-          rows.push(await measure('get linearizable', operations, concurrency, (i) => store.get(keyOf(i))));
-          rows.push(
-            await measure('get eventual', operations, concurrency, (i) =>
-              store.get(keyOf(i), { level: 'eventual' }),
-            ),
-          );
-        } finally {
+        const cases: [string, (i: number) => Promise<unknown>][] = [
+          ['put', (i) => store.put(keyOf(i), value)],
+          ['get linearizable', (i) => store.get(keyOf(i))],
+          ['get eventual', (i) => store.get(keyOf(i), { level: 'eventual' })],
+        ];
+        const rows = await runInterruptible(async (signal) => {
+          const measured: Row[] = [];
+          for (const [name, run] of cases)
+            measured.push(await measure(name, operations, concurrency, run, signal));
+          return measured;
+        }).finally(() => {
           note('deleting the benchmark keys');
-          await deletePrefix(store, PREFIX);
-        }
+          return deletePrefix(store, PREFIX);
+        });
+        if (rows === undefined) return;
         if (globals.json) for (const row of rows) printJson(row);
         else print(table([['case', 'per second', 'p50 us', 'p95 us', 'p99 us'], ...rows.map(formatRow)]));
       });
@@ -63,6 +66,7 @@ async function measure(
   operations: number,
   concurrency: number,
   run: (i: number) => Promise<unknown>,
+  signal: AbortSignal,
 ): Promise<Row> {
   const { SingleBar } = await import('cli-progress');
   const bar = new SingleBar({
@@ -75,7 +79,7 @@ async function measure(
   let next = 0;
   const startedMs = performance.now();
   const worker = async (): Promise<void> => {
-    while (next < operations) {
+    while (next < operations && !signal.aborted) {
       const i = next++;
       const sentMs = performance.now();
       await run(i);
@@ -89,6 +93,7 @@ async function measure(
     bar.update(next);
     bar.stop();
   }
+  signal.throwIfAborted();
   const seconds = (performance.now() - startedMs) / 1000;
   latenciesMs.sort();
   const percentileUs = (fraction: number): number =>

@@ -15,8 +15,8 @@ import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
+import { isInScript } from '../terminal/input.ts';
 import { displayBytes, displayKey, note, print, printJson } from '../terminal/output.ts';
-import { isInScript } from '../terminal/shell_line.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { waitForSignal } from './lease_commands.ts';
 
@@ -122,7 +122,7 @@ async function releaseOrWarn(release: () => Promise<void>): Promise<void> {
  * Calls `run` and aborts it on a termination signal. In that case, sets the exit status for the signal and
  * returns undefined.
  */
-async function runInterruptible<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
+export async function runInterruptible<T>(run: (signal: AbortSignal) => Promise<T>): Promise<T | undefined> {
   const stop = new AbortController();
   const removeHandlers = onSignals((signal) => {
     process.exitCode = signalExitStatus(signal);

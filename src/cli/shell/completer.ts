@@ -7,6 +7,7 @@
  */
 import type { CompleterResult } from 'node:readline';
 import type { Command, Option } from 'commander';
+import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import type { ScanOptions, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { shellQuote } from '../../foundation/private_file.ts';
@@ -87,7 +88,7 @@ async function keyMatches(prefix: string, connect: () => Promise<Store>): Promis
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   const choices: string[] = [];
   try {
-    const store = await connect();
+    const store = await withSignalAndTimeout({ signal }, false, undefined, connect);
     const find = (from: ScanOptions) => firstKey(store, { ...from, prefix, level: 'sequential', signal });
     const [first, last] = await Promise.all([find({}), find({ reverse: true })]);
     if (first === undefined || last === undefined) return NONE;

@@ -128,7 +128,7 @@ class Shell {
   }
 
   #program(): Command {
-    const program = createProgram(this.#addCommands).showHelpAfterError('(help shows all commands)');
+    const program = createProgram(this.#addCommands);
     program
       .command('exit')
       .alias('quit')

@@ -10,6 +10,9 @@ import { signalExitStatus } from './signals.ts';
 
 export const canPrompt = (): boolean => process.stdin.isTTY === true && process.stderr.isTTY === true;
 
+/** Whether the shell reads standard input all the time, and not only at its prompt. */
+export const isInScript = (): boolean => shell.line !== undefined && !canPrompt();
+
 /** Ctrl-D is an empty answer. @throws KvError CANCELLED after Ctrl-C in the shell */
 async function ask(question: string, isSecret: boolean): Promise<string> {
   // Imported lazily, because most commands never prompt.

@@ -5,6 +5,3 @@
 
 /** `line` is set while a line runs. Aborting it stands for the signal that would kill a process. */
 export const shell: { line: AbortController | undefined } = { line: undefined };
-
-/** Whether standard input holds the shell's next lines. */
-export const isInScript = (): boolean => shell.line !== undefined && process.stdin.isTTY !== true;

@@ -6,6 +6,7 @@ import { complete } from '../../../src/cli/shell/completer.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { open, type Store } from '../../../src/index.ts';
 import { test } from '../../suite.ts';
+import { eventually } from '../../waiting.ts';
 
 let store: Store;
 
@@ -61,6 +62,12 @@ test('lists folders and a bounded number of keys when many match', async () => {
 
 test('offers no keys when the store cannot be read', async () => {
   assert.equal(await offered('get u', () => Promise.reject(new KvError('UNAVAILABLE', 'down'))), []);
+});
+
+test('offers no keys when the connection takes too long', async () => {
+  let choices: string[] | undefined;
+  void offered('get u', () => new Promise(() => undefined)).then((result) => (choices = result));
+  assert.equal(await eventually('the completion to give up', () => choices), []);
 });
 
 test.run();

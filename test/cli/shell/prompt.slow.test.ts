@@ -119,6 +119,7 @@ test('ends only the running command when Ctrl-C is pressed', async () => {
     ['lock held', /\nheld\//],
     [`lock held -- sh -c 'echo child; exec cat'`, /\nchild/],
     ['top', /leader +ok/],
+    ['bench --operations 1000000', /put .* [1-9]\d*\/1000000/],
     ['user add ann', /new password: $/],
     ['del --all', QUESTION],
   ];
@@ -132,6 +133,7 @@ test('ends only the running command when Ctrl-C is pressed', async () => {
     assert.not.match(await terminal.type(CTRL_C, /interrupted\nkvorum> $/), 'big/9/999');
   }
   assert.match(await terminal.enter('count big/'), '\n30000\n');
+  assert.is(await store.count({ prefix: 'kvorum-bench/' }), 0);
   process.kill(terminal.pid, 'SIGTERM');
   assert.is(await terminal.end(''), 143);
   await store.deleteRange({ prefix: 'big/' });
