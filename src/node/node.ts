@@ -237,7 +237,7 @@ export class KvorumNode {
   async #start(): Promise<void> {
     const { ports, config, logger, guardedTimers = ports.timers } = this.#options;
     const { raft, readyLoop, snapshots, clockCheck } = this.#replica;
-    if (this.#options.embedded === true) requireSoleVoter(raft.status().configuration, raft.id);
+    if (this.#options.embedded === true) refuseMember(raft.status().configuration, raft.id);
     await clockCheck.load();
     await this.#checks.start.begin();
     await this.#replica.transport.start({
@@ -469,9 +469,13 @@ export class KvorumNode {
   }
 }
 
-/** An embedded store reaches no peers, so it would never be elected. @throws KvError CONFIG_INVALID */
-function requireSoleVoter(configuration: Configuration, id: NodeId): void {
-  if (isSoleVoter(configuration, id)) return;
+/**
+ * An embedded store reaches no peers, so a member that needs their votes would never be elected.
+ * @param isAlone Whether the node may run without the other members.
+ * @throws KvError CONFIG_INVALID
+ */
+export function refuseMember(configuration: Configuration, id: NodeId, isAlone = isSoleVoter): void {
+  if (isAlone(configuration, id)) return;
   throw new KvError(
     'CONFIG_INVALID',
     `the directory belongs to node ${id} of a cluster with ${configuration.members.length} members and cannot be opened alone: run it with "kvorum serve" or startServer, and use connect or server.store`,

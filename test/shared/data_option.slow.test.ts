@@ -74,7 +74,8 @@ test("works through a running member, and never opens a stopped member's directo
     await second.stop();
     await first.stop();
   }
-  for (const path of paths) await fails(/cannot be opened alone/, '--data', path, 'put', 'a', '2');
+  for (const path of paths)
+    await fails(/2 members and cannot be opened alone.*CONFIG_INVALID/, '--data', path, 'put', 'a', '2');
 });
 
 test.after(killAll);
