@@ -6,7 +6,7 @@
  * reopens it.
  */
 import { ERROR_CODES, isError, KvError } from '../foundation/errors.ts';
-import { DiskError } from '../storage/disk/disk.ts';
+import { DiskError, OwnLockError } from '../storage/disk/disk.ts';
 
 /** Creates the error for one caller. `maybeApplied` is true if its write may have taken effect. */
 export type StopReason = (maybeApplied: boolean) => KvError;
@@ -59,8 +59,10 @@ export function asStorageError(error: unknown): unknown {
   if (!(error instanceof DiskError)) return error;
   const options = { cause: error, details: { file: error.path, diskError: error.code } };
   switch (error.code) {
-    case 'LOCKED':
-      return new KvError('LOCKED', error.message, options);
+    case 'LOCKED': {
+      const details = { ...options.details, heldByThisProcess: error instanceof OwnLockError };
+      return new KvError('LOCKED', error.message, { ...options, details });
+    }
     case 'NO_SPACE':
       return new KvError('NO_SPACE', error.message, options);
     default:

@@ -170,7 +170,9 @@ test("applies the owner's limits, and gives guests full rights, when settings an
 test('names the remedy when only one of two openers asks for sharing', async () => {
   const path = newPath();
   await using _alone = await open({ path });
-  assert.match((await rejects(open({ path }), 'LOCKED')).message, /`shared: true`.*`globalThis`/);
+  const { message, details } = await rejects(open({ path }), 'LOCKED');
+  assert.match(message, /`shared: true`.*`globalThis`/);
+  assert.is(details['heldByThisProcess'], true);
   assert.match((await rejects(share(path), 'LOCKED')).message, /does not share it/);
   const other = newPath();
   const owner = await participant('stay', { path: other });

@@ -22,7 +22,7 @@ import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../foundation/errors.ts';
-import { DiskError } from './disk.ts';
+import { DiskError, OwnLockError } from './disk.ts';
 
 /**
  * A killed process looks dead before its last thread exits and releases its files. An immediate restart
@@ -242,10 +242,9 @@ async function assertHolderIsStale(
 function lockedError(path: string, holder: Holder | undefined, hint = ''): DiskError {
   let who = holder === undefined ? 'another process' : `process ${holder.pid}`;
   if (holder?.pid === process.pid && ['', thisProcess().pidNamespace].includes(holder.pidNamespace)) {
-    who += ' (this one)';
-  } else if (holder !== undefined && !['', thisProcess().host].includes(holder.host)) {
-    who += ` on ${holder.host}`;
+    return new OwnLockError('LOCKED', path, `${path} is in use by ${who} (this one)${hint}`);
   }
+  if (holder !== undefined && !['', thisProcess().host].includes(holder.host)) who += ` on ${holder.host}`;
   return new DiskError('LOCKED', path, `${path} is in use by ${who}${hint}`);
 }
 

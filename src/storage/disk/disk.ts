@@ -25,6 +25,9 @@ export class DiskError extends Error {
 /** The locked directory was removed, moved or taken by another process (node_disk.ts). */
 export class DirectoryLostError extends DiskError {}
 
+/** The process that asked for a directory's lock holds it already. */
+export class OwnLockError extends DiskError {}
+
 export interface DiskFile {
   readonly path: string;
   /**

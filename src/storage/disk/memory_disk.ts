@@ -13,7 +13,14 @@
  * free space check and the write that relies on it.
  */
 import type { MaybePromise } from '../../foundation/record.ts';
-import { type Disk, DiskError, type DiskErrorCode, type DiskFile, writeFullySync } from './disk.ts';
+import {
+  type Disk,
+  DiskError,
+  type DiskErrorCode,
+  type DiskFile,
+  OwnLockError,
+  writeFullySync,
+} from './disk.ts';
 import {
   DirectoryNode,
   FileNode,
@@ -412,7 +419,7 @@ export class MemoryDisk implements Disk, FileHost {
     this.#directory(path);
     const key = partsOf(path).join('/');
     if (this.#locks.has(key)) {
-      throw new DiskError('LOCKED', path, `${path} is in use by process ${process.pid} (this one)`);
+      throw new OwnLockError('LOCKED', path, `${path} is in use by process ${process.pid} (this one)`);
     }
     this.#locks.add(key);
     const generation = this.generation;

@@ -42,7 +42,7 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
 
 function explainLocked(error: unknown): never {
   if (!(error instanceof KvError) || error.code !== 'LOCKED') throw error;
-  const reloaded = error.message.includes('(this one)')
+  const reloaded = error.details['heldByThisProcess']
     ? ', or keep the store on `globalThis` if its module is loaded more than once'
     : '';
   const message = `${error.message}: pass \`shared: true\` to every open of this directory${reloaded}`;
