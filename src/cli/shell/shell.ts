@@ -61,7 +61,7 @@ class Shell {
     this.#lines = this.#terminal ?? scriptLines(process.stdin);
   }
 
-  /** Returns the exit status. That of a script is its first failure's, and an error outranks an absent key. */
+  /** Returns the exit status: for a script, its first failure's. An error outranks an absent key. */
   async run(): Promise<number> {
     exitCleanlyAfterHangup();
     const removeListeners = onSignals((signal) => this.#onSignal(signal));
