@@ -24,6 +24,7 @@ export interface Layer {
 export const FOUNDATION = [
   'src/foundation/errors.ts',
   'src/foundation/ports.ts',
+  'src/foundation/sleep.ts',
   'src/foundation/settings/config.ts',
   'src/foundation/version.ts',
   'src/foundation/address.ts',
@@ -70,6 +71,7 @@ export const LAYERS: readonly Layer[] = [
   { name: 'byte views', paths: ['src/foundation/byte_views.ts'], mayImport: [], pure: true },
   { name: 'errors', paths: ['src/foundation/errors.ts'], mayImport: [], pure: true },
   { name: 'ports', paths: ['src/foundation/ports.ts'], mayImport: [], pure: true },
+  { name: 'sleep', paths: ['src/foundation/sleep.ts'], mayImport: ['src/foundation/ports.ts'] },
   { name: 'version', paths: ['src/foundation/version.ts'], mayImport: [], pure: true },
   { name: 'worker file', paths: ['src/foundation/worker_file.ts'], mayImport: [] },
   { name: 'near words', paths: ['src/foundation/did_you_mean.ts'], mayImport: [], pure: true },

@@ -12,6 +12,7 @@ import { jsonCodec, stringCodec } from '../../client/codecs.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { APPLICATION_PREFIX } from '../history/events/observations.ts';
 import { ApplicationRecord } from '../history/guarantees/application_check.ts';
@@ -37,8 +38,6 @@ export interface ApplicationClient {
 const viewOf = ({ store }: ApplicationClient): TextStore =>
   store.withPrefix(APPLICATION_PREFIX).withCodec(stringCodec).withTextKeys();
 const queueOf = (view: TextStore) => queue<string>(view, 'jobs', QUEUE_OPTIONS);
-const sleep = ({ ports }: ApplicationClient, delayMs: number): Promise<void> =>
-  new Promise((resolve) => void ports.timers.after(delayMs, resolve));
 
 export class Applications {
   readonly record = new ApplicationRecord();
@@ -74,7 +73,7 @@ export class Applications {
       const change = pendingChange(this.#nowMs());
       record.calls.push(change);
       await recordOutcome(change, this.#nowMs, () => call(random.next()));
-      if (random.chance(0.5)) await sleep(client, meanMs * random.next());
+      if (random.chance(0.5)) await sleep(client.ports, meanMs * random.next());
     }
   }
 
@@ -113,7 +112,7 @@ export class Applications {
         if (!(error instanceof KvError)) throw error;
         isBlocked ||= LIMIT_CODES.includes(error.code);
         state = error.message;
-        await sleep(client, 250);
+        await sleep(client.ports, 250);
       }
     }
   }
@@ -143,7 +142,7 @@ export class Applications {
     const { random } = client;
     const [job, seen] = claimed;
     if (random.chance(0.15)) await job.extend();
-    if (random.chance(0.15)) await sleep(client, QUEUE_OPTIONS.visibilityMs * random.between(0.5, 2));
+    if (random.chance(0.15)) await sleep(client.ports, QUEUE_OPTIONS.visibilityMs * random.between(0.5, 2));
     const chance = random.next();
     if (chance < 0.6) await this.#acknowledge(job, seen);
     else if (chance < 0.9) await job.fail(new Error('the handler failed'));
