@@ -3,7 +3,7 @@
 import { type ConnectOptions, connectWith, type NatsConnectOptions } from './client/connect.ts';
 import { type KeyForm, keyFormOf } from './client/requests/key_range.ts';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
-import { CODEC, FLAG, oneOf, TIMEOUT } from './client/requests/option_names.ts';
+import { CODEC, CONNECT_TIMEOUT, FLAG, oneOf } from './client/requests/option_names.ts';
 import type { AnyKey, Codec, Store, Tuple, Value } from './client/types/store_types.ts';
 import { isNatsName, parseEndpoints } from './foundation/address.ts';
 import { KvError } from './foundation/errors.ts';
@@ -24,7 +24,7 @@ const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknow
   endpoints: ANY,
   nats: ANY,
   tls: ANY,
-  timeoutMs: TIMEOUT,
+  timeoutMs: CONNECT_TIMEOUT,
   reads: oneOf('leader', 'spread', 'nearest'),
   name: ANY,
   user: ANY,

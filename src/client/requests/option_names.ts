@@ -43,7 +43,13 @@ const objectWith = (allowed: string, ...names: readonly string[]): ValueRule =>
 /** Refuses truthy values that do not mean true, such as `'false'`. */
 export const FLAG = rule('true, false', (value) => !value || value === true || /^(1|true)$/.test(`${value}`));
 export const CODEC = objectWith('an object with encode and decode', 'encode', 'decode');
+/** Takes a negative number, too: callers pass the time left until a deadline, and get one attempt. */
 export const TIMEOUT = rule('milliseconds', (value) => typeof value === 'number' && !Number.isNaN(value));
+/** No connection can be made in no time. */
+export const CONNECT_TIMEOUT = rule(
+  'milliseconds above 0',
+  (value) => typeof value === 'number' && value > 0,
+);
 /** Accepts the whole numbers from `min`. */
 export const wholeFrom = (min: number): ValueRule => ({
   allowed: `whole numbers from ${min}`,

@@ -3,7 +3,7 @@
 import type { ReaderService } from '../../api/threads/mailbox_server.ts';
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
-import { TIMEOUT } from '../../client/requests/option_names.ts';
+import { CONNECT_TIMEOUT } from '../../client/requests/option_names.ts';
 import { resolveTransport } from '../../connect.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { unrefPorts } from '../../real_ports.ts';
@@ -22,7 +22,7 @@ const JOIN_AS = new KnownOptions<NonNullable<OpenOptions['joinAs']>>('joinAs', {
   user: ANY,
   password: ANY,
   token: ANY,
-  timeoutMs: TIMEOUT,
+  timeoutMs: CONNECT_TIMEOUT,
 });
 
 /** @throws KvError as `connect` and `ApplicationReplica.open` */

@@ -27,6 +27,14 @@ test.after(async () => {
   rmSync(path, { recursive: true });
 });
 
+test('refuses to connect when timeoutMs is not above 0', async () => {
+  for (const timeoutMs of [-1, 0]) {
+    const { message } = await rejects(connect({ endpoints, timeoutMs }), 'INVALID_ARGUMENT');
+    assert.is(message, `timeoutMs of connect is ${timeoutMs}, allowed: milliseconds above 0`);
+    await rejects(open({ memory: true, join: endpoints, joinAs: { timeoutMs } }), 'INVALID_ARGUMENT');
+  }
+});
+
 test('each entry point accepts the options of its type and rejects all others', async () => {
   const start = (more: object) => startServer({ path, logger: silentLogger, strict: true, ...more });
   const dial = (more: object) => connect({ strict: true, ...more });
