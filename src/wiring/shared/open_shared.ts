@@ -48,6 +48,12 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
       await seat.close();
     });
   });
+  if (backup !== undefined && seat.owner === undefined) {
+    const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
+    // The default logger drops warnings.
+    if (settings.options.logger) logger.warn(warning);
+    else process.emitWarning(warning, { type: 'KvorumWarning', code: 'KVORUM_BACKUP_OF_GUEST' });
+  }
   if (guest !== undefined) {
     const promote = async (owner: Owner): Promise<void> => {
       // The handshake shows that the directory still holds the history that this store has seen.
