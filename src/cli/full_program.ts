@@ -27,6 +27,8 @@ import { addSnapshot } from './recovery/snapshot_command.ts';
 import { addServe } from './serve.ts';
 import { addShell } from './shell/shell_command.ts';
 import { addTop } from './top/top_command.ts';
+import { addExport } from './transfer/export_command.ts';
+import { addImport } from './transfer/import_command.ts';
 
 export const run = (): Promise<void> => runProgram(addAllCommands);
 
@@ -47,6 +49,8 @@ export function addAllCommands(program: Command): void {
   addMaintenanceCommands(program);
   addQuotaCommands(program);
   addCertsCommands(program);
+  addExport(program);
+  addImport(program);
   addSnapshot(program);
   addBackupCommands(program);
   addRestore(program);

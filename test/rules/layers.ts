@@ -170,7 +170,7 @@ export const LAYERS: readonly Layer[] = [
       'src/foundation/observability/',
       'src/security/certificates/pem.ts',
     ],
-    packages: ['jose'],
+    packages: ['jose', 'bcryptjs'],
   },
   {
     name: 'audit',
@@ -326,6 +326,17 @@ export const LAYERS: readonly Layer[] = [
     mayImportTypes: ['src/kv/', 'src/service/'],
   },
   {
+    name: 'transfer',
+    paths: ['src/transfer/'],
+    mayImport: [
+      ...FOUNDATION,
+      'src/client/',
+      'src/kv/model/limits.ts',
+      'src/foundation/observability/text_lines.ts',
+    ],
+    packages: ['csv-parse', 'ioredis'],
+  },
+  {
     name: 'backup',
     paths: ['src/backup/'],
     mayImport: [
@@ -340,6 +351,21 @@ export const LAYERS: readonly Layer[] = [
     ],
     mayImportTypes: ['src/foundation/observability/'],
     packages: ['aws4fetch', 'zod'],
+  },
+  {
+    name: 'etcd',
+    paths: ['src/etcd/'],
+    mayImport: [
+      ...FOUNDATION,
+      'src/kv/',
+      'src/wire/',
+      'src/api/grpc/',
+      'src/api/http2/byte_output.ts',
+      'src/storage/snapshot/snapshot_reader.ts',
+      'src/security/passwords.ts',
+      'src/client/internals.ts',
+    ],
+    mayImportTypes: ['src/storage/disk/disk.ts', 'src/client/types/'],
   },
   {
     name: 'replica',

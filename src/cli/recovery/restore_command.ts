@@ -38,7 +38,7 @@ import {
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
 interface RestoreFlags extends PrefixFlags {
-  readonly data?: string;
+  readonly data?: string | undefined;
   readonly listen: string;
   readonly peerListen: string;
   readonly id?: string;
@@ -50,13 +50,14 @@ interface RestoreFlags extends PrefixFlags {
   readonly intoCluster?: boolean;
 }
 
-export function addRestore(program: Command): void {
-  program
+/** @param parent `snapshot` has the command too, as etcdutl does. */
+export function addRestore(program: Command, parent = program): void {
+  parent
     .command('restore')
     .description('create a new cluster from a backup, or restore keys into the running cluster')
     .argument(
       '[file]',
-      "snapshot file from kvorum snapshot save, etcdctl snapshot save or a node's data directory",
+      "snapshot of Kvorum (kvorum snapshot save, a node's data directory), or of etcd 3.4 to 3.6",
     )
     .option(
       '--from <place>',
@@ -78,7 +79,10 @@ export function addRestore(program: Command): void {
     .option('--id <n>', 'id of this node in --cluster')
     .option('--cluster <list>', 'initial members, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
     .option('--tree <kind>', 'storage engine: tables or rocksdb', 'tables')
-    .option('--bump-revision <n>', 'amount to add to the revision (default 1000000000)')
+    .option(
+      '--bump-revision <n>',
+      'amount to add to the revision (default 1000000000; 0 for a snapshot of etcd)',
+    )
     .optionsGroup('For the running cluster:')
     .option(
       '--into-cluster',
@@ -99,15 +103,20 @@ export function addRestore(program: Command): void {
         'kvorum serve --data ./restored\n  kvorum restore --from ./archive --at "2h ago" --data ' +
         './restored\n  kvorum restore --into-cluster --prefix app/ --at "10 min ago"',
     )
-    .action(async (file: string | undefined, flags: RestoreFlags) => {
+    .action(async (file: string | undefined, given: RestoreFlags) => {
       const globals = program.opts<GlobalOptions>();
+      // Below `snapshot`, the program keeps --data for itself.
+      const flags = { ...given, data: given.data ?? globals.data };
       const moment = parseRestorePoint(flags);
       checkOptions(file, flags, moment);
       if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);
       const isJson = globals.json === true;
       if (file === undefined) return restoreFromArchive(flags, moment, isJson);
+      const options = { ...(await directoryOptions(flags)), file: resolve(file) };
+      const { restoreIfEtcd } = await import('./etcd_restore.ts');
+      if (await restoreIfEtcd(options, flags.bumpRevision !== undefined, isJson)) return;
       const { restoreDirectory } = await import('../../node/offline/restore.ts');
-      const restored = await restoreDirectory({ ...(await directoryOptions(flags)), file: resolve(file) });
+      const restored = await restoreDirectory(options);
       if (isJson) return printJson(restored);
       print(`cluster ${restored.clusterId}: ${restored.records} records, at revision ${restored.revision}`);
     });

@@ -16,7 +16,7 @@ interface Rule {
   readonly advice?: string;
 }
 
-const FILE_COMMANDS = /^(audit|backup|certs|check|recover|restore|snapshot)\b/;
+const FILE_COMMANDS = /^(audit|backup|certs|check|export|recover|restore|snapshot)\b/;
 
 /** The first rule that applies wins. */
 const RULES: readonly Rule[] = [
@@ -39,6 +39,7 @@ const RULES: readonly Rule[] = [
       '`kvorum backup verify --to PLACE` lists every damaged object; `kvorum backup list` shows other points to restore.',
   },
   // These messages name their own remedy.
+  { reasons: ['etcd'] },
   { codes: ['CORRUPT'], reasons: ['interrupted', 'foreignAuditLog'] },
   { codes: ['CORRUPT'], command: /^restore/, advice: 'Restore from another snapshot or backup.' },
   {
@@ -64,6 +65,8 @@ const RULES: readonly Rule[] = [
     reasons: ['lockHeld'],
     advice: 'Another client holds it: raise --wait, or omit it to wait indefinitely.',
   },
+  // The message has the remedy, and the usual advice is about Kvorum's nodes.
+  { when: ({ details }) => details['source'] === 'redis' },
   {
     codes: ['UNAVAILABLE'],
     reasons: ['auditRequired'],
@@ -102,6 +105,12 @@ const RULES: readonly Rule[] = [
   {
     reasons: ['certificate'],
     advice: 'Check --cacert, --cert and --key.',
+  },
+  {
+    codes: ['COMPACTED'],
+    command: /^export/,
+    advice:
+      'The export took longer than the store keeps its history: export by --prefix, or raise `node.historyHours`.',
   },
   { codes: ['COMPACTED'], command: /^(compact|hash|backup)/ },
   {
@@ -326,6 +335,11 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     means: "The CORRUPT alarm is active: the members' data differs. Writes are rejected until it is cleared.",
     help: '`kvorum hash` shows which member differs: replace it, then: kvorum alarm clear corrupt',
   },
+  IMPORT_UNFINISHED: {
+    means: 'An import from etcd has begun, and the cluster accepts no writes until it is finished.',
+    help: 'Let `kvorum import --from etcd://...` end, or run it again. If etcd is gone: kvorum import --finish',
+  },
+  IMPORT_FAILED: { means: 'An import from etcd cannot begin or continue; the message says why.' },
   QUOTA_EXCEEDED: {
     means: 'The write would exceed the quota of a key prefix.',
     help: 'Delete keys, or raise the quota with `kvorum quota set`.',

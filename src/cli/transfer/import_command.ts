@@ -1,0 +1,97 @@
+/** `kvorum import`: its flags, and the choice of the source. import_run.ts does the work. */
+import { createReadStream } from 'node:fs';
+import { addAbortSignal } from 'node:stream';
+import { type Command, Option } from 'commander';
+import { invalidArgument } from '../../foundation/errors.ts';
+import type { FileOptions } from '../../transfer/file_source.ts';
+import { FORMATS, formatOfName } from '../../transfer/formats.ts';
+import type { RecordSource } from '../../transfer/records.ts';
+import type { GlobalOptions } from '../endpoints.ts';
+import type { EtcdFlags } from './etcd_import.ts';
+import type { WriteFlags } from './import_run.ts';
+import type { RedisFlags } from './redis_import.ts';
+
+interface ImportFlags extends WriteFlags, FileOptions, RedisFlags, EtcdFlags {}
+
+const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'encoding', 'skip'];
+
+export function addImport(program: Command): void {
+  program
+    .command('import')
+    .description('write the records of a file or of another store')
+    .argument('[file]', 'JSON lines, JSON, CSV or TSV, with or without gzip (default: standard input)')
+    .option('--from <url>', 'read another store instead of a file')
+    .option('--prefix <prefix>', 'put this before every key')
+    .option('--overwrite', 'replace the values of existing keys (default: keep them)')
+    .option('--dry-run', 'check and count the records, but write nothing')
+    .addOption(
+      new Option('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
+    )
+    .option('--key-column <name>', 'the column or field that has the key')
+    .option('--value-column <name>', 'the one that has the value (default: the record as JSON)')
+    .option('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)')
+    .option('--skip <n>', 'pass over the records that an interrupted import has done')
+    .addHelpText(
+      'after',
+      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
+    )
+    .option('--from-user <name>', 'user in the other store')
+    .option('--from-password-file <file>', 'file with the password for the other store')
+    .option('--from-cacert <file>', 'CA certificate that verifies the other store')
+    .option('--from-cert <file>', 'client certificate for the other store')
+    .option('--from-key <file>', 'private key of --from-cert')
+    .option('--redis-hashes', 'import hashes as JSON objects')
+    .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
+    .option('--follow', 'etcd: keep copying its writes until Ctrl-C, which completes the switch')
+    .option('--finish', 'etcd: open the cluster for writes after an interrupted import, without asking etcd')
+    .action(async (file: string | undefined, flags: ImportFlags) => {
+      if (file === undefined && (flags.finish || /^etcds?:/i.test(flags.from ?? '')))
+        return (await import('./etcd_import.ts')).importFromEtcd(program.opts<GlobalOptions>(), flags);
+      if (flags.follow || flags.finish)
+        throw invalidArgument('--follow and --finish belong to --from etcd://HOST:PORT, and take no file');
+      if (file !== undefined && flags.from !== undefined)
+        throw invalidArgument('give either a file or --from');
+      const source = await sourceOf(file, flags, program.opts<GlobalOptions>());
+      // Imported lazily, like the sources, because other commands do not need these modules.
+      const { runImport } = await import('./import_run.ts');
+      await runImport(program.opts<GlobalOptions>(), source, flags);
+    });
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+async function sourceOf(
+  file: string | undefined,
+  flags: ImportFlags,
+  globals: GlobalOptions,
+): Promise<RecordSource> {
+  const { from } = flags;
+  if (from !== undefined && FILE_FLAGS.some((name) => name in flags))
+    throw invalidArgument(
+      '--format, --key-column, --value-column, --encoding and --skip are for files, not --from',
+    );
+  if (from !== undefined && /^(redis|valkey)s?:/i.test(from))
+    return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
+  if (flags.redisHashes || flags.redisShard)
+    throw invalidArgument('--redis-hashes and --redis-shard need --from redis://HOST:PORT');
+  if (from === undefined) return sourceOfFile(file, flags);
+  throw invalidArgument('--from names no known kind of store; give a file without --from');
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+async function sourceOfFile(file: string | undefined, flags: FileOptions): Promise<RecordSource> {
+  if (Object.keys(flags).some((name) => name.startsWith('from')))
+    throw invalidArgument('the flags that begin with --from- need --from');
+  if (file === undefined && process.stdin.isTTY)
+    throw invalidArgument('name a file or --from, or pipe the records in');
+  if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
+  const { CHUNK_BYTES } = await import('../../transfer/text_input.ts');
+  const { fileSource } = await import('../../transfer/file_source.ts');
+  if (file === undefined || file === '-')
+    return fileSource('standard input', (signal) => addAbortSignal(signal, process.stdin), flags);
+  const options = { ...flags, format: flags.format ?? formatOfName(file) };
+  return fileSource(
+    file,
+    (signal) => createReadStream(file, { signal, highWaterMark: CHUNK_BYTES }),
+    options,
+  );
+}
