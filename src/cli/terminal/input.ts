@@ -6,7 +6,7 @@ import { Writable } from 'node:stream';
 import { KvError } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { shell } from './shell_line.ts';
-import { signalExitStatus } from './signals.ts';
+import { endCommand } from './signals.ts';
 
 export const canPrompt = (): boolean => process.stdin.isTTY === true && process.stderr.isTTY === true;
 
@@ -29,8 +29,7 @@ async function ask(question: string, isSecret: boolean): Promise<string> {
   if (isSecret || answer === undefined) process.stderr.write('\n');
   if (answer !== undefined) return answer;
   // readline intercepts Ctrl-C, so end the command explicitly.
-  if (shell.line === undefined) process.exit(signalExitStatus('SIGINT'));
-  shell.line.abort();
+  endCommand('SIGINT');
   throw new KvError('CANCELLED', 'the question was not answered');
 }
 

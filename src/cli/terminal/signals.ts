@@ -2,6 +2,7 @@
 import { closeSync } from 'node:fs';
 import { constants } from 'node:os';
 import { isatty } from 'node:tty';
+import { shell } from './shell_line.ts';
 
 export const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 export type TerminationSignal = (typeof SIGNALS)[number];
@@ -40,6 +41,12 @@ export function onServiceSignals(stop: (signal: TerminationSignal) => void, onIg
 /** At exit, Node.js 20 aborts if it cannot restore the modes of a terminal. It skips closed descriptors. */
 export function exitCleanlyAfterHangup(): void {
   for (const fd of [0, 1, 2].filter(isatty)) process.on('exit', () => isatty(fd) || closeSync(fd));
+}
+
+/** Ends the command at once: by exiting, or in the shell by failing its calls to the store. */
+export function endCommand(signal: TerminationSignal): void {
+  if (shell.line === undefined) process.exit(signalExitStatus(signal));
+  shell.line.abort();
 }
 
 /** Returns the conventional shell exit status of a process killed by `signal`. */

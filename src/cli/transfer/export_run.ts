@@ -17,7 +17,7 @@ import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { parseKey } from '../keys/key_syntax.ts';
 import { note, print, printJson, progressReporter } from '../terminal/output.ts';
 import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
-import { onSignals, signalExitStatus } from '../terminal/signals.ts';
+import { endCommand, onSignals } from '../terminal/signals.ts';
 
 export interface ExportFlags {
   readonly format?: Format;
@@ -75,7 +75,7 @@ async function replaceFile(file: string, pieces: Pieces): Promise<void> {
   const stopListening = onSignals((signal) => {
     if (draft !== undefined) rmSync(draft, { force: true });
     note(`interrupted: ${file} was not written`);
-    process.exit(signalExitStatus(signal));
+    endCommand(signal);
   });
   try {
     const target = fileToReplace(resolve(file));

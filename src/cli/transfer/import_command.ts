@@ -7,6 +7,7 @@ import type { FileOptions } from '../../transfer/file_source.ts';
 import { FORMATS, formatOfName } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
+import { inputStream } from '../terminal/input.ts';
 import type { EtcdFlags } from './etcd_import.ts';
 import type { WriteFlags } from './import_run.ts';
 import type { RedisFlags } from './redis_import.ts';
@@ -86,8 +87,10 @@ async function sourceOfFile(file: string | undefined, flags: FileOptions): Promi
   if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
   const { CHUNK_BYTES } = await import('../../transfer/text_input.ts');
   const { fileSource } = await import('../../transfer/file_source.ts');
-  if (file === undefined || file === '-')
-    return fileSource('standard input', (signal) => addAbortSignal(signal, process.stdin), flags);
+  if (file === undefined || file === '-') {
+    const input = inputStream();
+    return fileSource('standard input', (signal) => addAbortSignal(signal, input), flags);
+  }
   const options = { ...flags, format: flags.format ?? formatOfName(file) };
   return fileSource(
     file,

@@ -10,6 +10,7 @@ import {
   MAIN,
   type ServedNode,
   serve,
+  signal,
   temporaryDirectory,
   whenTestEnds,
 } from '../../end_to_end/processes.ts';
@@ -64,6 +65,16 @@ class Terminal {
     });
     this.#output = '';
     return shown;
+  }
+
+  /** Presses Ctrl-C at once, while the full pipe still holds back the rest of the output. */
+  interruptAt(pattern: RegExp): void {
+    const listener = (): void => {
+      if (!pattern.test(this.#output)) return;
+      this.#child.stdout.off('data', listener);
+      this.#child.stdin.write(CTRL_C);
+    };
+    this.#child.stdout.on('data', listener);
   }
 
   enter(line: string): Promise<string> {
@@ -129,10 +140,19 @@ test('ends only the running command when Ctrl-C is pressed', async () => {
     assert.match(await terminal.enter('count held'), '\n0\n', line);
   }
   for (const line of ['scan big/', 'scan big/ --timeout 9s']) {
-    await terminal.type(`${line}\r`, /big\/\d+\/\d+\tv/);
-    assert.not.match(await terminal.type(CTRL_C, /interrupted\nkvorum> $/), 'big/9/999');
+    terminal.interruptAt(/\tv/);
+    assert.not.match(await terminal.type(`${line}\r`, /interrupted\nkvorum> $/), 'big/9/999');
   }
   assert.match(await terminal.enter('count big/'), '\n30000\n');
+  // A paused node keeps the export from finishing first.
+  signal(node.pid, 'SIGSTOP');
+  whenTestEnds(() => signal(node.pid, 'SIGCONT'));
+  const drafts = () => readdirSync(directory).filter((name) => name.includes('all.jsonl'));
+  await terminal.type(`export ${directory}/all.jsonl\r`, /\n/);
+  await eventually('the draft of the export', () => drafts()[0]);
+  await terminal.type(CTRL_C, /was not written\ninterrupted\nkvorum> $/);
+  signal(node.pid, 'SIGCONT');
+  assert.equal(drafts(), []);
   assert.is(await store.count({ prefix: 'kvorum-bench/' }), 0);
   process.kill(terminal.pid, 'SIGTERM');
   assert.is(await terminal.end(''), 143);

@@ -50,6 +50,7 @@ test('goes on and fails at the end when lines are wrong or cannot run inside', a
     ['backup start', 'backup start cannot run inside'],
     ['put a -', "standard input holds the shell's own lines"],
     ['user add ann --password-stdin', "standard input holds the shell's own lines"],
+    ['import', "standard input holds the shell's own lines"],
     ['put a >file', 'no pipes, redirections'],
     ['put a \xfc', 'not valid UTF-8'],
   ];
@@ -92,6 +93,14 @@ test('applies an option to one line only, and those of the shell to all', async 
   assert.match(stderr, /holds no store yet[\s\S]*NOT_FOUND[\s\S]*line 1 failed\n$/);
   assert.match(withoutPuts(stdout), /^{"key":"n","value":1}\n2\nhere\n/);
   assert.is(JSON.parse((await run('get k', '--json')).stdout).value, 'there');
+});
+
+test('exports and imports when a script says so', async () => {
+  const file = `${directory}/all.jsonl`;
+  const lines = ['put a 1', `export ${file}`, 'del --all', `import ${file}`, 'get a'];
+  const { status, stdout } = await run(lines.join('\n'), '--data', `${directory}/moved`);
+  assert.is(status, 0);
+  assert.match(stdout, /deleted 1[\s\S]*\n1\n$/);
 });
 
 test('runs no line when no node can be reached', async () => {
