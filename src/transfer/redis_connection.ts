@@ -5,7 +5,6 @@
  * - It never reconnects: a server that has restarted may have other keys, and does not know the cursor.
  * - No error holds the password. Those of ioredis do, so they never become a `cause`.
  */
-import { isIP } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import { Redis } from 'ioredis';
 import { KvError, messageOf } from '../foundation/errors.ts';
@@ -51,7 +50,7 @@ export class RedisConnection {
     this.#redis = new Redis({
       host,
       port,
-      ...(tls && { tls: isIP(host) === 0 ? { ...tls, servername: host } : tls }),
+      ...(tls && { tls }),
       lazyConnect: true,
       retryStrategy: null,
       enableOfflineQueue: false,
@@ -93,7 +92,7 @@ export class RedisConnection {
     const { name, tls } = this.#address;
     if (!(error instanceof Error && error.name === 'ReplyError')) {
       // A name with several addresses fails with an error for each, and without a message.
-      const cause = this.#socketError ?? error;
+      const cause = this.#socketError ?? (this.#redis.status === 'ready' ? error : 'the connection closed');
       const why = messageOf(cause instanceof AggregateError ? cause.errors[0] : cause).trim();
       const remedy = tls === undefined ? 'whether it needs rediss://' : 'the certificates';
       const message = `no answer from ${name} (${why}): check that it runs, and ${remedy}`;

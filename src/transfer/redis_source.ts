@@ -9,11 +9,13 @@
  */
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument } from '../foundation/errors.ts';
+import type { Clock } from '../foundation/ports.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../kv/model/limits.ts';
 import type { RecordSource, TransferRecord } from './records.ts';
 import { isRefusal, type RedisAddress, RedisConnection } from './redis_connection.ts';
 
 export interface RedisOptions extends RedisAddress {
+  readonly clock: Clock;
   readonly hashes: boolean;
   /** Accepts a node of a Redis Cluster, which has only a part of the keys. */
   readonly shard: boolean;
@@ -51,21 +53,6 @@ const KINDS: Readonly<Record<string, string>> = {
   stream: 'streams',
 };
 
-/**
- * Checks the server before the import touches its target.
- * @throws KvError
- */
-export async function redisSource(options: RedisOptions): Promise<RecordSource> {
-  const redis = new RedisConnection(options);
-  try {
-    await redis.open();
-    await checkServer(redis, options);
-  } finally {
-    redis.close();
-  }
-  return new RedisSource(options);
-}
-
 async function checkServer(
   redis: RedisConnection,
   { name, database, shard, onNote }: RedisOptions,
@@ -94,7 +81,7 @@ async function checkServer(
       onNote(`database ${other} has ${keys} keys too: to import them, end the URL with /${other}`);
 }
 
-class RedisSource implements RecordSource {
+export class RedisSource implements RecordSource {
   readonly name: string;
   readonly #options: RedisOptions;
   readonly #redis: RedisConnection;
@@ -118,6 +105,7 @@ class RedisSource implements RecordSource {
     try {
       signal.throwIfAborted();
       await this.#redis.open();
+      await checkServer(this.#redis, this.#options);
       let cursor = '0';
       do {
         const [next, keys] = await this.#redis.call<Page>('SCAN', cursor, 'COUNT', KEYS_PER_SCAN);
@@ -166,12 +154,13 @@ class RedisSource implements RecordSource {
   }
 
   async #record({ key, isHash }: Candidate): Promise<TransferRecord | undefined> {
+    const { clock } = this.#options;
     const json = isHash ? await this.#jsonOf(key) : undefined;
     if (isHash && json === undefined) return undefined;
     // The remaining time, not the server's deadline, because its clock may differ from ours.
     const [value, expiry] = await Promise.all([
       json ?? this.#redis.call<Buffer | null>('GET', key),
-      this.#redis.call<number>('PTTL', key).then((ttlMs) => (ttlMs < 0 ? ttlMs : Date.now() + ttlMs)),
+      this.#redis.call<number>('PTTL', key).then((ttlMs) => (ttlMs < 0 ? ttlMs : clock.wallMs() + ttlMs)),
     ]);
     if (value === null || expiry === MISSING) return this.#leaveOut(CHANGED);
     if (value.length > MAX_VALUE_BYTES) return this.#leaveOut(TOO_LARGE, key);
