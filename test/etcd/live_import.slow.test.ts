@@ -233,6 +233,11 @@ test('refuses a source that is Kvorum, and flags that would have no effect', asy
   );
   await assertFails(['import', '--from', 'etcd://a:1,b:2'], /allowed: etcd:\/\/HOST\[:PORT\], or etcds/);
   await assertFails(['import', 'all.jsonl', '--follow'], /take no file/);
+  const input = `import --from etcd://${cluster.address} --follow`;
+  assert.match(
+    (await kvorum(['shell', '--endpoints', cluster.address], { input })).stderr,
+    'outside the shell',
+  );
   assert.is(await cluster.revision(), 1);
 });
 

@@ -5,6 +5,7 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import { realPorts } from '../../real_ports.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { note, print, printJson, progressReporter } from '../terminal/output.ts';
+import { shell } from '../terminal/shell_line.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { parseSourceUrl, type SourceFlags } from './source_url.ts';
 
@@ -34,6 +35,9 @@ export async function importFromEtcd(globals: GlobalOptions, flags: EtcdFlags): 
     if (isJson) return printJson({ revision });
     return print(`the cluster accepts writes; it lacks whatever etcd wrote after revision ${revision}`);
   }
+  // The shell closes a command's connection on Ctrl-C, which here asks for the switch.
+  if (flags.follow && shell.line !== undefined)
+    throw invalidArgument('run import --follow outside the shell');
   const { host, port, user: name, password, tls } = parseSourceUrl(flags.from ?? '', flags, URL_FORM);
   if ((name === undefined) !== (password === undefined))
     throw invalidArgument('give --from-user and --from-password-file together');
