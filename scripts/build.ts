@@ -5,12 +5,17 @@
  * Node 20 cannot run TypeScript, so package.json first has esbuild bundle this folder into build/build.mjs.
  */
 import { command, entryPoints, threads } from './bundles.ts';
+import { consoleAssets, consoleTypes } from './console.ts';
 import { runIfChanged, type Step } from './step.ts';
 import { removeStaleOutputs, typescript } from './typescript.ts';
 import { wasm } from './wasm.ts';
 
 /** Each stage reads the outputs of the stages before it. The steps of a stage run in parallel. */
-const STAGES: readonly (readonly Step[])[] = [[typescript, wasm], [threads], [entryPoints, command]];
+const STAGES: readonly (readonly Step[])[] = [
+  [typescript, wasm, consoleTypes, consoleAssets],
+  [threads],
+  [entryPoints, command],
+];
 
 removeStaleOutputs();
 for (const steps of STAGES) {

@@ -42,8 +42,8 @@ export const typescript: Step = {
   },
 };
 
-async function compile(): Promise<void> {
-  const args = ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.json'];
+export async function compile(project = 'tsconfig.json'): Promise<void> {
+  const args = ['node_modules/typescript/bin/tsc', '-p', project];
   const [code, signal] = await once(spawn(process.execPath, args, { stdio: 'inherit' }), 'close');
   if (code !== 0) throw new Error(`tsc failed: ${signal ?? `exit code ${code}`}`);
 }

@@ -354,6 +354,13 @@ export const LAYERS: readonly Layer[] = [
     mayImportTypes: ['src/foundation/observability/', 'src/service/'],
     packages: ['zod'],
   },
+  // Runs in a browser, and knows the store only through REST.
+  {
+    name: 'console',
+    paths: ['src/console/'],
+    mayImport: ['src/foundation/durations.ts'],
+    packages: ['preact'],
+  },
   {
     name: 'sim checkers',
     paths: ['src/sim/history/'],

@@ -39,6 +39,9 @@ export interface SourceFile {
 const REGEX_MAY_FOLLOW =
   /(?:^|[(,=:[!&|?{};+\-*%~^<>]|\b(?:return|typeof|case|in|of|do|else|void|throw|await))$/;
 
+const endsJsxTag = (text: string, slash: number): boolean =>
+  text[slash - 1] === '<' || /^ \/>(?:[\s),;<{}]|$)/.test(text.slice(slash - 1, slash + 3));
+
 function classify(text: string): Uint8Array {
   const kinds = new Uint8Array(text.length);
   /** For each open template, the brace depth at its `${`. */
@@ -81,7 +84,11 @@ function classify(text: string): Uint8Array {
     } else if (char === '}' && templates.at(-1) === braces - 1) {
       braces = templates.pop()!;
       template(++i);
-    } else if (char === '/' && REGEX_MAY_FOLLOW.test(text.slice(Math.max(0, last - 12), last + 1))) {
+    } else if (
+      char === '/' &&
+      !endsJsxTag(text, i) &&
+      REGEX_MAY_FOLLOW.test(text.slice(Math.max(0, last - 12), last + 1))
+    ) {
       let inClass = false;
       let end = ++i;
       while (end < text.length && text[end] !== '\n' && (inClass || text[end] !== '/')) {
@@ -147,7 +154,7 @@ export function readSources(folders: readonly string[]): SourceFile[] {
   const files: SourceFile[] = [];
   for (const folder of folders) {
     for (const entry of readdirSync(join(projectRoot, folder), { withFileTypes: true, recursive: true })) {
-      if (!entry.isFile() || !entry.name.endsWith('.ts') || entry.name.endsWith('.d.ts')) continue;
+      if (!entry.isFile() || !/\.tsx?$/.test(entry.name) || entry.name.endsWith('.d.ts')) continue;
       const file = join(entry.parentPath, entry.name);
       const path = relative(projectRoot, file).split(sep).join('/');
       files.push(sourceFile(path, readFileSync(file, 'utf8')));

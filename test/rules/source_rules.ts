@@ -38,10 +38,12 @@ const REAL_PORTS = new Set([
   'src/storage/disk/directory_lock.ts',
 ]);
 
+const IN_BROWSER = 'src/console/';
+
 /** Product code must get time and randomness through ports, so that the simulator can run it unchanged. */
 export const portsOnly: Rule = (file) => {
   if (!isProduct(file.path) || layerOf(file.path)?.mayImport === 'everything') return [];
-  if (REAL_PORTS.has(file.path)) return [];
+  if (REAL_PORTS.has(file.path) || file.path.startsWith(IN_BROWSER)) return [];
   return findAll(
     file,
     file.code,
@@ -60,6 +62,7 @@ const HARMLESS_MODULES = new Set(['node:zlib', 'node:fs', 'node:path', 'node:url
  * other processes.
  */
 const NOT_SIMULATED = [
+  IN_BROWSER,
   'src/backup/',
   'src/security/certificates/',
   'src/cli/',
@@ -194,7 +197,7 @@ export const fileNames: Rule = (file) => {
     .filter((word) => VAGUE_WORDS.has(word))
     .map((word) => `${file.path}:1: "${word}" names nothing`);
   const name = file.path.slice(file.path.lastIndexOf('/') + 1);
-  if (!/^[a-z0-9_]+(?:\.slow)?(?:\.test)?\.ts$/.test(name))
+  if (!/^[a-z0-9_]+(?:\.slow)?(?:\.test)?\.tsx?$/.test(name))
     problems.push(`${file.path}:1: names are lower_case.ts`);
   return problems;
 };

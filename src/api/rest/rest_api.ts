@@ -27,7 +27,7 @@ export function restApi({ service, limits, ports, others, onError }: RestOptions
     }
     respond(api, request, response).catch((error: unknown) => {
       if (!(error instanceof HttpProblem || error instanceof KvError)) onError(error, response.requestId);
-      sendProblem(response, error);
+      sendProblem(response, error, request.header('x-requested-with') !== undefined);
     });
   };
 }

@@ -1,6 +1,7 @@
 /** All routes of the REST API. docs/reference/rest.md shows how they are used. */
 
 import { openApiDocument } from './openapi.ts';
+import { WHOAMI_ROUTE } from './routes/caller_route.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
 import { KEY_ROUTES } from './routes/key_routes.ts';
 import { LEASE_ROUTES } from './routes/lease_routes.ts';
@@ -46,5 +47,6 @@ export const ROUTES: readonly Route[] = [
   ...QUOTA_ROUTES,
   SNAPSHOT_ROUTE,
   LOGIN_ROUTE,
+  WHOAMI_ROUTE,
   DOCUMENT_ROUTE,
 ];

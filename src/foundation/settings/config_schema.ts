@@ -252,6 +252,12 @@ const server = z.strictObject({
     .describe(
       'Address advertised to peers, if it differs from the listen address: `HOST:PORT`, `nats://NAME`, or a comma-separated list in order of preference.',
     ),
+  console: z
+    .enum(['auto', 'read-write', 'read-only', 'off'])
+    .default('auto')
+    .describe(
+      'What the web console at `/console` offers. With `auto` it is read-only if the node is reached beyond loopback and authentication is disabled. This setting does not restrict the REST API.',
+    ),
   allowedOrigins: z
     .string()
     .default('')

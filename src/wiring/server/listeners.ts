@@ -1,6 +1,7 @@
 /** Opens a server's listeners: the shared client port, the etcd port, the NATS subjects, the local socket. */
 import { ClientTraffic } from '../../api/client_traffic.ts';
 import { ConnectionCounts, type RejectionLog } from '../../api/connection_limits.ts';
+import { withConsole } from '../../api/console/console_pages.ts';
 import { EtcdApi } from '../../api/grpc/etcd_api.ts';
 import type { HttpHandler } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';
@@ -11,6 +12,7 @@ import { ResponseBudget } from '../../api/response_budget.ts';
 import { restApi } from '../../api/rest/rest_api.ts';
 import { sharePort } from '../../api/shared_port.ts';
 import { startTcpListener, type TcpListenerOptions } from '../../api/tcp/listener.ts';
+import { isLoopback } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
@@ -72,6 +74,9 @@ export async function openListeners(
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
   // The writes that wait for the log, and beside them one request of the greatest size: JSON may double it.
   const requests = new RequestBudget(config.node.maxPendingBytes + 2 * config.server.maxFrameBytes);
+  const isLocal = [addresses.clientListen, config.server.etcdListen ?? 'none'].every(
+    (address) => address === 'none' || isLoopback(address),
+  );
   const etcd = new EtcdApi({
     service,
     config: config.server,
@@ -92,7 +97,7 @@ export async function openListeners(
         service,
         limits,
         ports,
-        others,
+        others: withConsole(others, { mode: config.server.console, isLocal }),
         onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });

@@ -73,9 +73,11 @@ export class HttpProblem extends Error {
   }
 }
 
-export function sendProblem(response: HttpResponse, error: unknown): void {
+/** @param isScript A page's script has its own login, which a `Basic` challenge would cover with a dialog. */
+export function sendProblem(response: HttpResponse, error: unknown, isScript = false): void {
   const { status, headers, body } = problemOf(error);
-  response.send(status, PROBLEM_TYPE, JSON.stringify(body), headers);
+  const challenge = isScript && status === 401 && { 'www-authenticate': 'Bearer realm="kvorum"' };
+  response.send(status, PROBLEM_TYPE, JSON.stringify(body), { ...headers, ...challenge });
 }
 
 export interface Problem {

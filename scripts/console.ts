@@ -1,0 +1,51 @@
+/**
+ * Type-checks the web console against the DOM, and bundles it into one script and one stylesheet. They are
+ * embedded in a module, so that every bundle of the server contains them.
+ */
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { build } from 'esbuild';
+import { filesBelow, type Step } from './step.ts';
+import { compile } from './typescript.ts';
+
+const FOLDER = 'src/console';
+const EMBEDDED = 'build/src/api/console/assets_code.js';
+
+const inputs = (): string[] => [
+  ...['scripts/console.ts', 'tsconfig.json', 'package-lock.json'],
+  ...filesBelow(FOLDER),
+];
+
+export const consoleTypes: Step = {
+  name: 'console_types',
+  inputs,
+  outputs: () => [],
+  run: () => compile(`${FOLDER}/tsconfig.json`).then(() => []),
+};
+
+export const consoleAssets: Step = {
+  name: 'console_assets',
+  inputs,
+  outputs: () => [EMBEDDED],
+  async run() {
+    const { outputFiles, metafile } = await build({
+      entryPoints: [`${FOLDER}/main.tsx`, `${FOLDER}/style.css`],
+      outdir: 'build',
+      bundle: true,
+      minify: true,
+      format: 'esm',
+      target: ['chrome114', 'firefox121', 'safari17'],
+      logLevel: 'warning',
+      metafile: true,
+      write: false,
+    });
+    const exported = (name: string, ending: string): string => {
+      const { contents } = outputFiles.find(({ path }) => path.endsWith(ending))!;
+      return `export const ${name} = '${gzipSync(contents, { level: 9 }).toString('base64')}';\n`;
+    };
+    mkdirSync(dirname(EMBEDDED), { recursive: true });
+    writeFileSync(EMBEDDED, exported('script', '.js') + exported('style', '.css'));
+    return Object.keys(metafile.inputs);
+  },
+};

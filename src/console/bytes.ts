@@ -1,0 +1,103 @@
+/**
+ * Keys and values in the console: how they arrive, and how they are shown and typed.
+ *
+ * Invariants:
+ * - A key is a `Key`: a string with one character for each byte, so keys compare as in the store.
+ * - `unescapeKey(escapeKey(key))` is `key`, and escaped text has no control or invisible character.
+ */
+
+export type Key = string;
+
+/** A key as REST sends it. */
+export interface KeyName {
+  readonly key: string;
+  readonly keyEncoding?: 'base64' | undefined;
+}
+
+const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+
+export const utf8 = (text: string): Uint8Array<ArrayBuffer> =>
+  Uint8Array.from(new TextEncoder().encode(text));
+
+/** Returns undefined if the bytes are not valid UTF-8. */
+export function textOf(bytes: Uint8Array): string | undefined {
+  try {
+    return strict.decode(bytes);
+  } catch {
+    return undefined;
+  }
+}
+
+export const bytesOfKey = (key: Key): Uint8Array => Uint8Array.from(key, (char) => char.charCodeAt(0));
+export const keyOfText = (text: string): Key =>
+  Array.from(utf8(text), (byte) => String.fromCharCode(byte)).join('');
+export const keyOf = ({ key, keyEncoding }: KeyName): Key => (keyEncoding ? atob(key) : keyOfText(key));
+
+export const hexByte = (byte: number): string => byte.toString(16).padStart(2, '0');
+const hexOf = (key: Key, before = ''): string =>
+  Array.from(key, (char) => before + hexByte(char.charCodeAt(0))).join('');
+
+/** A run of bytes that may be one character of UTF-8, or any byte but printable ASCII. */
+const NOT_PLAIN =
+  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]|\\(?=x)/g;
+const INVISIBLE = /[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\\]/u;
+
+/** Writes a key as text, with `\xNN` for each byte that is not part of a visible character. */
+export const escapeKey = (key: Key): string =>
+  key.replace(NOT_PLAIN, (bytes) => {
+    const char = textOf(bytesOfKey(bytes));
+    return char === undefined || INVISIBLE.test(char) ? hexOf(bytes, '\\x') : char;
+  });
+
+export const unescapeKey = (text: string): Key =>
+  keyOfText(text).replace(/\\x([\da-fA-F]{2})/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)));
+
+/** Shows a key as a tuple if it is one and is not plain text, and otherwise escaped. */
+export function showKey(key: Key): string {
+  const parts = /[^ -~]/.test(key) ? tupleParts(key) : undefined;
+  return parts === undefined ? escapeKey(key) : `[${parts.map(({ text }) => text).join(', ')}]`;
+}
+
+export interface TuplePart {
+  readonly text: string;
+  /** The offset after the part. */
+  readonly end: number;
+}
+
+/** Decodes the format of src/client/requests/tuples.ts. Returns undefined if the key is no tuple. */
+export function tupleParts(key: Key): TuplePart[] | undefined {
+  const parts: TuplePart[] = [];
+  for (let at = 0; at < key.length; at = parts.at(-1)!.end) {
+    const part = partAt(key, key.charCodeAt(at), at + 1);
+    if (part === undefined || part.end > key.length) return undefined;
+    parts.push(part);
+  }
+  // Numbers begin with `!`, and booleans are `&` and `'`, so text can look like them.
+  return /^[!&']/.test(key) && textOf(bytesOfKey(key)) !== undefined && !key.includes('\0')
+    ? undefined
+    : parts;
+}
+
+function partAt(key: Key, tag: number, at: number): TuplePart | undefined {
+  if (tag === 0x26 || tag === 0x27) return { text: String(tag === 0x27), end: at };
+  if (tag === 0x01 || tag === 0x02) {
+    const length = key.slice(at).search(/\0(?!\xff)/);
+    if (length < 0) return undefined;
+    const raw = key.slice(at, at + length).replaceAll('\0\xff', '\0');
+    const quoted = `"${escapeKey(raw).replaceAll('"', '\\"')}"`;
+    return { text: tag === 0x01 ? `0x${hexOf(raw)}` : quoted, end: at + length + 1 };
+  }
+  if (tag === 0x21) {
+    const bytes = bytesOfKey(key.slice(at, at + 8).padEnd(8));
+    const bits = bytes.map((byte, i) => (bytes[0]! < 0x80 ? ~byte : i === 0 ? byte ^ 0x80 : byte));
+    const number = new DataView(bits.buffer).getFloat64(0);
+    return { text: Object.is(number, -0) ? '-0' : String(number), end: at + 8 };
+  }
+  if (tag < 0x0b || tag > 0x1d) return undefined;
+  const isLong = tag === 0x0b || tag === 0x1d;
+  const start = isLong ? at + 1 : at;
+  const length = isLong ? key.charCodeAt(at) ^ (tag < 0x14 ? 0xff : 0) : Math.abs(tag - 0x14);
+  const digits = BigInt(`0x0${hexOf(key.slice(start, start + length))}`);
+  const value = tag < 0x14 ? digits + 1n - 256n ** BigInt(length) : digits;
+  return { text: `${value}n`, end: start + length };
+}

@@ -1,0 +1,21 @@
+/** Numbers, sizes and durations as the console shows them. */
+
+export const formatCount = (count: number): string => count.toLocaleString('en-US');
+
+export function formatBytes(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  const amount = bytes / 1024 ** power;
+  return `${amount.toFixed(power > 0 && amount < 10 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+}
+
+/** Rounds down to the two largest units. */
+export function formatSpan(ms: number): string {
+  const seconds = Math.max(0, Math.floor(ms / 1000));
+  const amounts = [seconds / 86_400, (seconds / 3600) % 24, (seconds / 60) % 60, seconds % 60].map(
+    Math.floor,
+  );
+  const first = amounts.findIndex((amount) => amount > 0);
+  const shown = (amount: number, at: number): string[] =>
+    amount > 0 && at < first + 2 ? [`${amount} ${['d', 'h', 'min', 's'][at]}`] : [];
+  return amounts.flatMap(shown).join(' ') || '0 s';
+}

@@ -1,0 +1,100 @@
+/**
+ * The web console's frame: navigation, routes and login.
+ *
+ * In src/console/, a `.tsx` file runs only in a browser. A `.ts` file uses no DOM, and is tested under Node.
+ *
+ * Invariant: an expired token does not unmount the view, so nothing typed is lost.
+ */
+import { render } from 'preact';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { keyOfText } from './bytes.ts';
+import { drafts, href, useLoad } from './hooks.tsx';
+import { hasToken, identify, isReadOnly, logIn, logOut, renewIfDue, session } from './rest.tsx';
+import { Badge, Button, ErrorLine, Field, Heading } from './ui/controls.tsx';
+import { Dialog } from './ui/dialog.tsx';
+import { VIEWS } from './views.tsx';
+
+const RETRY_MS = 2_000;
+
+function Login() {
+  const user = session.caller?.user;
+  const submit = (fields: FormData) =>
+    logIn(`Basic ${btoa(keyOfText(`${fields.get('user')}:${fields.get('password')}`))}`);
+  return (
+    <Dialog title="Log in" action="Log in" onSubmit={submit}>
+      <p class="muted">
+        {user ? 'Your login has expired. Log in again to continue.' : 'This store requires a login.'}
+      </p>
+      <Field label="User">
+        <input name="user" autocomplete="username" autocapitalize="off" defaultValue={user ?? ''} required />
+      </Field>
+      <Field label="Password">
+        <input name="password" type="password" autocomplete="current-password" required />
+      </Field>
+    </Dialog>
+  );
+}
+
+function useHash(): string {
+  const [hash, setHash] = useState(location.hash);
+  useLayoutEffect(() => {
+    window.onhashchange = () => setHash(location.hash);
+  }, []);
+  return hash;
+}
+
+function Frame() {
+  const [, setChanges] = useState(0);
+  session.onChange = () => setChanges((count) => count + 1);
+  const { caller, needsLogin } = session;
+  const { error } = useLoad(async () => caller ?? identify(), [], caller ? undefined : RETRY_MS);
+  const [, path, query] = /^#?\/?([^?]*)\??(.*)$/.exec(useHash()) ?? [];
+  const view = path ? VIEWS.find((one) => one.path === path) : VIEWS[0];
+  const main = useRef<HTMLElement>(null);
+  useEffect(() => {
+    document.title = `${view?.title ?? 'Not found'} · Kvorum`;
+  }, [view]);
+  return (
+    <>
+      <header>
+        <Button class="skip" onClick={() => main.current?.focus()}>
+          Skip to content
+        </Button>
+        <span class="brand">
+          <img src="console/icon.svg" alt="" width="20" height="20" />
+          Kvorum
+        </span>
+        <nav aria-label="Views">
+          {VIEWS.map((one) => (
+            <a key={one.path} href={href(one.path)} aria-current={one === view ? 'page' : undefined}>
+              {one.title}
+            </a>
+          ))}
+        </nav>
+        <div class="row account">
+          {caller && isReadOnly() && (
+            <span title="The setting server.console decides this.">
+              <Badge tone="warn">Read-only</Badge>
+            </span>
+          )}
+          <span class="muted">{caller?.user || location.host}</span>
+          {caller?.user && hasToken() && <Button onClick={logOut}>Log out</Button>}
+        </div>
+      </header>
+      <main ref={main} tabIndex={-1} class="stack">
+        {caller && view ? (
+          <view.Component key={caller.user} params={new URLSearchParams(query)} />
+        ) : (
+          <Heading title={view?.title ?? 'No such view'} />
+        )}
+        {!caller && !needsLogin && <ErrorLine error={error} />}
+      </main>
+      {needsLogin && <Login />}
+    </>
+  );
+}
+
+for (const type of ['keydown', 'pointerdown']) addEventListener(type, renewIfDue);
+addEventListener('beforeunload', (event) => drafts.size > 0 && event.preventDefault());
+document.body.replaceChildren();
+render(<Frame />, document.body);

@@ -1,0 +1,136 @@
+/**
+ * The console's only way to the store: REST requests, with the token of this tab.
+ *
+ * Invariants:
+ * - Paths are relative to the page, so no request leaves its origin or a proxy's path prefix.
+ * - A read-only console sends no write.
+ */
+
+export interface KeyRange {
+  readonly startBase64: string;
+  readonly endBase64: string;
+}
+
+/** The answer of `GET /v1/whoami`. */
+export interface Caller {
+  /** Empty if no login is needed. */
+  readonly user: string;
+  readonly roles: readonly string[];
+  readonly readable: readonly KeyRange[];
+  readonly writable: readonly KeyRange[];
+  readonly remainingMs?: number;
+}
+
+/** The state of this tab. The frame renders again on `onChange`. */
+export const session = {
+  caller: undefined as Caller | undefined,
+  needsLogin: false,
+  /** Counts the logins, so that views load again after one. */
+  logins: 0,
+  onChange: (): void => undefined,
+};
+
+export function isReadOnly(): boolean {
+  const { mode } = document.documentElement.dataset;
+  return mode === 'auto' ? !session.caller?.user : mode !== 'read-write';
+}
+
+export class RestError extends Error {
+  /** 0 if no response arrived. */
+  readonly status: number;
+  readonly code: string;
+
+  constructor(status: number, code: string, message: string) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+export const hasCode = (error: unknown, code: string): boolean =>
+  error instanceof RestError && error.code === code;
+
+export interface RequestOptions {
+  /** Undefined parameters are left out. */
+  readonly query?: Readonly<Record<string, string | number | boolean | undefined>>;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array<ArrayBuffer>;
+  readonly json?: unknown;
+  readonly signal?: AbortSignal | undefined;
+}
+
+const TOKEN = `kvorum token ${location.pathname}`;
+let renewAtMs = Number.POSITIVE_INFINITY;
+
+/**
+ * @param path without `/v1/`
+ * @throws RestError unless the status is 2xx
+ */
+export async function send(method: string, path: string, options: RequestOptions = {}): Promise<Response> {
+  const isWrite = method !== 'GET' && path !== 'login';
+  if (isWrite && isReadOnly()) throw new RestError(403, 'PERMISSION_DENIED', 'this console is read-only');
+  const query = new URLSearchParams();
+  for (const [name, value] of Object.entries(options.query ?? {}))
+    if (value !== undefined) query.set(name, String(value));
+  const token = sessionStorage.getItem(TOKEN);
+  const response = await fetch(`v1/${path}${query.size > 0 ? '?' : ''}${query}`, {
+    method,
+    cache: 'no-store',
+    headers: {
+      'x-requested-with': 'console',
+      ...(token !== null && { authorization: `Bearer ${token}` }),
+      ...options.headers,
+    },
+    body: options.json === undefined ? (options.body ?? null) : JSON.stringify(options.json),
+    signal: options.signal ?? null,
+  }).catch(() => {
+    const doubt = isWrite ? '; the change may have been applied' : '';
+    throw new RestError(0, 'UNAVAILABLE', `the node does not respond${doubt}`);
+  });
+  if (response.ok) return response;
+  // A proxy answers in its own format.
+  const problem: Record<string, unknown> = await response.json().catch(() => ({}));
+  if (response.status === 401 && token === sessionStorage.getItem(TOKEN)) {
+    session.needsLogin = true;
+    session.onChange();
+  }
+  const detail = problem['detail'] ?? problem['message'] ?? `the response has status ${response.status}`;
+  const doubt = problem['maybeApplied'] === true ? '; the change may have been applied' : '';
+  throw new RestError(response.status, String(problem['code']), `${detail}${doubt}`);
+}
+
+/** Like `send`, and returns the JSON of the response. */
+export async function rest<T>(method: string, path: string, options?: RequestOptions): Promise<T> {
+  return (await send(method, path, options)).json();
+}
+
+/** Asks who the caller is. Call it after a change that may affect the caller's own rights. */
+export async function identify(): Promise<void> {
+  session.caller = await rest<Caller>('GET', 'whoami');
+  renewAtMs = Date.now() + (session.caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2;
+  session.needsLogin = false;
+  session.onChange();
+}
+
+/** @param authorization Default: the current token, which is renewed. */
+export async function logIn(authorization?: string): Promise<void> {
+  const headers = authorization === undefined ? {} : { authorization };
+  sessionStorage.setItem(TOKEN, (await rest<{ token: string }>('POST', 'login', { headers })).token);
+  if (authorization !== undefined) session.logins++;
+  await identify();
+}
+
+export const hasToken = (): boolean => sessionStorage.getItem(TOKEN) !== null;
+
+export function logOut(): void {
+  sessionStorage.removeItem(TOKEN);
+  location.reload();
+}
+
+/** Called when the user is active, so that the token of an abandoned tab expires. */
+export function renewIfDue(): void {
+  if (Date.now() < renewAtMs || session.needsLogin) return;
+  renewAtMs = Number.POSITIVE_INFINITY;
+  // The old token serves until it expires, and then the login appears.
+  logIn().catch(() => undefined);
+}

@@ -1,0 +1,56 @@
+/** A modal form. It is open for as long as it is rendered, and then returns the focus. */
+import type { ComponentChildren } from 'preact';
+import { useId, useLayoutEffect, useRef } from 'preact/hooks';
+import { useAction } from '../hooks.tsx';
+import { Button, ErrorLine } from './controls.tsx';
+
+interface DialogProps {
+  readonly title: string;
+  /** The label of the button that submits. */
+  readonly action: string;
+  readonly isDanger?: boolean;
+  readonly isWide?: boolean;
+  /** The dialog closes when this resolves, and shows the error if it rejects. */
+  onSubmit(fields: FormData): Promise<unknown>;
+  /** Without it, the dialog cannot be dismissed. */
+  readonly onClose?: () => void;
+  readonly children?: ComponentChildren;
+}
+
+export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, children }: DialogProps) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const titleId = useId();
+  const { isBusy, error, run } = useAction();
+  useLayoutEffect(() => {
+    const opener = document.activeElement;
+    dialog.current?.showModal();
+    return () => queueMicrotask(() => opener instanceof HTMLElement && opener.focus());
+  }, []);
+  return (
+    <dialog
+      ref={dialog}
+      class={isWide ? 'wide' : undefined}
+      aria-labelledby={titleId}
+      onClose={() => (onClose === undefined ? dialog.current?.showModal() : onClose())}
+    >
+      <form
+        class="stack"
+        onSubmit={(event) => {
+          event.preventDefault();
+          const fields = new FormData(event.currentTarget);
+          void run(() => onSubmit(fields).then(onClose));
+        }}
+      >
+        <h2 id={titleId}>{title}</h2>
+        {children}
+        <ErrorLine error={error} />
+        <div class="row end">
+          {onClose && <Button onClick={onClose}>Cancel</Button>}
+          <Button type="submit" kind={isDanger ? 'danger' : 'primary'} aria-busy={isBusy}>
+            {action}
+          </Button>
+        </div>
+      </form>
+    </dialog>
+  );
+}

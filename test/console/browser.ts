@@ -1,0 +1,147 @@
+/**
+ * Drives the console in headless Chromium. A test file declares `chromium` among its needs (binaries.ts).
+ *
+ * Invariant: a visit fails on any finding of axe-core, error in the page, violation of the content security
+ * policy, or request to another host.
+ */
+import { mkdirSync, readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { type Browser, chromium, type Page } from 'playwright-core';
+import * as assert from 'uvu/assert';
+import type { Store } from '../../src/client/types/store_types.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
+import { requireBinaries } from '../binaries.ts';
+
+const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
+const NO_BACKGROUND_CONNECTIONS = [
+  ...['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-sync'],
+  ...['--disable-background-networking', '--disable-component-update'],
+];
+const DESKTOP = { width: 1280, height: 800 };
+export const PHONE = { width: 375, height: 720 };
+/** With this folder, every `check` also saves pictures: light, dark and at a phone's width. */
+const PICTURES = process.env['KVORUM_CONSOLE_PICTURES'];
+
+export interface ConsoleNode extends TestServer {
+  /** Has all rights. */
+  readonly store: Store;
+  /** The console's address. */
+  readonly url: string;
+}
+
+export async function startConsoleNode(config: ConfigInput = {}): Promise<ConsoleNode> {
+  const node = await startTestServer(config);
+  return { ...node, store: node.server.store, url: `http://${node.tcp}/console` };
+}
+
+export interface Visit {
+  readonly page: Page;
+  /** Opens a route, such as `keys?prefix=a/`. */
+  go(route: string): Promise<void>;
+  /** Runs axe-core on what the page shows now. `name` is for messages and pictures. */
+  check(name: string): Promise<void>;
+  logIn(user: string, password: string): Promise<void>;
+  /** Presses the button with exactly this name. While a dialog is open, it must be in the dialog. */
+  press(name: string): Promise<void>;
+  /** Waits until the text is visible. */
+  see(text: string | RegExp): Promise<void>;
+}
+
+/** Something that a user does. It makes its own data under its own prefix, and leaves authentication off. */
+export interface Flow {
+  readonly title: string;
+  run(visit: Visit, node: ConsoleNode): Promise<void>;
+}
+
+export interface VisitOptions {
+  /** Checks both colour schemes and a phone's width. Default: only light, on a desktop. */
+  readonly isThorough?: boolean;
+}
+
+let browser: Promise<Browser> | undefined;
+
+/** Call it in `test.after`. */
+export async function closeBrowser(): Promise<void> {
+  await (await browser)?.close();
+  browser = undefined;
+}
+
+/** Opens `url` in a new browser profile. Skips the test without Chromium. */
+export async function visit(
+  url: string,
+  use: (visit: Visit) => Promise<void>,
+  { isThorough = PICTURES !== undefined }: VisitOptions = {},
+): Promise<void> {
+  const executablePath = requireBinaries(['chromium'])?.chromium;
+  if (executablePath === undefined) return;
+  browser ??= chromium.launch({ executablePath, args: NO_BACKGROUND_CONNECTIONS });
+  const context = await (await browser).newContext({ viewport: DESKTOP, colorScheme: 'light' });
+  const page = await context.newPage();
+  const problems: string[] = [];
+  page.on('pageerror', (error) => problems.push(`uncaught: ${error.stack}`));
+  page.on('console', (message) => {
+    // Violations of the policy arrive here. So does each error status, which is a normal answer of REST.
+    const isRest = message.text().startsWith('Failed to load') && message.location().url.includes('/v1/');
+    if (message.type() === 'error' && !isRest) problems.push(`console: ${message.text()}`);
+  });
+  page.on('request', (request) => {
+    if (new URL(request.url()).origin !== new URL(url).origin) problems.push(`requested ${request.url()}`);
+  });
+
+  const examine = async (name: string): Promise<void> => {
+    if (!(await page.evaluate('"axe" in window'))) await page.evaluate(AXE);
+    const found = await page.evaluate<string[]>(`// axe-core
+      axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => [
+        ...violations.flatMap(({ id, nodes }) => nodes.map((node) => id + ' ' + node.html + node.failureSummary)),
+        ...(document.documentElement.scrollWidth > innerWidth ? ['the page scrolls sideways'] : []),
+      ])`);
+    problems.push(...found.map((one) => `${name}: ${one}`));
+    if (PICTURES === undefined) return;
+    mkdirSync(PICTURES, { recursive: true });
+    await page.screenshot({ path: join(PICTURES, `${name.replace(/\W+/g, '_')}.png`), caret: 'initial' });
+  };
+  const check = async (name: string): Promise<void> => {
+    await examine(`${name} light`);
+    if (!isThorough) return;
+    await page.emulateMedia({ colorScheme: 'dark' });
+    await examine(`${name} dark`);
+    await page.emulateMedia({ colorScheme: 'light' });
+    await page.setViewportSize(PHONE);
+    await examine(`${name} phone`);
+    await page.setViewportSize(DESKTOP);
+  };
+  const press = async (name: string): Promise<void> => {
+    const dialogs = page.locator('dialog[open]');
+    const scope = (await dialogs.count()) > 0 ? dialogs.last() : page;
+    await scope.getByRole('button', { name, exact: true }).click();
+  };
+  try {
+    await page.goto(url);
+    await use({
+      page,
+      check,
+      press,
+      go: async (route) => void (await page.goto(`${url}#/${route}`)),
+      see: (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
+      async logIn(user, password) {
+        const dialog = page.getByRole('dialog', { name: 'Log in' });
+        await dialog.getByLabel('User').fill(user);
+        await dialog.getByLabel('Password').fill(password);
+        await page.keyboard.press('Enter');
+        await dialog.waitFor({ state: 'detached' });
+      },
+    });
+    assert.equal(problems, []);
+  } catch (error) {
+    console.log(
+      [...problems, `the page shows: ${(await page.locator('body').ariaSnapshot()).slice(0, 2000)}`].join(
+        '\n',
+      ),
+    );
+    throw error;
+  } finally {
+    await context.close();
+  }
+}
