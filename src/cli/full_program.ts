@@ -12,6 +12,7 @@ import { addBackupCommands } from './backup/backup_command.ts';
 import { addCertsCommands } from './certificates/certs_command.ts';
 import { addCompletion } from './completion.ts';
 import { addConfigCommands } from './config/config_command.ts';
+import { addConsole } from './console_command.ts';
 import { addBench } from './keys/bench_command.ts';
 import { addDataCommands } from './keys/data_commands.ts';
 import { addLeaseCommands } from './keys/lease_commands.ts';
@@ -41,6 +42,7 @@ export function addAllCommands(program: Command): void {
   addClusterCommands(program);
   addUpgradeCommands(program);
   addTop(program);
+  addConsole(program);
   addAuthCommands(program);
   addMaintenanceCommands(program);
   addQuotaCommands(program);

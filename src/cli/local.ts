@@ -319,6 +319,8 @@ class LocalCluster {
       print('TLS is required, authentication is enabled, and each node keeps an audit log. You are root.');
     } else if (existsSync(join(data, 'audit')))
       note('kvorum: if this data was made with --secure, start it with --secure: root has no password');
+    if (process.env['KVORUM_SERVER_CONSOLE'] !== 'off')
+      print(`\nConsole: ${certsDir === undefined ? 'http' : 'https'}://${client}/console`);
     print(`
 Try, from another terminal in this folder:
   ${COMMAND_NAME} put greeting hello${flags}

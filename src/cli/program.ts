@@ -6,7 +6,7 @@ import { hideSecrets } from './hidden_arguments.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
 
 /** Commands that run until they are stopped. `start` is `backup start`. */
-const SERVICE_COMMANDS: readonly string[] = ['serve', 'local', 'start'];
+const SERVICE_COMMANDS: readonly string[] = ['serve', 'local', 'console', 'start'];
 /** How long a service that has stopped waits for the reader of its output. */
 const OUTPUT_WAIT_MS = 2_000;
 

@@ -9,7 +9,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Command, Option } from 'commander';
-import { isPeerAddress } from '../foundation/address.ts';
+import { isPeerAddress, resolveWildcard } from '../foundation/address.ts';
 import { KvError, messageOf } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { type Config, isAddress } from '../foundation/settings/config.ts';
@@ -147,6 +147,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
       clients: server.clientAddress,
       peers: server.peerAddress,
       ...(server.etcdAddress === undefined ? {} : { etcd: server.etcdAddress }),
+      ...(config.server.console === 'off' ? {} : { console: consoleUrl(server, config) }),
       data: options.data,
     }),
   );
@@ -162,6 +163,11 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     `kvorum: this node was removed from its cluster and has stopped [REMOVED]. To add it as a new member, start it with an empty directory and --join; the data in ${options.data} cannot be reused.`,
   );
   process.exit(0);
+}
+
+function consoleUrl({ clientAddress }: Server, { tls }: Config): string {
+  const scheme = tls.certFile === undefined || tls.mode === 'off' ? 'http' : 'https';
+  return `${scheme}://${resolveWildcard(clientAddress, '127.0.0.1')}/console`;
 }
 
 /** A folder of 0.2.0 has no list until something is revoked, so the node starts all the same. */

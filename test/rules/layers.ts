@@ -272,6 +272,7 @@ export const LAYERS: readonly Layer[] = [
       'src/client/requests/known_options.ts',
       'src/client/locks/lease_keeper.ts',
       'src/client/requests/operations.ts',
+      'src/client/requests/tuples.ts',
       'src/client/requests/txn_form.ts',
     ],
     mayImportTypes: ['src/kv/', 'src/client/types/store_types.ts', 'src/client/types/lease_types.ts'],

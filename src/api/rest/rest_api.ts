@@ -18,8 +18,8 @@ export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
   readonly onError: (error: unknown, requestId: string | undefined) => void;
 }
 
-export function restApi({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
-  const api = { service, limits, ports, counters: new Counters(ports.clock) };
+export function restApi({ service, limits, ports, identity, others, onError }: RestOptions): HttpHandler {
+  const api = { service, limits, ports, identity, counters: new Counters(ports.clock) };
   return (request, response) => {
     if (!request.path.startsWith(PREFIX)) {
       others(request, response);

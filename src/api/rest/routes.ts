@@ -1,6 +1,7 @@
 /** All routes of the REST API. docs/reference/rest.md shows how they are used. */
 
 import { openApiDocument } from './openapi.ts';
+import { BROWSE_ROUTES } from './routes/browse_routes.ts';
 import { WHOAMI_ROUTE } from './routes/caller_route.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
 import { KEY_ROUTES } from './routes/key_routes.ts';
@@ -37,6 +38,7 @@ export const ROUTES: readonly Route[] = [
   ...TXN_ROUTES,
   INCREMENT_ROUTE,
   WATCH_ROUTE,
+  ...BROWSE_ROUTES,
   ...LEASE_ROUTES,
   ...LOCK_ROUTES,
   ...ELECTION_ROUTES,

@@ -34,8 +34,10 @@ export async function runRoute(
     responseMemory: head.responseMemory,
     caller: callerOf(api.name ?? 'rest', head.remote),
     request: head.context,
+    identity: api.identity,
   };
-  const options: CallOptions = route.authenticates ? base : await callOptionsOf(api.service, head, base);
+  const options: CallOptions =
+    route.authenticates || api.identity ? base : await callOptionsOf(api.service, head, base);
   if (isLarge) await requireLogin(api.service, options);
   try {
     const parsed = parse();

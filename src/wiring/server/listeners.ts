@@ -11,7 +11,7 @@ import { RequestBudget } from '../../api/request_budget.ts';
 import { ResponseBudget } from '../../api/response_budget.ts';
 import { restApi } from '../../api/rest/rest_api.ts';
 import { sharePort } from '../../api/shared_port.ts';
-import { startTcpListener, type TcpListenerOptions } from '../../api/tcp/listener.ts';
+import { startTcpListener } from '../../api/tcp/listener.ts';
 import { isLoopback } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
@@ -20,6 +20,8 @@ import type { Metrics, MetricsRegistry, Sample } from '../../foundation/observab
 import { prometheusText } from '../../foundation/observability/metrics/registry.ts';
 import type { Service } from '../../service/service.ts';
 import { keepProcessAlive } from '../embedded/close_on_exit.ts';
+import { serveDirectory } from '../shared/directory_listener.ts';
+import type { DirectoryOptions } from '../shared/directory_rest.ts';
 import { DirectorySocket, HAS_DIRECTORY_SOCKETS } from '../shared/directory_socket.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_ways.ts';
@@ -149,7 +151,7 @@ export async function openListeners(
 
 /** Serves `kvorum --data` and `open({ shared: true })`, whose calls are authenticated like all others. */
 async function listenInDirectory(
-  protocol: TcpListenerOptions,
+  protocol: DirectoryOptions,
   { path, logger }: ApiOptions,
 ): Promise<{ close(): Promise<void> }[]> {
   if (!HAS_DIRECTORY_SOCKETS) return [];
@@ -162,7 +164,7 @@ async function listenInDirectory(
     });
     return [];
   }
-  const listener = await startTcpListener({ ...protocol, listen: socket.listen });
+  const listener = await serveDirectory(socket, protocol, logger);
   const close = async (): Promise<void> => {
     // Unlike a listening port, the socket's connections do not keep the process alive while they drain.
     await keepProcessAlive(() => listener.close());

@@ -84,7 +84,7 @@ export const RANGE_QUERY = {
   endBase64: base64,
 };
 
-type BytesName = 'key' | 'prefix' | 'start' | 'end';
+type BytesName = 'key' | 'prefix' | 'start' | 'end' | 'text';
 type BytesParams = { readonly [Name in BytesName | `${BytesName}Base64`]?: Uint8Array | undefined };
 
 /**

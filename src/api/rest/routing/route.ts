@@ -16,6 +16,7 @@ import { describeIssue } from '../../../foundation/schema_issues.ts';
 import type { Limits } from '../../../foundation/settings/config.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
 import type { ApiName } from '../../../service/caller.ts';
+import type { Identity } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
@@ -46,6 +47,8 @@ export interface RouteDependencies {
   readonly counters: Counters;
   /** The API name that calls are attributed to. Default: rest. */
   readonly name?: ApiName | undefined;
+  /** The identity of every caller, if the listener vouches for them. */
+  readonly identity?: Identity | undefined;
   /** The longest body that the listener can send, if it has a limit. */
   readonly maxBodyBytes?: (() => number) | undefined;
 }

@@ -1,0 +1,269 @@
+/**
+ * REST routes for browsing: one level of the key tree, a search, and a key's history.
+ *
+ * Invariants:
+ * - They are made of ordinary service calls, so permissions, rate limits and the audit log apply.
+ * - A listing or a search covers exactly the keys that the caller may read. Following `nextBase64` to the end
+ *   misses no key that existed all the while.
+ */
+import * as z from 'zod';
+import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
+import { invalidArgument, KvError } from '../../../foundation/errors.ts';
+import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
+import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
+import type { WatchHandle } from '../../../service/service.ts';
+import { component, count, flag, KeyName, keyJson } from '../routing/components.ts';
+import { bytesOf, KEY_IN_QUERY, RANGE_QUERY, rangeOf, wholeNumber } from '../routing/parameters.ts';
+import { jsonRoute, type ParsedParams, type Route, type RoutedRequest } from '../routing/route.ts';
+import { rightsOf } from './caller_route.ts';
+
+const DEFAULT_ITEMS = 100;
+const MAX_ITEMS = 1_000;
+const SCAN_BYTES = 1024 * 1024;
+/** A request ends after this much, so that it delays other requests little. */
+const MAX_EXAMINED_KEYS = 10_000;
+const MAX_EXAMINED_BYTES = 4 * SCAN_BYTES;
+const PREVIEW_BYTES = 80;
+const CATCH_UP_POLL_MS = 2;
+
+type Context = Pick<RoutedRequest, 'api' | 'options'>;
+
+const limit = wholeNumber.optional().describe(`Default: ${DEFAULT_ITEMS}; at most ${MAX_ITEMS}.`);
+const limitOf = (query: { readonly limit: number | undefined }): number =>
+  Math.min(query.limit || DEFAULT_ITEMS, MAX_ITEMS);
+
+const WALK_QUERY = {
+  prefix: RANGE_QUERY.prefix,
+  prefixBase64: RANGE_QUERY.prefixBase64,
+  startBase64: RANGE_QUERY.startBase64.describe('The `nextBase64` of the previous page.'),
+  limit,
+};
+
+const Listing = component(
+  'Listing',
+  z.object({
+    items: z.array(z.object({ ...KeyName.shape, isFolder: z.boolean() })),
+    examined: count.describe('The number of keys that this request has read.'),
+    nextBase64: z.string().optional().describe('Where to continue; absent at the end.'),
+  }),
+);
+
+interface Walk {
+  readonly pageRecords: number;
+  readonly keysOnly: boolean;
+  /** Returns the stored key to list for a record: its own, its folder's, or none. */
+  itemOf(record: StoredRecord): { readonly key: Uint8Array; readonly isFolder: boolean } | undefined;
+}
+
+const bufferOf = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? b : a);
+
+/** Lists the readable keys of a prefix in order, and skips to the end of each folder that it meets. */
+async function walk(
+  { api: { service }, options }: Context,
+  query: ParsedParams<typeof WALK_QUERY>,
+  { pageRecords, keysOnly, itemOf }: Walk,
+): Promise<z.input<typeof Listing>> {
+  const none = { start: undefined, startBase64: undefined, end: undefined, endBase64: undefined };
+  const whole = rangeOf({ ...query, ...none });
+  let next = later(whole.start, storedKey(query.startBase64 ?? new Uint8Array(0)));
+  const items: z.input<typeof Listing>['items'] = [];
+  let [examined, examinedBytes, minRevision] = [0, 0, 0];
+  const partial = () => ({ items, examined, nextBase64: bufferOf(userKey(next)).toString('base64url') });
+  for (const range of (await rightsOf(service, options)).readable) {
+    const end = compareKeys(range.end, whole.end) < 0 ? range.end : whole.end;
+    for (let more = true; more && compareKeys(later(next, range.start), end) < 0; ) {
+      if (examined >= MAX_EXAMINED_KEYS || examinedBytes >= MAX_EXAMINED_BYTES) return partial();
+      const level = minRevision === 0 ? 'linearizable' : 'sequential';
+      const request = { start: later(next, range.start), end, keysOnly, reverse: false, limit: pageRecords };
+      const read = { level, minRevision, revision: 0, maxBytes: SCAN_BYTES } as const;
+      const page = await (async () => service.scan({ ...request, ...read }, options))().catch((error) => {
+        // Starting again would exceed the caller's rate at the same place.
+        if (examined > 0 && hasCode(error, 'RATE_LIMITED')) return undefined;
+        throw error;
+      });
+      if (page === undefined) return partial();
+      ({ more, revision: minRevision } = page);
+      for (const record of page.records) {
+        examined++;
+        examinedBytes += record.key.length + record.value.length;
+        if (compareKeys(record.key, next) < 0) continue;
+        if (items.length === limitOf(query)) return partial();
+        const item = itemOf(record);
+        next = item?.isFolder ? prefixEnd(item.key)! : keyAfter(record.key);
+        if (item !== undefined) items.push({ ...keyJson(userKey(item.key)), isFolder: item.isFolder });
+      }
+    }
+  }
+  return { items, examined };
+}
+
+const hasCode = (error: unknown, code: string): boolean => error instanceof KvError && error.code === code;
+
+/** Returns the length of the key's folder below a prefix of length `from`, if it has one. */
+function folderLength(key: Buffer, from: number, delimiter: Buffer): number | undefined {
+  // Text such as `&&` is a valid tuple too, but nobody means it so.
+  const tuple = key.some((byte) => byte < 0x20 || byte > 0x7e) ? decodeTuple(key) : undefined;
+  if (tuple === undefined) {
+    const at = key.indexOf(delimiter, from);
+    return at < 0 ? undefined : at + delimiter.length;
+  }
+  let length = 0;
+  for (const part of tuple.slice(0, -1)) {
+    length += encodeTuple([part]).length;
+    if (length > from) return length;
+  }
+  return undefined;
+}
+
+const TREE_ROUTE = jsonRoute({
+  operationId: 'listTree',
+  method: 'GET',
+  path: '/v1/tree',
+  summary: 'Lists the keys and folders directly below a prefix. Tuple keys are split between their parts.',
+  query: { ...WALK_QUERY, delimiter: z.string().optional().describe('Default: `/`. Empty for no folders.') },
+  answer: Listing,
+  handle(call) {
+    const from = bytesOf(call.query, 'prefix')?.length ?? 0;
+    const delimiter = Buffer.from(call.query.delimiter ?? '/');
+    return walk(call, call.query, {
+      // Most of a page is wasted if it begins a large folder.
+      pageRecords: 32,
+      keysOnly: true,
+      itemOf({ key }) {
+        const length = delimiter.length > 0 && folderLength(bufferOf(userKey(key)), from, delimiter);
+        return length ? { key: key.subarray(0, length + 1), isFolder: true } : { key, isFolder: false };
+      },
+    });
+  },
+});
+
+const SEARCH_ROUTE = jsonRoute({
+  operationId: 'searchKeys',
+  method: 'GET',
+  path: '/v1/search',
+  summary: 'Lists the keys that contain a text. A page may be empty and still have a successor.',
+  query: {
+    ...WALK_QUERY,
+    text: KEY_IN_QUERY.key,
+    textBase64: KEY_IN_QUERY.keyBase64,
+    inValues: flag.describe('Searches the values instead of the keys.'),
+  },
+  answer: Listing,
+  handle(call) {
+    const { inValues = false } = call.query;
+    const given = bytesOf(call.query, 'text');
+    if (!given?.length) throw invalidArgument('missing query parameter: add ?text=...');
+    return walk(call, call.query, {
+      pageRecords: MAX_ITEMS,
+      keysOnly: !inValues,
+      itemOf: ({ key, value }) =>
+        bufferOf(inValues ? value : userKey(key)).includes(bufferOf(given)) ? { key, isFolder: false } : undefined,
+    });
+  },
+});
+
+const Version = z.object({
+  revision: count.describe('The revision of the change. Read the value with `revision=`.'),
+  type: z.enum(['put', 'delete']),
+  sizeBytes: count,
+  previewBase64: z.string().describe(`The first ${PREVIEW_BYTES} bytes of the value.`),
+});
+type Version = z.input<typeof Version>;
+
+const versionOf = (type: Version['type'], { modRevision, value }: StoredRecord): Version => ({
+  revision: modRevision,
+  type,
+  sizeBytes: value.length,
+  previewBase64: bufferOf(value.subarray(0, PREVIEW_BYTES)).toString('base64'),
+});
+
+/** Returns the newest `wanted` changes in a span of revisions. Only a watch sees beyond a deletion. */
+async function replay(
+  { api: { service, ports }, options, answer }: Context & Pick<RoutedRequest, 'answer'>,
+  key: Uint8Array,
+  [fromRevision, upTo]: readonly [number, number],
+  wanted: number,
+): Promise<Version[]> {
+  const versions: Version[] = [];
+  let isDone = fromRevision > upTo;
+  let failure: Error | undefined;
+  let handle: WatchHandle | undefined;
+  answer.onAborted(() => {
+    isDone = true;
+  });
+  if (!isDone)
+    handle = await service.watch(
+      { start: key, end: undefined, fromRevision, prevKv: false },
+      {
+        deliver({ events, revision }) {
+          for (const { type, record } of events)
+            if (record.modRevision <= upTo && versions.unshift(versionOf(type, record)) > wanted)
+              versions.pop();
+          isDone ||= revision >= upTo;
+          return !isDone;
+        },
+        end(error) {
+          failure = error;
+        },
+      },
+      options,
+    );
+  while (!isDone && failure === undefined && !handle?.progress())
+    await new Promise<void>((resolve) => ports.timers.after(CATCH_UP_POLL_MS, resolve));
+  handle?.cancel();
+  if (failure !== undefined) throw failure;
+  return versions;
+}
+
+const HISTORY_ROUTE = jsonRoute({
+  operationId: 'getHistory',
+  method: 'GET',
+  path: '/v1/history',
+  summary: "Lists a key's retained changes, newest first, including deletions.",
+  query: {
+    ...KEY_IN_QUERY,
+    revision: wholeNumber.optional().describe('The newest revision to list.'),
+    limit,
+  },
+  answer: component(
+    'History',
+    z.object({
+      versions: z.array(Version),
+      compactRevision: count.describe('Older changes are no longer retained.'),
+      nextRevision: count.optional().describe('The `revision` of the next page, which may be empty.'),
+    }),
+  ),
+  async handle(call) {
+    const { api, options, query } = call;
+    const name = bytesOf(query, 'key');
+    if (!name?.length) throw invalidArgument('missing query parameter: add ?key=...');
+    const key = storedKey(name);
+    const { compactRevision } = api.service.status(options);
+    const versions: Version[] = [];
+    const wanted = limitOf(query);
+    // Each version names the revision before which to read next, which is cheaper than replaying them all.
+    for (let upTo = query.revision ?? 0, bytes = 0; ; ) {
+      const level = versions.length === 0 ? 'linearizable' : 'sequential';
+      const { record, revision } = await api.service.get(
+        { key, level, minRevision: 0, revision: upTo },
+        options,
+      );
+      if (record === undefined) {
+        const span = [compactRevision + 1, upTo || revision] as const;
+        versions.push(...(await replay(call, key, span, wanted - versions.length)));
+      } else {
+        versions.push(versionOf('put', record));
+        bytes += record.value.length;
+      }
+      upTo = (versions.at(-1)?.revision ?? 0) - 1;
+      if (upTo < Math.max(1, compactRevision)) break;
+      if (versions.length === wanted || bytes >= 8 * MAX_EXAMINED_BYTES)
+        return { versions, compactRevision, nextRevision: upTo };
+      if (record === undefined) break;
+    }
+    return { versions, compactRevision };
+  },
+});
+
+export const BROWSE_ROUTES: readonly Route[] = [TREE_ROUTE, SEARCH_ROUTE, HISTORY_ROUTE];

@@ -1,0 +1,124 @@
+/** The dialogs that write a key: create, save, restore and delete. */
+import { useMemo } from 'preact/hooks';
+import { escapeKey, type Key, unescapeKey, utf8 } from '../bytes.ts';
+import { formatBytes } from '../format.ts';
+import { href, useLoad } from '../hooks.tsx';
+import { hasCode } from '../rest.tsx';
+import { ErrorLine, Field, KeyText } from '../ui/controls.tsx';
+import { Dialog } from '../ui/dialog.tsx';
+import { differenceOf } from './difference.ts';
+import { readEntry, replace } from './store.tsx';
+
+const NOTHING = new Uint8Array(0);
+const SIGNS = { same: ' ', gap: ' ', removed: '−', added: '+' } as const;
+
+export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClose(): void }) {
+  const create = async (fields: FormData): Promise<void> => {
+    const key = unescapeKey(String(fields.get('key')));
+    const ttl = String(fields.get('ttl')).trim() || undefined;
+    await replace(key, null, utf8(String(fields.get('value'))), ttl).catch((error: unknown) => {
+      throw hasCode(error, 'PRECONDITION_FAILED') ? new Error('this key already exists') : error;
+    });
+    location.hash = href('keys', { key: escapeKey(key) });
+  };
+  const plain = { class: 'mono', spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
+  return (
+    <Dialog title="New key" action="Create" isWide onSubmit={create} onClose={onClose}>
+      <Field label="Key">
+        <input name="key" defaultValue={escapeKey(prefix)} required {...plain} />
+      </Field>
+      <Field label="Value">
+        <textarea name="value" rows={8} {...plain} />
+      </Field>
+      <Field label="Expires after (optional)">
+        <input
+          name="ttl"
+          placeholder="30s, 10m or 2h"
+          pattern=".*[a-z]\s*"
+          title="A number with a unit"
+          {...plain}
+        />
+      </Field>
+    </Dialog>
+  );
+}
+
+function DifferenceView({ before, after }: { readonly before: Uint8Array; readonly after: Uint8Array }) {
+  const { rows, isCut } = useMemo(() => differenceOf(before, after), [before, after]);
+  if (rows.length === 0) return <p class="notice">The value does not change.</p>;
+  return (
+    <>
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
+      <section class="difference card scrolls mono" aria-label="Difference" tabIndex={0}>
+        {rows.map(({ type, parts: [head, change, tail] }, at) => (
+          <div key={at} class={type}>
+            <span>{SIGNS[type]}</span>
+            <bdi>
+              {head}
+              {change && <mark>{change}</mark>}
+              {tail}
+            </bdi>
+          </div>
+        ))}
+      </section>
+      {isCut && <p class="notice warn">The difference is too large to show in full.</p>}
+    </>
+  );
+}
+
+interface WriteProps {
+  readonly name: Key;
+  readonly action: 'Save' | 'Restore' | 'Delete';
+  /** Undefined deletes the key. */
+  readonly value: Uint8Array<ArrayBuffer> | undefined;
+  /** The key's revision when the user began. 0 if it did not exist. */
+  readonly seenRevision: number;
+  onDone(): void;
+  onClose(): void;
+}
+
+/** Shows what a write does to the key as it is now, and writes only if the key is still so. */
+export function WriteDialog({ name, action, value, seenRevision, onDone, onClose }: WriteProps) {
+  const { data: current, error, reload } = useLoad((signal) => readEntry(name, signal), []);
+  // Until it can show what it would replace, there is nothing to confirm.
+  if (current === undefined) return <ErrorLine error={error} />;
+  const hasChanged = (current?.modRevision ?? 0) !== seenRevision;
+  const write = async (): Promise<void> => {
+    if (current !== null || value !== undefined)
+      await replace(name, current, value).catch((error: unknown) => {
+        if (!hasCode(error, 'PRECONDITION_FAILED')) throw error;
+        reload();
+        throw new Error('nothing was written, because the key has just changed. Review it again.');
+      });
+    onDone();
+  };
+  const keeps = current?.lease ? 'lease' : current?.expiresAtMs && 'expiry';
+  return (
+    <Dialog
+      title={
+        { Save: 'Save these changes?', Restore: 'Restore this version?', Delete: 'Delete this key?' }[action]
+      }
+      action={hasChanged ? `${action} anyway` : action}
+      isDanger={hasChanged || value === undefined}
+      isWide={value !== undefined}
+      onSubmit={write}
+      onClose={onClose}
+    >
+      <KeyText of={name} />
+      {hasChanged && (
+        <p class="notice warn">
+          {current
+            ? `Someone else changed this key at revision ${current.modRevision}. This replaces their version.`
+            : 'This key was deleted or has expired. Writing creates it again, without expiry or lease.'}
+        </p>
+      )}
+      {value && <DifferenceView before={current?.value ?? NOTHING} after={value} />}
+      {value && (
+        <p class="muted">
+          {current ? formatBytes(current.value.length) : 'No key'} → {formatBytes(value.length)}
+          {keeps && `. The key keeps its ${keeps}.`}
+        </p>
+      )}
+    </Dialog>
+  );
+}

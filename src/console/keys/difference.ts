@@ -1,0 +1,155 @@
+/**
+ * Compares two values, for the review before a save.
+ *
+ * Invariant: the work is bounded. Beyond the bounds, more is shown as changed, or the result says that it is
+ * cut. No change is hidden silently.
+ */
+import { textOf } from '../bytes.ts';
+import { formatJson, hexRows, isBinary, ROW_BYTES } from './value_formats.ts';
+
+const MAX_EDITS = 400;
+const MAX_COMPARED_BYTES = 48 * 1024;
+const MAX_COMPARED_BINARY_BYTES = 4 * 1024;
+const CONTEXT_BYTES = 512;
+const CONTEXT_LINES = 3;
+const CONTEXT_CHARS = 100;
+const MAX_ROWS = 300;
+
+/** `a[aStart, aEnd)` is replaced by `b[bStart, bEnd)`. */
+export type Hunk = readonly [aStart: number, aEnd: number, bStart: number, bEnd: number];
+
+/** Returns the lengths of the common head and tail, which do not overlap. */
+function commonEnds(a: ArrayLike<unknown>, b: ArrayLike<unknown>): [number, number] {
+  const shorter = Math.min(a.length, b.length);
+  let [head, tail] = [0, 0];
+  while (head < shorter && a[head] === b[head]) head++;
+  while (head + tail < shorter && a[a.length - 1 - tail] === b[b.length - 1 - tail]) tail++;
+  return [head, tail];
+}
+
+/** Like `commonEnds`. A function that sees only bytes is many times faster, which megabytes need. */
+function commonBytes(a: Uint8Array, b: Uint8Array): [number, number] {
+  const shorter = Math.min(a.length, b.length);
+  let head = 0;
+  while (head < shorter && a[head] === b[head]) head++;
+  let [i, j] = [a.length, b.length];
+  while (i > head && j > head && a[i - 1] === b[j - 1]) {
+    i--;
+    j--;
+  }
+  return [head, a.length - i];
+}
+
+/** Myers' algorithm. After `MAX_EDITS`, everything between the common ends is one hunk. */
+export function hunksOf(a: readonly string[], b: readonly string[]): Hunk[] {
+  /** For each diagonal, the furthest `x` and the edits that lead there, newest first. */
+  type Path = { readonly x: number; readonly edit?: Hunk; readonly before?: Path };
+  let paths: (Path | undefined)[] = [];
+  for (let edits = 0; edits <= MAX_EDITS; edits++) {
+    const next: Path[] = [];
+    for (let i = 0; i <= edits; i++) {
+      const diagonal = 2 * i - edits;
+      const [left, above] = [paths[i - 1], paths[i]];
+      const isRemoval = left !== undefined && (above === undefined || left.x >= above.x);
+      const before = isRemoval ? left : above;
+      let x = (before?.x ?? 0) + Number(isRemoval);
+      let y = x - diagonal;
+      const edit: Hunk = isRemoval ? [x - 1, x, y, y] : [x, x, y - 1, y];
+      for (; x < a.length && a[x] === b[y]; y++) x++;
+      next.push(before ? { x, edit, before } : { x });
+      if (x !== a.length || y !== b.length) continue;
+      const hunks: Hunk[] = [];
+      for (let path: Path | undefined = next.at(-1); path?.edit; path = path.before) {
+        const [aStart, aEnd, bStart, bEnd] = path.edit;
+        const joined = hunks[0]?.[0] === aEnd && hunks[0][2] === bEnd ? hunks.shift()! : path.edit;
+        hunks.unshift([aStart, joined[1], bStart, joined[3]]);
+      }
+      return hunks;
+    }
+    paths = next;
+  }
+  const [head, tail] = commonEnds(a, b);
+  return [[head, a.length - tail, head, b.length - tail]];
+}
+
+export interface Row {
+  readonly type: 'same' | 'removed' | 'added' | 'gap';
+  /** The text before the change within the line, the change, and the text after it. */
+  readonly parts: readonly [string, string, string];
+}
+
+export interface Difference {
+  /** Empty if the values are equal. */
+  readonly rows: readonly Row[];
+  /** There may be changes after the rows. */
+  readonly isCut: boolean;
+}
+
+const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
+const GAP: Row = { type: 'gap', parts: ['⋯', '', ''] };
+
+/** Makes a carriage return, a byte order mark and other invisible characters visible. */
+const visible = (text: string): string =>
+  text.replace(/(?![\t\u200d])[\p{Cc}\p{Cf}]/gu, (char) =>
+    char < ' ' ? String.fromCharCode(0x2400 + char.charCodeAt(0)) : `‹${char.codePointAt(0)!.toString(16)}›`,
+  );
+
+function rowOf(type: Row['type'], line: string, other: string | undefined): Row {
+  if (other === undefined) return { type, parts: [visible(line), '', ''] };
+  let [head, tail] = commonEnds(line, other);
+  // Keep the halves of a surrogate pair together.
+  if (/[\ud800-\udbff]/.test(line.charAt(head - 1))) head--;
+  if (/[\udc00-\udfff]/.test(line.charAt(line.length - tail))) tail--;
+  const end = line.length - tail;
+  const before = (head > CONTEXT_CHARS ? '…' : '') + line.slice(Math.max(0, head - CONTEXT_CHARS), head);
+  const after = line.slice(end, end + CONTEXT_CHARS) + (tail > CONTEXT_CHARS ? '…' : '');
+  return { type, parts: [visible(before), visible(line.slice(head, end)), visible(after)] };
+}
+
+export function differenceOf(before: Uint8Array, after: Uint8Array): Difference {
+  const [head, tail] = commonBytes(before, after);
+  if (head === before.length && head === after.length) return { rows: [], isCut: false };
+  const values = [before, after];
+  const isSmall = values.every(({ length }) => length <= MAX_COMPARED_BYTES);
+  const [a, b] = values.map((value) => (isSmall ? formatJson(textOf(value)) : undefined));
+  // Formatting helps only where a document is one line, and must not hide a change of white space.
+  const isOneLine = isSmall && values.every((value) => !value.subarray(0, -1).includes(0x0a));
+  if (isOneLine && a && b && a !== b) return lineDifference(a.split('\n'), b.split('\n'), false);
+
+  const asHex = values.some(isBinary);
+  let start = Math.max(0, head - CONTEXT_BYTES);
+  if (asHex) start = Math.max(0, head - (head % ROW_BYTES) - CONTEXT_LINES * ROW_BYTES);
+  const maxBytes = asHex ? MAX_COMPARED_BINARY_BYTES : MAX_COMPARED_BYTES;
+  const longest = Math.max(before.length, after.length);
+  const [aLines, bLines] = values.map((value) => {
+    const end = value.length - Math.max(0, tail - (asHex ? 2 * ROW_BYTES : CONTEXT_BYTES));
+    const bytes = value.subarray(start, Math.min(end, start + maxBytes));
+    return asHex ? hexRows(bytes, start) : value.length === 0 ? [] : lenient.decode(bytes).split('\n');
+  });
+  return lineDifference(aLines!, bLines!, longest - tail > start + maxBytes);
+}
+
+function lineDifference(a: readonly string[], b: readonly string[], isCut: boolean): Difference {
+  const rows: Row[] = [];
+  const addSame = (from: number, to: number): void => {
+    for (const line of a.slice(from, to))
+      rows.push(
+        rowOf('same', line.length > 2 * CONTEXT_CHARS ? `${line.slice(0, CONTEXT_CHARS)}…` : line, undefined),
+      );
+  };
+  let shown = 0;
+  const hunks = hunksOf(a, b);
+  for (const [at, [aStart, aEnd, bStart, bEnd]] of hunks.entries()) {
+    if (aStart - CONTEXT_LINES > shown) rows.push(GAP);
+    addSame(Math.max(shown, aStart - CONTEXT_LINES), aStart);
+    const isPaired = aEnd - aStart === bEnd - bStart;
+    for (let i = aStart; i < aEnd && rows.length <= MAX_ROWS; i++)
+      rows.push(rowOf('removed', a[i]!, isPaired ? b[i - aStart + bStart] : undefined));
+    for (let i = bStart; i < bEnd && rows.length <= MAX_ROWS; i++)
+      rows.push(rowOf('added', b[i]!, isPaired ? a[i - bStart + aStart] : undefined));
+    shown = Math.min(aEnd + CONTEXT_LINES, hunks[at + 1]?.[0] ?? a.length);
+    addSame(aEnd, shown);
+  }
+  if (shown < a.length) rows.push(GAP);
+  return { rows: rows.slice(0, MAX_ROWS), isCut: isCut || rows.length > MAX_ROWS };
+}

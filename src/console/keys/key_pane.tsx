@@ -1,0 +1,226 @@
+/**
+ * One key: its value, its editor and its history.
+ *
+ * Invariant: a draft lasts until it is saved or discarded, whatever happens to the key or the route.
+ */
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { bytesOfKey, escapeKey, type Key } from '../bytes.ts';
+import { formatBytes, formatCount, formatSpan } from '../format.ts';
+import { drafts, href, useLoad } from '../hooks.tsx';
+import { rest, session } from '../rest.tsx';
+import { Badge, Button, ErrorLine, KeyText } from '../ui/controls.tsx';
+import { WriteDialog } from './dialogs.tsx';
+import type { Draft } from './draft.ts';
+import { type Entry, mayWrite, readEntry, readValue, useLive } from './store.tsx';
+import { Editor, Value } from './value.tsx';
+
+const HISTORY_PAGE = 25;
+
+interface Edit {
+  readonly draft: Draft;
+  readonly seenRevision: number;
+}
+
+type Write = Pick<Parameters<typeof WriteDialog>[0], 'action' | 'value' | 'seenRevision'>;
+
+/** By user and key. */
+const edits = new Map<string, Edit>();
+
+function useEdit(name: Key): [Edit | undefined, (edit?: Edit) => void] {
+  const id = JSON.stringify([session.caller?.user, name]);
+  const [edit, setEdit] = useState(edits.get(id));
+  const change = (next?: Edit): void => {
+    if (next === undefined) edits.delete(id);
+    else edits.set(id, next);
+    drafts[edits.size > 0 ? 'add' : 'delete'](edits);
+    setEdit(next);
+  };
+  return [edit, change];
+}
+
+function Facts({ entry }: { readonly entry: Entry }) {
+  const facts = {
+    Size: formatBytes(entry.value.length),
+    Version: formatCount(entry.version),
+    Revision: entry.modRevision,
+    'Created at': entry.createRevision,
+    'Expires in': entry.expiresAtMs && formatSpan(entry.expiresAtMs - Date.now()),
+    Lease: entry.lease,
+  };
+  return (
+    <dl class="key-facts">
+      {Object.entries(facts).map(
+        ([term, fact]) =>
+          fact !== undefined && (
+            <div key={term}>
+              <dt>{term}</dt>
+              <dd>{fact}</dd>
+            </div>
+          ),
+      )}
+    </dl>
+  );
+}
+
+interface Versions {
+  readonly versions: readonly { revision: number; type: string; sizeBytes: number; previewBase64: string }[];
+  readonly compactRevision: number;
+  readonly nextRevision?: number;
+}
+
+function previewOf(base64: string): string {
+  const bytes = atob(base64);
+  const text = new TextDecoder().decode(bytesOfKey(bytes), { stream: true });
+  return /\ufffd|(?!\s)\p{Cc}/u.test(text) ? escapeKey(bytes) : text;
+}
+
+interface HistoryProps {
+  readonly name: Key;
+  readonly modRevision: number;
+  onRestore(value: Uint8Array<ArrayBuffer>): void;
+}
+
+function History({ name, modRevision, onRestore }: HistoryProps) {
+  const [pages, setPages] = useState<readonly number[]>([]);
+  const [opened, setOpened] = useState<number>();
+  const query = { keyBase64: btoa(name), revision: pages.at(-1), limit: HISTORY_PAGE };
+  const { data, error, reload } = useLoad(
+    (signal) => rest<Versions>('GET', 'history', { query, signal }),
+    [query.revision],
+  );
+  useLayoutEffect(() => void (data && reload()), [modRevision]);
+  const old = useLoad(async (signal) => (opened ? readValue(name, opened, signal) : undefined), [opened]);
+  const { data: value } = old;
+  return (
+    <>
+      <ErrorLine error={error ?? old.error} />
+      <div class="history scrolls">
+        <ol class="events">
+          {data?.versions.map(({ revision, type, sizeBytes, previewBase64 }) => (
+            <li key={revision}>
+              <button
+                type="button"
+                disabled={type === 'delete'}
+                aria-pressed={revision === opened}
+                onClick={() => setOpened(revision === opened ? undefined : revision)}
+              >
+                <span class="revision">{revision}</span>
+                <bdi class="preview">
+                  {type === 'delete' ? <Badge tone="bad">deleted</Badge> : previewOf(previewBase64)}
+                </bdi>
+                {revision === modRevision && <Badge tone="good">current</Badge>}
+                {type === 'put' && <span class="muted">{formatBytes(sizeBytes)}</span>}
+              </button>
+            </li>
+          ))}
+        </ol>
+        {data && (
+          <div class="bar">
+            {pages.length > 0 && <Button onClick={() => setPages(pages.slice(0, -1))}>Newer</Button>}
+            {data.nextRevision ? (
+              <Button onClick={() => setPages([...pages, data.nextRevision!])}>Older</Button>
+            ) : (
+              <span class="muted">
+                {data.compactRevision > 1
+                  ? `Changes before revision ${data.compactRevision} are compacted.`
+                  : 'No earlier changes.'}
+              </span>
+            )}
+          </div>
+        )}
+      </div>
+      {value && (
+        <Value
+          value={value}
+          actions={() => (
+            <>
+              <span class="muted">Revision {opened}</span>
+              {mayWrite(name) && opened !== modRevision && (
+                <Button kind="primary" onClick={() => onRestore(value)}>
+                  Restore this version
+                </Button>
+              )}
+            </>
+          )}
+        />
+      )}
+    </>
+  );
+}
+
+export function KeyPane({ name }: { readonly name: Key }) {
+  const { data: entry, error } = useLive<Entry | null>((signal, known) => readEntry(name, signal, known), []);
+  const [edit, setEdit] = useEdit(name);
+  const [showsHistory, setShowsHistory] = useState(false);
+  const [write, setWrite] = useState<Write>();
+  const pane = useRef<HTMLElement>(null);
+  // The keyboard continues here when the focused button is gone, or the tree is hidden on a phone.
+  useLayoutEffect(() => {
+    const isLost = !(document.activeElement as HTMLElement | null)?.offsetParent;
+    if (isLost && !document.querySelector('dialog')) pane.current?.focus({ preventScroll: true });
+  }, [edit === undefined, write, entry === null]);
+  const seenRevision = entry?.modRevision ?? 0;
+  const begin = (action: Write['action'], value?: Write['value']): void =>
+    setWrite({ action, value, seenRevision: action === 'Save' ? edit!.seenRevision : seenRevision });
+  const done = (): void => {
+    if (write?.action === 'Save') setEdit();
+    setShowsHistory(false);
+  };
+  const actions = (draft: () => Draft) =>
+    mayWrite(name) && (
+      <>
+        <Button onClick={() => begin('Delete')}>Delete</Button>
+        <Button kind="primary" onClick={() => setEdit({ draft: draft(), seenRevision })}>
+          Edit
+        </Button>
+      </>
+    );
+  const content = edit ? (
+    <>
+      {entry !== undefined && edit.seenRevision !== seenRevision && !write && (
+        <p class="notice warn" role="status">
+          This key was {entry ? 'changed' : 'deleted'} after you began to edit. Your text is kept, and the
+          review shows what it replaces.
+        </p>
+      )}
+      <Editor
+        draft={edit.draft}
+        onChange={(draft) => setEdit({ ...edit, draft })}
+        onCancel={() => setEdit()}
+        onReview={(value) => begin('Save', value)}
+      />
+    </>
+  ) : entry ? (
+    <Value value={entry.value} actions={actions} />
+  ) : (
+    entry === null && <p class="empty">This key does not exist. Its history may hold earlier versions.</p>
+  );
+  return (
+    <section ref={pane} class="card pane" aria-label="Key" tabIndex={-1}>
+      <div class="title">
+        <h2>
+          <KeyText of={name} />
+        </h2>
+        <a href={href('keys')}>Close</a>
+        {entry && <Facts entry={entry} />}
+      </div>
+      <div class="tabs">
+        <Button aria-pressed={!showsHistory} onClick={() => setShowsHistory(false)}>
+          Value
+        </Button>
+        <Button aria-pressed={showsHistory} onClick={() => setShowsHistory(true)}>
+          History
+        </Button>
+      </div>
+      <ErrorLine error={error} />
+      {showsHistory ? (
+        <History name={name} modRevision={seenRevision} onRestore={(value) => begin('Restore', value)} />
+      ) : (
+        content
+      )}
+      {write && (
+        <WriteDialog key={write} name={name} {...write} onDone={done} onClose={() => setWrite(undefined)} />
+      )}
+    </section>
+  );
+}

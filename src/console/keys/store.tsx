@@ -1,0 +1,105 @@
+/**
+ * Reads and writes keys for the Keys view, and keeps what it shows current.
+ *
+ * Invariants:
+ * - Every write is conditional, so it never replaces a version that the user has not seen.
+ * - Whatever the rate of writes, each thing shown is read at most once a second, and not at all while the
+ *   store's revision stands still.
+ */
+import { useEffect, useRef } from 'preact/hooks';
+import type { Key } from '../bytes.ts';
+import { type Loaded, useLoad } from '../hooks.tsx';
+import { isReadOnly, type KeyRange, rest, send, session } from '../rest.tsx';
+
+const POLL_MS = 1_000;
+
+export interface Entry {
+  readonly createRevision: number;
+  readonly modRevision: number;
+  readonly version: number;
+  readonly expiresAtMs?: number;
+  readonly lease?: string;
+  readonly value: Uint8Array<ArrayBuffer>;
+}
+
+let polled: { readonly atMs: number; readonly status: Promise<{ revision: number }> } | undefined;
+let ownWrites = 0;
+const reloads = new Set<() => void>();
+
+/** Like `useLoad`, and loads again when the store has changed. `load` gets its previous result. */
+export function useLive<T>(
+  load: (signal: AbortSignal, previous: T | undefined) => Promise<T>,
+  inputs: readonly (string | number | undefined)[],
+): Loaded<T> {
+  const last = useRef<{ id: string; stamp: string; data: T }>(undefined);
+  const id = JSON.stringify(inputs);
+  const loaded = useLoad(
+    async (signal) => {
+      if (polled === undefined || performance.now() - polled.atMs > POLL_MS * 0.9)
+        polled = { atMs: performance.now(), status: rest('GET', 'status') };
+      const stamp = `${(await polled.status).revision} ${ownWrites}`;
+      const known = last.current?.id === id ? last.current : undefined;
+      const data = known?.stamp === stamp ? known.data : await load(signal, known?.data);
+      last.current = { id, stamp, data };
+      return data;
+    },
+    inputs,
+    POLL_MS,
+  );
+  useEffect(() => {
+    reloads.add(loaded.reload);
+    return () => void reloads.delete(loaded.reload);
+  }, []);
+  return loaded;
+}
+
+export async function readValue(key: Key, revision: number, signal?: AbortSignal) {
+  const response = await send('GET', 'kv', { query: { keyBase64: btoa(key), revision }, signal });
+  return new Uint8Array(await response.arrayBuffer());
+}
+
+/** Resolves to null if the key does not exist. Fetches the value only if it differs from `known`. */
+export async function readEntry(key: Key, signal: AbortSignal, known?: Entry | null): Promise<Entry | null> {
+  const query = { startBase64: btoa(key), endBase64: btoa(`${key}\0`), keysOnly: 1 };
+  const page = await rest<{ revision: number; entries: Entry[] }>('GET', 'kv', { query, signal });
+  const [entry] = page.entries;
+  if (entry === undefined) return null;
+  const isKnown = known?.modRevision === entry.modRevision;
+  return { ...entry, value: isKnown ? known.value : await readValue(key, page.revision, signal) };
+}
+
+/**
+ * Replaces `current`, and keeps its lease or expiry. Without a value, deletes it.
+ * @throws RestError PRECONDITION_FAILED if the key has changed
+ */
+export async function replace(
+  key: Key,
+  current: Entry | null,
+  value?: Uint8Array<ArrayBuffer>,
+  ttl?: string,
+) {
+  const headers = { 'if-match': `"${current?.modRevision ?? 0}"` };
+  // To `keepTtl`, a key that expires in this moment is a new key, which must not live for ever.
+  const expiry = current?.expiresAtMs === undefined ? { ttl, lease: current?.lease } : { keepTtl: 1, ttl: 1 };
+  const query = { keyBase64: btoa(key) };
+  try {
+    if (value === undefined) await send('DELETE', 'kv', { query, headers });
+    else await send('PUT', 'kv', { query: { ...query, ...expiry }, headers, body: value });
+  } finally {
+    ownWrites++;
+    for (const reload of reloads) reload();
+  }
+}
+
+/** An empty `end` is beyond all keys. */
+export const boundsOf = ({ startBase64, endBase64 }: KeyRange) => ({
+  start: atob(startBase64),
+  end: atob(endBase64),
+});
+
+/** Without a key: whether the user may write any. The node has the last word. */
+export const mayWrite = (key?: Key): boolean =>
+  !isReadOnly() &&
+  session
+    .caller!.writable.map(boundsOf)
+    .some(({ start, end }) => !key || (start <= key && (!end || key < end)));

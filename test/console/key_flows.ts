@@ -1,0 +1,336 @@
+/** What a user does in the Keys view. Each flow runs on a small store and on one of a million keys. */
+import type { Page } from 'playwright-core';
+import * as assert from 'uvu/assert';
+import type { Store } from '../../src/client/types/store_types.ts';
+import { text } from '../bytes.ts';
+import { until } from '../waiting.ts';
+import type { Flow, Visit } from './browser.ts';
+
+const numbered = (index: number): string => `many/${String(index).padStart(7, '0')}`;
+
+/** Writes a folder of `count` children, and after it the one key that a search must find. */
+export async function fillStore(store: Store, count: number): Promise<void> {
+  for (let from = 0; from < count; from += 1_000) {
+    const keys = Array.from({ length: Math.min(1_000, count - from) }, (_, i) => numbered(from + i));
+    await store.batch(keys.map((key) => ({ type: 'put', key, value: 'hay' })));
+  }
+  await store.put('stack/needle', 'a pin');
+}
+
+const tree = (page: Page) => page.getByRole('region', { name: 'Key tree' });
+const link = (page: Page, name: string) => tree(page).getByRole('link', { name, exact: true });
+const editor = (page: Page) => page.getByRole('textbox', { name: 'Value' });
+const closed = (page: Page) => page.getByRole('dialog').waitFor({ state: 'detached' });
+const hexOf = async (store: Store, key: string) => Buffer.from((await store.get(key))!).toString('hex');
+
+/** Opens the editor, and replaces a piece of its text. */
+async function edit({ page, go, press }: Visit, key: string, from: string, to: string): Promise<void> {
+  await go(`keys?key=${key}`);
+  await page.getByRole('heading', { name: key }).waitFor();
+  await press('Edit');
+  const at = (await editor(page).inputValue()).indexOf(from);
+  assert.ok(at >= 0, `the editor lacks ${from}`);
+  await page.evaluate(`document.activeElement.setSelectionRange(${at}, ${at + from.length})`);
+  await page.keyboard.insertText(to);
+}
+
+async function confirm({ page, press }: Visit, action: string): Promise<void> {
+  await page.getByRole('dialog').waitFor();
+  await press(action);
+  await closed(page);
+}
+
+async function save(visit: Visit): Promise<void> {
+  await visit.press('Review and save');
+  await confirm(visit, 'Save');
+}
+
+export const KEY_FLOWS: readonly Flow[] = [
+  {
+    title: 'shows every kind of key when folders are opened, and pages through a large one',
+    async run({ page, press, see, check }, { store }) {
+      await store.put('loose', '1');
+      await store.put('colon:a:b', '2');
+      await store.put(Uint8Array.of(0xff, 0xfe, 0x2f, 0x80), Uint8Array.of(0, 1, 0xff));
+      await store.put(['people', 42, 7n], 'a tuple');
+      await link(page, 'loose').waitFor();
+      await press('["people"]');
+      await press('42');
+      await link(page, '7n').click();
+      await page.getByRole('heading', { name: '["people", 42, 7n]' }).waitFor();
+      await see('a tuple');
+      await press('\\xff\\xfe/');
+      await link(page, '\\x80').click();
+      await see('00 01 ff');
+      await check('binary key');
+      await press('many/');
+      await link(page, '0000099').waitFor();
+      await press('Next page');
+      await link(page, '0000100').waitFor();
+      assert.is(await link(page, '0000099').count(), 0);
+      await press('Previous page');
+      await link(page, '0000000').waitFor();
+      await page.getByLabel('Delimiter').fill(':');
+      await press('colon:');
+      await press('a:');
+      await link(page, 'b').waitFor();
+    },
+  },
+  {
+    title: 'finds a key behind all others when searching by prefix, key or value',
+    async run({ page, see, check }) {
+      const search = page.getByRole('searchbox');
+      await search.fill('many/00002');
+      await link(page, numbered(200)).waitFor();
+      await search.fill('needle');
+      await see('No keys begin with this.');
+      await page.getByLabel('Search mode').selectOption('In keys');
+      await link(page, 'stack/needle').waitFor({ timeout: 120_000 });
+      await see(/^1 match in [\d,]+ keys$/);
+      await check('search');
+      await search.fill('hay');
+      await page.getByLabel('Search mode').selectOption('In values');
+      await see(/^100 matches in [\d,]+ keys so far$/);
+    },
+  },
+  {
+    title: 'creates, edits and deletes a key when only the keyboard is used',
+    async run({ page, go, see, check }, { store }) {
+      const { keyboard } = page;
+      const tabTo = async (name: string): Promise<void> => {
+        const isThere = `[document.activeElement.ariaLabel, document.activeElement.textContent].includes('${name}')`;
+        for (let presses = 0; !(await page.evaluate(isThere)); presses++) {
+          assert.ok(presses < 40, `Tab does not reach ${name}`);
+          await keyboard.press('Tab');
+        }
+      };
+      const choose = (name: string) => tabTo(name).then(() => keyboard.press('Enter'));
+      await store.put('typed/folder/old', 'old');
+      await go('keys?prefix=typed/');
+      await see('typed/folder/');
+      await tabTo('Key tree');
+      await keyboard.press('ArrowDown');
+      await keyboard.press('ArrowRight');
+      await link(page, 'old').waitFor();
+      await keyboard.press('ArrowDown');
+      await keyboard.press('Enter');
+      await see('Version');
+      await choose('New key');
+      await page.getByRole('dialog').waitFor();
+      await keyboard.press('End');
+      await keyboard.type('old\n');
+      await see('This key already exists');
+      await check('create');
+      await keyboard.type('er\tone\t1h\n');
+      await see('Expires in');
+      await choose('Edit');
+      await editor(page).waitFor();
+      await keyboard.type('n');
+      await keyboard.press('Control+Enter');
+      await see('The key keeps its expiry.');
+      await choose('Save');
+      await closed(page);
+      assert.is(text(await store.get('typed/folder/older')), 'none');
+      await page.getByRole('button', { name: 'Delete' }).waitFor();
+      await choose('Delete');
+      await see('Delete this key?');
+      await check('delete');
+      await choose('Delete');
+      await see('This key does not exist.');
+      assert.equal(
+        [await store.get('typed/folder/older'), text(await store.get('typed/folder/old'))],
+        [undefined, 'old'],
+      );
+    },
+  },
+  {
+    title: 'keeps untouched bytes, the expiry and the lease when a value is saved',
+    async run(visit, { store }) {
+      const json = '{"id":12345678901234567890, "price":1.50,"name":"\\u00e9","tags":["a","b"],"on":true}\n';
+      await store.put('exact/json', json, { ttlMs: 3_600_000 });
+      const { expiresAtMs } = (await store.getEntry('exact/json'))!;
+      await edit(visit, 'exact/json', 'true', 'tru');
+      await visit.press('Review and save');
+      await visit.see('This is not valid JSON');
+      await visit.check('editor');
+      await editor(visit.page).fill((await editor(visit.page).inputValue()).replace('tru', 'false'));
+      await visit.press('Review and save');
+      await visit.page.getByRole('region', { name: 'Difference' }).getByText('"on": false').waitFor();
+      await visit.check('review');
+      await confirm(visit, 'Save');
+      const saved = (await store.getEntry('exact/json'))!;
+      assert.equal([text(saved.value), saved.expiresAtMs], [json.replace('true', 'false'), expiresAtMs]);
+
+      const lease = await store.leases.grant({ ttlMs: 3_600_000 });
+      await store.put('exact/text', '\ufeffone\r\ntwo\nthree\rfour\r\n', { lease: lease.id });
+      await edit(visit, 'exact/text', 'three', '3');
+      await save(visit);
+      assert.is(
+        await hexOf(store, 'exact/text'),
+        Buffer.from('\ufeffone\r\ntwo\n3\rfour\r\n').toString('hex'),
+      );
+      await store.leases.revoke(lease.id);
+      await visit.see('This key does not exist.');
+
+      await store.put('exact/bytes', Uint8Array.of(0x61, 0xc3, 0x28, 0xff));
+      await edit(visit, 'exact/bytes', '61', '62 00');
+      await save(visit);
+      assert.is(await hexOf(store, 'exact/bytes'), '6200c328ff');
+    },
+  },
+  {
+    title: 'shows and edits a value in parts when it has the greatest size',
+    async run(visit, { store }) {
+      const { page, press, see } = visit;
+      const value = `${'größer als alles\r\n'.repeat(419_000)}the end`;
+      await store.put('large/text', value);
+      await visit.go('keys?key=large/text');
+      await page.getByLabel('Part').fill('999');
+      await page.keyboard.press('Enter');
+      await see('the end');
+      await edit(visit, 'large/text', 'the end', 'das Ende');
+      await save(visit);
+      assert.ok(text(await store.get('large/text')) === value.replace('the end', 'das Ende'));
+      await press('Hex');
+      await see('67 72 c3 b6');
+      await visit.check('large value');
+    },
+  },
+  {
+    title: 'loses nothing typed when someone else changes the key',
+    async run(visit, { store }) {
+      const { page, press, see, go } = visit;
+      await store.put('conflict/a', 'first');
+      await edit(visit, 'conflict/a', 'first', 'mine');
+      await press('Review and save');
+      await page.getByRole('dialog').waitFor();
+      await store.put('conflict/a', 'theirs');
+      await press('Save');
+      await see('Someone else changed this key');
+      await page.getByRole('region', { name: 'Difference' }).getByText('theirs').waitFor();
+      assert.is(text(await store.get('conflict/a')), 'theirs');
+      await visit.check('conflict');
+      await press('Cancel');
+      await see('after you began to edit');
+      await go('keys');
+      await see('Live changes');
+      await go('keys?key=conflict/a');
+      assert.is(await editor(page).inputValue(), 'mine');
+      await press('Review and save');
+      await confirm(visit, 'Save anyway');
+      assert.is(text(await store.get('conflict/a')), 'mine');
+    },
+  },
+  {
+    title: 'restores an old version from the history when the key was deleted',
+    async run(visit, { store }) {
+      const { page, press, see } = visit;
+      for (let version = 1; version <= 30; version++) await store.put('past/a', `version ${version}.`);
+      await store.delete('past/a');
+      await visit.go('keys?key=past/a');
+      await press('History');
+      await see('deleted');
+      await press('Older');
+      await page.getByRole('button', { name: 'version 2.' }).click();
+      await see('Restore this version');
+      await visit.check('history');
+      await press('Restore this version');
+      await confirm(visit, 'Restore');
+      assert.is(text(await store.get('past/a')), 'version 2.');
+    },
+  },
+  {
+    title: 'shows markup as text when it is in a key or a value',
+    async run({ page, go, see, press }, { store }) {
+      const markup = '<img src=x onerror=alert(1)><b>bold';
+      await store.put(`markup/${markup}\u202e`, JSON.stringify({ [markup]: markup }));
+      await go('keys?prefix=markup/');
+      await link(page, `markup/${markup}\\xe2\\x80\\xae`).click();
+      await see(`"${markup}": "${markup}"`);
+      await press('History');
+      await see('current');
+      assert.is(await page.locator('main img, main b').count(), 0);
+    },
+  },
+  {
+    title: 'shows live changes, and a bounded number when writes flood',
+    async run({ page, go, see, press, check }, { store }) {
+      const changes = page.getByRole('region', { name: 'Live changes' });
+      await store.put('live/before', '');
+      await go('keys?prefix=live/');
+      await link(page, 'live/before').waitFor();
+      await see('Watching');
+      await store.put('lively', 'outside the prefix');
+      await store.put('live/first', 'hello');
+      await changes.getByText('hello').waitFor();
+      await link(page, 'live/first').waitFor();
+      assert.is(await changes.getByRole('listitem').count(), 1);
+      await press('Pause');
+      await store.delete('live/first');
+      await press('Resume');
+      await changes.getByText('delete').waitFor();
+      const flood = Array.from({ length: 1_000 }, (_, i) => ({
+        type: 'put' as const,
+        key: `live/flood/${i}`,
+        value: 'x'.repeat(200),
+      }));
+      const seesAfter = (shown: string, write: () => Promise<unknown>) =>
+        until(() => write().then(async () => (await changes.getByText(shown).count()) > 0), shown, 60_000);
+      await seesAfter('Some changes are not shown', () =>
+        Promise.all([1, 2, 3].map(() => store.batch(flood))),
+      );
+      await seesAfter('calm again', () => store.put('live/last', 'calm again'));
+      assert.ok((await changes.getByRole('listitem').count()) <= 50);
+      await check('live changes');
+    },
+  },
+  {
+    title: 'shows a user only the permitted keys, and keeps a draft when the login ends',
+    async run(visit, { store }) {
+      const { page, press, see, logIn, check } = visit;
+      const { auth } = store;
+      await store.put('team/a/note', 'draft');
+      await store.put('team/b/secret', 'hidden');
+      await auth.addUser('root', 'pw');
+      await auth.grantRole('root', 'root');
+      await auth.addUser('zoë', 'pässword');
+      await auth.addRole('team-a');
+      await auth.grant('team-a', 'read', { prefix: 'team/a/' });
+      await auth.grantRole('zoë', 'team-a');
+      await auth.enable();
+      try {
+        await page.reload();
+        await page.getByLabel('User').fill('zoë');
+        await page.getByLabel('Password').fill('wrong');
+        await press('Log in');
+        await page.getByRole('dialog').getByRole('alert').waitFor();
+        await check('login');
+        await logIn('zoë', 'pässword');
+        await see('Watching');
+        await press('team/');
+        await press('a/');
+        await link(page, 'note').click();
+        await see('draft');
+        assert.equal(await tree(page).locator('.node').allTextContents(), ['team/', 'a/', 'note']);
+        assert.is(await page.getByRole('button', { name: /Edit|Delete|New key/ }).count(), 0);
+        await visit.go('keys?key=team/b/secret');
+        await see('Permission denied');
+
+        await auth.grant('team-a', 'readwrite', { prefix: 'team/a/' });
+        await page.reload();
+        await edit(visit, 'team/a/note', 'draft', 'final');
+        await auth.changePassword('zoë', 'another');
+        await see('Your login has expired.');
+        await logIn('zoë', 'another');
+        await save(visit);
+        assert.is(text(await store.get('team/a/note')), 'final');
+        await press('Log out');
+        await see('This store requires a login.');
+      } finally {
+        await auth.disable();
+        for (const user of ['root', 'zoë']) await auth.deleteUser(user);
+        await auth.deleteRole('team-a');
+      }
+    },
+  },
+];
