@@ -7,6 +7,7 @@ import { chmodSync, rmSync, writeFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type BuildOptions, build, type Plugin } from 'esbuild';
+import { CONSOLE_ASSETS } from './console.ts';
 import { filesBelow, type Step } from './step.ts';
 
 const THREADS = ['build/src/storage/tables/jobs/job_worker', 'build/src/api/threads/reader_worker'];
@@ -17,6 +18,8 @@ const ENTRIES = [
   ...['level', 'keyv', 'unstorage', 'session', 'express_rate_limit'].map((name) => `adapters/${name}`),
 ];
 const COMMAND_FOLDER = 'build/esm/cli';
+/** CommonJS bundles have no chunks, so this file keeps the web console on disk until it is asked for. */
+const CONSOLE_FILE = './console_assets.cjs';
 
 /** Neither pino nor the NATS library can be bundled into an ES module. Programs bring the optional peers. */
 const EXTERNAL = [
@@ -127,10 +130,15 @@ export const entryPoints: Step = {
       {
         ...COMMON_JS,
         entryPoints: entries,
-        plugins: [replaceModule('load_pino.js', "export const loadPino = () => require('pino');")],
+        external: [...EXTERNAL, CONSOLE_FILE],
+        plugins: [
+          replaceModule('load_pino.js', "export const loadPino = () => require('pino');"),
+          replaceModule('assets_code.js', `export const { script, style } = require('${CONSOLE_FILE}');`),
+        ],
         outdir: 'build/commonjs',
         outExtension: { '.js': '.cjs' },
       },
+      { entryPoints: [CONSOLE_ASSETS], format: 'cjs', outfile: `build/commonjs/${CONSOLE_FILE}` },
     );
     writeFileSync('build/esm/load_pino.cjs', "exports.loadPino = () => require('pino');\n");
     for (const entry of ENTRIES) await declareCommonJsTypes(entry);

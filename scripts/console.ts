@@ -10,7 +10,7 @@ import { filesBelow, type Step } from './step.ts';
 import { compile } from './typescript.ts';
 
 const FOLDER = 'src/console';
-const EMBEDDED = 'build/src/api/console/assets_code.js';
+export const CONSOLE_ASSETS = 'build/src/api/console/assets_code.js';
 
 const inputs = (): string[] => [
   ...['scripts/console.ts', 'tsconfig.json', 'package-lock.json'],
@@ -27,7 +27,7 @@ export const consoleTypes: Step = {
 export const consoleAssets: Step = {
   name: 'console_assets',
   inputs,
-  outputs: () => [EMBEDDED],
+  outputs: () => [CONSOLE_ASSETS],
   async run() {
     const { outputFiles, metafile } = await build({
       entryPoints: [`${FOLDER}/main.tsx`, `${FOLDER}/style.css`],
@@ -44,8 +44,8 @@ export const consoleAssets: Step = {
       const { contents } = outputFiles.find(({ path }) => path.endsWith(ending))!;
       return `export const ${name} = '${gzipSync(contents, { level: 9 }).toString('base64')}';\n`;
     };
-    mkdirSync(dirname(EMBEDDED), { recursive: true });
-    writeFileSync(EMBEDDED, exported('script', '.js') + exported('style', '.css'));
+    mkdirSync(dirname(CONSOLE_ASSETS), { recursive: true });
+    writeFileSync(CONSOLE_ASSETS, exported('script', '.js') + exported('style', '.css'));
     return Object.keys(metafile.inputs);
   },
 };

@@ -13,6 +13,7 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
 import { requireBinaries } from '../binaries.ts';
+import { Pauses } from './pauses.ts';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const NO_BACKGROUND_CONNECTIONS = [
@@ -58,6 +59,8 @@ export interface Flow {
 export interface VisitOptions {
   /** Checks both colour schemes and a phone's width. Default: only light, on a desktop. */
   readonly isThorough?: boolean;
+  /** Fails the visit if a task of the page, outside `check`, takes more processor time than this. */
+  readonly maxPauseMs?: number;
 }
 
 let browser: Promise<Browser> | undefined;
@@ -72,7 +75,7 @@ export async function closeBrowser(): Promise<void> {
 export async function visit(
   url: string,
   use: (visit: Visit) => Promise<void>,
-  { isThorough = PICTURES !== undefined }: VisitOptions = {},
+  { isThorough = PICTURES !== undefined, maxPauseMs }: VisitOptions = {},
 ): Promise<void> {
   const executablePath = requireBinaries(['chromium'])?.chromium;
   if (executablePath === undefined) return;
@@ -80,6 +83,7 @@ export async function visit(
   const context = await (await browser).newContext({ viewport: DESKTOP, colorScheme: 'light' });
   const page = await context.newPage();
   const problems: string[] = [];
+  const pauses = maxPauseMs === undefined ? undefined : new Pauses(await browser, page);
   page.on('pageerror', (error) => problems.push(`uncaught: ${error.stack}`));
   page.on('console', (message) => {
     // Violations of the policy arrive here. So does each error status, which is a normal answer of REST.
@@ -103,8 +107,12 @@ export async function visit(
     await page.screenshot({ path: join(PICTURES, `${name.replace(/\W+/g, '_')}.png`), caret: 'initial' });
   };
   const check = async (name: string): Promise<void> => {
+    await pauses?.stop();
     await examine(`${name} light`);
-    if (!isThorough) return;
+    if (isThorough) await examineVariants(name);
+    await pauses?.start();
+  };
+  const examineVariants = async (name: string): Promise<void> => {
     await page.emulateMedia({ colorScheme: 'dark' });
     await examine(`${name} dark`);
     await page.emulateMedia({ colorScheme: 'light' });
@@ -118,6 +126,7 @@ export async function visit(
     await scope.getByRole('button', { name, exact: true }).click();
   };
   try {
+    await pauses?.start();
     await page.goto(url);
     await use({
       page,
@@ -133,6 +142,9 @@ export async function visit(
         await dialog.waitFor({ state: 'detached' });
       },
     });
+    await pauses?.stop();
+    if (pauses !== undefined && pauses.longestMs > maxPauseMs!)
+      problems.push(`the page paused for ${pauses.longestMs} ms: ${pauses.cause}`);
     assert.equal(problems, []);
   } catch (error) {
     console.log(
@@ -142,6 +154,7 @@ export async function visit(
     );
     throw error;
   } finally {
+    await pauses?.stop();
     await context.close();
   }
 }

@@ -1,27 +1,67 @@
-/** The console's frame and login, in a browser. */
+/** The console's frame in a browser: read-only mode, tokens, and a node that goes away. */
 // needs: chromium
+import * as assert from 'uvu/assert';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';
-import { closeBrowser, startConsoleNode, visit } from './browser.ts';
+import { type ConsoleNode, closeBrowser, startConsoleNode, type Visit, visit } from './browser.ts';
 
 test.after(closeBrowser);
 
-test('asks for a login when authentication is enabled', async () => {
-  const node = await startConsoleNode();
-  try {
-    await node.store.put('greeting', 'hello');
-    await node.store.auth.addUser('root', 'pw');
-    await node.store.auth.grantRole('root', 'root');
-    await node.store.auth.enable();
-    await visit(node.url, async ({ see, check, logIn }) => {
-      await see('This store requires a login.');
-      await check('login');
-      await logIn('root', 'pw');
-      await see('greeting');
-      await check('keys');
-    });
-  } finally {
-    await node.stop();
-  }
-});
+const withVisit = (config: ConfigInput, use: (visit: Visit, node: ConsoleNode) => Promise<void>) => async () => {
+  const node = await startConsoleNode(config);
+  await node.store.put('greeting', 'hello');
+  await visit(node.url, (one) => use(one, node)).finally(() => node.stop());
+};
+
+async function enableLogin({ store: { auth } }: ConsoleNode): Promise<void> {
+  await auth.addUser('root', 'pw');
+  await auth.grantRole('root', 'root');
+  await auth.enable();
+}
+
+test(
+  'offers no write beyond loopback until a user logs in, and renews the token of an active user',
+  withVisit({ door: { etcdListen: '0.0.0.0:0' } }, async ({ page, go, see, check, logIn }, node) => {
+    const writes = page.getByRole('button', { name: /Edit|Delete|New key/ });
+    await go('keys?key=greeting');
+    await see('hello');
+    await see('Read-only');
+    assert.is(await writes.count(), 0);
+    await check('read-only');
+    await enableLogin(node);
+    await page.reload();
+    await logIn('root', 'pw');
+    await see('hello');
+    assert.is(await writes.count(), 3);
+    await page.evaluate('{ const { now } = Date; Date.now = () => now() + 31 * 60_000; }');
+    const renewal = page.waitForResponse('**/v1/login');
+    await page.keyboard.press('Shift');
+    assert.is((await renewal).status(), 200);
+  }),
+);
+
+test(
+  'asks for the login again when the token expires',
+  withVisit({ auth: { tokenTtlMs: 3_000 } }, async ({ page, see, logIn }, node) => {
+    await enableLogin(node);
+    await page.reload();
+    await logIn('root', 'pw');
+    await see('Your login has expired.');
+  }),
+);
+
+test(
+  'says so while the node does not respond, and when a route is unknown',
+  withVisit({}, async ({ page, go, see }, { store }) => {
+    await see('greeting');
+    await page.route('**/v1/**', (route) => route.abort());
+    await see('The node does not respond');
+    await store.put('meanwhile', '');
+    await page.unroute('**/v1/**');
+    await page.getByRole('region', { name: 'Key tree' }).getByText('meanwhile').waitFor();
+    await go('nowhere');
+    await see('No such view');
+  }),
+);
 
 test.run();

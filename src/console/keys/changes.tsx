@@ -149,7 +149,7 @@ export function Changes({ prefix }: { readonly prefix: Key }) {
             </li>
           ) : (
             <li key={id}>
-              <span class="revision">{revision}</span>
+              <span class="revision">rev {revision}</span>
               <Badge tone={change.type === 'delete' ? 'bad' : undefined}>{change.type}</Badge>
               <KeyText of={keyOf(change)} isLink />
               <bdi class="preview">

@@ -13,6 +13,7 @@ const MAX_COMPARED_BINARY_BYTES = 4 * 1024;
 const CONTEXT_BYTES = 512;
 const CONTEXT_LINES = 3;
 const CONTEXT_CHARS = 100;
+const MAX_WORD = 20;
 const MAX_ROWS = 300;
 
 /** `a[aStart, aEnd)` is replaced by `b[bStart, bEnd)`. */
@@ -97,9 +98,9 @@ const visible = (text: string): string =>
 function rowOf(type: Row['type'], line: string, other: string | undefined): Row {
   if (other === undefined) return { type, parts: [visible(line), '', ''] };
   let [head, tail] = commonEnds(line, other);
-  // Keep the halves of a surrogate pair together.
-  if (/[\ud800-\udbff]/.test(line.charAt(head - 1))) head--;
-  if (/[\udc00-\udfff]/.test(line.charAt(line.length - tail))) tail--;
+  // Mark whole words, and keep the halves of a surrogate pair together.
+  head -= /\w*[\ud800-\udbff]?$/.exec(line.slice(Math.max(0, head - MAX_WORD), head))![0].length;
+  tail -= /^[\udc00-\udfff]?\w*/.exec(line.slice(line.length - tail).slice(0, MAX_WORD))![0].length;
   const end = line.length - tail;
   const before = (head > CONTEXT_CHARS ? '…' : '') + line.slice(Math.max(0, head - CONTEXT_CHARS), head);
   const after = line.slice(end, end + CONTEXT_CHARS) + (tail > CONTEXT_CHARS ? '…' : '');

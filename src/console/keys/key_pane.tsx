@@ -43,7 +43,7 @@ function Facts({ entry }: { readonly entry: Entry }) {
     Size: formatBytes(entry.value.length),
     Version: formatCount(entry.version),
     Revision: entry.modRevision,
-    'Created at': entry.createRevision,
+    'Created at revision': entry.createRevision,
     'Expires in': entry.expiresAtMs && formatSpan(entry.expiresAtMs - Date.now()),
     Lease: entry.lease,
   };
@@ -104,7 +104,7 @@ function History({ name, modRevision, onRestore }: HistoryProps) {
                 aria-pressed={revision === opened}
                 onClick={() => setOpened(revision === opened ? undefined : revision)}
               >
-                <span class="revision">{revision}</span>
+                <span class="revision">rev {revision}</span>
                 <bdi class="preview">
                   {type === 'delete' ? <Badge tone="bad">deleted</Badge> : previewOf(previewBase64)}
                 </bdi>

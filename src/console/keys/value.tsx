@@ -57,8 +57,7 @@ function Bar({ format, offered, part: { index, count }, onShow, children }: BarP
           of {formatCount(count)}
         </label>
       )}
-      <span class="spacer" />
-      {children}
+      <div class="row end spacer whole">{children}</div>
     </div>
   );
 }

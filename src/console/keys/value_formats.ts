@@ -28,7 +28,7 @@ export function jsonProblem(text: string): string | undefined {
     JSON.parse(text.replace(/^\ufeff/, ''));
     return undefined;
   } catch (error) {
-    return (error as SyntaxError).message;
+    return (error as SyntaxError).message.replace(/ is not valid JSON$/, '');
   }
 }
 

@@ -1,0 +1,46 @@
+/** Every flow of the console on a store of a million keys, in both colour schemes and at a phone's width. */
+// needs: chromium
+import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
+import { thrownBy } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
+import { fillStore, KEY_FLOWS } from './key_flows.ts';
+import { PANEL_FLOWS } from './panel_flows.ts';
+
+const STRICT = { isThorough: true, maxPauseMs: 100 };
+
+let node: ConsoleNode;
+test.before(async () => {
+  node = await startConsoleNode();
+  await fillStore(node.store, 1_000_000);
+});
+test.after(() => closeBrowser().finally(() => node.stop()));
+
+for (const { title, run } of [...KEY_FLOWS, ...PANEL_FLOWS])
+  test(title, () => visit(node.url, (one) => run(one, node), STRICT));
+
+test('fails a visit when the page pauses, violates its policy or has a finding', async () => {
+  if (requireBinaries(['chromium']) === undefined) return;
+  const misbehave = `new Promise((resolve) => setTimeout(() => {
+    for (let i = 0; i < 3e7; i++) window.sum = Math.sin(i + (window.sum ?? 0));
+    document.querySelector('main').append(document.createElement('button'));
+    document.body.setAttribute('style', 'color: red');
+    resolve();
+  }))`;
+  const error = await thrownBy(() =>
+    visit(
+      node.url,
+      async ({ page, see, check }) => {
+        await see('many/');
+        await page.evaluate(misbehave);
+        await check('misbehaviour');
+      },
+      { maxPauseMs: STRICT.maxPauseMs },
+    ),
+  );
+  for (const found of ['the page paused', 'Content Security Policy', 'button-name'])
+    assert.match(String(Reflect.get(Object(error), 'details')), found);
+});
+
+test.run();

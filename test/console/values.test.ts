@@ -1,0 +1,120 @@
+/** The console's handling of keys and values, which needs no browser. */
+import fc from 'fast-check';
+import * as assert from 'uvu/assert';
+import { encodeTuple, tupleText } from '../../src/client/requests/tuples.ts';
+import { escapeKey, keyOf, keyOfText, showKey, textOf, unescapeKey, utf8 } from '../../src/console/bytes.ts';
+import { formatBytes, formatCount, formatSpan } from '../../src/console/format.ts';
+import { differenceOf, hunksOf } from '../../src/console/keys/difference.ts';
+import { bytesOfDraft, draftOf } from '../../src/console/keys/draft.ts';
+import { type Format, formatJson, parseHex, partOf } from '../../src/console/keys/value_formats.ts';
+import { test } from '../suite.ts';
+
+const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
+const joined = (...pieces: string[]) => fc.array(fc.constantFrom(...pieces), { size: 'medium' }).map((all) => all.join(''));
+
+function edited(value: string, format: Format, from: string | RegExp, to: string): string | undefined {
+  const draft = draftOf(utf8(value), format, 0);
+  return textOf(bytesOfDraft({ ...draft, text: draft.text.replace(from, to) }));
+}
+
+function shown(before: string | Uint8Array, after: string | Uint8Array): string[] {
+  const { rows, isCut } = differenceOf(Buffer.from(before), Buffer.from(after));
+  const lines = rows.map(({ type, parts: [head, mark, tail] }) => `${type} ${head}${mark && `«${mark}»`}${tail}`);
+  return isCut ? [...lines, 'cut'] : lines;
+}
+
+test('escapes a key so that it reads back the same, whatever its bytes', () => {
+  const keys = fc.oneof(fc.uint8Array().map(latin1), joined('\\', 'x', '41', '\xc3', '\xa9', '\n'));
+  fc.assert(fc.property(keys, (key) => unescapeKey(escapeKey(key)) === key && !/\p{C}/u.test(escapeKey(key))));
+  assert.is(showKey(keyOf({ key: 'é 日本\\n\n\u202e' })), 'é 日本\\n\\x0a\\xe2\\x80\\xae');
+  assert.is(showKey(keyOf({ key: '/wA=', keyEncoding: 'base64' })), '\\xff\\x00');
+});
+
+test('shows a tuple key as the command line does, and text as text when it looks like a tuple', () => {
+  const word = fc.stringMatching(/^[a-z "é]*$/);
+  const bigint = fc.bigInt({ min: -(2n ** 90n), max: 2n ** 90n });
+  const parts = fc.array(fc.oneof(word, fc.double(), bigint, fc.boolean(), fc.uint8Array()));
+  fc.assert(
+    fc.property(fc.oneof(word, fc.nat()), parts, (first, rest) =>
+      assert.is(showKey(latin1(encodeTuple([first, ...rest]))), tupleText([first, ...rest])),
+    ),
+  );
+  for (const text of ['&&', '!12345678', '!1234é78']) assert.is(showKey(keyOfText(text)), text);
+  assert.is(showKey('\x02open'), '\\x02open');
+});
+
+test('gives back the same bytes when a draft is not edited', () => {
+  const texts = joined('a', '\r', '\n', '\r\n', '\ufeff', '\0', '😀', ' ');
+  const documents = fc.tuple(fc.jsonValue(), fc.nat(2), fc.constantFrom('', '\ufeff', ' ')).map(
+    ([json, indent, lead]) => `${lead}${JSON.stringify([json], undefined, indent)}\r\n`,
+  );
+  fc.assert(
+    fc.property(fc.oneof(texts, documents), fc.constantFrom<Format>('text', 'json', 'hex'), (value, format) =>
+      assert.is(textOf(bytesOfDraft(draftOf(utf8(value), format, 0))), value),
+    ),
+    { numRuns: 500 },
+  );
+});
+
+test('changes only the edited bytes when line endings are mixed or JSON is formatted', () => {
+  assert.is(edited('a\r\nb\nc\rd\n', 'text', /[ad]/g, 'x'), 'x\r\nb\nc\rx\n');
+  assert.is(edited('\ufeffa\r\nb', 'text', 'a', 'new\na'), '\ufeffnew\r\na\r\nb');
+  assert.is(edited('a\r\nb\nc\n', 'text', 'a\n', ''), 'b\nc\n');
+  const json = '{"a" : 1,"n":9007199254740993, "a":1e0,"z":1}';
+  assert.is(edited(json, 'json', /: 1\b/g, ': 2'), '{"a" : 2,"n":9007199254740993, "a":1e0,"z":2}');
+  assert.is(edited('[1]\n', 'json', '1', '1,\n  "a b"'), '[1,"a b"]\n');
+  assert.is(edited('{\r\n\t"a": 1\r\n}', 'json', '1', ' 2'), '{\r\n\t"a":  2\r\n}');
+  assert.throws(() => edited('[1]', 'json', '1', '1 2'), /not valid JSON/);
+  assert.throws(() => parseHex('0a b 1c'), /"b" is not hex/);
+});
+
+test('formats JSON as JSON.stringify does when no number is rounded', () => {
+  fc.assert(
+    fc.property(fc.jsonValue({ maxDepth: 5 }), (json) =>
+      assert.is(formatJson(JSON.stringify([json])), JSON.stringify([json], undefined, 2)),
+    ),
+  );
+  for (const other of ['12', '{', undefined]) assert.is(formatJson(other), undefined);
+});
+
+test('splits no character and no CRLF when a value has several parts', () => {
+  for (const lead of ['', 'a', 'ab', 'abc', 'abcd', 'abcde']) {
+    const value = lead + '😀\r\n'.repeat(12_000);
+    const bytes = utf8(value);
+    const parts = [0, 1, 99].map((index) => partOf(bytes, 'text', index));
+    const texts = parts.map(({ start, end }) => textOf(bytes.subarray(start, end))!);
+    assert.ok(texts.join('') === value && !texts.some((text) => text.endsWith('\r')));
+  }
+});
+
+test('finds hunks that turn one list into the other, also when the edits are too many', () => {
+  const applies = (a: string[], b: string[]): void => {
+    const result = [...a];
+    for (const [start, end, from, to] of hunksOf(a, b).reverse()) result.splice(start, end - start, ...b.slice(from, to));
+    assert.equal(result, b);
+  };
+  const lists = fc.array(fc.constantFrom('a', 'b', 'c'), { size: 'medium' });
+  fc.assert(fc.property(lists, lists, applies));
+  applies([...`<${'a'.repeat(500)}>`], [...`<${'b'.repeat(500)}>`]);
+  assert.equal(hunksOf([...'abcde'], [...'xbcd']), [[0, 1, 0, 1], [4, 5, 4, 4]]);
+});
+
+test('shows every difference when it is invisible, binary or far into a value', () => {
+  assert.equal(shown('same', 'same'), []);
+  assert.equal(shown('a\r\nb', '\ufeffa\nb'), ['removed «a␍»', 'added «‹feff›a»', 'same b']);
+  assert.equal(shown('{"a":1}', '{"a": 1}'), ['removed {"a":«1»}', 'added {"a":« 1»}']);
+  assert.equal(shown('{"a":1}', '{"a":2}'), ['same {', 'removed   "a": «1»', 'added   "a": «2»', 'same }']);
+  assert.match(shown(Uint8Array.of(0xfe), Uint8Array.of(0xff))[1]!, /^added 000000 {2}«ff»/);
+  const lines = 'line\n'.repeat(100_000);
+  const context = Array(3).fill('same line');
+  assert.equal(shown(`${lines}old\n${lines}`, `${lines}new\n${lines}`), ['gap ⋯', ...context, 'removed «old»', 'added «new»', ...context, 'gap ⋯']);
+  assert.is(shown(`a${lines}a`, `b${lines}b`).at(-1), 'cut');
+  assert.is(shown('', 'line\n'.repeat(1_000)).at(-1), 'cut');
+});
+
+test('formats counts, sizes and spans', () => {
+  assert.equal([formatCount(1e6), ...[0, 1023, 1536, 2 ** 23 * 10].map(formatBytes)], ['1,000,000', '0 B', '1023 B', '1.5 KiB', '80 MiB']);
+  assert.equal([-1, 61_000, 3_601_000, 90_060_000].map(formatSpan), ['0 s', '1 min 1 s', '1 h', '1 d 1 h']);
+});
+
+test.run();
