@@ -167,6 +167,7 @@ export class KvorumNode {
     });
     const reserve = makeDiskReserve(replica);
     const hold = makeArchiveHold(replica, reserve);
+    replica.health.metrics.push(hold.metrics);
     const statuses = new MemberStatuses({
       clock,
       fetchStatuses: () => forwarding.clusterStatus(replica.status(), deadline()),

@@ -1,7 +1,7 @@
 /** Tests the status text for dead members and spares. */
 import * as assert from 'uvu/assert';
-import { conditionText, conditionTexts } from '../../src/cli/terminal/member_conditions.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { conditionText, conditionTexts } from '../../src/service/member_conditions.ts';
 import {
   DEFAULT_PRIORITY,
   memberHealthMetrics,

@@ -273,8 +273,13 @@ export const LAYERS: readonly Layer[] = [
       'src/client/locks/lease_keeper.ts',
       'src/client/requests/operations.ts',
       'src/client/requests/txn_form.ts',
+      // The routes for users and queues run the client's own code in the caller's name.
+      'src/client/auth_admin.ts',
+      'src/client/store.ts',
+      'src/client/requests/tuples.ts',
+      'src/application/queue.ts',
     ],
-    mayImportTypes: ['src/kv/', 'src/client/types/store_types.ts', 'src/client/types/lease_types.ts'],
+    mayImportTypes: ['src/kv/', 'src/client/types/'],
     packages: ['zod'],
   },
   {

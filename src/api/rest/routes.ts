@@ -1,12 +1,15 @@
 /** All routes of the REST API. docs/reference/rest.md shows how they are used. */
 
 import { openApiDocument } from './openapi.ts';
+import { AUTH_ROUTES } from './routes/auth_routes.ts';
+import { CLUSTER_ROUTE } from './routes/cluster_route.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
 import { KEY_ROUTES } from './routes/key_routes.ts';
 import { LEASE_ROUTES } from './routes/lease_routes.ts';
 import { ELECTION_ROUTES, LOCK_ROUTES } from './routes/lock_routes.ts';
 import { COMPACT_ROUTE, SNAPSHOT_ROUTE, STATUS_ROUTE } from './routes/maintenance_routes.ts';
 import { MEMBER_ROUTES } from './routes/member_routes.ts';
+import { QUEUE_ROUTES } from './routes/queue_routes.ts';
 import { QUOTA_ROUTES } from './routes/quota_routes.ts';
 import { SESSION_ROUTES } from './routes/session_routes.ts';
 import { TXN_ROUTES } from './routes/txn_routes.ts';
@@ -41,10 +44,13 @@ export const ROUTES: readonly Route[] = [
   ...ELECTION_ROUTES,
   ...SESSION_ROUTES,
   STATUS_ROUTE,
+  CLUSTER_ROUTE,
   ...MEMBER_ROUTES,
   COMPACT_ROUTE,
   ...QUOTA_ROUTES,
+  ...QUEUE_ROUTES,
   SNAPSHOT_ROUTE,
+  ...AUTH_ROUTES,
   LOGIN_ROUTE,
   DOCUMENT_ROUTE,
 ];

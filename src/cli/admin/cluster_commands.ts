@@ -3,11 +3,11 @@
 import type { Command } from 'commander';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
+import { alarmText, conditionTexts } from '../../service/member_conditions.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
-import { alarmText, conditionTexts } from '../terminal/member_conditions.ts';
 import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
 
 export function addClusterCommands(program: Command): void {

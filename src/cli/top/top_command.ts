@@ -10,10 +10,11 @@ import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { type ClusterSample, viewOf } from '../../service/cluster_view.ts';
+import type { MembersResponse } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
-import { type ClusterSample, takeSample, viewOf } from './cluster_sample.ts';
 import { plainTable, topLines } from './top_lines.ts';
 
 /** The delay between the first two samples, which the initial rates are computed from. */
@@ -40,6 +41,23 @@ export function addTop(program: Command): void {
 /** Returns whether stdout is a terminal that supports redrawing. */
 const canRedraw = (): boolean =>
   process.stdout.isTTY === true && !['dumb', '', undefined].includes(process.env['TERM']);
+
+/** @throws KvError when no node answers */
+async function takeSample(
+  admin: AdminClient,
+  before: ClusterSample | undefined,
+  signal?: AbortSignal,
+): Promise<ClusterSample> {
+  const [nodes, members] = await Promise.all([
+    admin.clusterStatus({ signal }),
+    admin.members({ signal }).catch((error: unknown): MembersResponse | undefined => {
+      // The member list is unavailable without a leader.
+      if (error instanceof KvError && error.retryable) return undefined;
+      throw error;
+    }),
+  ]);
+  return { nodes, members: members?.members ?? before?.members ?? [] };
+}
 
 async function printOnce(admin: AdminClient, isJson: boolean): Promise<void> {
   const before = await takeSample(admin, undefined);

@@ -9,7 +9,7 @@
  * - Untrusted text is escaped.
  */
 import { oneLine } from '../../foundation/observability/text_lines.ts';
-import type { TopNode, TopView } from './cluster_sample.ts';
+import type { TopNode, TopView } from '../../service/cluster_view.ts';
 
 export interface Window {
   readonly columns: number;

@@ -17,14 +17,18 @@ const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
   [/unlock|proclaim|resign/, 'lease=9'],
   [/^lock|campaign/, 'wait=0'],
   [/compact/, 'revision=1'],
-  [/Quota$/, 'prefix=q'],
+  [/Quota$|(grant|revoke)Keys/, 'prefix=q'],
 ];
 const BODIES: Readonly<Record<string, object>> = {
   txn: { compare: [], then: [{ type: 'get', key: 'k' }] },
   batch: { operations: [{ type: 'delete', key: 'k' }] },
   increment: { key: 'n' },
   updateMember: {},
+  addUser: { name: '9', password: null },
+  changePassword: { password: null },
+  addRole: { name: '9' },
 };
+const IN_PATH: Readonly<Record<string, string>> = { permission: 'read', action: 'backup' };
 
 const calls: ServiceCall[] = [];
 let server: Server;
@@ -44,10 +48,14 @@ test.before(async () => {
   const { auth } = server.service;
   await auth.change({ type: 'userAdd', user: 'root', password: 'pw' });
   await auth.change({ type: 'userGrantRole', user: 'root', role: 'root' });
-  await auth.change({ type: 'enable' });
   rest = new RestClient(server.clientAddress);
-  bearer = `Bearer ${(await rest.json('login', { method: 'POST', headers: { authorization: BASIC } })).token}`;
+  await enableAndLogIn();
 });
+
+async function enableAndLogIn(): Promise<void> {
+  await server.service.auth.change({ type: 'enable' });
+  bearer = `Bearer ${(await rest.json('login', { method: 'POST', headers: { authorization: BASIC } })).token}`;
+}
 test.after(() => server.stop());
 
 /** Sends a request, checks the context of its service calls, and returns their names. */
@@ -76,12 +84,13 @@ for (const { operationId, method, path } of ROUTES)
     const query = QUERIES.find(([operations]) => operations.test(operationId))?.[1] ?? '';
     const { peerAddress, clientAddress } = server;
     const body = operationId === 'addMember' ? { peerAddress, clientAddress } : BODIES[operationId];
-    const target = `${path.replace('/v1/', '').replace(/\{\w+\}/, '9')}?${query}`;
+    const target = `${path.replace('/v1/', '').replace(/\{(\w+)\}/g, (_, name) => IN_PATH[name] ?? '9')}?${query}`;
     const operations = await callsOf(operationId, target, {
       method,
       ...(body && { body: JSON.stringify(body) }),
     });
     assert.is(operations.length > 0, operationId !== 'getOpenApi', 'the request reaches the service');
+    if (operationId === 'disableAuth') await enableAndLogIn();
   });
 
 test('keeps the request context when a REST request verifies a password', async () => {

@@ -1,8 +1,8 @@
 /** Tests how `kvorum top` renders a cluster, for any window size and node status. */
 import * as assert from 'uvu/assert';
-import { type ClusterSample, viewOf } from '../../../src/cli/top/cluster_sample.ts';
 import { plainTable, topLines, truncateTo, type Window, widthOf } from '../../../src/cli/top/top_lines.ts';
 import { oneLine } from '../../../src/foundation/observability/text_lines.ts';
+import { type ClusterSample, viewOf } from '../../../src/service/cluster_view.ts';
 import { memberHealthMetrics } from '../../../src/service/member_metrics.ts';
 import type { MemberInfo, NodeStatus } from '../../../src/wire/messages/messages.ts';
 import { test } from '../../suite.ts';

@@ -24,7 +24,19 @@ import { LEASE, startWorld, type World } from './world.ts';
 type Query = Readonly<Record<string, string | undefined>>;
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
-const IN_PATH: Query = { key: 'p/1', lease: '7', name: 'e', id: '99', session: '99' };
+const IN_PATH: Query = {
+  key: 'p/1',
+  lease: '7',
+  name: 'e',
+  id: '99',
+  session: '99',
+  user: 'u',
+  role: 'r',
+  permission: 'read',
+  action: 'backup',
+  queue: 'q',
+  job: 'j',
+};
 const SAMPLES: Query = {
   ...{ key: 'z', prefix: 'p/', start: 'p/2', end: 'p/2', level: 'eventual', revision: '3', at: '1' },
   ...{
@@ -57,7 +69,7 @@ const nameOf = ({ method, path }: Route): string => `${method} ${path}`;
 
 function urlOf(route: Route, query: object, inPath = IN_PATH): string {
   const given = Object.entries(query).filter(([, value]) => value !== undefined);
-  return `${route.path.replace(/\{(\w+)\}/, (_, name: string) => inPath[name]!)}?${new URLSearchParams(given)}`;
+  return `${route.path.replace(/\{(\w+)\}/g, (_, name: string) => inPath[name]!)}?${new URLSearchParams(given)}`;
 }
 
 /** Describes the answer to a request and the state after it. */
@@ -107,6 +119,8 @@ for (const route of ROUTES)
         (await failureOf(http.send(route.method, `${urlOf(route, { [name]: '1' })}&${name}=0`))).message,
         'twice',
       );
+      // This store has no queue. api/rest/inspection.test.ts pages through some.
+      if (route.path.startsWith('/v1/queues')) continue;
       if (name === 'wait') {
         assert.match(await observed(route, { wait: '0' }), /^TIMEOUT/);
         continue;
@@ -121,7 +135,7 @@ for (const route of ROUTES)
       const result = await observed(route, {
         ...base,
         [name.replace('Base64', '')]: undefined,
-        [name]: SAMPLES[name],
+        [name]: route.path === '/v1/leases' && name === 'cursor' ? '7' : SAMPLES[name],
       });
       assert.ok(!result.startsWith('INVALID_ARGUMENT') && result !== plain, `${name} has no effect`);
     }
@@ -159,7 +173,7 @@ test('decodes every field of a key selection that is marked as base64', async ()
   await rejects(range({ valueEncoding: 'hex' }), 'INVALID_ARGUMENT');
 });
 
-test('REST txn, batch, increment and member bodies reject every unknown field', async () => {
+test('REST bodies reject every unknown field', async () => {
   await using world = await startWorld();
   const { send } = httpOf(world);
   const addresses = { peerAddress: '127.0.0.1:1', clientAddress: '127.0.0.1:2' };
@@ -169,6 +183,9 @@ test('REST txn, batch, increment and member bodies reject every unknown field', 
     'POST /v1/increment': { key: 'n', by: 1, ttlMs: 0, keepTtl: true },
     'POST /v1/members': addresses,
     'PUT /v1/members/{id}': addresses,
+    'POST /v1/users': { name: 'n', password: null },
+    'PUT /v1/users/{user}/password': { password: null },
+    'POST /v1/roles': { name: 'n' },
   };
   const routes = ROUTES.filter(({ body }) => body !== undefined);
   assert.equal(routes.map(nameOf), Object.keys(bodies));

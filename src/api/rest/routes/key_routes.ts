@@ -100,7 +100,7 @@ async function readPage(
   const entries = page.records.map((record) => entryJson(record, keysOnly));
   for (let more = page.more; ; more = true) {
     const last = page.records[entries.length - 1];
-    const next = more && last !== undefined ? { cursor: `${page.revision}.${base64Of(last.key)}` } : {};
+    const next = more && last !== undefined ? { cursor: cursorOf(page.revision, last.key) } : {};
     const json = JSON.stringify({ revision: page.revision, entries, ...next } satisfies z.input<typeof Page>);
     const fraction = limitBytes === undefined ? 1 : limitBytes / Buffer.byteLength(json);
     if (fraction >= 1 || entries.length <= 1) return json;
@@ -109,10 +109,15 @@ async function readPage(
   }
 }
 
-const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64url');
+export const cursorOf = (revision: number, last: Uint8Array): string =>
+  `${revision}.${Buffer.from(last).toString('base64url')}`;
 
 /** Returns the part of the range that remains after the previous page's last key. */
-function remainingRange({ start, end }: KeyRange, last: Uint8Array | undefined, reverse: boolean): KeyRange {
+export function remainingRange(
+  { start, end }: KeyRange,
+  last: Uint8Array | undefined,
+  reverse: boolean,
+): KeyRange {
   if (last === undefined) return { start, end };
   if (compareKeys(last, start) < 0 || compareKeys(last, end) >= 0)
     throw new KvError(
@@ -124,7 +129,7 @@ function remainingRange({ start, end }: KeyRange, last: Uint8Array | undefined, 
 
 const pinned = (revision: number) => ({ level: 'sequential', minRevision: revision, revision }) as const;
 
-function parseCursor(text: string): { readonly revision: number; readonly key: Uint8Array } {
+export function parseCursor(text: string): { readonly revision: number; readonly key: Uint8Array } {
   const [, revision, key] = /^(\d{1,15})\.([\w-]+)$/.exec(text) ?? [];
   if (revision === undefined || key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'invalid cursor: pass the cursor of the previous page unchanged');

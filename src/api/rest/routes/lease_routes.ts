@@ -13,7 +13,7 @@ import {
   revision,
   WriteResponse,
 } from '../routing/components.ts';
-import { duration, leaseId } from '../routing/parameters.ts';
+import { duration, leaseId, pageLimit } from '../routing/parameters.ts';
 import { jsonRoute, type Route } from '../routing/route.ts';
 
 const LEASES = '/v1/leases';
@@ -25,16 +25,41 @@ const Lease = component(
   z.object({ lease: leaseText, ttlMs: count.describe('The granted TTL in milliseconds.') }),
 );
 
+const LeaseTime = z.object({ ...Lease.shape, remainingMs: count });
+const MAX_PAGE_LEASES = 100;
+
 export const LEASE_ROUTES: readonly Route[] = [
   jsonRoute({
     operationId: 'listLeases',
     method: 'GET',
     path: LEASES,
-    summary: 'Lists all leases.',
-    answer: component('Leases', z.object({ revision, leases: z.array(leaseText) })),
-    async handle({ api, options }) {
-      const { revision, leases } = await api.service.leases.list(options);
-      return { revision, leases: leases.map(textOf) };
+    summary: 'Lists all leases, or a page of them in ID order with their remaining times.',
+    query: {
+      limit: pageLimit(MAX_PAGE_LEASES),
+      cursor: leaseId.optional().describe('The cursor of the previous page.'),
+    },
+    answer: component(
+      'Leases',
+      z.object({
+        revision,
+        leases: z.array(leaseText),
+        times: z.array(LeaseTime).optional().describe('For a page: its leases that still exist.'),
+        count: count.optional().describe('For a page: the number of all leases.'),
+        cursor: leaseText.optional().describe('Present if more leases follow.'),
+      }),
+    ),
+    async handle({ api: { service }, options, query }) {
+      const { revision, leases } = await service.leases.list(options);
+      if ((query.limit ?? query.cursor) === undefined) return { revision, leases: leases.map(textOf) };
+      const { limit = MAX_PAGE_LEASES } = query;
+      const next = lowest(leases, limit + 1, query.cursor);
+      const page = next.slice(0, limit);
+      const found = await Promise.all(page.map((lease) => service.leases.timeToLive(lease, false, options)));
+      const times = found
+        .filter(({ remainingMs }) => remainingMs >= 0)
+        .map(({ lease, ttlMs, remainingMs }) => ({ lease: textOf(lease), ttlMs, remainingMs }));
+      const cursor = next.length > limit ? textOf(page.at(-1)!) : undefined;
+      return { revision, leases: page.map(textOf), times, count: leases.length, cursor };
     },
   }),
   jsonRoute({
@@ -65,7 +90,7 @@ export const LEASE_ROUTES: readonly Route[] = [
     path: LEASE,
     summary: 'Returns the remaining TTL of a lease and its attached keys.',
     inPath: PATH_PARAMS,
-    answer: component('LeaseState', z.object({ ...Lease.shape, remainingMs: count, keys: z.array(KeyName) })),
+    answer: component('LeaseState', z.object({ ...LeaseTime.shape, keys: z.array(KeyName) })),
     async handle({ api, options, path: { lease } }) {
       const { ttlMs, remainingMs, keys } = await api.service.leases.timeToLive(lease, true, options);
       if (remainingMs < 0) throw leaseNotFound(lease);
@@ -100,6 +125,17 @@ export const LEASE_ROUTES: readonly Route[] = [
     },
   }),
 ];
+
+/** Returns the lowest ids above `after`, in order. Sorting a million of them would stall the node. */
+function lowest(ids: readonly bigint[], size: number, after: bigint | undefined): bigint[] {
+  const kept: bigint[] = [];
+  for (const id of ids) {
+    if ((after !== undefined && id <= after) || (kept.length === size && id > kept[size - 1]!)) continue;
+    kept.splice(kept.findLastIndex((other) => other < id) + 1, 0, id);
+    if (kept.length > size) kept.pop();
+  }
+  return kept;
+}
 
 const leaseNotFound = (lease: bigint): KvError =>
   new KvError('LEASE_NOT_FOUND', `lease ${textOf(lease)} not found`);

@@ -4,7 +4,13 @@
  * arbitrary value.
  */
 import * as z from 'zod';
-import { dequeueLease, queueOf, readQueueHead, setEntryValue } from '../../../client/recipes/lock_queue.ts';
+import {
+  dequeueLease,
+  isContenderKey,
+  queueOf,
+  readQueueHead,
+  setEntryValue,
+} from '../../../client/recipes/lock_queue.ts';
 import { WaitDeadline } from '../../../client/recipes/retry_backoff.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
@@ -13,6 +19,7 @@ import { Contender, withWaitDeadline } from '../../contender.ts';
 import { LazySignal } from '../../lazy_signal.ts';
 import {
   component,
+  count,
   Entry,
   entryJson,
   KeyName,
@@ -21,8 +28,9 @@ import {
   revision,
   WriteResponse,
 } from '../routing/components.ts';
-import { duration, keyInPath, leaseId } from '../routing/parameters.ts';
+import { duration, keyInPath, leaseId, RANGE_QUERY, rangeOf } from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route, type RoutedRequest } from '../routing/route.ts';
+import { cursorOf, parseCursor, remainingRange } from './key_routes.ts';
 
 const ACQUIRE_QUERY = {
   ttl: duration('ttl')
@@ -92,7 +100,68 @@ const LOCK = '/v1/locks/{name}';
 const PATH_PARAMS = { name: keyInPath };
 const NO_BYTES = new Uint8Array(0);
 
+const SEARCH_QUERY = {
+  prefix: RANGE_QUERY.prefix.describe('The start of the names.'),
+  prefixBase64: RANGE_QUERY.prefixBase64,
+  cursor: z.string().transform(parseCursor).optional().describe('The cursor of the previous page.'),
+};
+const Contenders = component(
+  'Contenders',
+  z.object({
+    revision,
+    entries: z.array(Entry).describe('Keys `NAME/LEASE`. The lowest createRevision of a name holds it.'),
+    examined: count.describe('The number of keys that were searched for this page.'),
+    cursor: z.string().optional().describe('Present if the search goes on, even after an empty page.'),
+  }),
+);
+const SCAN = {
+  level: 'linearizable',
+  minRevision: 0,
+  reverse: false,
+  keysOnly: true,
+  limit: 1_000,
+  maxBytes: 1024 * 1024,
+} as const;
+const SCANS_PER_PAGE = 20;
+const SLASH = 0x2f;
+
+/** Locks have no index, so this searches a bounded number of keys. All pages show the same revision. */
+async function searchContenders(
+  { api, options }: Request,
+  query: ParsedParams<typeof SEARCH_QUERY>,
+): Promise<z.input<typeof Contenders>> {
+  const range = rangeOf(query);
+  const entries: z.input<typeof Entry>[] = [];
+  let { revision = 0, key: last } = query.cursor ?? {};
+  let examined = 0;
+  for (let scans = 1; ; scans++) {
+    const page = await api.service.scan(
+      { ...SCAN, ...remainingRange(range, last, false), revision },
+      options,
+    );
+    revision = page.revision;
+    examined += page.records.length;
+    // A prefix that reaches into the lease id would show a part of a queue, and so a wrong holder.
+    for (const record of page.records)
+      if (isContenderKey(record.key, record.lease) && record.key.lastIndexOf(SLASH) >= range.start.length - 1)
+        entries.push(entryJson(record, true));
+    if (!page.more) return { revision, entries, examined };
+    last = Uint8Array.from(page.records.at(-1)!.key);
+    if (scans === SCANS_PER_PAGE || entries.length >= SCAN.limit / 2)
+      return { revision, entries, examined, cursor: cursorOf(revision, last) };
+  }
+}
+
 export const LOCK_ROUTES: readonly Route[] = [
+  jsonRoute({
+    operationId: 'listContenders',
+    method: 'GET',
+    path: '/v1/locks',
+    summary: 'Searches the keys for the holders and waiters of locks and elections.',
+    query: SEARCH_QUERY,
+    answer: Contenders,
+    handle: (call) => searchContenders(call, call.query),
+  }),
   jsonRoute({
     operationId: 'lock',
     method: 'POST',

@@ -63,6 +63,17 @@ export const keyInPath = text
   .transform(decodePathKey)
   .describe('Percent-encoded UTF-8. Slashes need no encoding.');
 
+export const nameInPath = text
+  .transform((input) => Buffer.from(decodePathKey(input)).toString())
+  .describe('Percent-encoded UTF-8, including any slash.');
+
+/** The size of a page whose items cost a service call each. */
+export const pageLimit = (max: number) =>
+  wholeNumber
+    .refine((limit) => limit >= 1 && limit <= max, `1 to ${max}`)
+    .optional()
+    .meta({ type: 'integer', minimum: 1, maximum: max });
+
 /** @throws HttpProblem */
 function decodePathKey(path: string): Uint8Array {
   try {
@@ -110,7 +121,7 @@ export function singleKeyOf(query: BytesParams, rangeOnly: readonly string[]): U
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-export function rangeOf(query: ParsedParams<typeof RANGE_QUERY>): KeyRange {
+export function rangeOf(query: BytesParams): KeyRange {
   const prefix = bytesOf(query, 'prefix');
   const start = bytesOf(query, 'start');
   const end = bytesOf(query, 'end');

@@ -5,6 +5,7 @@
 
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
+import { backupMetrics } from '../../../service/backup_progress.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
 import {
@@ -103,6 +104,8 @@ const MAX_READERS = 16;
 /** Replicas ask at least once a second. */
 const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
+/** Stands for the backups that the marker file remembers. */
+const EARLIER_READER = 'before the restart';
 
 interface ArchiveHoldOptions {
   readonly disk: Disk;
@@ -164,6 +167,17 @@ export class ArchiveHold {
     if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
   }
 
+  /** Reports the backups that have asked this node for entries within `HOLD_MS`. */
+  readonly metrics = (): Readonly<Record<string, number>> => {
+    const nowMs = this.#options.clock.monotonicMs();
+    const heard = [...this.#readers].filter(
+      ([name, { untilMs }]) => name !== EARLIER_READER && untilMs > nowMs,
+    );
+    return backupMetrics(
+      heard.map(([, { archived, untilMs }]) => ({ archived, silentMs: nowMs + HOLD_MS - untilMs })),
+    );
+  };
+
   /**
    * Returns the index after which entries must be retained, or undefined if no hold applies. Called about
    * once a second.
@@ -212,7 +226,7 @@ export class ArchiveHold {
     if (this.#isMarked === undefined) {
       this.#isMarked = await disk.exists(file);
       if (this.#isMarked && !isWanted)
-        this.#readers.set('before the restart', { archived: 0, untilMs: nowMs + HOLD_MS });
+        this.#readers.set(EARLIER_READER, { archived: 0, untilMs: nowMs + HOLD_MS });
       return;
     }
     if (isWanted) await (await disk.open(file, 'open')).close();

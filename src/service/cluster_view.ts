@@ -1,22 +1,21 @@
-/** Samples the cluster's status for `kvorum top`, and computes rates from two consecutive samples. */
-import type { AdminClient } from '../../client/cluster/admin.ts';
-import { KvError } from '../../foundation/errors.ts';
+/** Computes what `kvorum top` and the console show from two consecutive samples of the cluster's status. */
+
+import type { MemberInfo, NodeStatus } from '../wire/messages/messages.ts';
 import {
   type ActivityKind,
   activityCount,
   activityLatencyMs,
   type Quantile,
   type TimedKind,
-} from '../../service/call_activity.ts';
-import { memberHealthOf } from '../../service/member_metrics.ts';
-import type { MemberInfo, MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
-import { alarmText, conditionTexts } from '../terminal/member_conditions.ts';
+} from './call_activity.ts';
+import { alarmText, conditionTexts } from './member_conditions.ts';
+import { memberHealthOf } from './member_metrics.ts';
 
 export interface ClusterSample {
   /** The nodes that responded. */
   readonly nodes: readonly NodeStatus[];
-  /** The last member list obtained from a leader. */
-  readonly members: readonly MemberInfo[];
+  /** The last known members. Only a leader reports their roles and progress. */
+  readonly members: readonly (Pick<MemberInfo, 'id' | 'clientAddress'> & Partial<MemberInfo>)[];
 }
 
 /** One member's row. Unknown values are undefined. */
@@ -50,23 +49,6 @@ export interface TopView {
   readonly nodes: readonly TopNode[];
   /** Warnings about alarms and dead members. */
   readonly notes: readonly string[];
-}
-
-/** @throws KvError when no node answers */
-export async function takeSample(
-  admin: AdminClient,
-  before: ClusterSample | undefined,
-  signal?: AbortSignal,
-): Promise<ClusterSample> {
-  const [nodes, members] = await Promise.all([
-    admin.clusterStatus({ signal }),
-    admin.members({ signal }).catch((error: unknown): MembersResponse | undefined => {
-      // The member list is unavailable without a leader.
-      if (error instanceof KvError && error.retryable) return undefined;
-      throw error;
-    }),
-  ]);
-  return { nodes, members: members?.members ?? before?.members ?? [] };
 }
 
 export function viewOf(before: ClusterSample | undefined, now: ClusterSample): TopView {

@@ -1,8 +1,8 @@
 /** Formats the leader's view of unresponsive and spare members, and alarms. */
-import { formatDuration } from '../../foundation/durations.ts';
-import type { Alarm } from '../../kv/model/command.ts';
-import { type MemberHealth, memberHealthOf } from '../../service/member_metrics.ts';
-import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
+import { formatDuration } from '../foundation/durations.ts';
+import type { Alarm } from '../kv/model/command.ts';
+import type { MemberInfo, NodeStatus } from '../wire/messages/messages.ts';
+import { type MemberHealth, memberHealthOf } from './member_metrics.ts';
 
 /**
  * Returns text such as `dead since 2026-12-24T08:00:00Z, replaced in 3 min`, or an empty string for an
@@ -24,7 +24,7 @@ export function conditionText(
 
 /** Returns the condition texts by member id, omitting members with nothing to report. */
 export function conditionTexts(
-  members: readonly MemberInfo[],
+  members: readonly Pick<MemberInfo, 'id'>[],
   nodes: readonly NodeStatus[],
 ): ReadonlyMap<number, string> {
   const conditions = members.map(({ id }) => memberHealthOf(nodes, id));

@@ -1,0 +1,158 @@
+/**
+ * REST routes that inspect the queues of `kvorum/queue`, and retry or delete their dead jobs. They run the
+ * queue's own code, which is loaded on first use.
+ *
+ * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
+ */
+import * as z from 'zod';
+import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
+import type { Channel } from '../../../client/types/channel.ts';
+import { KvError, shortened } from '../../../foundation/errors.ts';
+import { copyRecord, keyAfter } from '../../../foundation/record.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
+import { component, count } from '../routing/components.ts';
+import { nameInPath, pageLimit } from '../routing/parameters.ts';
+import { jsonRoute, type Method, type Route, type RoutedRequest } from '../routing/route.ts';
+
+type Request = Pick<RoutedRequest, 'api' | 'options'>;
+
+const QUEUE = '/v1/queues/{queue}';
+const MAX_PAGE_ITEMS = 100;
+const DEFAULT_PAGE_ITEMS = 20;
+const MAX_PAYLOAD_LENGTH = 2_000;
+const PAGE_QUERY = {
+  limit: pageLimit(MAX_PAGE_ITEMS).describe(`Default: ${DEFAULT_PAGE_ITEMS}.`),
+  cursor: z.string().optional().describe('The cursor of the previous page.'),
+};
+
+const cursor = z.string().optional().describe('Present if more may follow.');
+const Counts = z.object({ name: z.string(), ready: count, delayed: count, active: count, dead: count });
+const Job = z.object({
+  id: z.string(),
+  attempts: count,
+  payload: z.string().describe(`JSON text, shortened to ${MAX_PAYLOAD_LENGTH} characters.`),
+});
+const JobMoved = component('JobMoved', z.object({ id: z.string() }));
+
+async function queueOf({ api: { service, limits, ports }, options }: Request, name: string) {
+  const [{ createStore }, { queue }] = await Promise.all([
+    import('../../../client/store.ts'),
+    import('../../../application/queue.ts'),
+  ]);
+  // The calls that these routes lead to. A range returns copies, whereas the engine reuses the other records.
+  const channel: Pick<Channel, 'needsSession' | 'get' | 'scan' | 'range' | 'write'> = {
+    needsSession: false,
+    get: (request) =>
+      owned(service.get(request, options), ({ record }) => ({ record: record && copyRecord(record) })),
+    scan: (request) =>
+      owned(service.scan(request, options), ({ records }) => ({ records: records.map(copyRecord) })),
+    range: (request) => service.range(request, options),
+    write: async (command) => service.write(command, options),
+  };
+  const { maxSessionResults } = limits;
+  return queue(createStore({ channel: channel as Channel, limits, ports, maxSessionResults }), name);
+}
+
+function owned<T>(response: T | Promise<T>, copies: (response: T) => Partial<T>): T | Promise<T> {
+  const copy = (one: T): T => ({ ...one, ...copies(one) });
+  return response instanceof Promise ? response.then(copy) : copy(response);
+}
+
+/** No part of a tuple begins with 0xff. */
+const afterAll = (...parts: string[]): Uint8Array =>
+  storedKey(Buffer.concat([encodeTuple(parts), Buffer.of(0xff)]));
+
+/** Skips from queue to queue, so the number of jobs does not matter. A cursor is a stored key. */
+async function queueNames({ api, options }: Request, limit: number, after: string | undefined) {
+  const first = afterAll('queue', '');
+  const given = Buffer.from(after ?? '', 'base64url');
+  const names: string[] = [];
+  const read = {
+    level: 'linearizable',
+    minRevision: 0,
+    revision: 0,
+    reverse: false,
+    keysOnly: true,
+  } as const;
+  for (let start = Buffer.compare(given, first) > 0 ? given : first, steps = 0; ; steps++) {
+    const request = { ...read, start, end: afterAll('queue'), limit: 1, maxBytes: 1 };
+    const [record] = (await api.service.scan(request, options)).records;
+    if (record === undefined) return { names };
+    if (steps === limit) return { names, cursor: Buffer.from(start).toString('base64url') };
+    const name = decodeTuple(userKey(record.key))?.[1];
+    if (typeof name === 'string') names.push(name);
+    start = typeof name === 'string' ? afterAll('queue', name) : keyAfter(record.key);
+  }
+}
+
+const withText = <T extends { readonly payload: unknown }>(job: T) => ({
+  ...job,
+  payload: shortened(JSON.stringify(job.payload ?? null), MAX_PAYLOAD_LENGTH),
+});
+
+function deadJobRoute(move: 'retryDead' | 'deleteDead', method: Method, end: string, summary: string): Route {
+  return jsonRoute({
+    operationId: `${move}Job`,
+    method,
+    path: `${QUEUE}/dead/{job}${end}`,
+    summary,
+    inPath: { queue: nameInPath, job: nameInPath },
+    answer: JobMoved,
+    async handle(call) {
+      const { queue, job } = call.path;
+      if (await (await queueOf(call, queue))[move](job)) return { id: job };
+      throw new KvError(
+        'NOT_FOUND',
+        `the queue ${JSON.stringify(queue)} has no dead job ${JSON.stringify(job)}`,
+      );
+    },
+  });
+}
+
+export const QUEUE_ROUTES: readonly Route[] = [
+  jsonRoute({
+    operationId: 'listQueues',
+    method: 'GET',
+    path: '/v1/queues',
+    summary: 'Lists the queues that have jobs, with their counts by state.',
+    query: PAGE_QUERY,
+    answer: component('Queues', z.object({ queues: z.array(Counts), cursor })),
+    async handle(call) {
+      const { names, cursor } = await queueNames(
+        call,
+        call.query.limit ?? DEFAULT_PAGE_ITEMS,
+        call.query.cursor,
+      );
+      const queues = [];
+      for (const name of names) queues.push({ name, ...(await (await queueOf(call, name)).length()) });
+      return { queues, cursor };
+    },
+  }),
+  jsonRoute({
+    operationId: 'getQueue',
+    method: 'GET',
+    path: QUEUE,
+    summary: 'Returns the counts of a queue, its next jobs, and a page of its dead jobs.',
+    inPath: { queue: nameInPath },
+    query: PAGE_QUERY,
+    answer: component(
+      'Queue',
+      Counts.extend({
+        waitingJobs: z.array(Job),
+        deadJobs: z.array(Job.extend({ error: z.string(), failedAtMs: count })),
+        cursor,
+      }),
+    ),
+    async handle(call) {
+      const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
+      const name = call.path.queue;
+      const queue = await queueOf(call, name);
+      const counts = await queue.length();
+      const waitingJobs = (await queue.peek({ limit })).map(withText);
+      const { entries, cursor } = await queue.deadLetters({ limit, cursor: after });
+      return { name, ...counts, waitingJobs, deadJobs: entries.map(withText), cursor };
+    },
+  }),
+  deadJobRoute('retryDead', 'POST', '/retry', 'Makes a dead job ready again, with no attempts used.'),
+  deadJobRoute('deleteDead', 'DELETE', '', 'Deletes a dead job and its payload.'),
+];
