@@ -2,6 +2,7 @@
 
 import { openApiDocument } from './openapi.ts';
 import { AUTH_ROUTES } from './routes/auth_routes.ts';
+import { WHOAMI_ROUTE } from './routes/caller_route.ts';
 import { CLUSTER_ROUTE } from './routes/cluster_route.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
 import { KEY_ROUTES } from './routes/key_routes.ts';
@@ -52,5 +53,6 @@ export const ROUTES: readonly Route[] = [
   SNAPSHOT_ROUTE,
   ...AUTH_ROUTES,
   LOGIN_ROUTE,
+  WHOAMI_ROUTE,
   DOCUMENT_ROUTE,
 ];
