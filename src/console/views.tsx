@@ -2,6 +2,11 @@
 import type { FunctionComponent } from 'preact';
 import type { ViewProps } from './hooks.tsx';
 import { KeysView } from './keys/keys_view.tsx';
+import { ClusterView } from './panels/cluster_view.tsx';
+import { LeasesView } from './panels/leases_view.tsx';
+import { LocksView } from './panels/locks_view.tsx';
+import { QueuesView } from './panels/queues_view.tsx';
+import { UsersView } from './panels/users_view.tsx';
 
 export interface View {
   /** The route is `#/PATH`. */
@@ -14,4 +19,9 @@ export const VIEWS: readonly View[] = [
   // The keys.
   { path: 'keys', title: 'Keys', Component: KeysView },
   // The store around them.
+  { path: 'cluster', title: 'Cluster', Component: ClusterView },
+  { path: 'leases', title: 'Leases', Component: LeasesView },
+  { path: 'locks', title: 'Locks', Component: LocksView },
+  { path: 'queues', title: 'Queues', Component: QueuesView },
+  { path: 'users', title: 'Users', Component: UsersView },
 ];

@@ -1,0 +1,257 @@
+/** What a user does in the views of the cluster, leases, locks, queues and users, with the keyboard alone. */
+import type { Locator, Page } from 'playwright-core';
+import * as assert from 'uvu/assert';
+import { queue } from '../../src/application/queue.ts';
+import { leaseText } from '../../src/wire/commands/lease_codec.ts';
+import { RestClient } from '../api/rest/rest_client.ts';
+import { until } from '../waiting.ts';
+import type { Flow } from './browser.ts';
+
+const MARKUP = '<img src=x onerror=alert(1)>';
+const MAX_TABS = 150;
+const HOUR_MS = 3_600_000;
+
+export function keyboardOf(page: Page) {
+  const { keyboard } = page;
+  const dialog = page.locator('dialog[open]');
+  const tabTo = async (target: Locator): Promise<void> => {
+    await target.waitFor();
+    const focused = target.and(page.locator(':focus'));
+    for (let tabs = 0; (await focused.count()) === 0; tabs++) {
+      assert.ok(tabs < MAX_TABS, `Tab does not reach ${target}`);
+      await keyboard.press('Tab');
+    }
+  };
+  const enter = async (target: Locator): Promise<void> => {
+    await tabTo(target);
+    await keyboard.press('Enter');
+  };
+  const answer = (name: string) => enter(dialog.getByRole('button', { name, exact: true }));
+  return {
+    answer,
+    follow: (name: string) => enter(page.getByRole('link', { name, exact: true }).first()),
+    hit: (name: string) => enter(page.getByRole('button', { name, exact: true })),
+    /** Typing into a menu selects the option that begins with the text. */
+    async type(label: string, text: string) {
+      await tabTo(page.getByLabel(new RegExp(`^${label}`)).and(page.locator('input, select')));
+      await keyboard.type(text);
+    },
+    async confirm(name: string) {
+      await answer(name);
+      await dialog.waitFor({ state: 'detached' });
+    },
+  };
+}
+
+export const PANEL_FLOWS: readonly Flow[] = [
+  {
+    title: 'shows load, a backup and an alarm when they appear on a single node',
+    async run({ page, go, see, check }, { store, server }) {
+      await go('cluster');
+      await see('The store runs on one node');
+      await see('No continuous backup');
+      const writes = page.getByRole('img', {
+        name: /^Writes\/s in the last 2 minutes: from .* to (0\.)?[1-9]/,
+      });
+      await until(async () => (await store.put('panels/load', '')) !== undefined && writes.isVisible());
+      await server.service.archiveLog({ from: 1, archived: 0, reader: 'b', maxBytes: 1, waitMs: 0 });
+      await see('Log entries not yet archived');
+      await check('cluster single');
+      await store.maintenance.changeAlarm('raise', { type: 'nospace', member: 0 });
+      await see('Writes are rejected.');
+      await check('cluster alarm');
+      await store.maintenance.changeAlarm('clear', { type: 'nospace', member: 0 });
+      await see('Healthy');
+    },
+  },
+  {
+    title: 'pages through leases, and revokes one only when that is confirmed',
+    async run({ page, see, check }, { store }) {
+      const { follow, hit, type, confirm } = keyboardOf(page);
+      const ids = Array.from({ length: 21 }, (_, at) => 0x3900n + BigInt(at));
+      for (const id of ids) await store.leases.grant({ id, ttlMs: HOUR_MS });
+      const last = leaseText(ids[20]!);
+      await store.put(`panels/${MARKUP}`, 'v', { lease: ids[20]! });
+      await follow('Leases');
+      await see(leaseText(ids[19]!));
+      assert.is(await page.getByRole('row').count(), 21);
+      await check('leases');
+      await hit('Next');
+      await hit(`Revoke ${last}`);
+      await see('deletes its 1 key ');
+      await check('lease question');
+      await page.keyboard.press('Escape');
+      await type('Lease ID', `${last}\n`);
+      await see(`panels/${MARKUP}`);
+      await check('lease');
+      await hit('Revoke');
+      await confirm('Revoke');
+      await see('This lease has expired');
+      assert.is(await store.get(`panels/${MARKUP}`), undefined);
+      for (const id of ids.slice(0, 20)) await store.leases.revoke(id);
+    },
+  },
+  {
+    title: 'shows the first contender as the holder, and the next one when it leaves',
+    async run({ page, see, check }, { store, tcp }) {
+      const { follow, type } = keyboardOf(page);
+      // The holder's key sorts last.
+      const contenders = [
+        [0x3a02n, 'web-2.example'],
+        [0x3a01n, MARKUP],
+      ] as const;
+      for (const [id, value] of contenders) {
+        await store.leases.grant({ id, ttlMs: HOUR_MS });
+        await store.put(`panels/scheduler/${id.toString(16)}`, value, { lease: id });
+      }
+      const { lease } = await new RestClient(tcp).post('locks/nightly-report?ttl=1h');
+      await follow('Locks');
+      await see('nightly-report');
+      await page.getByRole('row', { name: /^panels\/scheduler 1 web-2.example/ }).waitFor();
+      await check('locks');
+      await type('Name prefix', 'panels/\n');
+      await page.getByText('nightly-report').waitFor({ state: 'detached' });
+      await follow('panels/scheduler');
+      await page.getByRole('row', { name: `waiter 1 ${MARKUP}` }).waitFor();
+      await check('lock');
+      await store.leases.revoke(0x3a02n);
+      await page.getByRole('row', { name: `holder ${MARKUP}` }).waitFor();
+      await store.leases.revoke(0x3a01n);
+      await see('Nobody holds this lock.');
+      await store.leases.revoke(BigInt.asIntN(64, BigInt(`0x${lease}`)));
+    },
+  },
+  {
+    title: 'retries one dead job and deletes another when that is confirmed',
+    async run({ page, see, check }, { store }) {
+      const { follow, hit, confirm } = keyboardOf(page);
+      const jobs = queue(store, 'mail/ü', { maxAttempts: 1 });
+      const ids = [
+        await jobs.enqueue({ to: 'ann@example.com' }),
+        await jobs.enqueue({ text: 'long '.repeat(999) }),
+      ];
+      for (const error of ['550 mailbox unavailable', MARKUP]) await (await jobs.claim())!.fail(error);
+      await jobs.enqueue({ to: 'bob@example.com', template: 'welcome' });
+      await jobs.enqueue('later', { delayMs: HOUR_MS });
+      await follow('Queues');
+      await page.getByRole('row', { name: 'mail/ü 1 1 0 2' }).waitFor();
+      await check('queues');
+      await follow('mail/ü');
+      await see(MARKUP);
+      await check('queue');
+      await hit(`Retry ${ids[0]}`);
+      await confirm('Retry');
+      await hit(`Delete ${ids[1]}`);
+      await check('job question');
+      await confirm('Delete');
+      await see('No job has used up its attempts.');
+      assert.equal(await jobs.length(), { ready: 2, delayed: 1, active: 0, dead: 0 });
+      assert.is((await jobs.peek())[1]?.id, ids[0]);
+    },
+  },
+  {
+    title: 'adds a role and a user, and removes them again, when authentication is off',
+    async run({ page, see, check }, { store: { auth } }) {
+      const { follow, hit, type, answer, confirm } = keyboardOf(page);
+      const role = `app/${MARKUP}`;
+      await follow('Users');
+      await hit('Add role');
+      await type('Name', role);
+      await confirm('Add');
+      await hit('Grant right');
+      await type('Permission', 'Read and');
+      await type('Prefix', 'app/');
+      await check('grant');
+      await confirm('Grant');
+      await hit('Grant right');
+      await type('Applies to', 'A range');
+      await type('First key', 'b\\xff');
+      await confirm('Grant');
+      await hit('Grant action');
+      await type('Action', 'backup');
+      await confirm('Grant');
+      await page.getByRole('row', { name: 'backup copy the whole store' }).waitFor();
+      await check('role');
+      const { grants, actions } = await auth.role(role);
+      const ranges = grants.map(({ permission, key, end }) => [
+        permission,
+        ...[key, end!].map((one) => Buffer.from(one).toString('latin1')),
+      ]);
+      assert.equal(
+        [ranges, actions],
+        [
+          [
+            ['readwrite', 'app/', 'app0'],
+            ['read', 'b\xff', ''],
+          ],
+          ['backup'],
+        ],
+      );
+
+      await follow('Users');
+      await hit('Add user');
+      await type('Name', 'ann');
+      await type('New password', 'pw');
+      await type('Repeat password', 'p');
+      await answer('Add');
+      await see('The passwords do not match');
+      await check('add user');
+      await type('Repeat password', 'pw');
+      await confirm('Add');
+      await hit('Grant role');
+      await type('Role', 'app/');
+      await confirm('Grant');
+      await see('2 key ranges, backup');
+      await check('user');
+      await follow('Users');
+      await page.getByRole('row', { name: `ann ${role}` }).waitFor();
+      await check('users');
+
+      await follow('ann');
+      await hit(`Revoke ${role}`);
+      await confirm('Revoke');
+      await see('This user has no roles');
+      await hit('Delete user');
+      await confirm('Delete');
+      await follow(role);
+      for (const name of ['Revoke app/', 'Revoke b\\xff', 'Revoke backup']) {
+        await hit(name);
+        await confirm('Revoke');
+      }
+      assert.equal(await auth.role(role), { name: role, grants: [], actions: [] });
+      await hit('Delete role');
+      await confirm('Delete');
+      await see('Authentication is off');
+      assert.equal(
+        [(await auth.users()).includes('ann'), (await auth.roles()).includes(role)],
+        [false, false],
+      );
+    },
+  },
+  {
+    title: 'stays logged in as root when authentication is enabled and the password is changed',
+    async run({ page, see, check }, { store: { auth }, tcp }) {
+      const { follow, hit, type, confirm } = keyboardOf(page);
+      const setPassword = async (password: string, action: string): Promise<void> => {
+        await type('New password', password);
+        await type('Repeat password', password);
+        await check(`password ${action}`);
+        await confirm(action);
+        const headers = { authorization: `Basic ${Buffer.from(`root:${password}`).toString('base64')}` };
+        await new RestClient(tcp).json('login', { method: 'POST', headers });
+      };
+      await follow('Users');
+      await hit('Enable authentication');
+      await setPassword('größe', 'Enable');
+      await see('Authentication is on');
+      await follow('root');
+      await hit('Change password');
+      await setPassword('second', 'Change');
+      await follow('Users');
+      await hit('Disable authentication');
+      await confirm('Disable');
+      await see('Authentication is off');
+      await auth.deleteUser('root');
+    },
+  },
+];

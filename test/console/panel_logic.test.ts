@@ -1,0 +1,93 @@
+/** Tests what the console's panels conclude from their data. */
+import * as assert from 'uvu/assert';
+import {
+  backupVerdictOf,
+  type Cluster,
+  type Member,
+  totalOf,
+  verdictOf,
+} from '../../src/console/panels/cluster_state.ts';
+import { queryOf, selectionOf } from '../../src/console/panels/grants.ts';
+import { LockSearch, MAX_LOCKS, MAX_PLACES } from '../../src/console/panels/lock_search.ts';
+import { test } from '../suite.ts';
+
+const member = (role: Member['role'], isUp = true, more: Partial<Member> = {}): Member => ({
+  id: 1,
+  role,
+  isUp,
+  health: isUp ? 'ok' : 'down',
+  clients: '',
+  ...more,
+});
+const cluster = (nodes: Member[], more: Partial<Cluster> = {}): Cluster => ({
+  node: 1,
+  leader: 1,
+  term: 1,
+  revision: 1,
+  nodes,
+  alarms: [],
+  notes: [],
+  ...more,
+});
+
+test('reports no leader when one claims to lead without a majority of voters', () => {
+  const titleOf = (...nodes: Member[]) => verdictOf(cluster([member('leader'), ...nodes])).title;
+  assert.is(titleOf(), 'Healthy');
+  assert.is(titleOf(member('voter'), member('voter', false)), 'Degraded');
+  assert.is(titleOf(member('voter', false), member('learner'), member('spare')), 'No leader');
+  assert.is(verdictOf(cluster([member('leader')], { alarms: ['CORRUPT'] })).title, 'Alarm');
+});
+
+test('calls a backup silent when it has not asked for over a minute', () => {
+  const titleOf = (silentMs: number) =>
+    backupVerdictOf(cluster([], { backup: { lagEntries: 0, silentMs } })).title;
+  assert.equal(
+    [backupVerdictOf(cluster([])).title, titleOf(60_000), titleOf(60_001)],
+    ['None seen', 'Connected', 'Silent'],
+  );
+});
+
+test('adds rates and takes the worst latency when several members report', () => {
+  const all = cluster(
+    [2, 3].map((value) => member('voter', true, { readsPerSecond: value, readP99Ms: value })),
+  );
+  assert.equal(
+    [totalOf(all, 'readsPerSecond'), totalOf(all, 'readP99Ms'), totalOf(all, 'writeP99Ms')],
+    [5, 3, undefined],
+  );
+});
+
+test('keeps the true holder and count when there are more locks and waiters than it holds', () => {
+  const entry = (name: string, createRevision: number) => ({
+    key: `${name}/1`,
+    lease: '1',
+    createRevision,
+    modRevision: 1,
+  });
+  const entries = [
+    ...Array.from({ length: 2 * MAX_PLACES }, (_, at) => entry('a', 10 + at)),
+    ...Array.from({ length: MAX_LOCKS }, (_, at) => entry(`a/${at}`, 1)),
+    entry('a', 2),
+  ];
+  for (const [search, size, hasMore] of [
+    [new LockSearch(), MAX_LOCKS, true],
+    [new LockSearch('a'), 1, false],
+  ] as const) {
+    search.add(entries);
+    const { places, count } = search.locks.get('a')!;
+    assert.equal([places[0]!.createRevision, places.length, count], [2, MAX_PLACES, 2 * MAX_PLACES + 1]);
+    assert.equal([search.locks.size, search.hasMore], [size, hasMore]);
+  }
+});
+
+test('selects exactly the keys of a grant when it is revoked', () => {
+  const query = (key: string, end?: string) =>
+    queryOf(selectionOf({ permission: 'read', key, ...(end !== undefined && { end }) }));
+  assert.equal(query('a'), { keyBase64: btoa('a') });
+  assert.equal(query('a/', 'a0'), { prefixBase64: btoa('a/') });
+  assert.equal(query('', ''), { prefixBase64: '' });
+  assert.equal(query('a', ''), { startBase64: btoa('a') });
+  assert.equal(query('', 'c'), { startBase64: '', endBase64: btoa('c') });
+});
+
+test.run();

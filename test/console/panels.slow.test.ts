@@ -1,0 +1,149 @@
+/** The console's views of the cluster, leases, locks, queues and users, in a browser. */
+// needs: chromium
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { queue } from '../../src/application/queue.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import {
+  killAll,
+  localBasePort,
+  signal,
+  startLocal,
+  statusOf,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
+import { test } from '../suite.ts';
+import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
+import { keyboardOf, PANEL_FLOWS } from './panel_flows.ts';
+
+test.after(closeBrowser);
+test.after(killAll);
+
+async function withNode(use: (node: ConsoleNode) => Promise<void>, config?: ConfigInput): Promise<void> {
+  const node = await startConsoleNode(config);
+  try {
+    await use(node);
+  } finally {
+    await node.stop();
+  }
+}
+
+/** Gives every view a row. */
+async function fill({ store }: ConsoleNode): Promise<void> {
+  await store.leases.grant({ id: 7n, ttlMs: 3_600_000 });
+  await store.put('lock/7', '', { lease: 7n });
+  const jobs = queue(store, 'q', { maxAttempts: 1 });
+  await jobs.enqueue('payload');
+  await (await jobs.claim())!.fail('refused');
+  await store.auth.addUser('ann', 'pw');
+  await store.auth.addRole('app');
+  await store.auth.grant('app', 'read', { prefix: 'app/' });
+  await store.auth.grantRole('ann', 'app');
+}
+
+for (const { title, run } of PANEL_FLOWS)
+  test(title, () => withNode((node) => visit(node.url, (one) => run(one, node), { isThorough: true })));
+
+test('offers no change when the console is read-only', () =>
+  withNode(
+    async (node) => {
+      await fill(node);
+      await visit(node.url, async ({ page, go, see }) => {
+        const views = {
+          leases: '1 lease',
+          'leases?lease=7': 'lock/7',
+          'queues?queue=q': 'refused',
+          users: '1 key range',
+          'users?user=ann': '1 key range',
+          'users?role=app': 'app/',
+        };
+        for (const [route, text] of Object.entries(views)) {
+          await go(route);
+          await see(text);
+          assert.equal(
+            await page.locator('main button').allTextContents(),
+            route === 'leases' ? ['Open'] : [],
+            route,
+          );
+        }
+      });
+    },
+    { server: { console: 'read-only' } },
+  ));
+
+test('explains what is missing when the user lacks a right', () =>
+  withNode(async (node) => {
+    await fill(node);
+    const { auth } = node.store;
+    await auth.addUser('root', 'pw');
+    await auth.grantRole('root', 'root');
+    await auth.enable();
+    await visit(`${node.url}#/users`, async ({ page, see, check, logIn }) => {
+      const { follow, hit, answer } = keyboardOf(page);
+      await logIn('ann', 'pw');
+      await see('Managing users and roles needs the admin action');
+      await check('users denied');
+      await follow('ann');
+      await follow('app');
+      await see('app/');
+      assert.is(await page.locator('main button').count(), 0);
+      await follow('Locks');
+      await see('Search for a prefix that you may read.');
+      await follow('Queues');
+      await see('You may not read the keys of all queues.');
+      await follow('Leases');
+      await hit('Revoke 7');
+      await answer('Revoke');
+      await see(/^Permission denied/);
+      await page.keyboard.press('Escape');
+      await follow('7');
+      await see('This lease has keys that you may not read.');
+    });
+  }));
+
+test('changes no other account when a user is named ".."', () =>
+  withNode(async (node) => {
+    await fill(node);
+    await node.store.auth.addUser('..', undefined);
+    await visit(`${node.url}#/users?user=..`, ({ see }) => see('A browser cannot address'));
+  }));
+
+test('shows no good news when a member dies, the majority is lost, or its own node hangs', async () => {
+  const { endpoints, command } = await startLocal(
+    3,
+    join(temporaryDirectory(), 'data'),
+    await localBasePort(3),
+  );
+  const nodes = await statusOf(endpoints);
+  const leader = nodes.find(({ role }) => role === 'leader')!;
+  const [own, other] = nodes.filter((node) => node !== leader) as [typeof leader, typeof leader];
+  // It would restart the nodes.
+  signal(command.pid, 'SIGSTOP');
+  try {
+    await visit(
+      `http://${endpoints[own.id - 1]}/console#/cluster`,
+      async ({ page, see, check }) => {
+        await see('reaches 3 of 3 members');
+        await page.getByRole('row', { name: `${leader.id} leader ok` }).waitFor();
+        await check('cluster');
+        signal(leader.pid, 'SIGKILL');
+        await page.getByRole('row', { name: `${leader.id} voter unreachable` }).waitFor();
+        await see('Degraded');
+        await check('cluster degraded');
+        signal(other.pid, 'SIGKILL');
+        await see('reaches 1 of 3 members. Writes fail');
+        assert.is(await page.getByRole('cell', { name: /^(ok|leader)$/ }).count(), 0);
+        await check('cluster no leader');
+        signal(own.pid, 'SIGSTOP');
+        await see('State unknown');
+        assert.is(await page.getByRole('row').count(), 0);
+        await check('cluster unknown');
+      },
+      { isThorough: true },
+    );
+  } finally {
+    for (const pid of [own.pid, command.pid]) signal(pid, 'SIGKILL');
+  }
+});
+
+test.run();
