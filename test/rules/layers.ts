@@ -272,6 +272,7 @@ export const LAYERS: readonly Layer[] = [
       'src/client/requests/known_options.ts',
       'src/client/locks/lease_keeper.ts',
       'src/client/requests/operations.ts',
+      'src/client/requests/tuples.ts',
       'src/client/requests/txn_form.ts',
       // The routes for users and queues run the client's own code in the caller's name.
       'src/client/auth_admin.ts',

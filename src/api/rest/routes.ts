@@ -2,6 +2,7 @@
 
 import { openApiDocument } from './openapi.ts';
 import { AUTH_ROUTES } from './routes/auth_routes.ts';
+import { BROWSE_ROUTES } from './routes/browse_routes.ts';
 import { WHOAMI_ROUTE } from './routes/caller_route.ts';
 import { CLUSTER_ROUTE } from './routes/cluster_route.ts';
 import { INCREMENT_ROUTE } from './routes/increment_route.ts';
@@ -40,6 +41,7 @@ export const ROUTES: readonly Route[] = [
   ...TXN_ROUTES,
   INCREMENT_ROUTE,
   WATCH_ROUTE,
+  ...BROWSE_ROUTES,
   ...LEASE_ROUTES,
   ...LOCK_ROUTES,
   ...ELECTION_ROUTES,
