@@ -60,7 +60,10 @@ export interface RequestOptions {
 }
 
 const TOKEN = `kvorum token ${location.pathname}`;
+const MAX_TIMER_MS = 2 ** 30;
+const EXPIRY_MARGIN_MS = 200;
 let renewAtMs = Number.POSITIVE_INFINITY;
+let expiryTimer: number | undefined;
 
 /**
  * @param path without `/v1/`
@@ -107,7 +110,12 @@ export async function rest<T>(method: string, path: string, options?: RequestOpt
 /** Asks who the caller is. Call it after a change that may affect the caller's own rights. */
 export async function identify(): Promise<void> {
   session.caller = await rest<Caller>('GET', 'whoami');
-  renewAtMs = Date.now() + (session.caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2;
+  const { remainingMs = Number.POSITIVE_INFINITY } = session.caller;
+  renewAtMs = Date.now() + remainingMs / 2;
+  clearTimeout(expiryTimer);
+  // An idle view makes no request that would notice. The refusal of this one brings up the login.
+  const check = () => identify().catch(() => undefined);
+  if (remainingMs < MAX_TIMER_MS) expiryTimer = setTimeout(check, remainingMs + EXPIRY_MARGIN_MS);
   session.needsLogin = false;
   session.onChange();
 }

@@ -40,7 +40,10 @@ test('edits the store of a running application, and goes on when that closes it'
   } finally {
     await store.close();
   }
-  await eventually('the takeover', async () => assert.is((await fetch(`${rest}/kv/greeting`)).status, 200) ?? true);
+  await eventually(
+    'the takeover',
+    async () => assert.is((await fetch(`${rest}/kv/greeting`)).status, 200) ?? true,
+  );
   command.child.kill('SIGINT');
   assert.is((await command.ended).status, 0);
   await (await open({ path })).close();
@@ -67,7 +70,15 @@ test('refuses a request without the secret or from another page, when the packed
 
 test("prints a node's console, and needs its login when the directory is a node's", async () => {
   const data = join(temporaryDirectory(), 'node');
-  const node = new Command(['serve', '--data', data, '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0']);
+  const node = new Command([
+    'serve',
+    '--data',
+    data,
+    '--listen',
+    '127.0.0.1:0',
+    '--peer-listen',
+    '127.0.0.1:0',
+  ]);
   const { console: printed, clients } = JSON.parse(await node.line(/"listening"/));
   assert.is(printed, `http://${clients}/console`);
   const { rest } = await startConsole(data);

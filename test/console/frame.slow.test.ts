@@ -7,11 +7,12 @@ import { type ConsoleNode, closeBrowser, startConsoleNode, type Visit, visit } f
 
 test.after(closeBrowser);
 
-const withVisit = (config: ConfigInput, use: (visit: Visit, node: ConsoleNode) => Promise<void>) => async () => {
-  const node = await startConsoleNode(config);
-  await node.store.put('greeting', 'hello');
-  await visit(node.url, (one) => use(one, node)).finally(() => node.stop());
-};
+const withVisit =
+  (config: ConfigInput, use: (visit: Visit, node: ConsoleNode) => Promise<void>) => async () => {
+    const node = await startConsoleNode(config);
+    await node.store.put('greeting', 'hello');
+    await visit(node.url, (one) => use(one, node)).finally(() => node.stop());
+  };
 
 async function enableLogin({ store: { auth } }: ConsoleNode): Promise<void> {
   await auth.addUser('root', 'pw');
@@ -42,7 +43,7 @@ test(
 
 test(
   'asks for the login again when the token expires',
-  withVisit({ auth: { tokenTtlMs: 3_000 } }, async ({ page, see, logIn }, node) => {
+  withVisit({ node: { tokenTtlMs: 3_000 } }, async ({ page, see, logIn }, node) => {
     await enableLogin(node);
     await page.reload();
     await logIn('root', 'pw');

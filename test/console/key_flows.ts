@@ -121,7 +121,8 @@ export const KEY_FLOWS: readonly Flow[] = [
       await keyboard.type('old\n');
       await see('This key already exists');
       await check('create');
-      await keyboard.type('er\tone\t1h\n');
+      for (const typed of ['er', 'one']) await keyboard.type(typed).then(() => keyboard.press('Tab'));
+      await keyboard.type('1h\n');
       await see('Expires in');
       await choose('Edit');
       await editor(page).waitFor();
@@ -320,6 +321,7 @@ export const KEY_FLOWS: readonly Flow[] = [
         await page.reload();
         await edit(visit, 'team/a/note', 'draft', 'final');
         await auth.changePassword('zoë', 'another');
+        await store.put('team/a/other', 'makes the page read again');
         await see('Your login has expired.');
         await logIn('zoë', 'another');
         await save(visit);

@@ -9,7 +9,10 @@ import { test } from '../suite.ts';
 
 const MAX_SCRIPT_BYTES = 60_000;
 
-async function withNode<T>(door: NonNullable<ConfigInput['door']>, use: (base: string) => Promise<T>): Promise<T> {
+async function withNode<T>(
+  door: NonNullable<ConfigInput['door']>,
+  use: (base: string) => Promise<T>,
+): Promise<T> {
   const node = await startTestServer({ door });
   return use(`http://127.0.0.1:${node.tcp.split(':')[1]}`).finally(() => node.stop());
 }
@@ -27,7 +30,9 @@ test('leads from the root to a page with a strict policy and one small script', 
     const policy = page.headers.get('content-security-policy')!;
     assert.match(policy, /^default-src 'none'; script-src 'self';.*frame-ancestors 'none'/);
     assert.not.match(policy, /unsafe|\*/);
-    assert.equal((await page.text()).match(/<script.*/g), ['<script type="module" src="console/script.js"></script>']);
+    assert.equal((await page.text()).match(/<script.*/g), [
+      '<script type="module" src="console/script.js"></script>',
+    ]);
     const script = await fetch(`${base}/console/script.js`);
     assert.is(script.headers.get('content-encoding'), 'gzip');
     const sizeBytes = Number(script.headers.get('content-length'));

@@ -44,10 +44,15 @@ export class Pauses {
       .sort((a, b) => b.tdur! - a.tdur!);
     if (task === undefined || task.tdur! / 1000 <= this.longestMs) return;
     this.longestMs = Math.round(task.tdur! / 1000);
-    const steps = others.filter(({ tid, ts }) => tid === task.tid && ts >= task.ts && ts < task.ts + task.dur!);
+    const steps = others.filter(
+      ({ tid, ts }) => tid === task.tid && ts >= task.ts && ts < task.ts + task.dur!,
+    );
     this.cause = steps
       .slice(0, 4)
-      .map(({ name, tdur, args }) => `${name} ${Math.round(tdur! / 1000)} ms ${JSON.stringify(args).slice(0, 200)}`)
+      .map(
+        ({ name, tdur, args }) =>
+          `${name} ${Math.round(tdur! / 1000)} ms ${JSON.stringify(args).slice(0, 200)}`,
+      )
       .join('; ');
   }
 }

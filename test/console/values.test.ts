@@ -10,7 +10,8 @@ import { type Format, formatJson, parseHex, partOf } from '../../src/console/key
 import { test } from '../suite.ts';
 
 const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
-const joined = (...pieces: string[]) => fc.array(fc.constantFrom(...pieces), { size: 'medium' }).map((all) => all.join(''));
+const joined = (...pieces: string[]) =>
+  fc.array(fc.constantFrom(...pieces), { size: 'medium' }).map((all) => all.join(''));
 
 function edited(value: string, format: Format, from: string | RegExp, to: string): string | undefined {
   const draft = draftOf(utf8(value), format, 0);
@@ -19,13 +20,17 @@ function edited(value: string, format: Format, from: string | RegExp, to: string
 
 function shown(before: string | Uint8Array, after: string | Uint8Array): string[] {
   const { rows, isCut } = differenceOf(Buffer.from(before), Buffer.from(after));
-  const lines = rows.map(({ type, parts: [head, mark, tail] }) => `${type} ${head}${mark && `«${mark}»`}${tail}`);
+  const lines = rows.map(
+    ({ type, parts: [head, mark, tail] }) => `${type} ${head}${mark && `«${mark}»`}${tail}`,
+  );
   return isCut ? [...lines, 'cut'] : lines;
 }
 
 test('escapes a key so that it reads back the same, whatever its bytes', () => {
   const keys = fc.oneof(fc.uint8Array().map(latin1), joined('\\', 'x', '41', '\xc3', '\xa9', '\n'));
-  fc.assert(fc.property(keys, (key) => unescapeKey(escapeKey(key)) === key && !/\p{C}/u.test(escapeKey(key))));
+  fc.assert(
+    fc.property(keys, (key) => unescapeKey(escapeKey(key)) === key && !/\p{C}/u.test(escapeKey(key))),
+  );
   assert.is(showKey(keyOf({ key: 'é 日本\\n\n\u202e' })), 'é 日本\\n\\x0a\\xe2\\x80\\xae');
   assert.is(showKey(keyOf({ key: '/wA=', keyEncoding: 'base64' })), '\\xff\\x00');
 });
@@ -45,9 +50,9 @@ test('shows a tuple key as the command line does, and text as text when it looks
 
 test('gives back the same bytes when a draft is not edited', () => {
   const texts = joined('a', '\r', '\n', '\r\n', '\ufeff', '\0', '😀', ' ');
-  const documents = fc.tuple(fc.jsonValue(), fc.nat(2), fc.constantFrom('', '\ufeff', ' ')).map(
-    ([json, indent, lead]) => `${lead}${JSON.stringify([json], undefined, indent)}\r\n`,
-  );
+  const documents = fc
+    .tuple(fc.jsonValue(), fc.nat(2), fc.constantFrom('', '\ufeff', ' '))
+    .map(([json, indent, lead]) => `${lead}${JSON.stringify([json], undefined, indent)}\r\n`);
   fc.assert(
     fc.property(fc.oneof(texts, documents), fc.constantFrom<Format>('text', 'json', 'hex'), (value, format) =>
       assert.is(textOf(bytesOfDraft(draftOf(utf8(value), format, 0))), value),
@@ -90,13 +95,17 @@ test('splits no character and no CRLF when a value has several parts', () => {
 test('finds hunks that turn one list into the other, also when the edits are too many', () => {
   const applies = (a: string[], b: string[]): void => {
     const result = [...a];
-    for (const [start, end, from, to] of hunksOf(a, b).reverse()) result.splice(start, end - start, ...b.slice(from, to));
+    for (const [start, end, from, to] of hunksOf(a, b).reverse())
+      result.splice(start, end - start, ...b.slice(from, to));
     assert.equal(result, b);
   };
   const lists = fc.array(fc.constantFrom('a', 'b', 'c'), { size: 'medium' });
   fc.assert(fc.property(lists, lists, applies));
   applies([...`<${'a'.repeat(500)}>`], [...`<${'b'.repeat(500)}>`]);
-  assert.equal(hunksOf([...'abcde'], [...'xbcd']), [[0, 1, 0, 1], [4, 5, 4, 4]]);
+  assert.equal(hunksOf([...'abcde'], [...'xbcd']), [
+    [0, 1, 0, 1],
+    [4, 5, 4, 4],
+  ]);
 });
 
 test('shows every difference when it is invisible, binary or far into a value', () => {
@@ -107,13 +116,23 @@ test('shows every difference when it is invisible, binary or far into a value', 
   assert.match(shown(Uint8Array.of(0xfe), Uint8Array.of(0xff))[1]!, /^added 000000 {2}«ff»/);
   const lines = 'line\n'.repeat(100_000);
   const context = Array(3).fill('same line');
-  assert.equal(shown(`${lines}old\n${lines}`, `${lines}new\n${lines}`), ['gap ⋯', ...context, 'removed «old»', 'added «new»', ...context, 'gap ⋯']);
+  assert.equal(shown(`${lines}old\n${lines}`, `${lines}new\n${lines}`), [
+    'gap ⋯',
+    ...context,
+    'removed «old»',
+    'added «new»',
+    ...context,
+    'gap ⋯',
+  ]);
   assert.is(shown(`a${lines}a`, `b${lines}b`).at(-1), 'cut');
   assert.is(shown('', 'line\n'.repeat(1_000)).at(-1), 'cut');
 });
 
 test('formats counts, sizes and spans', () => {
-  assert.equal([formatCount(1e6), ...[0, 1023, 1536, 2 ** 23 * 10].map(formatBytes)], ['1,000,000', '0 B', '1023 B', '1.5 KiB', '80 MiB']);
+  assert.equal(
+    [formatCount(1e6), ...[0, 1023, 1536, 2 ** 23 * 10].map(formatBytes)],
+    ['1,000,000', '0 B', '1023 B', '1.5 KiB', '80 MiB'],
+  );
   assert.equal([-1, 61_000, 3_601_000, 90_060_000].map(formatSpan), ['0 s', '1 min 1 s', '1 h', '1 d 1 h']);
 });
 

@@ -33,6 +33,7 @@ export const LONG_FILES: readonly string[] = [
   'storage/trees/metamorphic.slow.test.js',
   'threads/readers_stress.slow.test.js',
   // A minute of load, or hundreds of megabytes.
+  'console/million.slow.test.js',
   'api/grpc/etcdctl_leader_death.slow.test.js',
   'api/grpc/long_ranges.slow.test.js',
   'node/slow_disk.slow.test.js',

@@ -22,7 +22,9 @@ export interface Entry {
   readonly value: Uint8Array<ArrayBuffer>;
 }
 
-let polled: { readonly atMs: number; readonly status: Promise<{ revision: number }> } | undefined;
+let polled:
+  | { readonly atMs: number; readonly status: Promise<{ revision: number; leader: number }> }
+  | undefined;
 let ownWrites = 0;
 const reloads = new Set<() => void>();
 
@@ -37,7 +39,9 @@ export function useLive<T>(
     async (signal) => {
       if (polled === undefined || performance.now() - polled.atMs > POLL_MS * 0.9)
         polled = { atMs: performance.now(), status: rest('GET', 'status') };
-      const stamp = `${(await polled.status).revision} ${ownWrites}`;
+      // A node that is cut off keeps its revision. Reading again shows the error.
+      const { revision, leader } = await polled.status;
+      const stamp = `${revision} ${leader} ${ownWrites}`;
       const known = last.current?.id === id ? last.current : undefined;
       const data = known?.stamp === stamp ? known.data : await load(signal, known?.data);
       last.current = { id, stamp, data };

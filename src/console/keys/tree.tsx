@@ -8,7 +8,7 @@ import { useEffect, useState } from 'preact/hooks';
 import { escapeKey, type Key, type KeyName, keyOf, showKey, tupleParts } from '../bytes.ts';
 import { formatCount } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
-import { rest } from '../rest.tsx';
+import { rest, session } from '../rest.tsx';
 import { ErrorLine } from '../ui/controls.tsx';
 import { useLive } from './store.tsx';
 
@@ -107,6 +107,7 @@ export function Folder({ prefix, delimiter, selected, depth }: ListProps) {
   const { data, error } = useLive((signal) => rest<Listing>('GET', 'tree', { query, signal }), [startBase64]);
   // A typed prefix may end anywhere, so its children keep their whole names.
   const parent = depth === 0 ? '' : prefix;
+  const nothing = session.caller?.user ? 'No keys that you may read.' : 'No keys yet.';
   const rows = data?.items.map((item) => {
     const name = keyOf(item);
     const shared = { parent, selected };
@@ -119,7 +120,7 @@ export function Folder({ prefix, delimiter, selected, depth }: ListProps) {
     <>
       {(depth === 0 || data === undefined) && <ErrorLine error={error} />}
       {paged(data?.nextBase64, rows)}
-      {rows?.length === 0 && <p class="hint">{prefix ? 'No keys begin with this.' : 'No keys yet.'}</p>}
+      {rows?.length === 0 && <p class="hint">{prefix ? 'No keys begin with this.' : nothing}</p>}
     </>
   );
 }

@@ -52,7 +52,10 @@ function Bar({ format, offered, part: { index, count }, onShow, children }: BarP
             max={count}
             defaultValue={index + 1}
             key={format}
-            onChange={({ currentTarget }) => onShow(format, Math.floor(currentTarget.valueAsNumber || 1) - 1)}
+            onChange={({ currentTarget: input }) => {
+              input.valueAsNumber = Math.max(1, Math.min(count, Math.floor(input.valueAsNumber || 1)));
+              onShow(format, input.valueAsNumber - 1);
+            }}
           />
           of {formatCount(count)}
         </label>

@@ -45,18 +45,27 @@ test(
       const path = `tree?prefix=${prefix}&delimiter=${delimiter}&limit=${limit}`;
       assert.equal(await listed(rest, path), [...new Set(children)]);
     };
-    await fc.assert(fc.asyncProperty(words(0, 2), words(0, 2), fc.integer({ min: 5, max: 70 }), lists), { numRuns: 25 });
+    await fc.assert(fc.asyncProperty(words(0, 2), words(0, 2), fc.integer({ min: 5, max: 70 }), lists), {
+      numRuns: 25,
+    });
   }),
 );
 
 test(
   'skips a large folder, and continues a search when a page is empty',
   withNode(async (rest, store) => {
-    for (let i = 0; i < 11; i++) await putAll(store, Array.from({ length: 1_000 }, (_, j) => `a/${i}.${j}`));
+    for (let i = 0; i < 11; i++)
+      await putAll(
+        store,
+        Array.from({ length: 1_000 }, (_, j) => `a/${i}.${j}`),
+      );
     await putAll(store, ['b/needle']);
     await store.put(['c/d', 1], '');
     const { items, examined } = await rest.json('tree');
-    assert.equal(items, ['\x02c/d\0', 'a/', 'b/'].map((key) => ({ key, isFolder: true })));
+    assert.equal(
+      items,
+      ['\x02c/d\0', 'a/', 'b/'].map((key) => ({ key, isFolder: true })),
+    );
     assert.ok(examined < 100);
     assert.equal((await rest.json('search?text=needle')).items, []);
     assert.equal(await listed(rest, 'search?text=needle'), ['b/needle']);
@@ -71,7 +80,10 @@ test(
   withNode(async (rest, store) => {
     const changes: string[] = [];
     for (const value of ['a', 'b', undefined, 'c', undefined, 'd', 'e']) {
-      const { revision } = await rest.json('kv/k', value ? { method: 'PUT', body: value } : { method: 'DELETE' });
+      const { revision } = await rest.json(
+        'kv/k',
+        value ? { method: 'PUT', body: value } : { method: 'DELETE' },
+      );
       changes.unshift(`${revision} ${value ? 'put' : 'delete'} ${value ?? ''}`);
       await store.put('other', '');
     }
@@ -80,7 +92,8 @@ test(
       for (let next: number | undefined = 0; next !== undefined; ) {
         const page = await rest.json(`history?key=k&limit=${limit}&revision=${next}`);
         assert.ok(page.versions.length <= limit);
-        for (const { revision, type, previewBase64 } of page.versions) found.push(`${revision} ${type} ${atob(previewBase64)}`);
+        for (const { revision, type, previewBase64 } of page.versions)
+          found.push(`${revision} ${type} ${atob(previewBase64)}`);
         next = page.nextRevision;
       }
       return found;
@@ -110,7 +123,10 @@ test(
     await auth.grantRole('ann', 'some');
     assert.equal((await rest.json('whoami')).readable, [{ startBase64: '', endBase64: '' }]);
     await auth.enable();
-    const { token } = await rest.json('login', { method: 'POST', headers: { authorization: `Basic ${btoa('ann:pw')}` } });
+    const { token } = await rest.json('login', {
+      method: 'POST',
+      headers: { authorization: `Basic ${btoa('ann:pw')}` },
+    });
     const ann = { headers: { authorization: `Bearer ${token}` } };
     assert.equal(await listed(rest, 'tree?limit=1', ann), ['a/+', 'c/+']);
     assert.equal(await listed(rest, 'tree?prefix=c/', ann), ['c/2']);
