@@ -51,7 +51,7 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await see('The store runs on one node');
       await see('No continuous backup');
       const writes = page.getByRole('img', {
-        name: /^Writes\/s in the last 2 minutes: from .* to (0\.)?[1-9]/,
+        name: /^Writes\/s in the last .*: from .* to (0\.)?[1-9]/,
       });
       await until(async () => (await store.put('panels/load', '')) !== undefined && writes.isVisible());
       await server.service.archiveLog({ from: 1, archived: 0, reader: 'b', maxBytes: 1, waitMs: 0 });

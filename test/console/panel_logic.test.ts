@@ -45,6 +45,10 @@ test('calls a backup silent when it has not asked for over a minute', () => {
     [backupVerdictOf(cluster([])).title, titleOf(60_000), titleOf(60_001)],
     ['None seen', 'Connected', 'Silent'],
   );
+  assert.is(
+    verdictOf(cluster([member('leader')], { backup: { lagEntries: 0, silentMs: 60_001 } })).tone,
+    'warn',
+  );
 });
 
 test('adds rates and takes the worst latency when several members report', () => {

@@ -1,23 +1,13 @@
 /** The console's views of the cluster, leases, locks, queues and users, in a browser. */
 // needs: chromium
-import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { queue } from '../../src/application/queue.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import {
-  killAll,
-  localBasePort,
-  signal,
-  startLocal,
-  statusOf,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
 import { keyboardOf, PANEL_FLOWS } from './panel_flows.ts';
 
 test.after(closeBrowser);
-test.after(killAll);
 
 async function withNode(use: (node: ConsoleNode) => Promise<void>, config?: ConfigInput): Promise<void> {
   const node = await startConsoleNode(config);
@@ -42,7 +32,7 @@ async function fill({ store }: ConsoleNode): Promise<void> {
 }
 
 for (const { title, run } of PANEL_FLOWS)
-  test(title, () => withNode((node) => visit(node.url, (one) => run(one, node), { isThorough: true })));
+  test(title, () => withNode((node) => visit(node.url, (one) => run(one, node))));
 
 test('offers no change when the console is read-only', () =>
   withNode(
@@ -101,49 +91,11 @@ test('explains what is missing when the user lacks a right', () =>
     });
   }));
 
-test('changes no other account when a user is named ".."', () =>
+test('sends no request when a browser would resolve a name such as ".." to another path', () =>
   withNode(async (node) => {
     await fill(node);
     await node.store.auth.addUser('..', undefined);
     await visit(`${node.url}#/users?user=..`, ({ see }) => see('A browser cannot address'));
   }));
-
-test('shows no good news when a member dies, the majority is lost, or its own node hangs', async () => {
-  const { endpoints, command } = await startLocal(
-    3,
-    join(temporaryDirectory(), 'data'),
-    await localBasePort(3),
-  );
-  const nodes = await statusOf(endpoints);
-  const leader = nodes.find(({ role }) => role === 'leader')!;
-  const [own, other] = nodes.filter((node) => node !== leader) as [typeof leader, typeof leader];
-  // It would restart the nodes.
-  signal(command.pid, 'SIGSTOP');
-  try {
-    await visit(
-      `http://${endpoints[own.id - 1]}/console#/cluster`,
-      async ({ page, see, check }) => {
-        await see('reaches 3 of 3 members');
-        await page.getByRole('row', { name: `${leader.id} leader ok` }).waitFor();
-        await check('cluster');
-        signal(leader.pid, 'SIGKILL');
-        await page.getByRole('row', { name: `${leader.id} voter unreachable` }).waitFor();
-        await see('Degraded');
-        await check('cluster degraded');
-        signal(other.pid, 'SIGKILL');
-        await see('reaches 1 of 3 members. Writes fail');
-        assert.is(await page.getByRole('cell', { name: /^(ok|leader)$/ }).count(), 0);
-        await check('cluster no leader');
-        signal(own.pid, 'SIGSTOP');
-        await see('State unknown');
-        assert.is(await page.getByRole('row').count(), 0);
-        await check('cluster unknown');
-      },
-      { isThorough: true },
-    );
-  } finally {
-    for (const pid of [own.pid, command.pid]) signal(pid, 'SIGKILL');
-  }
-});
 
 test.run();

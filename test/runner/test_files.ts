@@ -10,6 +10,7 @@ export const LONG_FILES: readonly string[] = [
   // Installations, walk-throughs of the manual, other runtimes and other people's systems.
   'api/grpc/etcdctl_members.slow.test.js',
   'api/grpc/etcdctl_users.slow.test.js',
+  'console/panels_at_scale.slow.test.js',
   'deploy/pods.slow.test.js',
   'docs/commands.slow.test.js',
   'docs/disasters.slow.test.js',

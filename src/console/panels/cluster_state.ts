@@ -51,7 +51,9 @@ export function verdictOf(cluster: Cluster): Verdict {
       : `Node ${node} reaches ${up} of ${nodes.length} members.`;
   if (!hasLeader(cluster))
     return { tone: 'bad', title: 'No leader', text: `${text} Writes fail until a majority elects a leader.` };
-  if (alarms.length > 0) return { tone: 'bad', title: 'Alarm', text: `${text} Writes are rejected.` };
+  if (alarms.length > 0) return { tone: 'bad', title: 'Alarm', text: 'Writes are rejected.' };
+  if (backupVerdictOf(cluster).tone === 'bad')
+    return { tone: 'warn', title: 'Degraded', text: `${text} The continuous backup is silent.` };
   const isWell = notes.length === 0 && nodes.every(({ health }) => health === 'ok');
   return isWell ? { tone: 'good', title: 'Healthy', text } : { tone: 'warn', title: 'Degraded', text };
 }

@@ -24,8 +24,8 @@ const rateText = (rate: number): string =>
   formatCount(rate < 10 ? Math.round(rate * 10) / 10 : Math.round(rate));
 const latencyText = (ms: number): string =>
   `${ms < 10 ? ms.toFixed(ms < 1 ? 2 : 1) : formatCount(Math.round(ms))} ms`;
-const orUnknown = (value: number | undefined, format: (value: number) => string): string =>
-  value === undefined ? UNKNOWN : format(value);
+const orUnknown = (value: number | undefined, format: (value: number) => string, text = UNKNOWN): string =>
+  value === undefined ? text : format(value);
 
 const CHARTS: readonly (readonly [title: string, Measure, note: string, Measure, typeof rateText])[] = [
   ['Writes/s', 'writesPerSecond', 'failed calls/s', 'failuresPerSecond', rateText],
@@ -66,12 +66,12 @@ const columnsOf = (cluster: Cluster): Column<Member>[] => [
         <Badge tone={health === 'ok' ? 'good' : 'bad'}>{isUp ? health : 'unreachable'}</Badge>
       ),
   },
-  numbers('Lag (entries)', 'lag', formatCount),
+  numbers('Lag (entries)', 'lag', hasLeader(cluster) ? formatCount : () => UNKNOWN),
   numbers('Writes/s', 'writesPerSecond', rateText),
   numbers('Reads/s', 'readsPerSecond', rateText),
   numbers('Data', 'dataBytes', formatBytes),
   numbers('Memory', 'memoryBytes', formatBytes),
-  { title: 'Version', cell: ({ version }) => version ?? UNKNOWN },
+  { title: 'Version', kind: 'number', cell: ({ version }) => version ?? UNKNOWN },
   { title: 'Address', cell: ({ clients }) => <span class="mono">{clients || UNKNOWN}</span> },
 ];
 
@@ -129,7 +129,7 @@ export function ClusterView() {
             key={title}
             {...{ title, format }}
             now={totalOf(cluster, measure)}
-            note={`${note} ${orUnknown(totalOf(cluster, noted), format)}`}
+            note={orUnknown(totalOf(cluster, noted), (value) => `${format(value)} ${note}`, 'not measured')}
             points={history.current.map(({ atMs, cluster }) => ({ atMs, value: totalOf(cluster, measure) }))}
           />
         ))}

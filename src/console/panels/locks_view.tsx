@@ -73,7 +73,7 @@ function Value({ of }: { readonly of: Contender }) {
   };
   const { data, error } = useCurrent(load, [of.key, of.modRevision]);
   return data ? (
-    <bdi class="key">{data}</bdi>
+    <bdi class="key long">{data}</bdi>
   ) : (
     <span class="muted">{error ? 'not available' : UNKNOWN}</span>
   );
@@ -86,10 +86,12 @@ function LockList({ prefix }: { readonly prefix: string }) {
     {
       title: 'Name',
       cell: ({ name }) => (
-        <a href={href('locks', { lock: escapeKey(name) })}>{name ? <KeyText of={name} /> : '(empty name)'}</a>
+        <a class="long" href={href('locks', { lock: escapeKey(name) })}>
+          {name ? <KeyText of={name} /> : '(empty name)'}
+        </a>
       ),
     },
-    { title: 'Waiting', kind: 'number', cell: ({ count }) => formatCount(count - 1) },
+    { title: 'Waiting', cell: ({ count }) => formatCount(count - 1) },
     { title: "Holder's value", cell: ({ places }) => <Value of={places[0]!} /> },
     { title: "Holder's lease", cell: ({ places }) => <LeaseLink lease={places[0]!.lease} /> },
     { title: 'Fencing token', kind: 'number', cell: ({ places }) => places[0]!.createRevision },

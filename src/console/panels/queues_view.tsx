@@ -39,20 +39,20 @@ interface DeadJob extends Job {
 }
 type Queue = Counts & { readonly waitingJobs: Job[]; readonly deadJobs: DeadJob[]; readonly cursor?: string };
 
-const SHORT_LENGTH = 70;
+const SHORT_LENGTH = 60;
 
 function LongText({ text }: { readonly text: string }) {
   if (text.length <= SHORT_LENGTH) return <bdi class="key long">{text}</bdi>;
   return (
     <details class="key long">
-      <summary>{text.slice(0, SHORT_LENGTH - 10)}…</summary>
+      <summary>{text.slice(0, SHORT_LENGTH / 2)}…</summary>
       <bdi>{text}</bdi>
     </details>
   );
 }
 
-const JOB_COLUMNS: readonly Column<Job>[] = [
-  { title: 'Payload', cell: ({ payload }) => <LongText text={payload} /> },
+const PAYLOAD: Column<Job> = { title: 'Payload', cell: ({ payload }) => <LongText text={payload} /> };
+const DETAILS: readonly Column<Job>[] = [
   { title: 'Job', cell: ({ id }) => <span class="mono muted">{id}</span> },
   { title: 'Attempts', kind: 'number', cell: ({ attempts }) => attempts },
 ];
@@ -146,8 +146,9 @@ function OneQueue({ name }: { readonly name: string }) {
     );
   };
   const deadColumns: Column<DeadJob>[] = [
-    ...JOB_COLUMNS,
+    PAYLOAD,
     { title: 'Error', cell: (job) => <LongText text={job.error} /> },
+    ...DETAILS,
     {
       title: 'Failed',
       kind: 'number',
@@ -180,7 +181,7 @@ function OneQueue({ name }: { readonly name: string }) {
           >
             <Table
               label="Next jobs"
-              columns={JOB_COLUMNS}
+              columns={[PAYLOAD, ...DETAILS]}
               rows={data.waitingJobs}
               id={({ id }) => id}
               empty="No job is ready."

@@ -148,12 +148,12 @@ export function RoleView({ name }: { readonly name: string }) {
     removal(
       `Revoke the action ${action}?`,
       'Revoke',
-      `The role no longer allows to ${ACTIONS[action]}.`,
+      `The role no longer lets its users ${ACTIONS[action]}.`,
       () => change('DELETE', ['actions', action]),
     );
   const actionColumns: Column<string>[] = [
     { title: 'Action', cell: (action) => action },
-    { title: 'Allows to', cell: (action) => <span class="muted">{ACTIONS[action]}</span> },
+    { title: 'Lets a user', cell: (action) => <span class="muted">{ACTIONS[action]}</span> },
     {
       title: 'Actions',
       kind: 'actions',

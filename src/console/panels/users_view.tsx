@@ -166,9 +166,11 @@ function Overview() {
         <div class="card padded heading">
           <p>
             <Badge tone={isOn ? 'good' : 'warn'}>Authentication is {isOn ? 'on' : 'off'}</Badge>{' '}
-            {isOn ? 'Every client needs a login and rights.' : 'Anyone who reaches a node has all rights.'}
+            {isOn
+              ? 'Clients of a node need a login and rights.'
+              : 'Anyone who reaches a node has all rights.'}
           </p>
-          {(!isOn || own.includes(ROOT)) && (
+          {(user === '' || own.includes(ROOT)) && (
             <Button writes onClick={() => ask(isOn ? DISABLING : ENABLING)}>
               {isOn ? 'Disable' : 'Enable'} authentication
             </Button>
