@@ -1,6 +1,10 @@
 /** Numbers, sizes and durations as the console shows them. */
 
-export const formatCount = (count: number): string => count.toLocaleString('en-US');
+/** `toLocaleString` would pause the page to load its locale. */
+export const formatCount = (count: number): string =>
+  String(Math.round(count * 1000) / 1000).replace(/^-?\d+/, (whole) =>
+    whole.replace(/\B(?=(\d{3})+$)/g, ','),
+  );
 
 export function formatBytes(bytes: number): string {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));

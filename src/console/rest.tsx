@@ -60,10 +60,7 @@ export interface RequestOptions {
 }
 
 const TOKEN = `kvorum token ${location.pathname}`;
-const MAX_TIMER_MS = 2 ** 30;
-const EXPIRY_MARGIN_MS = 200;
 let renewAtMs = Number.POSITIVE_INFINITY;
-let expiryTimer: number | undefined;
 
 /**
  * @param path without `/v1/`
@@ -75,6 +72,8 @@ export async function send(method: string, path: string, options: RequestOptions
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(options.query ?? {}))
     if (value !== undefined) query.set(name, String(value));
+  // The browser copies an array on the page's thread, and a blob elsewhere.
+  const bytes = options.body && new Blob([options.body]);
   const token = sessionStorage.getItem(TOKEN);
   const response = await fetch(`v1/${path}${query.size > 0 ? '?' : ''}${query}`, {
     method,
@@ -84,7 +83,7 @@ export async function send(method: string, path: string, options: RequestOptions
       ...(token !== null && { authorization: `Bearer ${token}` }),
       ...options.headers,
     },
-    body: options.json === undefined ? (options.body ?? null) : JSON.stringify(options.json),
+    body: options.json === undefined ? (bytes ?? null) : JSON.stringify(options.json),
     signal: options.signal ?? null,
   }).catch(() => {
     const doubt = isWrite ? '; the change may have been applied' : '';
@@ -110,12 +109,7 @@ export async function rest<T>(method: string, path: string, options?: RequestOpt
 /** Asks who the caller is. Call it after a change that may affect the caller's own rights. */
 export async function identify(): Promise<void> {
   session.caller = await rest<Caller>('GET', 'whoami');
-  const { remainingMs = Number.POSITIVE_INFINITY } = session.caller;
-  renewAtMs = Date.now() + remainingMs / 2;
-  clearTimeout(expiryTimer);
-  // An idle view makes no request that would notice. The refusal of this one brings up the login.
-  const check = () => identify().catch(() => undefined);
-  if (remainingMs < MAX_TIMER_MS) expiryTimer = setTimeout(check, remainingMs + EXPIRY_MARGIN_MS);
+  renewAtMs = Date.now() + (session.caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2;
   session.needsLogin = false;
   session.onChange();
 }
@@ -135,7 +129,7 @@ export function logOut(): void {
   location.reload();
 }
 
-/** Called when the user is active, so that the token of an abandoned tab expires. */
+/** Called when the user is active. A JWT needs this; the node extends its other tokens on each use. */
 export function renewIfDue(): void {
   if (Date.now() < renewAtMs || session.needsLogin) return;
   renewAtMs = Number.POSITIVE_INFINITY;

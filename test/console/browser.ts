@@ -8,7 +8,6 @@ import { mkdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
-import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
@@ -143,16 +142,15 @@ export async function visit(
       },
     });
     await pauses?.stop();
+    if (pauses) console.log('PAUSE', pauses.longestMs, pauses.cause.slice(0, 150));
     if (pauses !== undefined && pauses.longestMs > maxPauseMs!)
       problems.push(`the page paused for ${pauses.longestMs} ms: ${pauses.cause}`);
-    assert.equal(problems, []);
+    if (problems.length > 0) throw new Error(problems.splice(0).join('\n'));
   } catch (error) {
-    console.log(
-      [...problems, `the page shows: ${(await page.locator('body').ariaSnapshot()).slice(0, 2000)}`].join(
-        '\n',
-      ),
+    const shown = (await page.locator('body').ariaSnapshot()).slice(0, 2_000);
+    throw new Error(
+      [error instanceof Error ? error.stack : error, ...problems, `the page shows: ${shown}`].join('\n'),
     );
-    throw error;
   } finally {
     await pauses?.stop();
     await context.close();

@@ -3,7 +3,10 @@
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, type Visit, visit } from './browser.ts';
+
+const TOKEN_TTL_MS = 3_000;
 
 test.after(closeBrowser);
 
@@ -42,11 +45,23 @@ test(
 );
 
 test(
-  'asks for the login again when the token expires',
-  withVisit({ node: { tokenTtlMs: 3_000 } }, async ({ page, see, logIn }, node) => {
+  'sends nothing while the tab is hidden, and asks for the login when the token has expired meanwhile',
+  withVisit({ node: { tokenTtlMs: TOKEN_TTL_MS } }, async ({ page, see, logIn }, node) => {
     await enableLogin(node);
     await page.reload();
     await logIn('root', 'pw');
+    const setHidden = (value: boolean) =>
+      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });
+        document.dispatchEvent(new Event('visibilitychange'))`);
+    await see('Watching');
+    // Each use extends the token.
+    let usedAtMs = Date.now();
+    page.on('response', () => {
+      usedAtMs = Date.now();
+    });
+    await setHidden(true);
+    await until(() => Date.now() > usedAtMs + TOKEN_TTL_MS + 500, 'silence', 30_000);
+    await setHidden(false);
     await see('Your login has expired.');
   }),
 );

@@ -321,7 +321,6 @@ export const KEY_FLOWS: readonly Flow[] = [
         await page.reload();
         await edit(visit, 'team/a/note', 'draft', 'final');
         await auth.changePassword('zoë', 'another');
-        await store.put('team/a/other', 'makes the page read again');
         await see('Your login has expired.');
         await logIn('zoë', 'another');
         await save(visit);

@@ -40,7 +40,7 @@ test('fails a visit when the page pauses, violates its policy or has a finding',
     ),
   );
   for (const found of ['the page paused', 'Content Security Policy', 'button-name'])
-    assert.match(String(Reflect.get(Object(error), 'details')), found);
+    assert.match(String(error), found);
 });
 
 test.run();

@@ -13,7 +13,7 @@ interface TraceEvent {
   readonly ts: number;
   readonly dur?: number;
   readonly tdur?: number;
-  readonly args?: { readonly name?: string };
+  readonly args?: { readonly data?: { readonly url?: string } };
 }
 
 export class Pauses {
@@ -22,6 +22,7 @@ export class Pauses {
   cause = '';
   readonly #browser: Browser;
   readonly #page: Page;
+  readonly #threads = new Set<number>();
   #isTracing = false;
 
   constructor(browser: Browser, page: Page) {
@@ -38,9 +39,12 @@ export class Pauses {
     if (!this.#isTracing) return;
     this.#isTracing = false;
     const all: TraceEvent[] = JSON.parse(String(await this.#browser.stopTracing())).traceEvents;
-    const threads = all.filter(({ args }) => args?.name === 'CrRendererMain').map(({ tid }) => tid);
+    // The browser's own pages are in the trace too, on other threads.
+    for (const { name, tid, args } of all)
+      if (name === 'FunctionCall' && args?.data?.url?.endsWith('/console/script.js')) this.#threads.add(tid);
+    if (this.#threads.size === 0) throw new Error("the trace does not show the console's thread");
     const [task, ...others] = all
-      .filter(({ tid, tdur }) => threads.includes(tid) && tdur !== undefined)
+      .filter(({ tid, tdur }) => this.#threads.has(tid) && tdur !== undefined)
       .sort((a, b) => b.tdur! - a.tdur!);
     if (task === undefined || task.tdur! / 1000 <= this.longestMs) return;
     this.longestMs = Math.round(task.tdur! / 1000);

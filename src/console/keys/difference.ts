@@ -5,7 +5,7 @@
  * cut. No change is hidden silently.
  */
 import { textOf } from '../bytes.ts';
-import { formatJson, hexRows, isBinary, ROW_BYTES } from './value_formats.ts';
+import { characterStart, formatJson, hexRows, isBinary, MAX_CHARACTER, ROW_BYTES } from './value_formats.ts';
 
 const MAX_EDITS = 400;
 const MAX_COMPARED_BYTES = 48 * 1024;
@@ -86,7 +86,6 @@ export interface Difference {
   readonly isCut: boolean;
 }
 
-const lenient = new TextDecoder('utf-8', { ignoreBOM: true });
 const GAP: Row = { type: 'gap', parts: ['⋯', '', ''] };
 
 /** Makes a carriage return, a byte order mark and other invisible characters visible. */
@@ -117,17 +116,24 @@ export function differenceOf(before: Uint8Array, after: Uint8Array): Difference 
   const isOneLine = isSmall && values.every((value) => !value.subarray(0, -1).includes(0x0a));
   if (isOneLine && a && b && a !== b) return lineDifference(a.split('\n'), b.split('\n'), false);
 
-  const asHex = values.some(isBinary);
-  let start = Math.max(0, head - CONTEXT_BYTES);
-  if (asHex) start = Math.max(0, head - (head % ROW_BYTES) - CONTEXT_LINES * ROW_BYTES);
-  const maxBytes = asHex ? MAX_COMPARED_BINARY_BYTES : MAX_COMPARED_BYTES;
-  const longest = Math.max(before.length, after.length);
-  const [aLines, bLines] = values.map((value) => {
-    const end = value.length - Math.max(0, tail - (asHex ? 2 * ROW_BYTES : CONTEXT_BYTES));
-    const bytes = value.subarray(start, Math.min(end, start + maxBytes));
-    return asHex ? hexRows(bytes, start) : value.length === 0 ? [] : lenient.decode(bytes).split('\n');
-  });
-  return lineDifference(aLines!, bLines!, longest - tail > start + maxBytes);
+  /** Returns the bytes around the changes, with whole characters. */
+  const around = (value: Uint8Array, start: number, contextBytes: number, maxBytes: number): Uint8Array => {
+    const end = Math.min(value.length - Math.max(0, tail - contextBytes), start + maxBytes);
+    return value.subarray(start, characterStart(value, end));
+  };
+  const isCutAt = (end: number): boolean =>
+    Math.max(before.length, after.length) - tail > end - MAX_CHARACTER;
+  let start = characterStart(before, Math.max(0, head - CONTEXT_BYTES));
+  const texts = values.map((value) => around(value, start, CONTEXT_BYTES, MAX_COMPARED_BYTES));
+  if (!texts.some(isBinary)) {
+    const [aLines, bLines] = texts.map((bytes) => (bytes.length === 0 ? [] : textOf(bytes)!.split('\n')));
+    return lineDifference(aLines!, bLines!, isCutAt(start + MAX_COMPARED_BYTES));
+  }
+  start = Math.max(0, head - (head % ROW_BYTES) - CONTEXT_LINES * ROW_BYTES);
+  const [aRows, bRows] = values.map((value) =>
+    hexRows(around(value, start, 2 * ROW_BYTES, MAX_COMPARED_BINARY_BYTES), start),
+  );
+  return lineDifference(aRows!, bRows!, isCutAt(start + MAX_COMPARED_BINARY_BYTES));
 }
 
 function lineDifference(a: readonly string[], b: readonly string[], isCut: boolean): Difference {

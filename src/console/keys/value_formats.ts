@@ -74,6 +74,15 @@ export function parseHex(text: string): Uint8Array {
   return Uint8Array.from(text.match(/\S\S/g) ?? [], (pair) => Number.parseInt(pair, 16));
 }
 
+/** The most bytes in a character of UTF-8. */
+export const MAX_CHARACTER = 4;
+
+export function characterStart(bytes: Uint8Array, offset: number): number {
+  let at = offset;
+  while (at > 0 && offset - at < MAX_CHARACTER - 1 && (bytes[at]! & 0xc0) === 0x80) at--;
+  return at;
+}
+
 export interface Part {
   readonly index: number;
   readonly count: number;
@@ -87,9 +96,9 @@ export function partOf(bytes: Uint8Array, format: Format, wanted: number): Part 
   const count = Math.max(1, Math.ceil(bytes.length / size));
   const index = Math.max(0, Math.min(wanted, count - 1));
   const boundary = (part: number): number => {
-    let at = Math.min(part * size, bytes.length);
-    if (format === 'hex') return at;
-    while (at > 0 && (bytes[at]! & 0xc0) === 0x80) at--;
+    const exact = Math.min(part * size, bytes.length);
+    if (format === 'hex') return exact;
+    const at = characterStart(bytes, exact);
     return bytes[at] === 0x0a && bytes[at - 1] === 0x0d ? at - 1 : at;
   };
   return { index, count, start: boundary(index), end: boundary(index + 1) };
