@@ -51,12 +51,14 @@ export interface TopView {
   readonly notes: readonly string[];
 }
 
-export function viewOf(before: ClusterSample | undefined, now: ClusterSample): TopView {
+export function viewOf(before: ClusterSample | undefined, now: ClusterSample, nowMs: number): TopView {
   const { nodes, members } = now;
   const leader = nodes.filter(({ role }) => role === 'leader').toSorted((a, b) => b.term - a.term)[0];
   const ids = new Set([...members, ...nodes].map(({ id }) => id));
   const alarms = new Set(nodes.flatMap((node) => node.alarms.map(alarmText)));
-  const dead = [...conditionTexts(members, nodes)].filter(([id]) => !memberHealthOf(nodes, id).isSpare);
+  const dead = [...conditionTexts(members, nodes, nowMs)].filter(
+    ([id]) => !memberHealthOf(nodes, id).isSpare,
+  );
   return {
     clusterId: nodes[0]?.clusterId ?? '',
     leader: leader?.id ?? 0,

@@ -11,7 +11,7 @@ import { type MemberHealth, memberHealthOf } from './member_metrics.ts';
 export function conditionText(
   { silentMs, replacedInMs, isSpare }: MemberHealth,
   hasSpare: boolean,
-  nowMs = Date.now(),
+  nowMs: number,
 ): string {
   if (isSpare === true) return 'spare';
   if (silentMs === undefined) return '';
@@ -26,10 +26,11 @@ export function conditionText(
 export function conditionTexts(
   members: readonly Pick<MemberInfo, 'id'>[],
   nodes: readonly NodeStatus[],
+  nowMs: number,
 ): ReadonlyMap<number, string> {
   const conditions = members.map(({ id }) => memberHealthOf(nodes, id));
   const hasSpare = conditions.some(({ isSpare }) => isSpare);
-  const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare)] as const);
+  const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare, nowMs)] as const);
   return new Map(texts.filter(([, text]) => text !== ''));
 }
 

@@ -32,8 +32,8 @@ test('takes member health from the leader with the highest term', () => {
   const nodes = [node('leader', 4, 9_000), node('leader', 5, 7_000), node('follower', 6, 1_000)];
   assert.is(memberHealthOf(nodes, 3).silentMs, 7_000);
   assert.is(memberHealthOf(nodes, 2).silentMs, undefined);
-  assert.equal([...conditionTexts([{ id: 2 }, { id: 3 }] as MemberInfo[], nodes).keys()], [3]);
-  assert.equal([...conditionTexts([{ id: 3 }] as MemberInfo[], []).keys()], []);
+  assert.equal([...conditionTexts([{ id: 2 }, { id: 3 }] as MemberInfo[], nodes, NOW_MS).keys()], [3]);
+  assert.equal([...conditionTexts([{ id: 3 }] as MemberInfo[], [], NOW_MS).keys()], []);
 });
 
 test('disables automatic member replacement by default, and rejects a delay under 10 s', () => {

@@ -52,7 +52,8 @@ test('shows an embedded store and its backup when the console is started for its
   await visit(`${await command.line(/^http/)}#/cluster`, async ({ page, see, check }) => {
     const { follow, hit, type, confirm } = keyboardOf(page);
     await see('Healthy');
-    await see('Log entries not yet archived: at most 0.');
+    await see('Log entries not yet archived: none.');
+    await see('An embedded store does not measure');
     await check('cluster embedded');
     await follow('Users');
     await hit('Enable authentication');

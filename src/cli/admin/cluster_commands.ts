@@ -24,7 +24,7 @@ export function addClusterCommands(program: Command): void {
         print(statusTable(nodes));
         // The member list is unavailable without a leader. Only the table is shown then.
         const members = await undefinedIfRetryable(() => admin.members());
-        const texts = conditionTexts(members?.members ?? [], nodes);
+        const texts = conditionTexts(members?.members ?? [], nodes, Date.now());
         for (const { id, clientAddress } of members?.members ?? []) {
           const text = texts.get(id);
           if (!nodes.some((node) => node.id === id))
@@ -153,7 +153,7 @@ function showMembers(
     const described = members.map((member) => ({ ...member, ...memberHealthOf(nodes, member.id) }));
     return printJson({ clusterId, members: described });
   }
-  const texts = conditionTexts(members, nodes);
+  const texts = conditionTexts(members, nodes, Date.now());
   const rows = [['id', 'role', 'peers', 'clients', 'log', '']];
   for (const { id, role, leader, peerAddress, clientAddress, matchIndex } of members) {
     const shownRole = leader ? 'leader' : role;

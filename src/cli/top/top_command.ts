@@ -62,7 +62,7 @@ async function takeSample(
 async function printOnce(admin: AdminClient, isJson: boolean): Promise<void> {
   const before = await takeSample(admin, undefined);
   await sleep(FIRST_INTERVAL_MS);
-  const view = viewOf(before, await takeSample(admin, before));
+  const view = viewOf(before, await takeSample(admin, before), Date.now());
   if (isJson) return printJson(view);
   print(plainTable(view));
   for (const one of view.notes) note(one);
@@ -79,7 +79,7 @@ async function runLive(admin: AdminClient, intervalMs: number): Promise<void> {
     const { columns = 80, rows = 24 } = process.stdout;
     const hasColours = (process.env['NO_COLOR'] ?? '') === '';
     const clock = new Date().toTimeString().slice(0, 8);
-    screen.draw(topLines(viewOf(before, now), { columns, rows, hasColours }, clock, problem));
+    screen.draw(topLines(viewOf(before, now, Date.now()), { columns, rows, hasColours }, clock, problem));
   };
   const screen = new LiveScreen({
     input: process.stdin,

@@ -66,7 +66,9 @@ export function backupVerdictOf({ backup }: Cluster): Verdict {
       title: 'None seen',
       text: 'No continuous backup has contacted a reachable node in the last 15 minutes.',
     };
-  const text = `Last contact ${formatSpan(backup.silentMs)} ago. Log entries not yet archived: at most ${formatCount(backup.lagEntries)}.`;
+  const { lagEntries } = backup;
+  const backlog = `Log entries not yet archived: ${lagEntries === 0 ? 'none' : `at most ${formatCount(lagEntries)}`}.`;
+  const text = `Last contact ${formatSpan(backup.silentMs)} ago. ${backlog}`;
   return backup.silentMs > BACKUP_SILENT_MS
     ? { tone: 'bad', title: 'Silent', text }
     : { tone: undefined, title: 'Connected', text };

@@ -27,6 +27,9 @@ const latencyText = (ms: number): string =>
 const orUnknown = (value: number | undefined, format: (value: number) => string, text = UNKNOWN): string =>
   value === undefined ? text : format(value);
 
+/** The client address of a store that runs inside an application, whose calls nothing counts. */
+const EMBEDDED = 'embedded:0';
+
 const CHARTS: readonly (readonly [title: string, Measure, note: string, Measure, typeof rateText])[] = [
   ['Writes/s', 'writesPerSecond', 'failed calls/s', 'failuresPerSecond', rateText],
   ['Reads/s', 'readsPerSecond', 'watch events/s', 'watchEventsPerSecond', rateText],
@@ -66,13 +69,22 @@ const columnsOf = (cluster: Cluster): Column<Member>[] => [
         <Badge tone={health === 'ok' ? 'good' : 'bad'}>{isUp ? health : 'unreachable'}</Badge>
       ),
   },
-  numbers('Lag (entries)', 'lag', hasLeader(cluster) ? formatCount : () => UNKNOWN),
+  {
+    title: 'Lag (entries)',
+    kind: 'number',
+    // A new leader does not know how far a silent member has come.
+    cell: ({ lag, isUp }) =>
+      orUnknown(hasLeader(cluster) ? lag : undefined, (count) => `${isUp ? '' : '≤ '}${formatCount(count)}`),
+  },
   numbers('Writes/s', 'writesPerSecond', rateText),
   numbers('Reads/s', 'readsPerSecond', rateText),
   numbers('Data', 'dataBytes', formatBytes),
   numbers('Memory', 'memoryBytes', formatBytes),
   { title: 'Version', kind: 'number', cell: ({ version }) => version ?? UNKNOWN },
-  { title: 'Address', cell: ({ clients }) => <span class="mono">{clients || UNKNOWN}</span> },
+  {
+    title: 'Address',
+    cell: ({ clients }) => <span class="mono">{clients === EMBEDDED ? 'embedded' : clients || UNKNOWN}</span>,
+  },
 ];
 
 export function ClusterView() {
@@ -96,6 +108,7 @@ export function ClusterView() {
   const { tone, title, text }: Verdict = cluster
     ? verdictOf(cluster)
     : { tone: 'bad', title: 'State unknown', text: `No current data: ${cause}.` };
+  const isEmbedded = cluster?.nodes[0]?.clients === EMBEDDED;
   const backup = cluster && backupVerdictOf(cluster);
   return (
     <>
@@ -123,7 +136,8 @@ export function ClusterView() {
           <Figure label="Alarms">{cluster.alarms.join(', ') || 'None'}</Figure>
         </dl>
       )}
-      <div class="charts">
+      {isEmbedded && <p class="muted">An embedded store does not measure rates and latencies.</p>}
+      <div class="charts" hidden={isEmbedded}>
         {CHARTS.map(([title, measure, note, noted, format]) => (
           <Chart
             key={title}

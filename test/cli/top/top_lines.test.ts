@@ -59,7 +59,7 @@ const now: ClusterSample = {
 };
 
 test('kvorum top shows role, lag, rates, latency and size per member, including down members', () => {
-  const rows = plainTable(viewOf(before, now))
+  const rows = plainTable(viewOf(before, now, 0))
     .split('\n')
     .map((line) => line.trim().split(/ {2,}/));
   assert.equal(rows[0]!.slice(0, 6), ['node', 'role', 'health', 'lag', 'writes/s', 'reads/s']);
@@ -70,7 +70,7 @@ test('kvorum top shows role, lag, rates, latency and size per member, including 
   assert.equal(rows[2]!.slice(0, 6), ['2', 'voter', 'NO_SPACE', '20', '-', '-']);
   assert.equal(rows[3]!.slice(0, 5), ['3', 'voter', 'down', '300', '-']);
   assert.equal(rows[4]!.slice(0, 3), ['4', 'spare', 'ok']);
-  const text = topLines(viewOf(before, now), WIDE, '08:00:00').join('\n');
+  const text = topLines(viewOf(before, now, 0), WIDE, '08:00:00').join('\n');
   assert.match(
     text,
     /^08:00:00 {2}node 1 leads in term 3, revision 480, cluster 77\n3 of 4 members answer, 1\.5 writes/,
@@ -79,7 +79,7 @@ test('kvorum top shows role, lag, rates, latency and size per member, including 
 });
 
 test('kvorum top shows the last known members when no node responds', () => {
-  const view = viewOf(undefined, { nodes: [], members });
+  const view = viewOf(undefined, { nodes: [], members }, 0);
   const lines = topLines(view, WIDE, '08:00:00', 'nobody answers');
   assert.match(lines[0]!, /no leader/);
   assert.match(lines[1]!, /^0 of 4 members answer, - writes/);
@@ -88,7 +88,7 @@ test('kvorum top shows the last known members when no node responds', () => {
 });
 
 test('kvorum top renders in a terminal of any size', () => {
-  const view = viewOf(before, now);
+  const view = viewOf(before, now, 0);
   for (let columns = 1; columns < 200; columns += 3)
     for (const rows of [1, 2, 4, 6, 7, 30]) {
       const lines = topLines(view, { columns, rows, hasColours: false }, '08:00:00', 'a problem');
@@ -102,10 +102,14 @@ test('kvorum top renders in a terminal of any size', () => {
 
 test('kvorum top colors the leader and problems, and emits no other escape sequences', () => {
   const evil = '\x1b]0;owned\x07\u202e日本語';
-  const view = viewOf(undefined, {
-    nodes: [node(1, { role: 'leader', version: evil }), node(2, { health: evil })],
-    members: [member(1, { clientAddress: evil })],
-  });
+  const view = viewOf(
+    undefined,
+    {
+      nodes: [node(1, { role: 'leader', version: evil }), node(2, { health: evil })],
+      members: [member(1, { clientAddress: evil })],
+    },
+    0,
+  );
   const coloured = topLines(view, { ...WIDE, hasColours: true }, '', evil);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
   const rest = coloured.join('').replaceAll(/\x1b\[(?:[017]|31)?m/g, '');

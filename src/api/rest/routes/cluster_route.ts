@@ -89,7 +89,7 @@ export const CLUSTER_ROUTE: Route = jsonRoute({
     const committed = Math.max(...nodes.map(({ commitIndex }) => commitIndex));
     return {
       node: service.summary().nodeId,
-      ...viewOf(before, now),
+      ...viewOf(before, now, ports.clock.wallMs()),
       alarms: [...new Set(nodes.flatMap(({ alarms }) => alarms.map(({ type }) => type)))],
       // An archiver reports the entry before its last one, which the nodes must keep as well.
       backup: backup && {
