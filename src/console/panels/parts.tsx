@@ -34,10 +34,13 @@ export function pathOf(...parts: readonly string[]): string {
   return parts.map(encodeURIComponent).join('/');
 }
 
-export const useCurrent: typeof useLoad = <T,>(...args: Parameters<typeof useLoad<T>>): Loaded<T> => {
-  const loaded = useLoad(...args);
+export function useCurrent<T>(...[load, inputs, everyMs]: Parameters<typeof useLoad<T>>): Loaded<T> {
+  // Polling without the right would fill the audit log with denials.
+  const [isDenied, setDenied] = useState(false);
+  const loaded = useLoad(load, inputs, isDenied ? undefined : everyMs);
+  useEffect(() => setDenied(hasCode(loaded.error, 'PERMISSION_DENIED')), [loaded.error]);
   return loaded.error === undefined ? loaded : { ...loaded, data: undefined };
-};
+}
 
 /** Renders again every second. */
 export function useTicks(): void {
