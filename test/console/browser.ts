@@ -142,7 +142,6 @@ export async function visit(
       },
     });
     await pauses?.stop();
-    if (pauses) console.log('PAUSE', pauses.longestMs, pauses.cause.slice(0, 150));
     if (pauses !== undefined && pauses.longestMs > maxPauseMs!)
       problems.push(`the page paused for ${pauses.longestMs} ms: ${pauses.cause}`);
     if (problems.length > 0) throw new Error(problems.splice(0).join('\n'));
