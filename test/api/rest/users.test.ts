@@ -48,6 +48,7 @@ test('lists what was granted and forgets what was revoked when a role is changed
     'grants/all?key=k',
     'grants/read?key=k&prefix=p',
     'grants/read?start=b&end=a',
+    'grants/read?key=a&end=',
     'actions/all',
   ])
     await send('PUT', `${role}/${wrong}`, 400);

@@ -95,6 +95,8 @@ function keysOf(query: ParsedParams<typeof GRANT_QUERY>, kind: z.output<typeof p
   const [key, prefix, start, end] = (['key', 'prefix', 'start', 'end'] as const).map((one) =>
     bytesOf(query, one),
   );
+  // An unset variable must not widen a grant.
+  if (end?.length === 0) throw invalidArgument('end is empty: use start alone for a range without an end');
   return { key, prefix, start, end, permission: kind } as GrantKeys;
 }
 
