@@ -319,8 +319,13 @@ class LocalCluster {
       print('TLS is required, authentication is enabled, and each node keeps an audit log. You are root.');
     } else if (existsSync(join(data, 'audit')))
       note('kvorum: if this data was made with --secure, start it with --secure: root has no password');
+    const address = `://${client}/console`;
     if (process.env['KVORUM_SERVER_CONSOLE'] !== 'off')
-      print(`\nConsole: ${certsDir === undefined ? 'http' : 'https'}://${client}/console`);
+      print(
+        certsDir === undefined
+          ? `\nConsole: http${address}`
+          : `\nConsole: https${address} (the browser needs the CA and root's certificate)`,
+      );
     print(`
 Try, from another terminal in this folder:
   ${COMMAND_NAME} put greeting hello${flags}

@@ -12,7 +12,8 @@ const TRACEPARENT = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`;
 const BASIC = `Basic ${btoa('root:pw')}`;
 /** What a route needs to get past its validation. The store may then reject the request. */
 const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
-  [/ByQuery/, 'key=k'],
+  [/ByQuery|History/, 'key=k'],
+  [/searchKeys/, 'text=k'],
   [/grantLease/, 'ttl=1m'],
   [/unlock|proclaim|resign/, 'lease=9'],
   [/^lock|campaign/, 'wait=0'],

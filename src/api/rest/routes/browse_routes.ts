@@ -158,7 +158,9 @@ const SEARCH_ROUTE = jsonRoute({
       pageRecords: MAX_ITEMS,
       keysOnly: !inValues,
       itemOf: ({ key, value }) =>
-        bufferOf(inValues ? value : userKey(key)).includes(bufferOf(given)) ? { key, isFolder: false } : undefined,
+        bufferOf(inValues ? value : userKey(key)).includes(bufferOf(given))
+          ? { key, isFolder: false }
+          : undefined,
     });
   },
 });
