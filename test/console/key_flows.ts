@@ -148,7 +148,8 @@ export const KEY_FLOWS: readonly Flow[] = [
     title: 'keeps untouched bytes, the expiry and the lease when a value is saved',
     async run(visit, { store }) {
       const json = '{"id":12345678901234567890, "price":1.50,"name":"\\u00e9","tags":["a","b"],"on":true}\n';
-      await store.put('exact/json', json, { ttlMs: 3_600_000 });
+      const lease = await store.leases.grant({ ttlMs: 3_600_000 });
+      await store.put('exact/json', json, { ttlMs: 3_600_000, lease: lease.id });
       const { expiresAtMs } = (await store.getEntry('exact/json'))!;
       await edit(visit, 'exact/json', 'true', 'tru');
       await visit.press('Review and save');
@@ -161,8 +162,8 @@ export const KEY_FLOWS: readonly Flow[] = [
       await confirm(visit, 'Save');
       const saved = (await store.getEntry('exact/json'))!;
       assert.equal([text(saved.value), saved.expiresAtMs], [json.replace('true', 'false'), expiresAtMs]);
+      assert.is(saved.lease, lease.id);
 
-      const lease = await store.leases.grant({ ttlMs: 3_600_000 });
       await store.put('exact/text', '\ufeffone\r\ntwo\nthree\rfour\r\n', { lease: lease.id });
       await edit(visit, 'exact/text', 'three', '3');
       await save(visit);

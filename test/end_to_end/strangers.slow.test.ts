@@ -70,7 +70,7 @@ test('closes wrong-protocol connections on the client and peer ports while servi
   const writer = await RecordedWriter.start([node.endpoint], { lanes: 2 });
   // The client port also serves HTTP (etcd's JSON gateway), so an unknown path gets a 404. Only the peer port
   // rejects HTTP.
-  const answer = await fetch(`http://127.0.0.1:${clientPort}/`, { headers: { connection: 'close' } });
+  const answer = await fetch(`http://127.0.0.1:${clientPort}/unknown`, { headers: { connection: 'close' } });
   assert.is(answer.status, 404);
   await answer.arrayBuffer();
   await sendAndAwaitClose(peerPort, HTTP);

@@ -296,6 +296,7 @@ const OTHER_WORDS = `
   differing deleted found entry entries more succeeded results events leases quotas sizeBytes chunks
   readers logger tracer tracerProvider nats cluster token tokenFile passwordFile nkeyFile credentialsFile
   tlsCaFile tlsCertFile tlsKeyFile ca cert caFile certFile keyFile serverName founders join joinAs learner
+  contains containsBase64 inValues
   shared everyMs keepMs logEveryMs compress encryptKeyFile
   middleware etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex
   keyBase64 prefixBase64 startBase64 endBase64 prefixEncoding startEncoding endEncoding gteEncoding gtEncoding

@@ -92,7 +92,7 @@ export function WriteDialog({ name, action, value, seenRevision, onDone, onClose
       });
     onDone();
   };
-  const keeps = current?.lease ? 'lease' : current?.expiresAtMs && 'expiry';
+  const keeps = [current?.expiresAtMs && 'expiry', current?.lease && 'lease'].filter(Boolean).join(' and ');
   return (
     <Dialog
       title={

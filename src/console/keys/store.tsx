@@ -73,7 +73,7 @@ export async function readEntry(key: Key, signal: AbortSignal, known?: Entry | n
 }
 
 /**
- * Replaces `current`, and keeps its lease or expiry. Without a value, deletes it.
+ * Replaces `current`, and keeps its lease and expiry. Without a value, deletes it.
  * @throws RestError PRECONDITION_FAILED if the key has changed
  */
 export async function replace(
@@ -84,11 +84,16 @@ export async function replace(
 ) {
   const headers = { 'if-match': `"${current?.modRevision ?? 0}"` };
   // To `keepTtl`, a key that expires in this moment is a new key, which must not live for ever.
-  const expiry = current?.expiresAtMs === undefined ? { ttl, lease: current?.lease } : { keepTtl: 1, ttl: 1 };
+  const expiry = current?.expiresAtMs === undefined ? { ttl } : { keepTtl: 1, ttl: 1 };
   const query = { keyBase64: btoa(key) };
   try {
     if (value === undefined) await send('DELETE', 'kv', { query, headers });
-    else await send('PUT', 'kv', { query: { ...query, ...expiry }, headers, body: value });
+    else
+      await send('PUT', 'kv', {
+        query: { ...query, ...expiry, lease: current?.lease },
+        headers,
+        body: value,
+      });
   } finally {
     ownWrites++;
     for (const reload of reloads) reload();

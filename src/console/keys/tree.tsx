@@ -141,7 +141,7 @@ export function Search({
       let found: Listing = { items: [], examined: 0, nextBase64: startBase64 };
       do {
         const limit = PAGE_ITEMS - found.items.length;
-        const query = { textBase64: btoa(text), inValues, startBase64: found.nextBase64, limit };
+        const query = { containsBase64: btoa(text), inValues, startBase64: found.nextBase64, limit };
         const { items, examined, nextBase64 } = await rest<Listing>('GET', 'search', { query, signal });
         found = { items: [...found.items, ...items], examined: found.examined + examined, nextBase64 };
         setProgress({ ...found, from: startBase64 });

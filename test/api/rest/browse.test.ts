@@ -67,11 +67,11 @@ test(
       ['\x02c/d\0', 'a/', 'b/'].map((key) => ({ key, isFolder: true })),
     );
     assert.ok(examined < 100);
-    assert.equal((await rest.json('search?text=needle')).items, []);
-    assert.equal(await listed(rest, 'search?text=needle'), ['b/needle']);
-    assert.equal(await listed(rest, 'search?text=of b&inValues'), ['b/needle']);
-    assert.equal(await listed(rest, 'search?text=of b'), []);
-    await rest.json('search?text=', {}, 400);
+    assert.equal((await rest.json('search?contains=needle')).items, []);
+    assert.equal(await listed(rest, 'search?contains=needle'), ['b/needle']);
+    assert.equal(await listed(rest, 'search?contains=of b&inValues'), ['b/needle']);
+    assert.equal(await listed(rest, 'search?contains=of b'), []);
+    await rest.json('search?contains=', {}, 400);
   }),
 );
 
@@ -130,7 +130,7 @@ test(
     const ann = { headers: { authorization: `Bearer ${token}` } };
     assert.equal(await listed(rest, 'tree?limit=1', ann), ['a/+', 'c/+']);
     assert.equal(await listed(rest, 'tree?prefix=c/', ann), ['c/2']);
-    assert.equal(await listed(rest, 'search?text=1', ann), ['a/1']);
+    assert.equal(await listed(rest, 'search?contains=1', ann), ['a/1']);
     await rest.json('history?key=b/1', ann, 403);
     const { remainingMs, ...caller } = await rest.json('whoami', ann);
     const range = (start: string, end: string) => ({ startBase64: btoa(start), endBase64: btoa(end) });

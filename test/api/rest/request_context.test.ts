@@ -13,7 +13,7 @@ const BASIC = `Basic ${btoa('root:pw')}`;
 /** What a route needs to get past its validation. The store may then reject the request. */
 const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
   [/ByQuery|History/, 'key=k'],
-  [/searchKeys/, 'text=k'],
+  [/searchKeys/, 'contains=k'],
   [/grantLease/, 'ttl=1m'],
   [/unlock|proclaim|resign/, 'lease=9'],
   [/^lock|campaign/, 'wait=0'],

@@ -48,6 +48,7 @@ const SAMPLES: Query = {
   ...{ limit: '2', reverse: 'true', keysOnly: '', cursor: `8.${base64('\u0001p/2').replaceAll('=', '')}` },
   ...{ ttl: '90s', lease: '7', id: '9', from: '8', previous: '1', physical: '1', to: '1' },
   ...{ appendRevision: 'true' },
+  ...{ delimiter: '', contains: 'z', containsBase64: base64('z'), inValues: '1' },
   ...{ maxBytes: '1000', maxKeys: '1000', maxRequestsPerSecond: '1000' },
 };
 /** What a route needs in any case. */
@@ -56,6 +57,8 @@ const BASES: Readonly<Record<string, Query>> = {
   'PUT /v1/kv': { key: 'p/1' },
   'DELETE /v1/kv': { key: 'p/1' },
   'GET /v1/watch': { from: '2' },
+  'GET /v1/search': { contains: '/' },
+  'GET /v1/history': { key: 'p/1' },
   'POST /v1/leases': { ttl: '60s' },
   'DELETE /v1/locks/{name}': { lease: '8' },
   'PUT /v1/elections/{name}': { lease: '8' },
@@ -63,6 +66,13 @@ const BASES: Readonly<Record<string, Query>> = {
   'POST /v1/compact': { revision: '2' },
   'PUT /v1/quotas': { prefix: 'q' },
   'DELETE /v1/quotas': { prefix: 'q' },
+};
+
+/** Replaces samples that have no effect on a route. */
+const OWN_SAMPLES: Readonly<Record<string, Query>> = {
+  '/v1/leases': { cursor: '7' },
+  '/v1/search': { prefix: 'p/1', prefixBase64: base64('p/1') },
+  '/v1/history': { limit: '1' },
 };
 
 const nameOf = ({ method, path }: Route): string => `${method} ${path}`;
@@ -135,7 +145,7 @@ for (const route of ROUTES)
       const result = await observed(route, {
         ...base,
         [name.replace('Base64', '')]: undefined,
-        [name]: route.path === '/v1/leases' && name === 'cursor' ? '7' : SAMPLES[name],
+        [name]: OWN_SAMPLES[route.path]?.[name] ?? SAMPLES[name],
       });
       assert.ok(!result.startsWith('INVALID_ARGUMENT') && result !== plain, `${name} has no effect`);
     }

@@ -145,15 +145,15 @@ const SEARCH_ROUTE = jsonRoute({
   summary: 'Lists the keys that contain a text. A page may be empty and still have a successor.',
   query: {
     ...WALK_QUERY,
-    text: KEY_IN_QUERY.key,
-    textBase64: KEY_IN_QUERY.keyBase64,
+    contains: KEY_IN_QUERY.key,
+    containsBase64: KEY_IN_QUERY.keyBase64,
     inValues: flag.describe('Searches the values instead of the keys.'),
   },
   answer: Listing,
   handle(call) {
     const { inValues = false } = call.query;
-    const given = bytesOf(call.query, 'text');
-    if (!given?.length) throw invalidArgument('missing query parameter: add ?text=...');
+    const given = bytesOf(call.query, 'contains');
+    if (!given?.length) throw invalidArgument('missing query parameter: add ?contains=...');
     return walk(call, call.query, {
       pageRecords: MAX_ITEMS,
       keysOnly: !inValues,

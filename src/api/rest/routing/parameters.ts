@@ -95,7 +95,7 @@ export const RANGE_QUERY = {
   endBase64: base64,
 };
 
-type BytesName = 'key' | 'prefix' | 'start' | 'end' | 'text';
+type BytesName = 'key' | 'prefix' | 'start' | 'end' | 'contains';
 type BytesParams = { readonly [Name in BytesName | `${BytesName}Base64`]?: Uint8Array | undefined };
 
 /**
