@@ -30,7 +30,7 @@ export function textOf(bytes: Uint8Array): string | undefined {
 
 export const bytesOfKey = (key: Key): Uint8Array => Uint8Array.from(key, (char) => char.charCodeAt(0));
 export const keyOfText = (text: string): Key =>
-  Array.from(utf8(text), (byte) => String.fromCharCode(byte)).join('');
+  text.replace(/[^ -~]+/g, (run) => Array.from(utf8(run), (byte) => String.fromCharCode(byte)).join(''));
 export const keyOf = ({ key, keyEncoding }: KeyName): Key => (keyEncoding ? atob(key) : keyOfText(key));
 
 export const hexByte = (byte: number): string => byte.toString(16).padStart(2, '0');

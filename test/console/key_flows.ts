@@ -196,6 +196,17 @@ export const KEY_FLOWS: readonly Flow[] = [
       await press('Hex');
       await see('67 72 c3 b6');
       await visit.check('large value');
+      const rows = Array.from({ length: 10_000 }, (_, id) => ({ id, on: [true] }));
+      await store.put('large/json', JSON.stringify(rows));
+      for (let i = 0; i < 30; i++) await store.put(`large/keys/${i} ${'k'.repeat(60_000)}`, '');
+      await visit.go('keys?key=large/json');
+      await see('"id": 7,');
+      await press('keys/');
+      await see(/^29 k+$/);
+      await edit(visit, 'large/json', 'true', 'null');
+      await save(visit);
+      assert.ok(text(await store.get('large/json')) === JSON.stringify(rows).replace('true', 'null'));
+      await store.deleteRange({ prefix: 'large/' });
     },
   },
   {

@@ -146,4 +146,20 @@ test(
   }),
 );
 
+test(
+  'returns the part that it has read when the rate limit ends a listing',
+  withNode(
+    async (rest, store) => {
+      await putAll(
+        store,
+        Array.from({ length: 1_000 }, (_, i) => `k${i}`),
+      );
+      const { items, nextBase64 } = await rest.json('tree?limit=1000');
+      assert.ok(items.length < 1_000);
+      assert.is(Buffer.from(nextBase64, 'base64url').toString(), `${items.at(-1).key}\0`);
+    },
+    { rates: { addressRequestsPerSecond: 1 } },
+  ),
+);
+
 test.run();
