@@ -10,6 +10,7 @@ export const LONG_FILES: readonly string[] = [
   // Installations, walk-throughs of the manual, other runtimes and other people's systems.
   'api/grpc/etcdctl_members.slow.test.js',
   'api/grpc/etcdctl_users.slow.test.js',
+  'console/panels_at_scale.slow.test.js',
   'deploy/pods.slow.test.js',
   'docs/commands.slow.test.js',
   'docs/disasters.slow.test.js',
@@ -34,6 +35,7 @@ export const LONG_FILES: readonly string[] = [
   'storage/trees/metamorphic.slow.test.js',
   'threads/readers_stress.slow.test.js',
   // A minute of load, or hundreds of megabytes.
+  'console/million.slow.test.js',
   'api/grpc/etcdctl_leader_death.slow.test.js',
   'api/grpc/long_ranges.slow.test.js',
   'node/slow_disk.slow.test.js',

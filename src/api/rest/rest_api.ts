@@ -18,8 +18,8 @@ export interface RestOptions extends Omit<RouteDependencies, 'counters'> {
   readonly onError: (error: unknown, requestId: string | undefined) => void;
 }
 
-export function restApi({ service, limits, ports, others, onError }: RestOptions): HttpHandler {
-  const api = { service, limits, ports, counters: new Counters(ports.clock) };
+export function restApi({ service, limits, ports, identity, others, onError }: RestOptions): HttpHandler {
+  const api = { service, limits, ports, identity, counters: new Counters(ports.clock) };
   return (request, response) => {
     if (!request.path.startsWith(PREFIX)) {
       others(request, response);
@@ -27,7 +27,7 @@ export function restApi({ service, limits, ports, others, onError }: RestOptions
     }
     respond(api, request, response).catch((error: unknown) => {
       if (!(error instanceof HttpProblem || error instanceof KvError)) onError(error, response.requestId);
-      sendProblem(response, error);
+      sendProblem(response, error, request.header('x-requested-with') !== undefined);
     });
   };
 }

@@ -3,11 +3,11 @@
 import type { Command } from 'commander';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
+import { alarmText, conditionTexts } from '../../service/member_conditions.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
-import { alarmText, conditionTexts } from '../terminal/member_conditions.ts';
 import { deleteAliases, note, print, printJson, table } from '../terminal/output.ts';
 
 export function addClusterCommands(program: Command): void {
@@ -24,7 +24,7 @@ export function addClusterCommands(program: Command): void {
         print(statusTable(nodes));
         // The member list is unavailable without a leader. Only the table is shown then.
         const members = await undefinedIfRetryable(() => admin.members());
-        const texts = conditionTexts(members?.members ?? [], nodes);
+        const texts = conditionTexts(members?.members ?? [], nodes, Date.now());
         for (const { id, clientAddress } of members?.members ?? []) {
           const text = texts.get(id);
           if (!nodes.some((node) => node.id === id))
@@ -153,7 +153,7 @@ function showMembers(
     const described = members.map((member) => ({ ...member, ...memberHealthOf(nodes, member.id) }));
     return printJson({ clusterId, members: described });
   }
-  const texts = conditionTexts(members, nodes);
+  const texts = conditionTexts(members, nodes, Date.now());
   const rows = [['id', 'role', 'peers', 'clients', 'log', '']];
   for (const { id, role, leader, peerAddress, clientAddress, matchIndex } of members) {
     const shownRole = leader ? 'leader' : role;

@@ -10,11 +10,12 @@ import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { type ClusterSample, viewOf } from '../../service/cluster_view.ts';
+import type { MembersResponse } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
 import { isInScript } from '../terminal/input.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
-import { type ClusterSample, takeSample, viewOf } from './cluster_sample.ts';
 import { plainTable, topLines } from './top_lines.ts';
 
 /** The delay between the first two samples, which the initial rates are computed from. */
@@ -42,10 +43,27 @@ export function addTop(program: Command): void {
 const canRedraw = (): boolean =>
   process.stdout.isTTY === true && !['dumb', '', undefined].includes(process.env['TERM']);
 
+/** @throws KvError when no node answers */
+async function takeSample(
+  admin: AdminClient,
+  before: ClusterSample | undefined,
+  signal?: AbortSignal,
+): Promise<ClusterSample> {
+  const [nodes, members] = await Promise.all([
+    admin.clusterStatus({ signal }),
+    admin.members({ signal }).catch((error: unknown): MembersResponse | undefined => {
+      // The member list is unavailable without a leader.
+      if (error instanceof KvError && error.retryable) return undefined;
+      throw error;
+    }),
+  ]);
+  return { nodes, members: members?.members ?? before?.members ?? [] };
+}
+
 async function printOnce(admin: AdminClient, isJson: boolean): Promise<void> {
   const before = await takeSample(admin, undefined);
   await sleep(FIRST_INTERVAL_MS);
-  const view = viewOf(before, await takeSample(admin, before));
+  const view = viewOf(before, await takeSample(admin, before), Date.now());
   if (isJson) return printJson(view);
   print(plainTable(view));
   for (const one of view.notes) note(one);
@@ -62,7 +80,7 @@ async function runLive(admin: AdminClient, intervalMs: number): Promise<void> {
     const { columns = 80, rows = 24 } = process.stdout;
     const hasColours = (process.env['NO_COLOR'] ?? '') === '';
     const clock = new Date().toTimeString().slice(0, 8);
-    screen.draw(topLines(viewOf(before, now), { columns, rows, hasColours }, clock, problem));
+    screen.draw(topLines(viewOf(before, now, Date.now()), { columns, rows, hasColours }, clock, problem));
   };
   const screen = new LiveScreen({
     input: process.stdin,

@@ -1,6 +1,7 @@
 /** Opens a server's listeners: the shared client port, the etcd port, the NATS subjects, the local socket. */
 import { ClientTraffic } from '../../api/client_traffic.ts';
 import { ConnectionCounts, type RejectionLog } from '../../api/connection_limits.ts';
+import { withConsole } from '../../api/console/console_pages.ts';
 import { EtcdApi } from '../../api/grpc/etcd_api.ts';
 import type { HttpHandler } from '../../api/http/exchange.ts';
 import { http1Server } from '../../api/http/http1.ts';
@@ -10,7 +11,8 @@ import { RequestBudget } from '../../api/request_budget.ts';
 import { ResponseBudget } from '../../api/response_budget.ts';
 import { restApi } from '../../api/rest/rest_api.ts';
 import { sharePort } from '../../api/shared_port.ts';
-import { startTcpListener, type TcpListenerOptions } from '../../api/tcp/listener.ts';
+import { startTcpListener } from '../../api/tcp/listener.ts';
+import { isLoopback } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
@@ -18,6 +20,8 @@ import type { Metrics, MetricsRegistry, Sample } from '../../foundation/observab
 import { prometheusText } from '../../foundation/observability/metrics/registry.ts';
 import type { Service } from '../../service/service.ts';
 import { keepProcessAlive } from '../embedded/close_on_exit.ts';
+import { serveDirectory } from '../shared/directory_listener.ts';
+import type { DirectoryOptions } from '../shared/directory_rest.ts';
 import { DirectorySocket, HAS_DIRECTORY_SOCKETS } from '../shared/directory_socket.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_ways.ts';
@@ -72,6 +76,9 @@ export async function openListeners(
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
   // The writes that wait for the log, and beside them one request of the greatest size: JSON may double it.
   const requests = new RequestBudget(config.node.maxPendingBytes + 2 * config.server.maxFrameBytes);
+  const isLocal = [addresses.clientListen, config.server.etcdListen ?? 'none'].every(
+    (address) => address === 'none' || isLoopback(address),
+  );
   const etcd = new EtcdApi({
     service,
     config: config.server,
@@ -92,7 +99,7 @@ export async function openListeners(
         service,
         limits,
         ports,
-        others,
+        others: withConsole(others, { mode: config.server.console, isLocal }),
         onError: (error, requestId) => log('a request failed', { error, requestId }),
       }),
   });
@@ -144,7 +151,7 @@ export async function openListeners(
 
 /** Serves `kvorum --data` and `open({ shared: true })`, whose calls are authenticated like all others. */
 async function listenInDirectory(
-  protocol: TcpListenerOptions,
+  protocol: DirectoryOptions,
   { path, logger }: ApiOptions,
 ): Promise<{ close(): Promise<void> }[]> {
   if (!HAS_DIRECTORY_SOCKETS) return [];
@@ -157,7 +164,7 @@ async function listenInDirectory(
     });
     return [];
   }
-  const listener = await startTcpListener({ ...protocol, listen: socket.listen });
+  const listener = await serveDirectory(socket, protocol, logger);
   const close = async (): Promise<void> => {
     // Unlike a listening port, the socket's connections do not keep the process alive while they drain.
     await keepProcessAlive(() => listener.close());

@@ -17,6 +17,8 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   FUTURE_REVISION: 400,
   PROTOCOL: 400,
   LEASE_TTL_TOO_LARGE: 400,
+  ROLE_EMPTY: 400,
+  INVALID_AUTH_MANAGEMENT: 400,
   UNAUTHENTICATED: 401,
   USER_EMPTY: 401,
   AUTH_FAILED: 401,
@@ -25,6 +27,14 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   KEY_NOT_FOUND: 404,
   LEASE_NOT_FOUND: 404,
   MEMBER_NOT_FOUND: 404,
+  USER_NOT_FOUND: 404,
+  ROLE_NOT_FOUND: 404,
+  ROLE_NOT_GRANTED: 404,
+  PERMISSION_NOT_GRANTED: 404,
+  USER_EXISTS: 409,
+  ROLE_EXISTS: 409,
+  ROOT_USER_NOT_FOUND: 409,
+  ROOT_ROLE_NOT_GRANTED: 409,
   MEMBER_EXISTS: 409,
   MEMBERSHIP_CHANGE_IN_PROGRESS: 409,
   LEARNER_NOT_READY: 409,
@@ -74,9 +84,11 @@ export class HttpProblem extends Error {
   }
 }
 
-export function sendProblem(response: HttpResponse, error: unknown): void {
+/** @param isScript A page's script has its own login, which a `Basic` challenge would cover with a dialog. */
+export function sendProblem(response: HttpResponse, error: unknown, isScript = false): void {
   const { status, headers, body } = problemOf(error);
-  response.send(status, PROBLEM_TYPE, JSON.stringify(body), headers);
+  const challenge = isScript && status === 401 && { 'www-authenticate': 'Bearer realm="kvorum"' };
+  response.send(status, PROBLEM_TYPE, JSON.stringify(body), { ...headers, ...challenge });
 }
 
 export interface Problem {

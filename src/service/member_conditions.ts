@@ -1,8 +1,8 @@
 /** Formats the leader's view of unresponsive and spare members, and alarms. */
-import { formatDuration } from '../../foundation/durations.ts';
-import type { Alarm } from '../../kv/model/command.ts';
-import { type MemberHealth, memberHealthOf } from '../../service/member_metrics.ts';
-import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
+import { formatDuration } from '../foundation/durations.ts';
+import type { Alarm } from '../kv/model/command.ts';
+import type { MemberInfo, NodeStatus } from '../wire/messages/messages.ts';
+import { type MemberHealth, memberHealthOf } from './member_metrics.ts';
 
 /**
  * Returns text such as `dead since 2026-12-24T08:00:00Z, replaced in 3 min`, or an empty string for an
@@ -11,7 +11,7 @@ import type { MemberInfo, NodeStatus } from '../../wire/messages/messages.ts';
 export function conditionText(
   { silentMs, replacedInMs, isSpare }: MemberHealth,
   hasSpare: boolean,
-  nowMs = Date.now(),
+  nowMs: number,
 ): string {
   if (isSpare === true) return 'spare';
   if (silentMs === undefined) return '';
@@ -24,12 +24,13 @@ export function conditionText(
 
 /** Returns the condition texts by member id, omitting members with nothing to report. */
 export function conditionTexts(
-  members: readonly MemberInfo[],
+  members: readonly Pick<MemberInfo, 'id'>[],
   nodes: readonly NodeStatus[],
+  nowMs: number,
 ): ReadonlyMap<number, string> {
   const conditions = members.map(({ id }) => memberHealthOf(nodes, id));
   const hasSpare = conditions.some(({ isSpare }) => isSpare);
-  const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare)] as const);
+  const texts = conditions.map((one) => [one.id, conditionText(one, hasSpare, nowMs)] as const);
   return new Map(texts.filter(([, text]) => text !== ''));
 }
 
