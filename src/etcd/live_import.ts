@@ -21,6 +21,7 @@ import { KvError, messageOf } from '../foundation/errors.ts';
 import { NEW_STORE_REVISION, START_AGAIN } from '../kv/imports.ts';
 import { SECRET_BYTES } from '../kv/model/auth_types.ts';
 import type { ImportedChange, ImportStep, Position } from '../kv/model/import_types.ts';
+import { userKey } from '../kv/model/keyspace.ts';
 import { encodeCommand } from '../wire/commands/command_codec.ts';
 import { isBoltFile } from './bolt_file.ts';
 import { changeOf, changeSteps, leaseSteps, leaseTtlMs } from './change_steps.ts';
@@ -40,6 +41,7 @@ const STEP_TIMEOUT_MS = 30_000;
 const RUN_BYTES = 6;
 const STEP_ATTEMPTS = 4;
 const COUNT_TIMEOUT_MS = 600_000;
+const READS_IN_FLIGHT = 256;
 const PAUSE_MS = 1_000;
 /** Leases go on expiring after the writers have stopped, so one change does not prove that any is left. */
 const QUIET_ATTEMPTS = 5;
@@ -68,7 +70,7 @@ export class LiveImport {
   #users = 0;
   #hasAccounts = false;
   #leaseTtlsMs = new Map<bigint, number>();
-  /** The newest whole revision that the cluster has. Undefined until it has accepted the import. */
+  /** The newest whole revision that the cluster has. Undefined unless this run holds the import. */
   revision: number | undefined;
 
   constructor(options: LiveImportOptions) {
@@ -79,6 +81,7 @@ export class LiveImport {
   /** Copies etcd up to the revision that it has when the copy of its snapshot ends. */
   async copy(): Promise<void> {
     await this.#withSnapshot(async (snapshot, storeRevision) => {
+      await this.#checkCopied(snapshot, storeRevision);
       const from = storeRevision > NEW_STORE_REVISION ? storeRevision : 0;
       this.revision = from;
       for await (const step of snapshot.changeSteps(this.#run, from)) await this.#send(step);
@@ -183,6 +186,31 @@ export class LiveImport {
     }
   }
 
+  /**
+   * Proves that what an earlier run has copied is the start of this snapshot's history. An etcd that was
+   * restored or wiped keeps its cluster ID. The last revision may have arrived in part.
+   */
+  async #checkCopied(snapshot: EtcdSnapshot, storeRevision: number): Promise<void> {
+    const { store, signal } = this.#options;
+    let unmatched = await store.count({ prefix: '', signal, timeoutMs: COUNT_TIMEOUT_MS });
+    const compare = async ({ key, value, revision, version, lease }: ImportedChange): Promise<void> => {
+      const entry = await store.getEntry(userKey(key), { timeoutMs: STEP_TIMEOUT_MS });
+      if (entry === undefined || entry.modRevision > revision) return;
+      if (entry.modRevision < revision && revision < storeRevision) throw replacedSource();
+      const isSame = entry.version === version && (entry.lease ?? 0n) === lease;
+      if (entry.modRevision === revision && isSame && Buffer.compare(entry.value, value) === 0) unmatched--;
+    };
+    if (unmatched === 0) return;
+    for await (const step of snapshot.changeSteps(this.#run, 0)) {
+      if (step.step !== 'changes' || step.from.revision > storeRevision) break;
+      const copied = step.changes.filter(({ revision }) => revision <= storeRevision);
+      for (let at = 0; at < copied.length && !signal.aborted; at += READS_IN_FLIGHT)
+        await Promise.all(copied.slice(at, at + READS_IN_FLIGHT).map(compare));
+      signal.throwIfAborted();
+    }
+    if (unmatched > 0) throw replacedSource();
+  }
+
   /** Logs in, and checks that the address still leads to the same history. */
   async #currentRevision(signal: AbortSignal): Promise<number> {
     const { etcd } = this.#options;
@@ -190,7 +218,7 @@ export class LiveImport {
     const { header } = await etcd.call(RANGE, { key: LOWEST_KEY, count_only: true }, signal);
     const { revision = 0, cluster_id: clusterId = 0n } = header ?? {};
     if (this.revision !== undefined && (clusterId !== this.#clusterId || revision < this.revision))
-      throw failure(`etcd was replaced or restored meanwhile: ${START_AGAIN}`);
+      throw replacedSource();
     this.#clusterId = clusterId;
     return revision;
   }
@@ -248,7 +276,11 @@ export class LiveImport {
 
   async #send(step: ImportStep): Promise<void> {
     const { store, signal, onProgress } = this.#options;
-    await sendStep(store, step, signal);
+    await sendStep(store, step, signal).catch((error: unknown) => {
+      // Another command may have taken the import over, or finished it.
+      if (error instanceof KvError && error.code === 'IMPORT_FAILED') this.revision = undefined;
+      throw error;
+    });
     if (step.step !== 'changes') return;
     this.revision = step.to.revision - 1;
     onProgress(this.revision);
@@ -291,6 +323,8 @@ const drawBytes = (store: Store, count: number): Uint8Array =>
   internalsOf(store).core.ports.random.bytes(count);
 
 const failure = (message: string): KvError => new KvError('IMPORT_FAILED', message);
+
+const replacedSource = (): KvError => failure(`etcd was replaced or restored meanwhile: ${START_AGAIN}`);
 
 const historyLost = (revision: number): KvError =>
   failure(

@@ -44,6 +44,7 @@ export function fileSource(
   return {
     name,
     leftOut: () => parser?.leftOut ?? {},
+    warning: () => parser?.warning,
     async *read(signal) {
       try {
         for await (const text of textOf(open(signal), options.encoding)) yield* parse(text, false);

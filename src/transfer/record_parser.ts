@@ -17,6 +17,8 @@ export interface RecordParser {
    * @throws KvError INVALID_ARGUMENT, once the records before the problem are appended
    */
   parse(text: string, isLast: boolean, records: TransferRecord[]): void;
+  /** The first sign that the file may not mean what it says. */
+  readonly warning?: string | undefined;
   readonly leftOut?: Readonly<Record<string, number>>;
 }
 

@@ -21,4 +21,5 @@ export interface RecordSource {
   read(signal: AbortSignal): AsyncIterable<readonly TransferRecord[]>;
   /** Counts what was not yielded so far, by a plural that follows the number: `{ 'lists': 3 }`. */
   leftOut(): Readonly<Record<string, number>>;
+  warning?(): string | undefined;
 }

@@ -164,7 +164,7 @@ export class RedisSource implements RecordSource {
     ]);
     if (value === null || expiry === MISSING) return this.#leaveOut(CHANGED);
     if (value.length > MAX_VALUE_BYTES) return this.#leaveOut(TOO_LARGE, key);
-    return { key, value, expiresAtMs: expiry < 0 ? undefined : expiry };
+    return { key, value, expiresAtMs: expiry < 0 ? undefined : Math.min(expiry, Number.MAX_SAFE_INTEGER) };
   }
 
   /** Sorts the fields, so that a second import finds the same bytes. */

@@ -84,7 +84,7 @@ function findHeader(head: string, keyColumn: string | undefined): Header {
       const splitter = new RowSplitter({ delimiter, relax_quotes: true, to: 1 });
       const [cells = []] = splitter.split(lines, true).rows;
       if (cells.length > widest.length) widest = cells;
-      const hasKey = cells.some((cell) => plainName(unquoted(cell)) === plainName(keyColumn ?? 'key'));
+      const hasKey = cells.some((cell) => isKeyColumn(cell, keyColumn));
       if (hasKey && cells.length > (best?.cells.length ?? 0))
         best = { cells, delimiter, title: head.slice(0, start) };
     }
@@ -102,8 +102,12 @@ function findHeader(head: string, keyColumn: string | undefined): Header {
 /** A quote after a space is not recognised until the padding is known. */
 const unquoted = (cell: string): string => cell.trim().replace(/^"(.*)"$/s, '$1');
 
+const isKeyColumn = (cell: string, keyColumn = 'key'): boolean =>
+  plainName(unquoted(cell)) === plainName(keyColumn);
+
 export class TableParser implements RecordParser {
   readonly leftOut: Record<string, number> = {};
+  warning: string | undefined;
   private readonly columns: Columns;
   private readonly splitter: RowSplitter;
   private titleLength: number;
@@ -111,6 +115,8 @@ export class TableParser implements RecordParser {
   private line: number;
   private toRecord: ((cells: string[], line: number) => TransferRecord) | undefined;
   private header: readonly string[] = [];
+  private lineBelowHeader = 0;
+  private rowsBelowHeader = 0;
   /** A row that is a record only if another follows. */
   private totals: TransferRecord | undefined;
 
@@ -136,18 +142,25 @@ export class TableParser implements RecordParser {
       const { line, header } = this;
       this.line++;
       for (const cell of cells) this.line += lineEndsIn(cell);
+      const followsHeaderAndGap = this.rowsBelowHeader === 0 && line > this.lineBelowHeader;
       if (cells.every(isBlank)) continue;
+      this.rowsBelowHeader++;
       if (this.totals !== undefined) records.push(this.totals);
       this.totals = undefined;
       if (this.line > line + 1 && cells.some(hasSwallowedRows)) throw badLine(line, NOT_CLOSED);
+      if (this.line > line + 1 && this.toRecord !== undefined && this.columns.keyColumn !== undefined)
+        this.warning ??= `a quoted cell in line ${line} goes on in the next line; if that is a row of its own, a stray quote has joined them`;
       if (this.toRecord === undefined) {
         this.header = cells.slice(0, cells.findLastIndex((cell) => !isBlank(cell)) + 1);
         this.toRecord = rowReader(this.header, this.columns, line);
+        [this.rowsBelowHeader, this.lineBelowHeader] = [0, this.line];
       } else if (cells.length < header.length || !cells.slice(header.length).every(isBlank)) {
         throw badLine(line, `the header has ${header.length} cells, but this row has ${cells.length}`);
       } else if (header.every((name, at) => name === cells[at]!.replace('\ufeff', ''))) {
         this.leftOut['repeated headers'] = (this.leftOut['repeated headers'] ?? 0) + 1;
-      } else if (this.columns.keyColumn !== undefined && TOTALS.test(cells[0]!) && cells.some(isBlank)) {
+      } else if (followsHeaderAndGap && cells.some((cell) => isKeyColumn(cell, this.columns.keyColumn))) {
+        throw badLine(line, 'this row looks like the header, but so does an earlier one: remove the title');
+      } else if (this.columns.keyColumn !== undefined && TOTALS.test(cells[0]!)) {
         this.totals = this.toRecord(cells, line);
       } else records.push(this.toRecord(cells, line));
     }

@@ -15,6 +15,7 @@ export const CHUNK_BYTES = 256 * 1024;
 const OTHER_FILES: readonly (readonly [RegExp, string])[] = [
   [/^(504b0304|d0cf11e0)/, 'a workbook or a zip archive: save the sheet as CSV, or unpack the archive'],
   [/^(fffe0000|0000feff)/, 'UTF-32: save it as UTF-8'],
+  [/^(00000000|4b56534e)/, 'binary: for a snapshot of etcd or Kvorum, use kvorum restore'],
   [/^(28b52ffd|fd377a58)/, 'compressed, but not by gzip: unpack it'],
 ];
 

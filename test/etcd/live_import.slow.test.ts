@@ -164,6 +164,22 @@ if (binaries !== undefined) {
     await assertFails(importArguments(etcd, cluster), /etcd has compacted revision 5/);
   });
 
+  test('refuses to go on when another history has taken the place of etcd', async () => {
+    const peer = `http://127.0.0.1:${await freePort()}`;
+    // The peer address decides the cluster ID.
+    const sameId = ['--initial-advertise-peer-urls', peer, '--initial-cluster', `default=${peer}`];
+    const etcdWith = async (keys: string): Promise<Gateway> => {
+      const etcd = await newEtcd(...sameId);
+      for (const key of keys) await etcd.put(key);
+      return etcd;
+    };
+    const cluster = await newCluster();
+    await (await follow(await etcdWith('abaz'), cluster)).stop('SIGKILL');
+    for (const keys of ['acazd', 'baazd', 'abbzd'])
+      await assertFails(importArguments(await etcdWith(keys), cluster), /etcd was replaced or restored/);
+    assert.match((await kvorum(importArguments(await etcdWith('abazd'), cluster))).stdout, 'keys: 4');
+  });
+
   test('brings the users and passwords that etcd has at the switch', async () => {
     const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
     await enableAuth(etcd);

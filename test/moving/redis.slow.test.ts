@@ -141,6 +141,12 @@ test('gives every string its bytes and expiry, and counts the rest, when a datab
   assert.is(at, keys.length);
 });
 
+test('imports a key when its expiry is beyond the largest that a store holds', async () => {
+  const { url, redis } = await startRedis();
+  await redis.set('far', 'x', 'PXAT', '9000000000000000000');
+  assert.is((await imported(newDirectory(), [url])).written, 1);
+});
+
 test('turns hashes into JSON, and leaves out those that JSON cannot hold, when asked for hashes', async () => {
   const { url, redis } = await startRedis();
   await redis.hset('small', 'name', '\ufeffAda "\0" 🙂', '__proto__', '1', '', '');

@@ -112,6 +112,7 @@ test('refuses wrong use, and creates nothing', async () => {
     ['need --from', 'import', file, '--from-user', 'ann'],
     ['NOT_FOUND', 'export', `${home}/out`],
     ['is empty', 'export', ''],
+    ['allowed: .jsonl', 'export', `${home}/out.xlsx`],
     ['requires --prefix', 'export', '--tuple'],
     ['--format json', 'export', '--json'],
   ];

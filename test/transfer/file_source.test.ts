@@ -67,6 +67,12 @@ test('counts the lines that it leaves out when a table has a title and a repeate
   assert.equal(source.leftOut(), { 'lines above the header': 1, 'repeated headers': 1 });
 });
 
+test('warns when a cell spans lines, as it does between two stray quotes', async () => {
+  const source = sourceOf('id,a\nid,"x"\n2,"x\n3,y"\n', BY_ID);
+  assert.is((await pairsOf(source)).length, 2);
+  assert.match(source.warning!()!, 'a quoted cell in line 3');
+});
+
 const BIG = '{ "n": 12345678901234567890, "x": [1.0, "]\\\\"] }';
 const READ: readonly (readonly [string, string, FileOptions, string[][]])[] = [
   [
@@ -139,6 +145,9 @@ const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
   ['id,a\n1,x\n2,"y\n3,z\n', /line 3: a quote is never closed/, BY_ID],
   ['id\ta\n1\t"x\n2\t"y"\n', /line 2: a quote is never closed/, BY_ID],
   ['id,a\n1,5" disk\n', /line 2: a quote stands within a cell/, BY_ID],
+  ['id,n\n1,2\nTotal,2\n', /line 3: the last row looks like totals/, BY_ID],
+  ['Report by,ID\n,\nid,a\n1,x\n', /line 3: this row looks like the header/, BY_ID],
+  ['\0\0\0\0\0\0', /use kvorum restore/],
   ['id,a,n\n1,x,2\nTotal,,2\n\n', /line 3: the last row looks like totals/, BY_ID],
   [`${RECORD}{"key":"a",\n"value":"b",}`, /line 3: invalid JSON/],
   [`${RECORD}{"key":"a"\n${RECORD}`, /line 2: the record does not end/],

@@ -59,6 +59,15 @@ export class TerminalLines implements LineSource {
           (error: Error) => isOpen && done(error),
         ),
     });
+    // Node.js tells pasted tabs from typed ones only for the first interface on a stream.
+    let pastedTabs = 0;
+    const countTabs = (chunk: Buffer | string): void => {
+      pastedTabs = String(chunk).slice(0, -1).split('\t').length - 1;
+    };
+    const classifyTab = (text: string | undefined): void => {
+      if (text === '\t') Reflect.set(editor, 'isCompletionEnabled', pastedTabs-- <= 0);
+    };
+    process.stdin.prependListener('data', countTabs).prependListener('keypress', classifyTab);
     await new Promise<void>((resolve) => {
       const receive = (line?: string | typeof DISCARDED): void => {
         if (!isOpen) return;
@@ -78,6 +87,7 @@ export class TerminalLines implements LineSource {
       editor.write(this.#unfinished);
     });
     isOpen = false;
+    process.stdin.off('data', countTabs).off('keypress', classifyTab);
     this.#unfinished = this.#ahead.includes(DISCARDED) ? '' : editor.line;
     if (this.#unfinished !== '') process.stderr.write('\n');
     editor.close();

@@ -11,7 +11,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, holdConnection, withStore } from '../endpoints.ts';
 import { type AddCommands, commandPath, createProgram, SERVICE_COMMANDS } from '../program.ts';
 import { canPrompt } from '../terminal/input.ts';
-import { EXIT_ABSENT, fail, note, setRunningCommand } from '../terminal/output.ts';
+import { EXIT_ABSENT, EXIT_FAILED, fail, note, setRunningCommand } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
 import {
   exitCleanlyAfterHangup,
@@ -26,7 +26,7 @@ import { DISCARDED, type LineSource, scriptLines, TerminalLines } from './line_s
 import { splitLine } from './words.ts';
 
 /** These own their process until it ends. */
-const OUTSIDE_COMMANDS: readonly string[] = [...SERVICE_COMMANDS, 'console', 'shell'];
+const OUTSIDE_COMMANDS: readonly string[] = [...SERVICE_COMMANDS, 'shell'];
 /** Bounds what a forgotten quote can swallow. */
 const MAX_LINES_PER_COMMAND = 1_000;
 const INTERRUPTED = signalExitStatus('SIGINT');
@@ -65,6 +65,11 @@ class Shell {
   async run(): Promise<number> {
     exitCleanlyAfterHangup();
     const removeListeners = onSignals((signal) => this.#onSignal(signal));
+    // A closed pipe ends the process, and with it the rest of the script.
+    process.stdout.prependListener('error', () => {
+      note(`kvorum: the output failed, so no line after ${this.#lineNumber} is run`);
+      process.exitCode = EXIT_FAILED;
+    });
     if (this.#terminal) note('Type help for the commands, Tab to complete, and exit or Ctrl-D to leave.');
     let result = 0;
     while (!this.#hasEnded && this.#signal === undefined) {
@@ -166,13 +171,14 @@ class Shell {
 
 /** @throws KvError INVALID_ARGUMENT */
 function wordsOf(text: string): readonly string[] {
-  const { words, isOpen, operator } = splitLine(text);
+  const { words, isOpen, operator, hasBareJson } = splitLine(text);
   const refuse = (message: string): never => {
     throw new KvError('INVALID_ARGUMENT', message);
   };
   if (isOpen) refuse('the input ends within quotes, or after a backslash');
   if (operator !== undefined)
     refuse(`the shell has no pipes, redirections or lists of commands: quote ${operator} to use it as text`);
+  if (hasBareJson) refuse(`JSON would lose its double quotes: put it in single quotes, as in '{"a":1}'`);
   if (words.some((word) => word.includes('\ufffd'))) refuse('the line is not valid UTF-8: save it as UTF-8');
   // Examples can be pasted as they are.
   return words[0] === 'kvorum' ? words.slice(1) : words;

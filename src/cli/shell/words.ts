@@ -15,12 +15,15 @@ export interface Words {
   readonly isOpen: boolean;
   /** The first unquoted character with which a POSIX shell would redirect or join commands. */
   readonly operator: string | undefined;
+  /** Whether a word is JSON without quotes around it, and so loses those within it. */
+  readonly hasBareJson: boolean;
 }
 
 export function splitLine(text: string): Words {
   const words: string[] = [];
   let lastWordAt: number | undefined;
   let operator: string | undefined;
+  let hasBareJson = false;
   let quote = '';
   let at = 0;
   const append = (characters: string, from = at): void => {
@@ -38,6 +41,7 @@ export function splitLine(text: string): Words {
     else if (quote !== '') append(character);
     else if (character === '"' || character === "'") {
       quote = character;
+      hasBareJson ||= quote === '"' && lastWordAt !== undefined && '{['.includes(text[lastWordAt]!);
       append('');
     } else if (' \t\n'.includes(character)) lastWordAt = undefined;
     else if (character === '#' && lastWordAt === undefined) break;
@@ -46,5 +50,5 @@ export function splitLine(text: string): Words {
       append(character);
     }
   }
-  return { words, lastWordAt, operator, isOpen: quote !== '' || at > text.length };
+  return { words, lastWordAt, operator, hasBareJson, isOpen: quote !== '' || at > text.length };
 }

@@ -33,7 +33,9 @@ export async function importFromEtcd(globals: GlobalOptions, flags: EtcdFlags): 
   if (flags.finish) {
     const revision = await withStore(globals, (store) => finishImport(store));
     if (isJson) return printJson({ revision });
-    return print(`the cluster accepts writes; it lacks whatever etcd wrote after revision ${revision}`);
+    return print(
+      `the cluster accepts writes; it lacks whatever etcd wrote after revision ${revision}, and every change of users, passwords and rights since the import was last started`,
+    );
   }
   // The shell closes a command's connection on Ctrl-C, which here asks for the switch.
   if (flags.follow && shell.line !== undefined)

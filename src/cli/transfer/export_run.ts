@@ -12,7 +12,7 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { realPorts } from '../../real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { exportText } from '../../transfer/export_text.ts';
-import { type Format, formatOfName } from '../../transfer/formats.ts';
+import { FORMATS, type Format, formatOfName } from '../../transfer/formats.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { parseKey } from '../keys/key_syntax.ts';
 import { note, print, printJson, progressReporter } from '../terminal/output.ts';
@@ -27,6 +27,8 @@ export interface ExportFlags {
   readonly leased?: boolean;
 }
 
+const OTHER_FORMATS = /\.(xlsx?|ods|xml|ya?ml|sql|parquet|zip|zst|xz|bz2)$/i;
+
 type Pieces = AsyncIterable<string | Uint8Array>;
 
 export async function runExport(
@@ -36,6 +38,8 @@ export async function runExport(
 ): Promise<void> {
   const { format = formatOfName(file) ?? 'jsonl', gzip = /\.gz$/i.test(file ?? ''), leased } = flags;
   if (flags.tuple && flags.prefix === undefined) throw invalidArgument('--tuple requires --prefix');
+  if (flags.format === undefined && OTHER_FORMATS.test(file ?? ''))
+    throw invalidArgument(`an export cannot have the format of ${file}; allowed: .${FORMATS.join(', .')}`);
   if (file === '') throw invalidArgument('the name of the file is empty');
   if (file === undefined && globals.json)
     throw invalidArgument('--json prints a summary, so it needs a file; for JSON data use --format json');

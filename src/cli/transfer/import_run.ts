@@ -81,7 +81,10 @@ export async function runImport(
       if (!stop.signal.aborted || (error instanceof KvError && error.maybeApplied)) throw error;
     } finally {
       stopListening();
-      if (globals.json) printJson({ complete: isComplete, ...writer.counts, leftOut: source.leftOut() });
+      const warning = source.warning?.();
+      if (warning !== undefined && !globals.json) note(`warning: ${warning}`);
+      if (globals.json)
+        printJson({ complete: isComplete, ...writer.counts, leftOut: source.leftOut(), warning });
       else for (const line of summary(writer, source, flags, isComplete)) (isComplete ? print : note)(line);
     }
   };

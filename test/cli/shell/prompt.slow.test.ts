@@ -110,6 +110,8 @@ test('completes, continues and takes pasted lines on one connection when used at
   assert.match(await terminal.enter(''), '\na\nb\n');
   await terminal.type('incr n 5\rincr n 5\rincr', /\n5\n10\nkvorum> incr$/);
   assert.match(await terminal.enter(' n'), '\n11\n');
+  await terminal.enter('put tab "a\tb"');
+  assert.match(await terminal.enter('get tab --json'), 'a\\tb');
   await terminal.type('get ', /get $/);
   await terminal.type(CTRL_C, /\^C\nkvorum> $/);
   assert.match(await terminal.enter('status'), 'leader');

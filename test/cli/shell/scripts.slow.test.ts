@@ -51,6 +51,7 @@ test('goes on and fails at the end when lines are wrong or cannot run inside', a
     ['put a -', "standard input holds the shell's own lines"],
     ['user add ann --password-stdin', "standard input holds the shell's own lines"],
     ['import', "standard input holds the shell's own lines"],
+    ['put a {"b":1}', 'JSON would lose its double quotes'],
     ['put a >file', 'no pipes, redirections'],
     ['put a \xfc', 'not valid UTF-8'],
   ];
@@ -62,6 +63,14 @@ test('goes on and fails at the end when lines are wrong or cannot run inside', a
   assert.match(reports[wrong.length]!, 'ends within quotes');
   assert.ok(stderr.endsWith(`line ${lines.length} failed\n`), stderr);
   assert.match(stdout, /^Usage: kvorum get[\s\S]*\n1\n$/);
+  assert.is(status, 1);
+});
+
+test('fails a script when its output is closed before the last line', async () => {
+  const command = new Command(['shell'], { input: 'incr unread\n'.repeat(500), env: env() });
+  command.child.stdout!.destroy();
+  const { status, stderr } = await command.ended;
+  assert.match(stderr, /no line after \d+ is run/);
   assert.is(status, 1);
 });
 

@@ -16,7 +16,11 @@ test('splits a line into the same words as sh when it has no expansions', () => 
   for (const line of lines) {
     const words = execFileSync('sh', ['-c', `printf '%s\\0' ${line}`], { encoding: 'utf8' }).split('\0');
     const { lastWordAt: _, ...split } = splitLine(line);
-    assert.equal(split, { words: words.slice(0, -1), operator: undefined, isOpen: false }, line);
+    assert.equal(
+      split,
+      { words: words.slice(0, -1), operator: undefined, hasBareJson: false, isOpen: false },
+      line,
+    );
   }
 });
 
