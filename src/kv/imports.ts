@@ -59,11 +59,6 @@ export class Imports {
     return this.state === 'restored' ? undefined : this.state;
   }
 
-  /** False while an import may still add keys to the store's newest revision. */
-  get isRevisionFinal(): boolean {
-    return this.running === undefined && this.#options.writer.revision > NEW_STORE_REVISION;
-  }
-
   /** Call before each command while there is a `state`. Returns a refusal if the command must wait. */
   admit(command: Command): Refusal | undefined {
     if (this.state === 'restored') return this.#open();

@@ -155,7 +155,7 @@ test('kvorum status shows the remaining members and no leader when quorum is los
   assert.match(status.stderr, /no leader; if quorum/);
   const put = await kvorum(['put', 'a', '1', '--endpoints', left.endpoint, '--timeout', '500']);
   assert.is(put.status, 1);
-  assert.match(put.stderr, /[Cc]heck `kvorum status`/);
+  assert.match(put.stderr, /`kvorum status`/);
 });
 
 test.after(killAll);

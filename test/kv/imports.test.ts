@@ -92,12 +92,8 @@ test('accepts reads and compaction, but no other change, until it is finished', 
   for (const command of refused) assert.is(code(store.run(command)), 'IMPORT_UNFINISHED');
   assert.is(store.run(txn([range('a')])).type, 'txn');
   assert.is(store.run({ type: 'compact', revision: 6 }).type, 'done');
-  assert.is(store.machine.imports.isRevisionFinal, false);
   assert.is(run(store, FINISH), 'ok');
-  assert.equal(
-    [store.machine.leases.get(3n)?.expiresAtMs, store.machine.imports.isRevisionFinal],
-    [11_500, true],
-  );
+  assert.equal([store.machine.leases.get(3n)?.expiresAtMs, store.machine.imports.state], [11_500, undefined]);
 });
 
 test('refuses to finish before the whole snapshot, or inside a revision', () => {

@@ -66,6 +66,7 @@ const VALUES: Readonly<Record<string, readonly Value[]>> = {
   'server.peerAdvertise': [undefined, '127.0.0.1:2'],
   'server.allowedOrigins': ['', '*'],
   'server.allowedHosts': ['', '*'],
+  'server.etcdVersion': ['3.5.24', '3.6.0'],
   'probes.listen': ['none', '127.0.0.1:0'],
   'node.requestTimeoutMs': [30_000, 600_000],
   'tls.certFile': [undefined, server.certificate],

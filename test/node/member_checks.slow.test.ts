@@ -1,8 +1,10 @@
 /** Tests that a member with another history or other keys stops, and that a sound member never does. */
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import type { ImportStep } from '../../src/kv/model/import_types.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { findFork, termStarts } from '../../src/wire/messages/lineage.ts';
 import { bytes, text } from '../bytes.ts';
 import { codeOf, failureOf, rejects } from '../outcomes.ts';
@@ -207,6 +209,31 @@ test('the consistency check stops no healthy node under writes, compactions, pau
   await until(() => [...lab.nodes.values()].every((one) => confirmed(one) >= 3), 'confirmed ranges');
   assert.ok(started.every(({ ended }) => !ended.is));
   assert.equal(status(await lab.leader()).alarms, []);
+});
+
+test('the consistency check stops no node while an import adds keys to one revision', async () => {
+  const lab = await startLab(3, QUICK_HASHES);
+  const leader = await lab.leader();
+  const { service } = leader.node;
+  // This follower hashes a part of the revision, and its peers answer for a later part.
+  lab.network.setLink(leader.id, lab.follower(leader).id, { delayMs: 10 });
+  const send = async (step: ImportStep): Promise<void> =>
+    assert.is((await service.write(encodeCommand({ type: 'import', ...step }))).type, 'done');
+  const source = { clusterId: 1n, revision: 5, compactRevision: 0, settledRevision: 0, enablesAuth: false };
+  await send({ step: 'begin', run: 1, source, accounts: [] });
+  for (let sub = 0; sub <= 1_000; sub++) {
+    const record = { key: storedKey(bytes(`${sub}`)), value: bytes('v'), createRevision: 5, version: 1 };
+    const changes = [{ ...record, revision: 5, sub, lease: 0n, ttlMs: 0 }];
+    const to = sub < 1_000 ? { revision: 5, sub: sub + 1 } : { revision: 6, sub: 0 };
+    await send({ step: 'changes', run: 1, from: { revision: 0, sub: 0 }, to, changes });
+    await sleep(1);
+  }
+  assert.equal(
+    [...lab.nodes.values()].map(({ ended }) => ended.is),
+    [false, false, false],
+  );
+  await send({ step: 'finish', run: 1, secret: new Uint8Array(32) });
+  await until(() => [...lab.nodes.values()].every((one) => confirmed(one) >= 1), 'confirmed ranges');
 });
 
 test.run();

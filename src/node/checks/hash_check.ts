@@ -14,6 +14,7 @@ import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
 import type { BoundedWarnings, Logger } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import { NEW_STORE_REVISION } from '../../kv/imports.ts';
 import type { Alarm } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
@@ -105,11 +106,14 @@ export class HashCheck {
   async #round(peers: readonly NodeId[]): Promise<void> {
     const { applier, stateMachine, pendingInstall } = this.#options;
     // Index and revision must belong together, which they do not while a snapshot is being installed.
-    if (pendingInstall() !== undefined || !stateMachine.imports.isRevisionFinal) return;
+    if (pendingInstall() !== undefined || stateMachine.imports.running !== undefined) return;
     const [index, revision] = [applier.appliedIndex, stateMachine.revision];
     const start = this.#start;
     const range = { start, end: USER_SPACE_END, revision, compactRevision: revision };
-    const { hash, next } = await hashRange(this.#options, range, PAGES_PER_ROUND);
+    const { hash, next, versions } = await hashRange(this.#options, range, PAGES_PER_ROUND);
+    // An import adds keys to the newest revision, also to that of a new store.
+    if (revision <= NEW_STORE_REVISION && (versions === 0 || stateMachine.imports.running !== undefined))
+      return;
     const keys = { start: base64(start), end: base64(next ?? USER_SPACE_END) };
     const request = { rangeHash: { index, revision, ...keys } };
     const sample = await this.#hashOf(peers[this.#rounds++ % peers.length]!, request);
