@@ -1,5 +1,6 @@
 /** Imports a real, running etcd with `kvorum import`, and compares the result with that etcd. */
 // needs: etcd
+// waits: for etcd to stand still, and for leases to expire
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';

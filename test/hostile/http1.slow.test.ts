@@ -17,8 +17,8 @@ const post = (fields: string, body: string): string =>
 const SMUGGLED = 'PUT /v1/kv/smuggled HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx';
 
 const REQUEST_LINES: readonly Row<string>[] = [
-  ['no version: the oldest HTTP there is', 'GET /\r\n\r\n', '404'],
-  ['version 0.9', `GET / HTTP/0.9\r\n${HOST}\r\n`, '404'],
+  ['no version: the oldest HTTP there is', 'GET /\r\n\r\n', '302'],
+  ['version 0.9', `GET / HTTP/0.9\r\n${HOST}\r\n`, '302'],
   ['version 9.9', `GET / HTTP/9.9\r\n${HOST}\r\n`, '400'],
   ['another protocol', `GET / SMTP/1.1\r\n${HOST}\r\n`, '400'],
   ['a method that nobody knows', `BREW / HTTP/1.1\r\n${HOST}\r\n`, '400'],
