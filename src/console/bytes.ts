@@ -4,6 +4,7 @@
  * Invariants:
  * - A key is a `Key`: a string with one character for each byte, so keys compare as in the store.
  * - `unescapeKey(escapeKey(key))` is `key`, and escaped text has no control or invisible character.
+ * - `parseKey(showKey(key))` is `key`, so whatever is shown can be typed.
  */
 
 export type Key = string;
@@ -52,10 +53,69 @@ export const escapeKey = (key: Key): string =>
 export const unescapeKey = (text: string): Key =>
   keyOfText(text).replace(/\\x([\da-fA-F]{2})/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)));
 
+const STRING = String.raw`"(?:[^"\\]|\\["\\/bfnrt]|\\x[\da-fA-F]{2}|\\u[\da-fA-F]{4})*"`;
+const NUMBER = String.raw`-?(?:0|[1-9]\d*)(?:n|(?:\.\d+)?(?:[eE][+-]?\d+)?)|NaN|-?Infinity`;
+const PART = String.raw`(?:${STRING}|0x(?:[\da-fA-F]{2})*|${NUMBER}|true|false)`;
+const TUPLE = new RegExp(String.raw`^\s*\[\s*${PART}\s*(?:,\s*${PART}\s*)*\]\s*$`);
+
+/** Includes a mistyped tuple, which must not pass for text. */
+export const looksLikeTuple = (text: string): boolean => /^\s*\[\s*["'\]]/.test(text) || TUPLE.test(text);
+
 /** Shows a key as a tuple if it is one and is not plain text, and otherwise escaped. */
 export function showKey(key: Key): string {
-  const parts = /[^ -~]/.test(key) ? tupleParts(key) : undefined;
-  return parts === undefined ? escapeKey(key) : `[${parts.map(({ text }) => text).join(', ')}]`;
+  const parts = tupleParts(key);
+  if (parts !== undefined) return `[${parts.map(({ text }) => text).join(', ')}]`;
+  const text = escapeKey(key);
+  return looksLikeTuple(text) ? text.replace('[', '\\x5b') : text;
+}
+
+/**
+ * Reads a typed key or prefix: a tuple as in src/cli/keys/key_syntax.ts, or escaped text.
+ * @throws Error
+ */
+export function parseKey(text: string): Key {
+  if (!looksLikeTuple(text)) return unescapeKey(text);
+  if (!TUPLE.test(text))
+    throw new Error('this is not a tuple such as ["users", 42, 7n, 0x00ff]. For text, write [ as \\x5b.');
+  return text
+    .match(new RegExp(PART, 'g'))!
+    .map((part) => {
+      // A rounded id would name another record's key.
+      if (/^-?\d{16,}$/.test(part) && String(Number(part)) !== part)
+        throw new Error(`the number ${part} would be rounded: write a bigint as ${part}n`);
+      return encodePart(part);
+    })
+    .join('');
+}
+
+const char = String.fromCharCode;
+const keyOfHex = (hex: string): Key => hex.replace(/../g, (pair) => char(Number.parseInt(pair, 16)));
+const inverted = (key: Key): Key => key.replace(/./gs, (byte) => char(byte.charCodeAt(0) ^ 0xff));
+const terminated = (raw: Key): Key => `${raw.replaceAll('\0', '\0\xff')}\0`;
+
+/** The encoder of src/client/requests/tuples.ts needs Node's Buffer. */
+function encodePart(text: string): Key {
+  if (text === 'true' || text === 'false') return text === 'true' ? "'" : '&';
+  if (text.startsWith('0x')) return `\x01${terminated(keyOfHex(text.slice(2)))}`;
+  if (text.startsWith('"')) {
+    const raw = keyOfText(text.slice(1, -1)).replace(/\\x(..)|(?:\\[^x][\da-f]{0,4})+/gi, (run, hex) =>
+      hex ? keyOfHex(hex) : keyOfText(JSON.parse(`"${run}"`)),
+    );
+    return `\x02${terminated(raw)}`;
+  }
+  if (!text.endsWith('n')) {
+    const view = new DataView(new ArrayBuffer(8));
+    if (text === 'NaN') view.setUint16(0, 0x7ff8);
+    else view.setFloat64(0, Number(text));
+    const bits = char(...new Uint8Array(view.buffer));
+    return `!${bits < '\x80' ? char(bits.charCodeAt(0) ^ 0x80) + bits.slice(1) : inverted(bits)}`;
+  }
+  const hex = BigInt(text.replace(/[-n]/g, '')).toString(16).replace(/^0$/, '');
+  const digits = keyOfHex(hex.length % 2 === 0 ? hex : `0${hex}`);
+  const { length } = digits;
+  if (length > 255) throw new Error(`the key has a bigint of ${length} bytes, allowed: at most 255`);
+  if (text[0] !== '-') return (length > 8 ? char(0x1d, length) : char(0x14 + length)) + digits;
+  return (length > 8 ? char(0x0b, length ^ 0xff) : char(0x14 - length)) + inverted(digits);
 }
 
 export interface TuplePart {
@@ -66,10 +126,12 @@ export interface TuplePart {
 
 /** Decodes the format of src/client/requests/tuples.ts. Returns undefined if the key is no tuple. */
 export function tupleParts(key: Key): TuplePart[] | undefined {
+  if (!/[^ -~]/.test(key)) return undefined;
   const parts: TuplePart[] = [];
   for (let at = 0; at < key.length; at = parts.at(-1)!.end) {
     const part = partAt(key, key.charCodeAt(at), at + 1);
-    if (part === undefined || part.end > key.length) return undefined;
+    if (part === undefined || part.end > key.length || encodePart(part.text) !== key.slice(at, part.end))
+      return undefined;
     parts.push(part);
   }
   // Numbers begin with `!`, and booleans are `&` and `'`, so text can look like them.
@@ -84,7 +146,7 @@ function partAt(key: Key, tag: number, at: number): TuplePart | undefined {
     const length = key.slice(at).search(/\0(?!\xff)/);
     if (length < 0) return undefined;
     const raw = key.slice(at, at + length).replaceAll('\0\xff', '\0');
-    const quoted = `"${escapeKey(raw).replaceAll('"', '\\"')}"`;
+    const quoted = `"${escapeKey(raw).replace(/"|\\(?!x)/g, '\\$&')}"`;
     return { text: tag === 0x01 ? `0x${hexOf(raw)}` : quoted, end: at + length + 1 };
   }
   if (tag === 0x21) {

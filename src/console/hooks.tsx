@@ -49,7 +49,7 @@ export function useLoad<T>(
       }
     })();
     return () => abort.abort();
-  }, [id, reloads, everyMs, session.logins, session.needsLogin]);
+  }, [id, reloads, everyMs, session.epoch, session.needsLogin]);
   const { data, error } = state.id === id ? state : { data: undefined, error: undefined };
   return { data, error, reload: () => setReloads((count) => count + 1) };
 }

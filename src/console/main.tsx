@@ -14,7 +14,7 @@ import { Badge, Button, ErrorLine, Field, Heading } from './ui/controls.tsx';
 import { Dialog } from './ui/dialog.tsx';
 import { VIEWS } from './views.tsx';
 
-const RETRY_MS = 2_000;
+const IDENTIFY_MS = 2_000;
 
 function Login() {
   const user = session.caller?.user;
@@ -47,7 +47,7 @@ function Frame() {
   const [, setChanges] = useState(0);
   session.onChange = () => setChanges((count) => count + 1);
   const { caller, needsLogin } = session;
-  const { error } = useLoad(async () => caller ?? identify(), [], caller ? undefined : RETRY_MS);
+  const { error } = useLoad(identify, [], IDENTIFY_MS);
   const [, path, query] = /^#?\/?([^?]*)\??(.*)$/.exec(useHash()) ?? [];
   const view = path ? VIEWS.find((one) => one.path === path) : VIEWS[0];
   const main = useRef<HTMLElement>(null);

@@ -25,8 +25,8 @@ export interface Caller {
 export const session = {
   caller: undefined as Caller | undefined,
   needsLogin: false,
-  /** Counts the logins, so that views load again after one. */
-  logins: 0,
+  /** Counts logins and changes of the caller's rights, so that views load again after one. */
+  epoch: 0,
   onChange: (): void => undefined,
 };
 
@@ -106,10 +106,18 @@ export async function rest<T>(method: string, path: string, options?: RequestOpt
   return (await send(method, path, options)).json();
 }
 
-/** Asks who the caller is. Call it after a change that may affect the caller's own rights. */
+const rightsOf = (caller: Caller): string => JSON.stringify({ ...caller, remainingMs: 0 });
+
+/** Asks who the caller is, and what it may do. */
 export async function identify(): Promise<void> {
-  session.caller = await rest<Caller>('GET', 'whoami');
-  renewAtMs = Date.now() + (session.caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2;
+  const { epoch } = session;
+  const caller = await rest<Caller>('GET', 'whoami');
+  // A login has overtaken this answer.
+  if (epoch !== session.epoch) return;
+  renewAtMs = Math.min(renewAtMs, Date.now() + (caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2);
+  if (session.caller && rightsOf(session.caller) !== rightsOf(caller)) session.epoch++;
+  else if (session.caller && !session.needsLogin) return;
+  session.caller = caller;
   session.needsLogin = false;
   session.onChange();
 }
@@ -118,8 +126,10 @@ export async function identify(): Promise<void> {
 export async function logIn(authorization?: string): Promise<void> {
   const headers = authorization === undefined ? {} : { authorization };
   sessionStorage.setItem(TOKEN, (await rest<{ token: string }>('POST', 'login', { headers })).token);
-  if (authorization !== undefined) session.logins++;
+  if (authorization !== undefined) session.epoch++;
+  renewAtMs = Number.POSITIVE_INFINITY;
   await identify();
+  session.onChange();
 }
 
 export const hasToken = (): boolean => sessionStorage.getItem(TOKEN) !== null;

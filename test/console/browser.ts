@@ -36,6 +36,12 @@ export async function startConsoleNode(config: ConfigInput = {}): Promise<Consol
   return { ...node, store: node.server.store, url: `http://${node.tcp}/console` };
 }
 
+/** The range that a tuple of one word selects as a prefix. */
+export const tuplesBelow = (word: string) => ({
+  start: Buffer.from(`\x02${word}\0\0`, 'latin1'),
+  end: Buffer.from(`\x02${word}\0\xff`, 'latin1'),
+});
+
 export interface Visit {
   readonly page: Page;
   /** Opens a route, such as `keys?prefix=a/`. */

@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { text } from '../bytes.ts';
 import { until } from '../waiting.ts';
-import type { Flow, Visit } from './browser.ts';
+import { type Flow, tuplesBelow, type Visit } from './browser.ts';
 
 const numbered = (index: number): string => `many/${String(index).padStart(7, '0')}`;
 
@@ -218,9 +218,14 @@ export const KEY_FLOWS: readonly Flow[] = [
       await press('Review and save');
       await page.getByRole('dialog').waitFor();
       await store.put('conflict/a', 'theirs');
-      await press('Save');
+      await page.getByRole('button', { name: 'Save', exact: true }).focus();
+      await page.keyboard.down('Enter');
       await see('Someone else changed this key');
       await page.getByRole('region', { name: 'Difference' }).getByText('theirs').waitFor();
+      await page.evaluate('addEventListener("submit", () => { window.wasSubmitted = true; }, true)');
+      await page.keyboard.down('Enter');
+      await page.keyboard.up('Enter');
+      assert.not(await page.evaluate('window.wasSubmitted'), 'a held key has confirmed');
       assert.is(text(await store.get('conflict/a')), 'theirs');
       await visit.check('conflict');
       await press('Cancel');
@@ -232,6 +237,51 @@ export const KEY_FLOWS: readonly Flow[] = [
       await press('Review and save');
       await confirm(visit, 'Save anyway');
       assert.is(text(await store.get('conflict/a')), 'mine');
+      await press('Delete');
+      await page.getByRole('dialog').waitFor();
+      await store.put('conflict/a', 'theirs again');
+      await press('Delete');
+      await see('This deletes their version.');
+    },
+  },
+  {
+    title: 'creates and finds a tuple, text that looks like one, and values when they hold escapes or bytes',
+    async run(visit, { store }) {
+      const { page, press, see } = visit;
+      const search = page.getByRole('searchbox');
+      const fill = async (key: string, value: string): Promise<void> => {
+        await press('New key');
+        await page.getByRole('textbox', { name: 'Key', exact: true }).fill(key);
+        await editor(page).fill(value);
+      };
+      await fill('["users",7]', 'C:\\x41');
+      await page.getByLabel('Expires after').fill('30');
+      await press('Create');
+      await see('allowed: a number with a unit');
+      await page.getByLabel('Expires after').fill('');
+      await confirm(visit, 'Create');
+      await fill('\\x5b"users",7]', '00 ff');
+      await page.getByLabel('Format of the value').selectOption('Hex');
+      await confirm(visit, 'Create');
+      await page.getByRole('heading', { name: '\\x5b"users",7]' }).waitFor();
+      assert.equal(
+        [text(await store.get(['users', 7])), await hexOf(store, '["users",7]')],
+        ['C:\\x41', '00ff'],
+      );
+      await search.fill('["users"');
+      await see('This is not a tuple');
+      await search.fill('["users"]');
+      await link(page, '["users", 7]').waitFor();
+      await search.fill('00ff');
+      await page.getByLabel('Search mode').selectOption('Hex in values');
+      await link(page, '\\x5b"users",7]').waitFor({ timeout: 120_000 });
+      await page.getByLabel('Search mode').selectOption('In values');
+      await search.fill('C:\\x41');
+      await link(page, '["users", 7]').click({ timeout: 120_000 });
+      await page.getByRole('heading', { name: '["users", 7]' }).waitFor();
+      await press('Delete');
+      await confirm(visit, 'Delete');
+      await link(page, '["users", 7]').waitFor({ state: 'detached' });
     },
   },
   {
@@ -329,8 +379,25 @@ export const KEY_FLOWS: readonly Flow[] = [
         await visit.go('keys?key=team/b/secret');
         await see('Permission denied');
 
+        await visit.go('keys');
+        await auth.grant('team-a', 'write', { prefix: 'drop/' });
+        await press('New key');
+        await page.getByRole('textbox', { name: 'Key', exact: true }).fill('drop/w');
+        await press('Create');
+        await see('needs the right to read it');
+        await press('Cancel');
+        await auth.grant('team-a', 'read', tuplesBelow('granted'));
+        await see('This shows only tuples below ["granted"], the first of your 2');
+        await until(
+          async () => {
+            await store.put(['granted', 1], 'now watched');
+            return (await page.getByText('now watched').count()) > 0;
+          },
+          'a change in the new range',
+          30_000,
+        );
+
         await auth.grant('team-a', 'readwrite', { prefix: 'team/a/' });
-        await page.reload();
         await edit(visit, 'team/a/note', 'draft', 'final');
         await auth.changePassword('zoë', 'another');
         await see('Your login has expired.');

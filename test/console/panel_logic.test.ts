@@ -1,5 +1,6 @@
 /** Tests what the console's panels conclude from their data. */
 import * as assert from 'uvu/assert';
+import { rangeOf } from '../../src/client/requests/key_range.ts';
 import {
   backupVerdictOf,
   type Cluster,
@@ -7,7 +8,7 @@ import {
   totalOf,
   verdictOf,
 } from '../../src/console/panels/cluster_state.ts';
-import { queryOf, selectionOf } from '../../src/console/panels/grants.ts';
+import { queryOf, selectionOf, typedSelection } from '../../src/console/panels/grants.ts';
 import { LockSearch, MAX_LOCKS, MAX_PLACES } from '../../src/console/panels/lock_search.ts';
 import { test } from '../suite.ts';
 
@@ -92,6 +93,22 @@ test('selects exactly the keys of a grant when it is revoked', () => {
   assert.equal(query('', ''), { prefixBase64: '' });
   assert.equal(query('a', ''), { startBase64: btoa('a') });
   assert.equal(query('', 'c'), { startBase64: '', endBase64: btoa('c') });
+});
+
+test('grants, shows and revokes the range of the clients when a prefix is a tuple', () => {
+  const { start, end } = rangeOf({ prefix: ['users'] }, { maxKeyBytes: 100 })!;
+  const [startBase64, endBase64] = [start, end].map((key) => Buffer.from(key.subarray(1)).toString('base64'));
+  assert.equal(queryOf(typedSelection('prefix', '["users"]', '')), { startBase64, endBase64 });
+  const shown = selectionOf({
+    permission: 'read',
+    key: atob(startBase64!),
+    end: endBase64!,
+    endEncoding: 'base64',
+  });
+  assert.equal(
+    [shown.scope, shown.key, queryOf(shown)],
+    ['tuples', '\x02users\0', { startBase64, endBase64 }],
+  );
 });
 
 test.run();

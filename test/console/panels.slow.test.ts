@@ -4,7 +4,7 @@ import * as assert from 'uvu/assert';
 import { queue } from '../../src/application/queue.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';
-import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
+import { type ConsoleNode, closeBrowser, PHONE, startConsoleNode, tuplesBelow, visit } from './browser.ts';
 import { keyboardOf, PANEL_FLOWS } from './panel_flows.ts';
 
 test.after(closeBrowser);
@@ -88,6 +88,41 @@ test('explains what is missing when the user lacks a right', () =>
       await page.keyboard.press('Escape');
       await follow('7');
       await see('This lease has keys that you may not read.');
+    });
+  }));
+
+test('shows users, roles and rights without a reload when another client changes them', () =>
+  withNode(async (node) => {
+    const { auth } = node.store;
+    await fill(node);
+    await visit(`${node.url}#/users`, async ({ go, see }) => {
+      await see('1 key range');
+      await auth.addRole('later');
+      await see('later');
+      await go('users?user=ann');
+      await see('Grant role');
+      await auth.grantRole('ann', 'later');
+      await see('later');
+      await go('users?role=later');
+      await see('No rights on keys.');
+      await auth.grant('later', 'read', tuplesBelow('queue'));
+      await see('tuples below ["queue"]');
+    });
+  }));
+
+test('shows every cell and button of a row when the screen is a phone', () =>
+  withNode(async (node) => {
+    await fill(node);
+    await visit(node.url, async ({ page, go, see, check }) => {
+      await page.setViewportSize(PHONE);
+      for (const [route, text] of Object.entries({ leases: 'Revoke', 'queues?queue=q': 'refused' })) {
+        await go(route);
+        await see(text);
+        const overflow = `(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth)(
+          document.querySelector('.scrolls:has(button)'))`;
+        assert.is(await page.evaluate(overflow), 0, route);
+        await check(`narrow ${route}`);
+      }
     });
   }));
 

@@ -2,7 +2,16 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { encodeTuple, tupleText } from '../../src/client/requests/tuples.ts';
-import { escapeKey, keyOf, keyOfText, showKey, textOf, unescapeKey, utf8 } from '../../src/console/bytes.ts';
+import {
+  escapeKey,
+  keyOf,
+  keyOfText,
+  parseKey,
+  showKey,
+  textOf,
+  unescapeKey,
+  utf8,
+} from '../../src/console/bytes.ts';
 import { formatBytes, formatCount, formatSpan } from '../../src/console/format.ts';
 import { differenceOf, hunksOf } from '../../src/console/keys/difference.ts';
 import { bytesOfDraft, draftOf } from '../../src/console/keys/draft.ts';
@@ -46,6 +55,32 @@ test('shows a tuple key as the command line does, and text as text when it looks
   );
   for (const text of ['&&', '!12345678', '!1234é78']) assert.is(showKey(keyOfText(text)), text);
   assert.is(showKey('\x02open'), '\\x02open');
+});
+
+test('reads a typed tuple as the clients encode it, and any key as it is shown', () => {
+  const word = fc.oneof(joined('\\', 'x', '41', '"', '\0', '\n', 'é', '😀', ', ', ']'), fc.string());
+  const bigint = fc.oneof(fc.bigInt({ min: -(2n ** 90n), max: 2n ** 90n }), fc.bigInt({ min: -1n, max: 1n }));
+  const tuples = fc.array(fc.oneof(word, fc.double(), bigint, fc.boolean(), fc.uint8Array()), {
+    minLength: 1,
+  });
+  fc.assert(
+    fc.property(tuples, (tuple) => {
+      const key = latin1(encodeTuple(tuple));
+      assert.equal([parseKey(tupleText(tuple)), parseKey(showKey(key))], [key, key]);
+    }),
+    { seed: 1, numRuns: 1_000 },
+  );
+  const texts = fc
+    .array(fc.constantFrom(...'[]" 7,\\\0\x02\x15\xff'), { maxLength: 5 })
+    .map((all) => all.join(''));
+  fc.assert(
+    fc.property(texts, (key) => parseKey(showKey(key)) === key),
+    { seed: 1, numRuns: 5_000 },
+  );
+  assert.equal(['["users",7]', '[7]', '[draft] a'].map(showKey), ['\\x5b"users",7]', '\\x5b7]', '[draft] a']);
+  for (const wrong of ['["users",7', "['users']", '[]']) assert.throws(() => parseKey(wrong), /not a tuple/);
+  assert.throws(() => parseKey('[9007199254740993]'), /would be rounded/);
+  assert.throws(() => parseKey(`[${2n ** 2048n}n]`), /at most 255/);
 });
 
 test('gives back the same bytes when a draft is not edited', () => {
@@ -126,6 +161,40 @@ test('shows every difference when it is invisible, binary or far into a value', 
   ]);
   assert.is(shown(`a${lines}a`, `b${lines}b`).at(-1), 'cut');
   assert.is(shown('', 'line\n'.repeat(1_000)).at(-1), 'cut');
+});
+
+const changesOf = (...values: Parameters<typeof shown>): string[] =>
+  shown(...values)
+    .filter((row) => !/^(same|gap)/.test(row))
+    .map((row) => row.replace(/[«»]/g, ''));
+
+test('shows exactly the edited lines when a value is large or its lines repeat', () => {
+  const edits = fc.uniqueArray(fc.oneof(fc.nat(7_999), fc.constantFrom(0, 7_999)), {
+    minLength: 1,
+    maxLength: 6,
+  });
+  fc.assert(
+    fc.property(fc.constantFrom(1, 2, 7, 8_000), fc.constantFrom(1, 50), edits, (kinds, run, edited) => {
+      const lines = Array.from({ length: 8_000 }, (_, at) => `line ${Math.floor(at / run) % kinds}`);
+      const after = lines.map((line, at) => (edited.includes(at) ? `${line}X` : line));
+      const rows = changesOf(lines.join('\n'), after.join('\n'));
+      const wanted = edited.flatMap((at) => [`removed ${lines[at]}`, `added ${after[at]}`]);
+      assert.equal(rows.toSorted(), wanted.sort());
+      if (kinds === 1 && edited.every((at) => !edited.includes(at + 1)))
+        assert.not.match(shown(lines.join('\n'), after.join('\n')).join('\n'), /^(same|gap).*\nadded/m);
+    }),
+    { seed: 1, numRuns: 150 },
+  );
+});
+
+test('lists only the inserted bytes when a value is binary, and nothing when the edits are too many', () => {
+  const bytes = Array.from({ length: 3_000 }, (_, at) => at % 251);
+  const rows = changesOf(Uint8Array.from(bytes), Uint8Array.of(0xfe, ...bytes, 0xff));
+  assert.equal(
+    rows.map((row) => row.slice(0, 17)),
+    ['added 000000  fe ', 'added 000bb9  ff '],
+  );
+  assert.equal(shown('a\nsame\n'.repeat(500), 'b\nsame\n'.repeat(500)), ['cut']);
 });
 
 test('formats counts, sizes and spans', () => {

@@ -7,7 +7,9 @@
 import { useEffect, useState } from 'preact/hooks';
 import { type Key, type KeyName, keyOf } from '../bytes.ts';
 import { pause } from '../hooks.tsx';
-import { send, session } from '../rest.tsx';
+import { selectionOfRange } from '../panels/grants.ts';
+import { Keys } from '../panels/role_view.tsx';
+import { type KeyRange, send, session } from '../rest.tsx';
 import { Badge, Button, ErrorLine, KeyText } from '../ui/controls.tsx';
 import { boundsOf } from './store.tsx';
 
@@ -31,7 +33,7 @@ interface Row {
 }
 
 /** Returns the queries that watch the readable keys of a prefix. */
-function watchable(prefix: Key): Record<string, string>[] {
+function watchable(prefix: Key): KeyRange[] {
   return session.caller!.readable.flatMap((range) => {
     const { start, end } = boundsOf(range);
     const last = prefix.replace(/\xff+$/, '');
@@ -50,7 +52,7 @@ class Feed {
   /** The revision to resume from. */
   #from: number | undefined;
 
-  async follow(range: Record<string, string>, signal: AbortSignal): Promise<void> {
+  async follow(range: KeyRange, signal: AbortSignal): Promise<void> {
     while (!signal.aborted && !session.needsLogin) {
       // A hidden tab gives up its connection, of which a browser has only six for each node.
       const connection = new AbortController();
@@ -123,19 +125,20 @@ export function Changes({ prefix }: { readonly prefix: Key }) {
       abort.abort();
       clearInterval(timer);
     };
-  }, [isPaused, session.needsLogin]);
+  }, [isPaused, session.needsLogin, JSON.stringify(range)]);
   return (
     <section class="card pane" aria-label="Live changes">
       <div class="bar">
         <h2>Live changes</h2>
-        {isPaused ? <Badge>Paused</Badge> : isLive && <Badge tone="good">Watching</Badge>}
+        {isPaused ? <Badge>Paused</Badge> : range && isLive && <Badge tone="good">Watching</Badge>}
         <span class="spacer" />
         <Button onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</Button>
       </div>
-      <ErrorLine error={error} />
-      {others.length > 0 && (
+      <ErrorLine error={range ? error : 'you may read no keys here'} />
+      {range && others.length > 0 && (
         <p class="notice">
-          This shows the first of your {others.length + 1} key ranges. Type a prefix to see another.
+          This shows only <Keys of={selectionOfRange(atob(range.startBase64), atob(range.endBase64))} />, the
+          first of your {others.length + 1} key ranges. Type a prefix to see another.
         </p>
       )}
       {rows.length === 0 && (

@@ -1,22 +1,32 @@
 /** The dialogs that write a key: create, save, restore and delete. */
 import { useMemo } from 'preact/hooks';
-import { escapeKey, type Key, unescapeKey, utf8 } from '../bytes.ts';
+import { escapeKey, type Key, parseKey, showKey, utf8 } from '../bytes.ts';
 import { formatBytes } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
 import { hasCode } from '../rest.tsx';
 import { ErrorLine, Field, KeyText } from '../ui/controls.tsx';
 import { Dialog } from '../ui/dialog.tsx';
 import { differenceOf } from './difference.ts';
-import { readEntry, replace } from './store.tsx';
+import { mayWrite, readEntry, replace } from './store.tsx';
+import { parseHex } from './value_formats.ts';
 
 const NOTHING = new Uint8Array(0);
 const SIGNS = { same: ' ', gap: ' ', removed: '−', added: '+' } as const;
 
 export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClose(): void }) {
   const create = async (fields: FormData): Promise<void> => {
-    const key = unescapeKey(String(fields.get('key')));
+    const key = parseKey(String(fields.get('key')));
     const ttl = String(fields.get('ttl')).trim() || undefined;
-    await replace(key, null, utf8(String(fields.get('value'))), ttl).catch((error: unknown) => {
+    // A bare number may be meant in any unit.
+    if (ttl !== undefined && !/[a-z]$/i.test(ttl))
+      throw new Error(`the expiry is "${ttl}", allowed: a number with a unit, such as 30s, 10m, 2h or 7d`);
+    const text = String(fields.get('value'));
+    const value = fields.get('format') === 'Hex' ? Uint8Array.from(parseHex(text)) : utf8(text);
+    await replace(key, null, value, ttl).catch((error: unknown) => {
+      if (hasCode(error, 'PERMISSION_DENIED') && mayWrite(key))
+        throw new Error(
+          'you may write this key, but checking that it does not exist yet needs the right to read it',
+        );
       throw hasCode(error, 'PRECONDITION_FAILED') ? new Error('this key already exists') : error;
     });
     location.hash = href('keys', { key: escapeKey(key) });
@@ -25,19 +35,19 @@ export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClos
   return (
     <Dialog title="New key" action="Create" isWide onSubmit={create} onClose={onClose}>
       <Field label="Key">
-        <input name="key" defaultValue={escapeKey(prefix)} required {...plain} />
+        <input name="key" defaultValue={showKey(prefix)} required {...plain} />
       </Field>
       <Field label="Value">
         <textarea name="value" rows={8} {...plain} />
       </Field>
       <Field label="Expires after (optional)">
-        <input
-          name="ttl"
-          placeholder="30s, 10m or 2h"
-          pattern=".*[a-z]\s*"
-          title="A number with a unit"
-          {...plain}
-        />
+        <input name="ttl" placeholder="30s, 10m or 2h" {...plain} />
+      </Field>
+      <Field label="Format of the value">
+        <select name="format">
+          <option>Text</option>
+          <option>Hex</option>
+        </select>
       </Field>
     </Dialog>
   );
@@ -45,6 +55,10 @@ export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClos
 
 function DifferenceView({ before, after }: { readonly before: Uint8Array; readonly after: Uint8Array }) {
   const { rows, isCut } = useMemo(() => differenceOf(before, after), [before, after]);
+  if (rows.length === 0 && isCut)
+    return (
+      <p class="notice warn">The value changes, but the changes are too many or too far apart to show.</p>
+    );
   if (rows.length === 0) return <p class="notice">The value does not change.</p>;
   return (
     <>
@@ -108,8 +122,8 @@ export function WriteDialog({ name, action, value, seenRevision, onDone, onClose
       {hasChanged && (
         <p class="notice warn">
           {current
-            ? `Someone else changed this key at revision ${current.modRevision}. This replaces their version.`
-            : 'This key was deleted or has expired. Writing creates it again, without expiry or lease.'}
+            ? `Someone else changed this key at revision ${current.modRevision}. This ${value ? 'replaces' : 'deletes'} their version.`
+            : `This key was deleted or has expired.${value ? ' Writing creates it again, without expiry or lease.' : ''}`}
         </p>
       )}
       {value && <DifferenceView before={current?.value ?? NOTHING} after={value} />}

@@ -1,15 +1,17 @@
 /**
  * Compares two values, for the review before a save.
  *
- * Invariant: the work is bounded. Beyond the bounds, more is shown as changed, or the result says that it is
- * cut. No change is hidden silently.
+ * Invariant: the work is bounded, and only real changes are shown. Beyond the bounds the result says that it
+ * is cut, so no change is hidden silently.
  */
 import { textOf } from '../bytes.ts';
-import { characterStart, formatJson, hexRows, isBinary, MAX_CHARACTER, ROW_BYTES } from './value_formats.ts';
+import { characterStart, formatJson, hexRows, isBinary, ROW_BYTES } from './value_formats.ts';
 
 const MAX_EDITS = 400;
-const MAX_COMPARED_BYTES = 48 * 1024;
-const MAX_COMPARED_BINARY_BYTES = 4 * 1024;
+const MAX_COMPARED_BYTES = 256 * 1024;
+const MAX_FORMATTED_BYTES = 48 * 1024;
+const MAX_SHOWN_CHARS = 96 * 1024;
+const MAX_COMPARED_BINARY_BYTES = 16 * 1024;
 const CONTEXT_BYTES = 512;
 const CONTEXT_LINES = 3;
 const CONTEXT_CHARS = 100;
@@ -80,12 +82,13 @@ export interface Row {
 }
 
 export interface Difference {
-  /** Empty if the values are equal. */
+  /** Empty if the values are equal, or if the changes cannot be shown. */
   readonly rows: readonly Row[];
   /** There may be changes after the rows. */
   readonly isCut: boolean;
 }
 
+const UNKNOWN: Difference = { rows: [], isCut: true };
 const GAP: Row = { type: 'gap', parts: ['⋯', '', ''] };
 
 /** Makes a carriage return, a byte order mark and other invisible characters visible. */
@@ -110,33 +113,69 @@ export function differenceOf(before: Uint8Array, after: Uint8Array): Difference 
   const [head, tail] = commonBytes(before, after);
   if (head === before.length && head === after.length) return { rows: [], isCut: false };
   const values = [before, after];
-  const isSmall = values.every(({ length }) => length <= MAX_COMPARED_BYTES);
+  const isSmall = values.every(({ length }) => length <= MAX_FORMATTED_BYTES);
   const [a, b] = values.map((value) => (isSmall ? formatJson(textOf(value)) : undefined));
   // Formatting helps only where a document is one line, and must not hide a change of white space.
   const isOneLine = isSmall && values.every((value) => !value.subarray(0, -1).includes(0x0a));
-  if (isOneLine && a && b && a !== b) return lineDifference(a.split('\n'), b.split('\n'), false);
+  if (isOneLine && a && b && a !== b) return lineDifference(a.split('\n'), b.split('\n'));
 
-  /** Returns the bytes around the changes, with whole characters. */
-  const around = (value: Uint8Array, start: number, contextBytes: number, maxBytes: number): Uint8Array => {
-    const end = Math.min(value.length - Math.max(0, tail - contextBytes), start + maxBytes);
-    return value.subarray(start, characterStart(value, end));
-  };
-  const isCutAt = (end: number): boolean =>
-    Math.max(before.length, after.length) - tail > end - MAX_CHARACTER;
-  let start = characterStart(before, Math.max(0, head - CONTEXT_BYTES));
-  const texts = values.map((value) => around(value, start, CONTEXT_BYTES, MAX_COMPARED_BYTES));
-  if (!texts.some(isBinary)) {
-    const [aLines, bLines] = texts.map((bytes) => (bytes.length === 0 ? [] : textOf(bytes)!.split('\n')));
-    return lineDifference(aLines!, bLines!, isCutAt(start + MAX_COMPARED_BYTES));
-  }
-  start = Math.max(0, head - (head % ROW_BYTES) - CONTEXT_LINES * ROW_BYTES);
-  const [aRows, bRows] = values.map((value) =>
-    hexRows(around(value, start, 2 * ROW_BYTES, MAX_COMPARED_BINARY_BYTES), start),
+  // Both windows end in the common tail. Ends at any other place would differ without an edit.
+  const start = characterStart(before, Math.max(0, head - CONTEXT_BYTES));
+  const windows = values.map((value) =>
+    value.subarray(start, characterStart(value, value.length - Math.max(0, tail - CONTEXT_BYTES))),
   );
-  return lineDifference(aRows!, bRows!, isCutAt(start + MAX_COMPARED_BINARY_BYTES));
+  const size = Math.max(...windows.map(({ length }) => length));
+  if (size > MAX_COMPARED_BYTES) return UNKNOWN;
+  if (!windows.some(isBinary)) {
+    const [aLines, bLines] = windows.map((bytes) => (bytes.length === 0 ? [] : textOf(bytes)!.split('\n')));
+    return lineDifference(aLines!, bLines!);
+  }
+  if (size > MAX_COMPARED_BINARY_BYTES) return UNKNOWN;
+  if (before.length === after.length) {
+    const from = Math.max(0, head - (head % ROW_BYTES) - CONTEXT_LINES * ROW_BYTES);
+    const [aRows, bRows] = values.map((value) => hexRows(value.subarray(from, start + size), from));
+    return lineDifference(aRows!, bRows!);
+  }
+  // An insertion shifts every later row of hex, so only the changed bytes are listed.
+  const [aBytes, bBytes] = windows.map((bytes) => Array.from(bytes, String));
+  const rowsOf = (type: Row['type'], value: Uint8Array, from: number, to: number): Row[] =>
+    hexRows(value.subarray(start + from, start + to), start + from).map((row) => rowOf(type, row, undefined));
+  const rows = editsOf(aBytes!, bBytes!)?.flatMap(([aStart, aEnd, bStart, bEnd]) => [
+    ...rowsOf('removed', before, aStart, aEnd),
+    ...rowsOf('added', after, bStart, bEnd),
+  ]);
+  return rows ? bounded(rows) : UNKNOWN;
 }
 
-function lineDifference(a: readonly string[], b: readonly string[], isCut: boolean): Difference {
+/** Like `hunksOf`, but undefined rather than a hunk that holds something unchanged. */
+function editsOf(a: readonly string[], b: readonly string[]): Hunk[] | undefined {
+  const hunks = hunksOf(a, b).map((hunk): [...Hunk] => [...hunk]);
+  const [aStart, aEnd, bStart, bEnd] = hunks[0] ?? [0, 0, 0, 0];
+  const removed = new Set(a.slice(aStart, aEnd));
+  if (b.slice(bStart, bEnd).some((line) => removed.has(line))) return undefined;
+  // Among equal lines, the old half of a changed line lands at the end of the run. Move it to its new half.
+  for (let at = hunks.length - 1; at > 0; at--) {
+    const [earlier, hunk] = [hunks[at - 1]!, hunks[at]!];
+    const surplus = hunk[1] - hunk[0] - (hunk[3] - hunk[2]);
+    const [lines, from, to] = surplus > 0 ? ([a, 0, 1] as const) : ([b, 2, 3] as const);
+    const run = lines.slice(earlier[to], hunk[from] + Math.abs(surplus));
+    if (run.some((line) => line !== run[0])) continue;
+    earlier[to] += Math.abs(surplus);
+    hunk[from] += Math.abs(surplus);
+  }
+  return hunks.filter((hunk) => hunk[0] < hunk[1] || hunk[2] < hunk[3]);
+}
+
+function bounded(all: readonly Row[]): Difference {
+  let chars = 0;
+  const rows = all.slice(0, MAX_ROWS).filter(({ parts }) => {
+    chars += parts.join('').length;
+    return chars <= MAX_SHOWN_CHARS;
+  });
+  return { rows, isCut: rows.length < all.length };
+}
+
+function lineDifference(a: readonly string[], b: readonly string[]): Difference {
   const rows: Row[] = [];
   const addSame = (from: number, to: number): void => {
     for (const line of a.slice(from, to))
@@ -145,7 +184,8 @@ function lineDifference(a: readonly string[], b: readonly string[], isCut: boole
       );
   };
   let shown = 0;
-  const hunks = hunksOf(a, b);
+  const hunks = editsOf(a, b);
+  if (hunks === undefined) return UNKNOWN;
   for (const [at, [aStart, aEnd, bStart, bEnd]] of hunks.entries()) {
     if (aStart - CONTEXT_LINES > shown) rows.push(GAP);
     addSame(Math.max(shown, aStart - CONTEXT_LINES), aStart);
@@ -158,5 +198,5 @@ function lineDifference(a: readonly string[], b: readonly string[], isCut: boole
     addSame(aEnd, shown);
   }
   if (shown < a.length) rows.push(GAP);
-  return { rows: rows.slice(0, MAX_ROWS), isCut: isCut || rows.length > MAX_ROWS };
+  return bounded(rows);
 }

@@ -1,27 +1,38 @@
 /** The Keys view: a tree or a search, beside the selected key or the live changes. */
 import { useEffect, useState } from 'preact/hooks';
-import { keyOfText, unescapeKey } from '../bytes.ts';
+import { type Key, keyOfText, parseKey, unescapeKey } from '../bytes.ts';
 import type { ViewProps } from '../hooks.tsx';
-import { Button, Heading } from '../ui/controls.tsx';
+import { Button, ErrorLine, Heading } from '../ui/controls.tsx';
 import { Changes } from './changes.tsx';
 import { CreateDialog } from './dialogs.tsx';
 import { KeyPane } from './key_pane.tsx';
 import { mayWrite } from './store.tsx';
 import { Folder, moveInTree, Search } from './tree.tsx';
+import { parseHex } from './value_formats.ts';
 
 const DELIMITER = 'kvorum delimiter';
 const TYPING_MS = 200;
-const MODES = { prefix: 'Prefix', keys: 'In keys', values: 'In values' } as const;
+const MODES = { prefix: 'Prefix', keys: 'In keys', values: 'In values', hex: 'Hex in values' } as const;
+
+/** Escapes and tuples are for keys. A value is text as it stands, or hex. */
+function sought(typed: string, mode: string): { text: Key; error?: unknown } {
+  try {
+    if (mode === 'hex') return { text: String.fromCharCode(...parseHex(typed)) };
+    return { text: mode === 'values' ? keyOfText(typed) : parseKey(typed) };
+  } catch (error) {
+    return { text: '', error };
+  }
+}
 
 export function KeysView({ params }: ViewProps) {
   const selected = unescapeKey(params.get('key') ?? '') || undefined;
   const [typed, setTyped] = useState(params.get('prefix') ?? '');
-  const [text, setText] = useState(unescapeKey(typed));
+  const [settled, setSettled] = useState(typed);
   const [mode, setMode] = useState('prefix');
   const [delimiter, setDelimiter] = useState(localStorage.getItem(DELIMITER) ?? '/');
   const [isCreating, setCreating] = useState(false);
   useEffect(() => {
-    const timer = setTimeout(() => setText(unescapeKey(typed)), TYPING_MS);
+    const timer = setTimeout(() => setSettled(typed), TYPING_MS);
     return () => clearTimeout(timer);
   }, [typed]);
   useEffect(() => {
@@ -29,6 +40,7 @@ export function KeysView({ params }: ViewProps) {
     setTyped(params.get('prefix')!);
     setMode('prefix');
   }, [params.get('prefix')]);
+  const { text, error } = sought(settled, mode);
   const prefix = mode === 'prefix' ? text : '';
   const at = delimiter === '' ? -1 : (selected?.lastIndexOf(keyOfText(delimiter)) ?? -1);
   const folder = at < 0 ? prefix : selected!.slice(0, at) + keyOfText(delimiter);
@@ -63,14 +75,16 @@ export function KeysView({ params }: ViewProps) {
           </search>
           {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the arrow keys begin here */}
           <section class="tree scrolls" aria-label="Key tree" tabIndex={0} onKeyDown={moveInTree}>
-            {text === prefix ? (
+            {error ? (
+              <ErrorLine error={error} />
+            ) : text === prefix ? (
               <Folder
                 key={JSON.stringify([prefix, delimiter])}
                 {...{ prefix, delimiter, selected }}
                 depth={0}
               />
             ) : (
-              <Search key={mode + text} text={text} inValues={mode === 'values'} selected={selected} />
+              <Search key={mode + text} text={text} inValues={mode !== 'keys'} selected={selected} />
             )}
           </section>
           <label class="bar delimiter muted">

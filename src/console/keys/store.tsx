@@ -6,7 +6,7 @@
  * - Whatever the rate of writes, each thing shown is read at most once a second, and not at all while the
  *   store's revision stands still.
  */
-import { useEffect, useRef } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import type { Key } from '../bytes.ts';
 import { type Loaded, useLoad } from '../hooks.tsx';
 import { isReadOnly, type KeyRange, rest, send, session } from '../rest.tsx';
@@ -28,6 +28,20 @@ let polled:
 let ownWrites = 0;
 const reloads = new Set<() => void>();
 
+/** Counts the writes of this tab, and renders again after each. */
+export function useOwnWrites(): number {
+  const [count, setCount] = useState(ownWrites);
+  useAfterWrite(() => setCount(ownWrites));
+  return count;
+}
+
+function useAfterWrite(reload: () => void): void {
+  useEffect(() => {
+    reloads.add(reload);
+    return () => void reloads.delete(reload);
+  }, []);
+}
+
 /** Like `useLoad`, and loads again when the store has changed. `load` gets its previous result. */
 export function useLive<T>(
   load: (signal: AbortSignal, previous: T | undefined) => Promise<T>,
@@ -41,7 +55,7 @@ export function useLive<T>(
         polled = { atMs: performance.now(), status: rest('GET', 'status') };
       // A node that is cut off keeps its revision. Reading again shows the error.
       const { revision, leader } = await polled.status;
-      const stamp = `${revision} ${leader} ${ownWrites}`;
+      const stamp = `${revision} ${leader} ${ownWrites} ${session.epoch}`;
       const known = last.current?.id === id ? last.current : undefined;
       const data = known?.stamp === stamp ? known.data : await load(signal, known?.data);
       last.current = { id, stamp, data };
@@ -50,10 +64,7 @@ export function useLive<T>(
     inputs,
     POLL_MS,
   );
-  useEffect(() => {
-    reloads.add(loaded.reload);
-    return () => void reloads.delete(loaded.reload);
-  }, []);
+  useAfterWrite(loaded.reload);
   return loaded;
 }
 

@@ -10,7 +10,7 @@ import { formatCount } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
 import { rest, session } from '../rest.tsx';
 import { ErrorLine } from '../ui/controls.tsx';
-import { useLive } from './store.tsx';
+import { useLive, useOwnWrites } from './store.tsx';
 
 const PAGE_ITEMS = 100;
 const MAX_LABEL = 200;
@@ -32,8 +32,9 @@ interface ListProps {
 
 /** The name of a key or folder within its parent. */
 function labelOf(key: Key, parent: Key): string {
-  const parts = showKey(key) === escapeKey(key) ? undefined : tupleParts(key);
-  if (parts === undefined) return escapeKey((key.slice(parent.length) || key).slice(0, MAX_LABEL));
+  const parts = tupleParts(key);
+  if (parts === undefined)
+    return (parent ? escapeKey : showKey)((key.slice(parent.length) || key).slice(0, MAX_LABEL));
   const own = parts.filter(({ end }) => end > parent.length).map(({ text }) => text);
   return (parent === '' || own.length === 0 ? showKey(key) : own.join(', ')).slice(0, MAX_LABEL);
 }
@@ -148,7 +149,7 @@ export function Search({
       } while (found.nextBase64 !== undefined && found.items.length < PAGE_ITEMS);
       return found;
     },
-    [startBase64],
+    [startBase64, useOwnWrites()],
   );
   const { items = [], examined = 0 } = data ?? (progress?.from === startBase64 ? progress : undefined) ?? {};
   const rows = items

@@ -75,7 +75,7 @@ export function parseHex(text: string): Uint8Array {
 }
 
 /** The most bytes in a character of UTF-8. */
-export const MAX_CHARACTER = 4;
+const MAX_CHARACTER = 4;
 
 export function characterStart(bytes: Uint8Array, offset: number): number {
   let at = offset;

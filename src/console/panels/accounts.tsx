@@ -4,7 +4,7 @@ import { keyOfText } from '../bytes.ts';
 import { href } from '../hooks.tsx';
 import { identify, logIn, rest } from '../rest.tsx';
 import { Field } from '../ui/controls.tsx';
-import { nameText, pathOf, type Question, useCurrent, useQuestion } from './parts.tsx';
+import { nameText, POLL_MS, pathOf, type Question, useCurrent, useQuestion } from './parts.tsx';
 
 export const ROOT = 'root';
 export type Kind = 'user' | 'role';
@@ -20,6 +20,7 @@ export const useNames = (kind: Kind) =>
   useCurrent(
     async (signal) => (await rest<Record<string, string[]>>('GET', `${kind}s`, { signal }))[`${kind}s`]!,
     [],
+    POLL_MS,
   );
 
 /** A change may affect the caller's own rights. */

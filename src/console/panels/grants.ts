@@ -1,5 +1,5 @@
 /** Converts a role's grants, which are ranges, from and to what a person selects. */
-import { type Key, type KeyName, keyOf } from '../bytes.ts';
+import { type Key, type KeyName, keyOf, looksLikeTuple, parseKey, tupleParts } from '../bytes.ts';
 
 export interface Grant extends KeyName {
   readonly permission: string;
@@ -8,7 +8,8 @@ export interface Grant extends KeyName {
 }
 
 export interface Selection {
-  readonly scope: 'prefix' | 'key' | 'range' | 'all';
+  /** `tuples` is what the clients mean by a tuple as a prefix: the longer tuples. */
+  readonly scope: 'prefix' | 'tuples' | 'key' | 'range' | 'all';
   readonly key: Key;
   /** Of a range. Empty if it has no upper bound. */
   readonly end: Key;
@@ -17,7 +18,19 @@ export interface Selection {
 export function selectionOf(grant: Grant): Selection {
   const key = keyOf(grant);
   if (grant.end === undefined) return { scope: 'key', key, end: '' };
-  const end = keyOf({ key: grant.end, keyEncoding: grant.endEncoding });
+  return selectionOfRange(key, keyOf({ key: grant.end, keyEncoding: grant.endEncoding }));
+}
+
+/** @throws Error */
+export function typedSelection(scope: Selection['scope'], key: string, end: string): Selection {
+  const isTuples = scope === 'prefix' && looksLikeTuple(key);
+  return { scope: isTuples ? 'tuples' : scope, key: parseKey(key), end: parseKey(end) };
+}
+
+export function selectionOfRange(key: Key, end: Key): Selection {
+  const tuple = key.slice(0, -1);
+  if (key.endsWith('\0') && end === `${tuple}\xff` && tupleParts(tuple))
+    return { scope: 'tuples', key: tuple, end };
   const prefixEnd = key
     .replace(/\xff+$/, '')
     .replace(/.$/s, (last) => String.fromCharCode(last.charCodeAt(0) + 1));
@@ -27,6 +40,7 @@ export function selectionOf(grant: Grant): Selection {
 /** Returns the query parameters that select the keys. */
 export function queryOf({ scope, key, end }: Selection): Record<string, string> {
   if (scope === 'all') return { prefixBase64: '' };
+  if (scope === 'tuples') return { startBase64: btoa(`${key}\0`), endBase64: btoa(`${key}\xff`) };
   if (scope !== 'range') return { [`${scope}Base64`]: btoa(key) };
   return { startBase64: btoa(key), ...(end !== '' && { endBase64: btoa(end) }) };
 }

@@ -1,6 +1,6 @@
 /** The view of locks and elections, which the store does not tell apart: who holds one, and who waits. */
 import { useRef, useState } from 'preact/hooks';
-import { escapeKey, type Key, keyOf, showKey, unescapeKey } from '../bytes.ts';
+import { escapeKey, type Key, keyOf, parseKey, showKey, unescapeKey } from '../bytes.ts';
 import { formatCount } from '../format.ts';
 import { href, pause, type ViewProps } from '../hooks.tsx';
 import { rest, send } from '../rest.tsx';
@@ -23,7 +23,8 @@ import {
 const REST_FACTOR = 20;
 const MAX_VALUE_BYTES = 100;
 
-function useSearch(prefix: Key, only?: Key) {
+/** @param prefix as it is typed */
+function useSearch(prefix: string, only?: Key) {
   const [progress, setProgress] = useState(0);
   const restMs = useRef(0);
   const search = async (signal: AbortSignal) => {
@@ -31,7 +32,7 @@ function useSearch(prefix: Key, only?: Key) {
     const found = new LockSearch(only);
     const atMs = Date.now();
     for (let cursor: string | undefined, examined = 0; ; ) {
-      const query = { prefixBase64: btoa(prefix), cursor };
+      const query = { prefixBase64: btoa(parseKey(prefix)), cursor };
       const page = await rest<{ entries: Contender[]; examined: number; cursor?: string }>('GET', 'locks', {
         query,
         signal,
@@ -80,7 +81,7 @@ function Value({ of }: { readonly of: Contender }) {
 }
 
 function LockList({ prefix }: { readonly prefix: string }) {
-  const { data, error, status, again } = useSearch(unescapeKey(prefix));
+  const { data, error, status, again } = useSearch(prefix);
   const { rows, pager } = useRows('locks', data?.locks);
   const columns: Column<Lock>[] = [
     {
@@ -125,7 +126,7 @@ function LockList({ prefix }: { readonly prefix: string }) {
 }
 
 function OneLock({ name }: { readonly name: Key }) {
-  const { data, error, status } = useSearch(`${name}/`, name);
+  const { data, error, status } = useSearch(showKey(`${name}/`), name);
   const { places = [], count = 0 } = data?.locks[0] ?? {};
   const { rows, pager } = useRows('waiters', data && places);
   const columns: Column<Contender>[] = [

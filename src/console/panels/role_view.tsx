@@ -1,13 +1,14 @@
 /** The view of one role: its rights on keys, and its admin actions. */
 import { useState } from 'preact/hooks';
-import { escapeKey, keyOf, unescapeKey } from '../bytes.ts';
+import { showKey } from '../bytes.ts';
 import { hasCode, rest } from '../rest.tsx';
 import { Button, type Column, Field, KeyText, Table } from '../ui/controls.tsx';
 import { deletion, ROOT, removal, useChange, useNames } from './accounts.tsx';
-import { type Grant, queryOf, type Selection, selectionOf } from './grants.ts';
+import { type Grant, queryOf, type Selection, selectionOf, typedSelection } from './grants.ts';
 import {
   ItemHeading,
   nameText,
+  POLL_MS,
   Problem,
   pathOf,
   type Question,
@@ -41,7 +42,7 @@ const options = (labels: Readonly<Record<string, string>>) =>
   ));
 
 function GrantFields() {
-  const [scope, setScope] = useState<Selection['scope']>('prefix');
+  const [scope, setScope] = useState<keyof typeof SCOPES>('prefix');
   return (
     <>
       <Field label="Permission">
@@ -67,13 +68,13 @@ function GrantFields() {
   );
 }
 
-function Keys({ grant }: { readonly grant: Grant }) {
-  const { scope, key, end } = selectionOf(grant);
+export function Keys({ of: { scope, key, end } }: { readonly of: Selection }) {
   if (scope === 'all') return <>all keys</>;
   return (
     <>
-      <span class="muted">{scope === 'range' ? 'from' : scope}</span> <KeyText of={key} />{' '}
-      {scope === 'range' && <span class="muted">{end ? 'to before' : 'on'}</span>}{' '}
+      <span class="muted">{scope === 'range' ? 'from' : scope === 'tuples' ? 'tuples below' : scope}</span>{' '}
+      <KeyText of={key} />
+      {scope === 'range' && <span class="muted">{end ? ' to before ' : ' on'}</span>}
       {scope === 'range' && <KeyText of={end} />}
     </>
   );
@@ -83,6 +84,7 @@ export function RoleView({ name }: { readonly name: string }) {
   const { data, error, reload } = useCurrent(
     (signal) => rest<{ grants: Grant[]; actions: string[] }>('GET', pathOf('roles', name), { signal }),
     [name],
+    POLL_MS,
   );
   const mayManage = useNames('role').data !== undefined;
   const { dialog, ask } = useChange(reload);
@@ -99,13 +101,9 @@ export function RoleView({ name }: { readonly name: string }) {
     title: `Grant a right to ${nameText(name)}`,
     action: 'Grant',
     children: <GrantFields />,
-    onSubmit(fields) {
+    async onSubmit(fields) {
       const text = (field: string): string => String(fields.get(field) ?? '');
-      const keys = {
-        scope: text('scope') as Selection['scope'],
-        key: unescapeKey(text('key')),
-        end: unescapeKey(text('end')),
-      };
+      const keys = typedSelection(text('scope') as Selection['scope'], text('key'), text('end'));
       return change('PUT', ['grants', text('permission')], keys);
     },
   };
@@ -114,17 +112,18 @@ export function RoleView({ name }: { readonly name: string }) {
       'Revoke this right?',
       'Revoke',
       <>
-        {PERMISSIONS[grant.permission]}: <Keys grant={grant} />
+        {PERMISSIONS[grant.permission]}: <Keys of={selectionOf(grant)} />
       </>,
       () => change('DELETE', ['grants', grant.permission], selectionOf(grant)),
     );
   const grantColumns: Column<Grant>[] = [
-    { title: 'Keys', cell: (grant) => <Keys grant={grant} /> },
+    { title: 'Keys', cell: (grant) => <Keys of={selectionOf(grant)} /> },
     { title: 'Permission', cell: ({ permission }) => PERMISSIONS[permission] },
     {
       title: 'Actions',
       kind: 'actions',
-      cell: (grant) => button('Revoke', revoking(grant), `Revoke ${escapeKey(keyOf(grant)) || 'all keys'}`),
+      cell: (grant) =>
+        button('Revoke', revoking(grant), `Revoke ${showKey(selectionOf(grant).key) || 'all keys'}`),
     },
   ];
   const allowing: Question = {

@@ -24,6 +24,7 @@ import {
   ItemHeading,
   nameText,
   PAGE_ROWS,
+  POLL_MS,
   Problem,
   pathOf,
   type Question,
@@ -36,6 +37,8 @@ import { RoleView } from './role_view.tsx';
 /** A longer menu is slow, and no help. */
 const MAX_MENU_ITEMS = 200;
 const MAX_NAMED_ROLES = 3;
+/** Each row is a request. */
+const SUMMARY_POLL_MS = 3 * POLL_MS;
 
 const ENABLING: Question = {
   title: 'Enable authentication?',
@@ -96,6 +99,7 @@ function Summary({ kind, name }: { readonly kind: Kind; readonly name: string })
         signal,
       }),
     [name],
+    SUMMARY_POLL_MS,
   );
   if (data === undefined) return null;
   const { roles = [], grants = [], actions = [] } = data;
@@ -153,7 +157,7 @@ function Names({
 }
 
 function Overview() {
-  const status = useCurrent((signal) => rest<{ enabled: boolean }>('GET', 'auth', { signal }), []);
+  const status = useCurrent((signal) => rest<{ enabled: boolean }>('GET', 'auth', { signal }), [], POLL_MS);
   const users = useNames('user');
   const roles = useNames('role');
   const { dialog, ask } = useChange(() => [status, users, roles].map(({ reload }) => reload()));
@@ -196,6 +200,7 @@ function UserView({ name }: { readonly name: string }) {
   const { data, error, reload } = useCurrent(
     (signal) => rest<{ roles: string[] }>('GET', pathOf('users', name), { signal }),
     [name],
+    POLL_MS,
   );
   const { data: allRoles, error: rolesError } = useNames('role');
   const { dialog, ask } = useChange(reload);

@@ -58,7 +58,7 @@ const MAX_SHOWN_KEY = 300;
 
 /** A text, binary or tuple key. `keyOf` converts a key of a response. */
 export function KeyText({ of, isLink }: { readonly of: Key; readonly isLink?: boolean }) {
-  const text = of.length > MAX_SHOWN_KEY ? `${escapeKey(of.slice(0, MAX_SHOWN_KEY))}…` : showKey(of);
+  const text = of.length > MAX_SHOWN_KEY ? `${showKey(of.slice(0, MAX_SHOWN_KEY))}…` : showKey(of);
   const shown = <bdi class="key">{text}</bdi>;
   return isLink ? <a href={href('keys', { key: escapeKey(of) })}>{shown}</a> : shown;
 }
@@ -99,7 +99,7 @@ export function Table<Row>({ label, columns, rows, id, empty }: TableProps<Row>)
           {rows.map((row) => (
             <tr key={id(row)}>
               {columns.map(({ title, kind, cell }) => (
-                <td key={title} class={kind}>
+                <td key={title} class={kind} data-title={title}>
                   {cell(row)}
                 </td>
               ))}

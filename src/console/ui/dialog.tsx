@@ -17,6 +17,13 @@ interface DialogProps {
   readonly children?: ComponentChildren;
 }
 
+/** A held key must not answer a question that appeared or changed after it went down. */
+function ignoreHeldKey(event: KeyboardEvent): void {
+  const { repeat, key, target } = event;
+  const presses = key === ' ' ? target instanceof HTMLButtonElement : key === 'Enter';
+  if (repeat && presses && !(target instanceof HTMLTextAreaElement)) event.preventDefault();
+}
+
 export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const titleId = useId();
@@ -31,6 +38,7 @@ export function Dialog({ title, action, isDanger, isWide, onSubmit, onClose, chi
       ref={dialog}
       class={isWide ? 'wide' : undefined}
       aria-labelledby={titleId}
+      onKeyDown={ignoreHeldKey}
       onClose={() => (onClose === undefined ? dialog.current?.showModal() : onClose())}
     >
       <form
