@@ -61,6 +61,7 @@ export interface RequestOptions {
 
 const TOKEN = `kvorum token ${location.pathname}`;
 let renewAtMs = Number.POSITIVE_INFINITY;
+let isChangingLogin = false;
 
 /**
  * @param path without `/v1/`
@@ -92,7 +93,7 @@ export async function send(method: string, path: string, options: RequestOptions
   if (response.ok) return response;
   // A proxy answers in its own format.
   const problem: Record<string, unknown> = await response.json().catch(() => ({}));
-  if (response.status === 401 && token === sessionStorage.getItem(TOKEN)) {
+  if (response.status === 401 && !isChangingLogin && token === sessionStorage.getItem(TOKEN)) {
     session.needsLogin = true;
     session.onChange();
   }
@@ -130,6 +131,14 @@ export async function logIn(authorization?: string): Promise<void> {
   renewAtMs = Number.POSITIVE_INFINITY;
   await identify();
   session.onChange();
+}
+
+/** Runs a change that ends this tab's login and logs in again. A poll in between opens no login dialog. */
+export function changeLogin(work: () => Promise<void>): Promise<void> {
+  isChangingLogin = true;
+  return work().finally(() => {
+    isChangingLogin = false;
+  });
 }
 
 export const hasToken = (): boolean => sessionStorage.getItem(TOKEN) !== null;

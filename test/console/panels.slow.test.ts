@@ -95,7 +95,8 @@ test('shows users, roles and rights without a reload when another client changes
   withNode(async (node) => {
     const { auth } = node.store;
     await fill(node);
-    await visit(`${node.url}#/users`, async ({ go, see }) => {
+    await visit(node.url, async ({ go, see }) => {
+      await go('users');
       await see('1 key range');
       await auth.addRole('later');
       await see('later');

@@ -5,7 +5,7 @@
  */
 import { useState } from 'preact/hooks';
 import { href, type ViewProps } from '../hooks.tsx';
-import { hasCode, hasToken, rest, session } from '../rest.tsx';
+import { changeLogin, hasCode, hasToken, rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Field, Heading, Table } from '../ui/controls.tsx';
 import {
   AccountLink,
@@ -58,8 +58,10 @@ const ENABLING: Question = {
       return rest('PUT', `users/${ROOT}/password`, { json: { password } });
     });
     await rest('PUT', `users/${ROOT}/roles/${ROOT}`);
-    await rest('POST', 'auth/enable');
-    await logInAs(ROOT, password);
+    await changeLogin(async () => {
+      await rest('POST', 'auth/enable');
+      await logInAs(ROOT, password);
+    });
   },
 };
 const DISABLING = removal(
@@ -243,8 +245,10 @@ function UserView({ name }: { readonly name: string }) {
     ),
     async onSubmit(fields) {
       const password = passwordOf(fields);
-      await rest('PUT', pathOf('users', name, 'password'), { json: { password } });
-      if (name === session.caller?.user && hasToken()) await logInAs(name, password);
+      await changeLogin(async () => {
+        await rest('PUT', pathOf('users', name, 'password'), { json: { password } });
+        if (name === session.caller?.user && hasToken()) await logInAs(name, password);
+      });
     },
   };
   const revoking = (role: string) =>
