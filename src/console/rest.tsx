@@ -25,8 +25,8 @@ export interface Caller {
 export const session = {
   caller: undefined as Caller | undefined,
   needsLogin: false,
-  /** Counts the logins, so that views load again after one. */
-  logins: 0,
+  /** Counts logins and changes of the caller's rights, so that views load again after one. */
+  epoch: 0,
   onChange: (): void => undefined,
 };
 
@@ -61,6 +61,7 @@ export interface RequestOptions {
 
 const TOKEN = `kvorum token ${location.pathname}`;
 let renewAtMs = Number.POSITIVE_INFINITY;
+let isChangingLogin = false;
 
 /**
  * @param path without `/v1/`
@@ -92,7 +93,7 @@ export async function send(method: string, path: string, options: RequestOptions
   if (response.ok) return response;
   // A proxy answers in its own format.
   const problem: Record<string, unknown> = await response.json().catch(() => ({}));
-  if (response.status === 401 && token === sessionStorage.getItem(TOKEN)) {
+  if (response.status === 401 && !isChangingLogin && token === sessionStorage.getItem(TOKEN)) {
     session.needsLogin = true;
     session.onChange();
   }
@@ -106,10 +107,18 @@ export async function rest<T>(method: string, path: string, options?: RequestOpt
   return (await send(method, path, options)).json();
 }
 
-/** Asks who the caller is. Call it after a change that may affect the caller's own rights. */
+const rightsOf = (caller: Caller): string => JSON.stringify({ ...caller, remainingMs: 0 });
+
+/** Asks who the caller is, and what it may do. */
 export async function identify(): Promise<void> {
-  session.caller = await rest<Caller>('GET', 'whoami');
-  renewAtMs = Date.now() + (session.caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2;
+  const { epoch } = session;
+  const caller = await rest<Caller>('GET', 'whoami');
+  // A login has overtaken this answer.
+  if (epoch !== session.epoch) return;
+  renewAtMs = Math.min(renewAtMs, Date.now() + (caller.remainingMs ?? Number.POSITIVE_INFINITY) / 2);
+  if (session.caller && rightsOf(session.caller) !== rightsOf(caller)) session.epoch++;
+  else if (session.caller && !session.needsLogin) return;
+  session.caller = caller;
   session.needsLogin = false;
   session.onChange();
 }
@@ -118,8 +127,18 @@ export async function identify(): Promise<void> {
 export async function logIn(authorization?: string): Promise<void> {
   const headers = authorization === undefined ? {} : { authorization };
   sessionStorage.setItem(TOKEN, (await rest<{ token: string }>('POST', 'login', { headers })).token);
-  if (authorization !== undefined) session.logins++;
+  if (authorization !== undefined) session.epoch++;
+  renewAtMs = Number.POSITIVE_INFINITY;
   await identify();
+  session.onChange();
+}
+
+/** Runs a change that ends this tab's login and logs in again. A poll in between opens no login dialog. */
+export function changeLogin(work: () => Promise<void>): Promise<void> {
+  isChangingLogin = true;
+  return work().finally(() => {
+    isChangingLogin = false;
+  });
 }
 
 export const hasToken = (): boolean => sessionStorage.getItem(TOKEN) !== null;

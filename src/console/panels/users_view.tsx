@@ -5,7 +5,7 @@
  */
 import { useState } from 'preact/hooks';
 import { href, type ViewProps } from '../hooks.tsx';
-import { hasCode, hasToken, rest, session } from '../rest.tsx';
+import { changeLogin, hasCode, hasToken, rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Field, Heading, Table } from '../ui/controls.tsx';
 import {
   AccountLink,
@@ -24,6 +24,7 @@ import {
   ItemHeading,
   nameText,
   PAGE_ROWS,
+  POLL_MS,
   Problem,
   pathOf,
   type Question,
@@ -36,6 +37,8 @@ import { RoleView } from './role_view.tsx';
 /** A longer menu is slow, and no help. */
 const MAX_MENU_ITEMS = 200;
 const MAX_NAMED_ROLES = 3;
+/** Each row is a request. */
+const SUMMARY_POLL_MS = 3 * POLL_MS;
 
 const ENABLING: Question = {
   title: 'Enable authentication?',
@@ -55,8 +58,10 @@ const ENABLING: Question = {
       return rest('PUT', `users/${ROOT}/password`, { json: { password } });
     });
     await rest('PUT', `users/${ROOT}/roles/${ROOT}`);
-    await rest('POST', 'auth/enable');
-    await logInAs(ROOT, password);
+    await changeLogin(async () => {
+      await rest('POST', 'auth/enable');
+      await logInAs(ROOT, password);
+    });
   },
 };
 const DISABLING = removal(
@@ -96,6 +101,7 @@ function Summary({ kind, name }: { readonly kind: Kind; readonly name: string })
         signal,
       }),
     [name],
+    SUMMARY_POLL_MS,
   );
   if (data === undefined) return null;
   const { roles = [], grants = [], actions = [] } = data;
@@ -153,7 +159,7 @@ function Names({
 }
 
 function Overview() {
-  const status = useCurrent((signal) => rest<{ enabled: boolean }>('GET', 'auth', { signal }), []);
+  const status = useCurrent((signal) => rest<{ enabled: boolean }>('GET', 'auth', { signal }), [], POLL_MS);
   const users = useNames('user');
   const roles = useNames('role');
   const { dialog, ask } = useChange(() => [status, users, roles].map(({ reload }) => reload()));
@@ -196,6 +202,7 @@ function UserView({ name }: { readonly name: string }) {
   const { data, error, reload } = useCurrent(
     (signal) => rest<{ roles: string[] }>('GET', pathOf('users', name), { signal }),
     [name],
+    POLL_MS,
   );
   const { data: allRoles, error: rolesError } = useNames('role');
   const { dialog, ask } = useChange(reload);
@@ -238,8 +245,10 @@ function UserView({ name }: { readonly name: string }) {
     ),
     async onSubmit(fields) {
       const password = passwordOf(fields);
-      await rest('PUT', pathOf('users', name, 'password'), { json: { password } });
-      if (name === session.caller?.user && hasToken()) await logInAs(name, password);
+      await changeLogin(async () => {
+        await rest('PUT', pathOf('users', name, 'password'), { json: { password } });
+        if (name === session.caller?.user && hasToken()) await logInAs(name, password);
+      });
     },
   };
   const revoking = (role: string) =>
