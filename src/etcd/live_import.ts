@@ -128,15 +128,19 @@ export class LiveImport {
   }
 
   /**
-   * Copies the leases without keys, compares the number of keys, and opens the cluster for writes.
+   * Copies the leases, compares the number of keys, and opens the cluster for writes.
    * @throws KvError IMPORT_FAILED if the numbers differ
    */
   async finish(): Promise<ImportSummary> {
     const { etcd, store, signal, note } = this.#options;
     const revision = this.revision ?? 0;
     const ttlsMs = new Map<bigint, number>();
-    for (const { ID } of (await etcd.call(LEASES, {}, signal)).leases)
-      ttlsMs.set(ID, await this.#ttlMsOf(ID));
+    const ids = (await etcd.call(LEASES, {}, signal)).leases.map(({ ID }) => ID);
+    // A client that chooses its IDs may have reused one with another TTL.
+    this.#leaseTtlsMs.clear();
+    const ask = async (id: bigint): Promise<unknown> => ttlsMs.set(id, await this.#ttlMsOf(id));
+    for (let at = 0; at < ids.length; at += READS_IN_FLIGHT)
+      await Promise.all(ids.slice(at, at + READS_IN_FLIGHT).map(ask));
     for (const step of leaseSteps(this.#run, ttlsMs)) await this.#send(step);
     const keys = await store.count({ prefix: '', signal, timeoutMs: COUNT_TIMEOUT_MS });
     const { count, header } = await etcd.call(RANGE, { ...ALL_KEYS, revision, count_only: true }, signal);

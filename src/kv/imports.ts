@@ -14,7 +14,7 @@ import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { changesKeys } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
 import { FIRST_REVISION, type KeyWriter } from './key_writer.ts';
-import type { LeaseTable } from './lease_table.ts';
+import type { Lease, LeaseTable } from './lease_table.ts';
 import { maxAttachedKeyBytes } from './leases.ts';
 import type { Command, Refusal } from './model/command.ts';
 import {
@@ -91,9 +91,19 @@ export class Imports {
       return refusal('another "kvorum import" has taken over this import');
     if (step.step === 'changes') return this.#changes(running, step, limits);
     if (step.step === 'finish') return this.#finish(running, step, limits);
-    const added = step.leases.filter(({ lease }) => this.#options.leases.get(lease) === undefined);
-    if (this.#options.leases.size + added.length > limits.maxLeases) return tooManyLeases(limits);
-    for (const lease of added) this.#grant(lease, limits);
+    return this.#setLeases(step.leases, limits);
+  }
+
+  /** The source may have reused an ID with another TTL since the lease got its keys. */
+  #setLeases(list: readonly ImportedLease[], limits: StateMachineLimits): Refusal | undefined {
+    const { leases } = this.#options;
+    const added = list.filter(({ lease }) => leases.get(lease) === undefined);
+    if (leases.size + added.length > limits.maxLeases) return tooManyLeases(limits);
+    for (const one of list) {
+      const keys = leases.get(one.lease)?.keys ?? 0;
+      leases.remove(one.lease);
+      leases.adjustKeyCount(this.#grant(one, limits), keys);
+    }
     return undefined;
   }
 
@@ -215,9 +225,9 @@ export class Imports {
     if (leases.get(oldLease)?.keys === 0) leases.remove(oldLease);
   }
 
-  #grant({ lease, ttlMs }: ImportedLease, { minLeaseTtlMs }: StateMachineLimits): void {
+  #grant({ lease, ttlMs }: ImportedLease, { minLeaseTtlMs }: StateMachineLimits): Lease {
     const { leases, writer } = this.#options;
-    if (leases.get(lease) === undefined) leases.grant(lease, Math.max(ttlMs, minLeaseTtlMs), writer.timeMs);
+    return leases.get(lease) ?? leases.grant(lease, Math.max(ttlMs, minLeaseTtlMs), writer.timeMs);
   }
 
   #finish(running: RunningImport, step: StepOf<'finish'>, limits: StateMachineLimits): Refusal | undefined {

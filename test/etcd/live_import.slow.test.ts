@@ -80,6 +80,12 @@ if (binaries !== undefined) {
     await writeRandomly(etcd, firstSeed() + 2, 100);
     const second = await follow(etcd, cluster);
     await writeRandomly(etcd, firstSeed() + 3, 200);
+    for (const TTL of [300, 900]) {
+      if (TTL === 900) await etcd.call('lease/revoke', { ID: 5 });
+      await etcd.call('lease/grant', { ID: 5, TTL });
+      await etcd.put('reused', 'v', '5');
+      await caughtUp(cluster, etcd);
+    }
     const { status, stdout, stderr } = await endWith(second, 'SIGINT');
     assert.is(status, 0, stderr);
     assert.match(stdout, `imported at revision ${await etcd.revision()}; keys: `);
