@@ -14,7 +14,7 @@ import type { Command } from 'commander';
 import { invalidArgument, KvError, listenFailed } from '../foundation/errors.ts';
 import type { Route } from './data_directory.ts';
 import { FIRST_PORT, type GlobalOptions, positiveInteger, routeOf } from './endpoints.ts';
-import { note, print, printJson } from './terminal/output.ts';
+import { flagOf, note, print, printJson } from './terminal/output.ts';
 import { onServiceSignals } from './terminal/signals.ts';
 
 const HOST = '127.0.0.1';
@@ -41,7 +41,7 @@ async function serveConsole(globals: GlobalOptions, portText = '0'): Promise<voi
   const unused = UNUSED_OPTIONS.find((name) => globals[name] !== undefined);
   if (unused !== undefined)
     throw invalidArgument(
-      `--${unused.replace(/[A-Z]/, '-$&').toLowerCase()} has no effect on the console: omit it, and log in in the browser if asked`,
+      `${flagOf(unused)} has no effect on the console: omit it, and log in in the browser if asked`,
     );
   const port = positiveInteger('--port', portText, 0);
   if (port > MAX_PORT) throw invalidArgument(`--port is ${port}, allowed: 0 to ${MAX_PORT}`);

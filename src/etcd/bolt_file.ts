@@ -12,9 +12,10 @@
  * - Nothing is returned from a file whose checksum is wrong.
  * - A walk holds one page per level, and reads no more bytes than the file has, whatever its pointers say.
  */
-import { createHash } from 'node:crypto';
+import { bufferOf } from '../foundation/byte_views.ts';
 import { corruptFile, type KvError } from '../foundation/errors.ts';
 import type { DiskFile } from '../storage/disk/disk.ts';
+import { ALIGNMENT_BYTES, DIGEST_BYTES, verifyDigest } from '../storage/snapshot/portable_file.ts';
 import { readBytes } from '../storage/snapshot/snapshot_reader.ts';
 
 export type ReadableFile = Pick<DiskFile, 'path' | 'read' | 'sizeBytes'>;
@@ -30,18 +31,12 @@ const HEADER_BYTES = 16;
 const ELEMENT_BYTES = 16;
 const META_BYTES = 80;
 const [BRANCH, LEAF] = [1, 2];
-const DIGEST_BYTES = 32;
-const ALIGNMENT_BYTES = 512;
-const READ_BYTES = 1024 * 1024;
 /** A leaf holds a few values, each of at most etcd's request size. */
 const MAX_NODE_BYTES = 128 * 1024 * 1024;
 const MAX_DEPTH = 32;
 
-const asBuffer = ({ buffer, byteOffset, length }: Uint8Array): Buffer =>
-  Buffer.from(buffer, byteOffset, length);
-
 export async function isBoltFile(file: ReadableFile): Promise<boolean> {
-  const head = asBuffer(await readBytes(file, 0, HEADER_BYTES + 4));
+  const head = bufferOf(await readBytes(file, 0, HEADER_BYTES + 4));
   return head.length === HEADER_BYTES + 4 && head.readUInt32LE(HEADER_BYTES) === MAGIC;
 }
 
@@ -65,7 +60,7 @@ export class BoltFile {
   static async open(file: ReadableFile, bucketNames: readonly string[]): Promise<BoltFile> {
     const digest = await verifiedDigest(file);
     // A snapshot has the same root in both meta pages.
-    const meta = asBuffer(await readBytes(file, 0, META_BYTES));
+    const meta = bufferOf(await readBytes(file, 0, META_BYTES));
     const [version, pageBytes] = [meta.readUInt32LE(20), meta.readUInt32LE(24)];
     if (version !== FORMAT_VERSION || pageBytes === 0 || pageBytes % ALIGNMENT_BYTES !== 0)
       throw corruptFile(file.path, 20, `unknown bbolt format: version ${version}, page size ${pageBytes}`);
@@ -139,7 +134,7 @@ export class BoltFile {
     const read = async (length: number): Promise<Buffer> => {
       if (offset + length > this.#file.sizeBytes() || length > Math.min(budget.bytes, MAX_NODE_BYTES))
         throw this.damaged(`page ${id} is outside the file, too large, or used twice`);
-      return asBuffer(await readBytes(this.#file, offset, length));
+      return bufferOf(await readBytes(this.#file, offset, length));
     };
     let node = await read(this.#pageBytes);
     if (node.readBigUInt64LE(0) !== id) throw this.damaged(`page ${id} has another number`, offset);
@@ -158,15 +153,5 @@ async function verifiedDigest(file: ReadableFile): Promise<Uint8Array> {
       file.sizeBytes(),
       'this file of etcd ends without a checksum: it is cut short, or is a copy of member/snap/db. Save one with "etcdctl snapshot save"',
     );
-  const hash = createHash('sha256');
-  for (let at = 0; at < end; at += READ_BYTES)
-    hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
-  const digest = hash.digest();
-  if (!digest.equals(await readBytes(file, end, DIGEST_BYTES)))
-    throw corruptFile(
-      file.path,
-      end,
-      'the snapshot of etcd does not match its SHA-256: save or copy it again',
-    );
-  return digest;
+  return verifyDigest(file, 'the snapshot of etcd does not match its SHA-256: save or copy it again');
 }

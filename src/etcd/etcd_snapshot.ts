@@ -55,6 +55,7 @@ const MAX_SUB = 2 ** 30;
 export interface EtcdSnapshot {
   readonly source: Omit<ImportSource, 'clusterId'>;
   readonly accounts: readonly AuthChange[];
+  readonly userCount: number;
   readonly leaseTtlsMs: Map<bigint, number>;
   readonly digest: Uint8Array;
   /** Reads the changes from a revision on. The file must still be open. */
@@ -82,10 +83,12 @@ export async function readEtcdSnapshot(file: ReadableFile): Promise<EtcdSnapshot
   for await (const { ID, TTL } of messagesOf(bolt, 'lease', Lease))
     if (ID !== 0n) leaseTtlsMs.set(ID, leaseTtlMs(TTL));
   const enablesAuth = (await valuesByName(bolt, 'auth')).get('authEnabled')?.[0] === 1;
+  const accounts = await readAccounts(bolt);
   const to = { revision: revision + 1, sub: 0 };
   return {
     source: { revision, compactRevision, settledRevision, enablesAuth },
-    accounts: await readAccounts(bolt),
+    accounts,
+    userCount: accounts.filter(({ type }) => type === 'userAdd').length,
     leaseTtlsMs,
     digest: bolt.digest,
     changeSteps: (run, fromRevision) => {

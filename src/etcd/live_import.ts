@@ -93,17 +93,17 @@ export class LiveImport {
   async follow(until: AbortSignal): Promise<void> {
     const { signal, note } = this.#options;
     const ended = AbortSignal.any([signal, until]);
-    for (let reported = ''; !ended.aborted; ) {
+    for (let isUnreachable = false; !ended.aborted; ) {
       try {
         await this.#currentRevision(ended);
-        if (reported !== '') note('etcd is reachable again');
-        reported = '';
+        if (isUnreachable) note('etcd is reachable again');
+        isUnreachable = false;
         await this.#watch(Number.POSITIVE_INFINITY, ended);
       } catch (error) {
         if (ended.aborted) break;
         if (!(error instanceof KvError && error.retryable)) throw error;
-        if (reported === '') note(`${messageOf(error)}; retrying`);
-        reported = error.message;
+        if (!isUnreachable) note(`${messageOf(error)}; retrying`);
+        isUnreachable = true;
         await sleep(PAUSE_MS);
       }
     }
@@ -181,7 +181,7 @@ export class LiveImport {
         { step: 'begin', run: this.#run, source, accounts },
         signal,
       );
-      this.#users = accounts.filter(({ type }) => type === 'userAdd').length;
+      this.#users = snapshot.userCount;
       this.#hasAccounts = accounts.length > 0;
       this.#leaseTtlsMs = snapshot.leaseTtlsMs;
       await use(snapshot, storeRevision);

@@ -32,3 +32,8 @@ export function copyBytes(source: Uint8Array, target: Uint8Array, at: number): v
   if (source.length < NATIVE_COPY_BYTES) target.set(source, at);
   else fill.call(target, source, at, at + source.length);
 }
+
+/** Returns a Buffer over the same memory. */
+export function bufferOf(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+}

@@ -5,7 +5,7 @@
  *     backup_archived_index    the log is archived at least up to this entry
  *     backup_silent_seconds    time since the last request
  *
- * Invariant: of several backups the worst counts, so a sound one never hides one that has stopped.
+ * Invariant: the metrics report the worst backup, so a healthy backup never hides a stalled one.
  */
 import type { NodeStatus } from '../wire/messages/messages.ts';
 

@@ -11,7 +11,7 @@ export interface TransferRecord {
 }
 
 export interface RecordSource {
-  /** Names the source in messages, so it holds no password. */
+  /** Appears in messages, and so must not contain a password. */
   readonly name: string;
   /**
    * Yields the records in groups of a bounded size, ideally a thousand or two: groups are never joined for a

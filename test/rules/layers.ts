@@ -367,6 +367,7 @@ export const LAYERS: readonly Layer[] = [
       'src/wire/',
       'src/api/grpc/',
       'src/api/http2/byte_output.ts',
+      'src/storage/snapshot/portable_file.ts',
       'src/storage/snapshot/snapshot_reader.ts',
       'src/security/bcrypt.ts',
       'src/client/internals.ts',

@@ -22,7 +22,7 @@ export async function restoreIfEtcd(
   try {
     if (!(await isBoltFile(file))) return false;
     const snapshot = await readEtcdSnapshot(file);
-    const { source, accounts, leaseTtlsMs, digest } = snapshot;
+    const { source, userCount: users, leaseTtlsMs, digest } = snapshot;
     const report = progressReporter(ports.clock, (done: number) => `revision ${done} of ${source.revision}`);
     async function* steps(): AsyncGenerator<ImportStep> {
       for await (const step of wholeImport(snapshot)) {
@@ -32,7 +32,7 @@ export async function restoreIfEtcd(
     }
     const directory = { ...options, bumpRevision: isBumped ? bumpRevision : 0 };
     const { clusterId, revision } = await restoreImported(directory, digest, steps());
-    const [leases, users] = [leaseTtlsMs.size, accounts.filter(({ type }) => type === 'userAdd').length];
+    const leases = leaseTtlsMs.size;
     const { enablesAuth: authEnabled } = source;
     if (isJson) printJson({ clusterId, revision, etcdRevision: source.revision, leases, users, authEnabled });
     else {

@@ -20,6 +20,9 @@ import { adviceFor } from './error_advice.ts';
 const DELETE_VERBS = ['del', 'rm', 'delete', 'remove'];
 export const deleteAliases = (verb: string): string[] => DELETE_VERBS.filter((other) => other !== verb);
 
+/** Returns the flag that commander stores under this name: `--dry-run` for `dryRun`. */
+export const flagOf = (name: string): string => `--${name.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
+
 export const EXIT_FAILED = 1;
 export const EXIT_ABSENT = 2;
 

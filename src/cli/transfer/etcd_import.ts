@@ -4,7 +4,7 @@ import { finishImport, LiveImport } from '../../etcd/live_import.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { realPorts } from '../../real_ports.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { note, print, printJson, progressReporter } from '../terminal/output.ts';
+import { flagOf, note, print, printJson, progressReporter } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
 import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
 import { parseSourceUrl, type SourceFlags } from './source_url.ts';
@@ -18,9 +18,6 @@ export interface EtcdFlags extends SourceFlags {
 const URL_FORM = { scheme: 'etcd', defaultPort: 2379, hasDatabase: false };
 const OWN_FLAGS = /^(from|follow$)/;
 
-const flagName = (name: string): string =>
-  `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
-
 export async function importFromEtcd(globals: GlobalOptions, flags: EtcdFlags): Promise<void> {
   const isJson = globals.json === true;
   const foreign = Object.keys(flags).find((name) =>
@@ -28,7 +25,7 @@ export async function importFromEtcd(globals: GlobalOptions, flags: EtcdFlags): 
   );
   if (foreign !== undefined)
     throw invalidArgument(
-      `${flagName(foreign)} does not go with ${flags.finish ? '--finish' : 'an import from etcd, which copies the whole store into a new cluster'}`,
+      `${flagOf(foreign)} does not go with ${flags.finish ? '--finish' : 'an import from etcd, which copies the whole store into a new cluster'}`,
     );
   if (flags.finish) {
     const revision = await withStore(globals, (store) => finishImport(store));

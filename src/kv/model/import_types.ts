@@ -39,7 +39,7 @@ export interface ImportSource {
   readonly enablesAuth: boolean;
 }
 
-/** `run` names the importer. A later `begin` takes the import over, and the earlier importer fails. */
+/** `run` is the importer's ID. The store accepts steps only from the importer that sent the last `begin`. */
 export type ImportStep =
   | {
       readonly step: 'begin';
@@ -64,7 +64,7 @@ export type ImportCommand = ImportStep & { readonly type: 'import' };
 
 export interface RunningImport {
   readonly run: number;
-  /** The first snapshot that was copied, with `enablesAuth` of the latest. */
+  /** Describes the snapshot that the import began with. Each later `begin` updates only `enablesAuth`. */
   readonly source: ImportSource;
   /** The first change that the store lacks. */
   readonly next: Position;

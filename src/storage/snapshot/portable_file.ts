@@ -16,8 +16,8 @@ import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import { BLOCK_HEADER_BYTES, decodeBlockHeader, FOOTER_BYTES } from './snapshot_format.ts';
 import { headerLength, readBytes, SnapshotReader } from './snapshot_reader.ts';
 
-const ALIGNMENT_BYTES = 512;
-const DIGEST_BYTES = 32;
+export const ALIGNMENT_BYTES = 512;
+export const DIGEST_BYTES = 32;
 const READ_BYTES = 1024 * 1024;
 
 /** Returns a snapshot's size including its trailer. */
@@ -83,13 +83,24 @@ async function checkTrailer(file: DiskFile, sizeBytes: number): Promise<void> {
       sizeBytes,
       `invalid trailer: ${total - sizeBytes} unexpected bytes after the snapshot`,
     );
+  await verifyDigest(file, 'snapshot SHA-256 checksum mismatch');
+}
+
+/**
+ * Checks that a file ends with the SHA-256 of all bytes before it, and returns that digest.
+ * @throws KvError CORRUPT with the text `problem`
+ */
+export async function verifyDigest(
+  file: Pick<DiskFile, 'path' | 'read' | 'sizeBytes'>,
+  problem: string,
+): Promise<Uint8Array> {
   const hash = createHash('sha256');
-  const end = total - DIGEST_BYTES;
+  const end = file.sizeBytes() - DIGEST_BYTES;
   for (let at = 0; at < end; at += READ_BYTES)
     hash.update(await readBytes(file, at, Math.min(READ_BYTES, end - at)));
-  const found = await readBytes(file, end, DIGEST_BYTES);
-  if (Buffer.compare(hash.digest(), found) !== 0)
-    throw corruptFile(file.path, end, 'snapshot SHA-256 checksum mismatch');
+  const digest = hash.digest();
+  if (!digest.equals(await readBytes(file, end, DIGEST_BYTES))) throw corruptFile(file.path, end, problem);
+  return digest;
 }
 
 interface SavedSnapshot {

@@ -8,8 +8,10 @@
  */
 import * as z from 'zod';
 import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
+import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
+import { sleep } from '../../../foundation/sleep.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
 import { component, count, flag, KeyName, keyJson } from '../routing/components.ts';
@@ -55,7 +57,6 @@ interface Walk {
   itemOf(record: StoredRecord): { readonly key: Uint8Array; readonly isFolder: boolean } | undefined;
 }
 
-const bufferOf = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? b : a);
 
 /** Lists the readable keys of a prefix in order, and skips to the end of each folder that it meets. */
@@ -211,8 +212,7 @@ async function replay(
       },
       options,
     );
-  while (!isDone && failure === undefined && !handle?.progress())
-    await new Promise<void>((resolve) => ports.timers.after(CATCH_UP_POLL_MS, resolve));
+  while (!isDone && failure === undefined && !handle?.progress()) await sleep(ports, CATCH_UP_POLL_MS);
   handle?.cancel();
   if (failure !== undefined) throw failure;
   return versions;
