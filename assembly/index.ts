@@ -23,6 +23,7 @@ import {
   reservePut,
   resetMemtable,
   versionAt,
+  weighKeys,
 } from './memtable';
 import { findBefore, linkAll, nextNode, nodeKey, nodeKeyLength } from './skiplist';
 
@@ -144,6 +145,11 @@ export function collect(
 ): u32 {
   clearCachedLookup();
   return collectKeys(node, stopLength, revision, reverse != 0, tombstones != 0, limit);
+}
+
+/** See weighKeys in memtable.ts. */
+export function weigh(node: u32, stopLength: i32, revision: f64, reverse: u32, count: u32): f64 {
+  return weighKeys(node, stopLength, revision, reverse != 0, count);
 }
 
 /** See collectVersions in memtable.ts. */

@@ -282,6 +282,28 @@ export function collectKeys(
   return count;
 }
 
+/** Passing a version in a memtable takes about as long as reading this many bytes of a table. */
+const VERSION_COST_BYTES: u32 = 256;
+
+/**
+ * Returns the bytes that a scan of `count` keys would read if the memtable were a table: each key's versions
+ * down to the one at `revision`, and those of the key that shows `more`. The arguments are those of `collectKeys`.
+ */
+export function weighKeys(first: u32, stopLength: i32, revision: f64, reverse: bool, count: u32): f64 {
+  let bytes: f64 = 0;
+  for (let node = first, visible: u32 = 0; node != 0 && visible <= count; node = step(node, reverse)) {
+    const order = stopLength < 0 ? 0 : compareBytes(nodeKey(node), nodeKeyLength(node), stage(), stopLength);
+    if (stopLength >= 0 && (reverse ? order < 0 : order >= 0)) break;
+    for (let version = nodeVersions(node); version != 0; version = older(version)) {
+      bytes += (VERSION_COST_BYTES + nodeKeyLength(node) + valueLengthOf(version)) as f64;
+      if (modRevision(version) > revision) continue;
+      visible++;
+      break;
+    }
+  }
+  return bytes;
+}
+
 /**
  * Fills the batch, in record order, with the versions that have smallest <= modRevision <= largest. Starts at
  * `version` within `node` (0 means the newest). Sets the cursor to the resume position and returns the count.

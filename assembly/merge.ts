@@ -81,6 +81,17 @@ let lastKey: u32 = 0;
 let lastKeyLength: u32 = 0;
 let hasLast: bool = false;
 
+/** Decoding and passing a record takes about as long as reading this many bytes. */
+const RECORD_COST_BYTES: u32 = 48;
+let decodedBytes: f64 = 0;
+
+/** Returns the cost of the blocks that the merge has decoded since the last call. */
+export function takeDecodedBytes(): f64 {
+  const bytes = decodedBytes;
+  decodedBytes = 0;
+  return bytes;
+}
+
 /**
  * Starts a merge. `table` holds the inputs, newest first. `orderArea` needs 4 bytes per input, and
  * `lastKeyArea` needs MAX_ENTRY_KEY bytes plus slack. SEEKING inputs start at the first record at or after
@@ -98,6 +109,7 @@ export function startMerge(
   stop: u32,
   stopBytes: u32,
 ): void {
+  decodedBytes = 0;
   inputs = table;
   inputCount = count;
   order = orderArea;
@@ -175,6 +187,7 @@ function loadBlock(input: u32): u32 {
     const descriptors = load<u32>(input);
     const count = decodeBlock(payload, payloadLength, descriptors, load<u32>(input, 4), load<u32>(input, 8));
     if (count <= 0 || (count as u32) > MAX_BLOCK_ENTRIES) return DAMAGED | (rankOf(input) << 8);
+    decodedBytes += (payloadLength + (count as u32) * RECORD_COST_BYTES) as f64;
     if (reverse ? boundReverse(input, descriptors, count) : boundForward(input, descriptors, count))
       return DONE;
   }

@@ -20,7 +20,7 @@ export function beginMerge(
   startMerge(table, count, orderArea, lastKeyArea, reverse, seek, seekLength, seekRevision, stop, stopLength);
 }
 
-export { nextRecord } from './merge';
+export { nextRecord, takeDecodedBytes } from './merge';
 export {
   collectedCount,
   collectedEnd,

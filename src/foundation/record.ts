@@ -36,6 +36,11 @@ export interface KeyRange {
   readonly end: Uint8Array | undefined;
 }
 
+/** Counts the work of a read. It ends the read by throwing. */
+export interface ReadMeter {
+  charge(keys: number, bytes: number): void;
+}
+
 export interface ScanRequest extends KeyRange {
   /** The scan returns each key's newest version at or below this revision. */
   readonly revision: number;
@@ -48,6 +53,8 @@ export interface ScanRequest extends KeyRange {
   readonly keysOnly: boolean;
   /** Include keys whose newest version is a tombstone. For internal use, such as the engine's merges. */
   readonly tombstones?: boolean;
+  /** Is charged for everything that the scan passes, whether or not it is returned. */
+  readonly meter?: ReadMeter | undefined;
 }
 
 export interface ScanPage {

@@ -10,6 +10,7 @@
 import { isCorruptionError } from '../foundation/errors.ts';
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
+import { MAX_EVENT_PREVIOUS_BYTES } from './account.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
 import type { IncrementOp, KvEvent, TouchOp } from './model/command.ts';
@@ -17,7 +18,7 @@ import { counterBytes, unexpiredRecord } from './model/counters.ts';
 import type { ImportedChange } from './model/import_types.ts';
 import { hashKey, SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
-import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES } from './model/limits.ts';
+import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES, recordBytes } from './model/limits.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 import { RangeCounts } from './ranges/range_counts.ts';
 
@@ -27,9 +28,10 @@ export const FIRST_REVISION = 1;
 export class KeyWriter {
   /**
    * Receives the events of each command that changed user keys, in subRevision order. Must not throw. If
-   * unset, no events are built.
+   * unset, no events are built. `lacksPrevious` means that the command has replaced more than
+   * `MAX_EVENT_PREVIOUS_BYTES`, so that some events do not carry the previous version.
    */
-  onEvents: ((revision: number, events: KvEvent[]) => void) | undefined = undefined;
+  onEvents: ((revision: number, events: KvEvent[], lacksPrevious: boolean) => void) | undefined = undefined;
   /** Whether events carry the version that was replaced. */
   eventsWithPrevious = false;
   /**
@@ -56,6 +58,8 @@ export class KeyWriter {
   private readonly quotas: QuotaTable;
   private readonly versions: VersionCache;
   private events: KvEvent[] = [];
+  /** The size of the previous versions that `events` carry, or would carry. */
+  private previousBytes = 0;
 
   constructor(engine: KvEngine, leases: LeaseTable, quotas: QuotaTable, versions: VersionCache) {
     this.engine = engine;
@@ -95,8 +99,8 @@ export class KeyWriter {
     const revision = this.revision;
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
     const { versions } = this;
-    const copiesPrevious = prevKv || (isWatched && this.eventsWithPrevious);
-    const needsValue = copiesPrevious || this.quotas.active;
+    const isForEvent = isWatched && this.wantsPrevious;
+    const needsValue = prevKv || isForEvent || this.quotas.active;
     const isCached = versions.find(key) && !needsValue;
     const old = isCached ? undefined : this.readPrevious(key, needsValue);
     let createRevision = isCached ? versions.createRevision : revision;
@@ -104,12 +108,14 @@ export class KeyWriter {
     let oldExpiresAtMs = 0;
     let oldLease = 0n;
     let previous: StoredRecord | undefined;
+    let replaced: StoredRecord | undefined;
     if (old !== undefined && (old.flags & FLAG_TOMBSTONE) === 0) {
       createRevision = old.createRevision;
       version = old.version + 1;
       oldExpiresAtMs = old.expiresAtMs;
       oldLease = old.lease;
-      if (copiesPrevious) previous = copyRecord(old);
+      if (prevKv) previous = copyRecord(old);
+      if (isForEvent) replaced = this.copyForEvent(old);
     }
     if (this.quotas.active) {
       if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value), 1);
@@ -136,11 +142,9 @@ export class KeyWriter {
         lease,
         expiresAtMs,
       });
-      this.events.push({ type: 'put', record, previous: this.eventsWithPrevious ? previous : undefined });
+      this.events.push({ type: 'put', record, previous: replaced });
     }
-    if (!prevKv || previous === undefined) return undefined;
-    // An embedded caller owns its result, and may change it before a watcher reads the event.
-    return isWatched ? copyRecord(previous) : previous;
+    return previous;
   }
 
   /**
@@ -151,7 +155,8 @@ export class KeyWriter {
     const { revision } = this;
     const old = liveRecord(this.engine.latest(key));
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
-    const previous = old !== undefined && isWatched && this.eventsWithPrevious ? copyRecord(old) : undefined;
+    const previous =
+      old !== undefined && isWatched && this.wantsPrevious ? this.copyForEvent(old) : undefined;
     const oldLease = old?.lease ?? 0n;
     const oldBytes = old === undefined ? 0 : quotaBytes(key, old.value);
     if (this.quotas.active) this.quotas.addUsage(key, quotaBytes(key, value) - oldBytes, old ? 0 : 1);
@@ -183,11 +188,18 @@ export class KeyWriter {
     this.put(key, counterBytes(sum), ttlMs, old === undefined ? 0n : this.leaseOf(old), false, sub, keepTtl);
   }
 
-  /** Writes a tombstone over a live record at the current revision. REQUIRES: `victim` is a copy. */
+  /**
+   * Writes a tombstone over a live record at the current revision.
+   * REQUIRES: `victim` is a copy, with or without its value.
+   */
   remove(victim: StoredRecord, sub: number): void {
     const revision = this.revision;
+    const isWatched = this.onEvents !== undefined && this.isWatched(victim.key);
+    const previous =
+      isWatched && this.wantsPrevious
+        ? this.copyForEvent(this.engine.latest(victim.key) as StoredRecord)
+        : undefined;
     if (this.quotas.active && this.quotas.covers(victim.key)) {
-      // Reread the record, because `victim` may have been copied without its value.
       const record = this.engine.latest(victim.key) as StoredRecord;
       this.quotas.addUsage(victim.key, -quotaBytes(victim.key, record.value), -1);
     }
@@ -196,7 +208,7 @@ export class KeyWriter {
     this.counts?.changed(victim.key, -1, revision);
     if (victim.expiresAtMs !== 0) this.moveExpiryRow(victim.key, victim.expiresAtMs, 0, sub);
     if (victim.lease !== 0n) this.moveLeaseRow(victim.key, victim.lease, 0n, sub);
-    if (this.onEvents === undefined || !this.isWatched(victim.key)) return;
+    if (!isWatched) return;
     const record: StoredRecord = {
       // The event shares no bytes with `victim`, which may become a caller's result.
       key: new Uint8Array(victim.key),
@@ -209,7 +221,6 @@ export class KeyWriter {
       lease: 0n,
       expiresAtMs: 0,
     };
-    const previous = this.eventsWithPrevious ? copyRecord(victim) : undefined;
     this.events.push({ type: 'delete', record, previous });
   }
 
@@ -217,19 +228,32 @@ export class KeyWriter {
   publish(): void {
     if (this.events.length === 0) return;
     const events = this.events;
+    const lacksPrevious = this.previousBytes > MAX_EVENT_PREVIOUS_BYTES;
     this.events = [];
-    this.onEvents?.(this.revision, events);
+    this.previousBytes = 0;
+    this.onEvents?.(this.revision, events, lacksPrevious);
   }
 
   /** Discards the unpublished events and the counts, after an aborted command or a restore. */
   reset(): void {
     this.events = [];
+    this.previousBytes = 0;
     this.counts = undefined;
   }
 
   /** Returns a live record's lease ID, or 0n. Stores that predate leases may hold IDs that match no lease. */
   leaseOf(record: StoredRecord): bigint {
     return record.lease !== 0n && this.leases.get(record.lease) === undefined ? 0n : record.lease;
+  }
+
+  private get wantsPrevious(): boolean {
+    return this.eventsWithPrevious && this.previousBytes <= MAX_EVENT_PREVIOUS_BYTES;
+  }
+
+  /** An event shares no bytes with a result, which an embedded caller may change. */
+  private copyForEvent(previous: StoredRecord): StoredRecord | undefined {
+    this.previousBytes += recordBytes(previous);
+    return this.wantsPrevious ? copyRecord(previous) : undefined;
   }
 
   private readPrevious(key: Uint8Array, needsValue: boolean): StoredRecord | undefined {

@@ -7,7 +7,7 @@
  * - Expiry uses store time, which comes from log entries, so all nodes agree on it.
  */
 
-import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../foundation/record.ts';
+import { copyWithoutValue, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
 import type { LeaseTable } from './lease_table.ts';
@@ -125,14 +125,13 @@ export class Leases {
   }
 
   /**
-   * Returns copies of a lease's live records.
+   * Returns copies of a lease's live records, without their values.
    * REQUIRES: they are loaded (see `leaseIndexLoads`).
    */
-  attachedRecords(id: bigint, withValues: boolean): StoredRecord[] {
-    const copy = withValues ? copyRecord : copyWithoutValue;
+  private attachedRecords(id: bigint): StoredRecord[] {
     return this.attachedKeys(id).flatMap((key) => {
       const record = liveRecord(this.engine.latest(key));
-      return record === undefined ? [] : [copy(record)];
+      return record === undefined ? [] : [copyWithoutValue(record)];
     });
   }
 
@@ -143,7 +142,7 @@ export class Leases {
    */
   private recordsToDelete(id: bigint): StoredRecord[] | undefined {
     const { writer } = this;
-    const victims = this.attachedRecords(id, writer.needsPrevious);
+    const victims = this.attachedRecords(id);
     let bytes = 0;
     for (const record of victims) bytes += tombstoneBytes(record);
     if (bytes > writer.writeBudgetBytes && writer.writeBudgetBytes < MAX_WRITE_AMPLIFICATION_BYTES)

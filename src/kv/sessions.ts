@@ -11,8 +11,9 @@
  * - A write that cannot be deduplicated (below `acknowledgedBelow`, or in an unknown session) is rejected.
  * - The state depends only on the commands, so it is equal on all nodes.
  * - Sessions, results per session and cached bytes are bounded.
+ * - Results are kept encoded, because their objects take several times the size that counts towards the bound.
  */
-import type { CommandResult, FailedResult, OperationResult, TxnResult, WriteId } from './model/command.ts';
+import type { CommandResult, FailedResult, OperationResult, WriteId } from './model/command.ts';
 import { MAX_SESSION_RESULTS, recordBytes, type SessionLimits } from './model/limits.ts';
 
 export interface SessionState {
@@ -25,8 +26,17 @@ export interface SessionState {
 
 interface SessionResultState {
   readonly sequence: number;
-  readonly result: CommandResult;
+  readonly result: KeptResult;
   readonly fingerprint?: number;
+}
+
+/** The revision of a put without a previous record, or the encoding of any other result. */
+export type KeptResult = number | Uint8Array;
+
+/** Implemented in wire/commands/result_codec.ts. */
+export interface ResultCodec {
+  keep(result: CommandResult): KeptResult;
+  restore(kept: KeptResult): CommandResult;
 }
 
 /**
@@ -39,46 +49,29 @@ const MAX_CACHED_TOTAL_BYTES = 64 * 1024 * 1024;
 
 const KEY_REUSED = 'the Idempotency-Key was already used for a different write; use the next sequence number';
 
-const INITIAL_SLOTS = 16;
-const PACKED_PUT = -1;
-const PACKED_TOUCHED = -2;
-const PACKED_UNTOUCHED = -3;
-/**
- * A nested transaction that succeeded is encoded as this value minus twice its result count. Its results
- * follow.
- */
-const PACKED_THEN = -4;
-/** Like `PACKED_THEN`, for a nested transaction whose compares failed. */
-const PACKED_ELSE = -5;
+/** Estimated heap size of a slot, of its object if it has one, and of an encoded result's array. */
+const SLOT_HEAP_BYTES = 48;
+const OBJECT_HEAP_BYTES = 64;
+const ARRAY_HEAP_BYTES = 256;
 
-/**
- * Compact form of a transaction result without records: one integer per operation. Batches are common, and
- * caching 10,000 objects for each would be expensive.
- */
-interface PackedTxn {
-  readonly type: 'packedTxn';
-  readonly revision: number;
-  readonly succeeded: boolean;
-  /** Each code is a `PACKED_` constant or, for a delete, the number of deleted keys. */
-  readonly codes: Int32Array;
-}
-type CachedResult = PackedTxn | CommandResult;
+/** A plain put without a fingerprint needs only its revision. */
+type Slot =
+  | number
+  | { readonly result: KeptResult; readonly cachedBytes: number; readonly fingerprint: number | undefined };
 
-/**
- * Caches results in a ring buffer indexed by the low bits of the sequence. The ring is at least as large as
- * the unacknowledged window, so slots never collide.
- */
-interface Session {
+export interface SessionUsage {
   readonly id: number;
+  readonly lastActiveMs: number;
+  /** Estimated heap size of the cached results. */
+  readonly heapBytes: number;
+}
+
+interface Session extends SessionUsage {
   acknowledgedBelow: number;
   lastActiveMs: number;
-  /** The sequence stored in each slot, or 0 for an empty slot. */
-  sequences: Float64Array;
-  revisions: Float64Array;
-  /** Each slot's result. Undefined for a plain put, which needs only its entry in `revisions`. */
-  others: (CachedResult | undefined)[];
-  /** Fingerprints by sequence. Undefined until a write brings one. */
-  fingerprints: Map<number, number> | undefined;
+  heapBytes: number;
+  /** By sequence. */
+  readonly slots: Map<number, Slot>;
 }
 
 export class SessionTable {
@@ -87,6 +80,25 @@ export class SessionTable {
   private current: Session | undefined;
   private cachedBytes = 0;
   private lastId = 0;
+  private readonly codec: ResultCodec;
+  /** The sum over all sessions. */
+  heapBytes = 0;
+
+  constructor(codec: ResultCodec) {
+    this.codec = codec;
+  }
+
+  get usage(): Iterable<SessionUsage> {
+    return this.sessions.values();
+  }
+
+  /** Whether `begin` would answer a write without applying it. */
+  answers({ session: id, sequence }: WriteId): boolean {
+    const session = this.sessions.get(id);
+    return session === undefined
+      ? id !== 0
+      : sequence < session.acknowledgedBelow || session.slots.has(sequence);
+  }
 
   has(session: number): boolean {
     return this.sessions.has(session);
@@ -141,44 +153,44 @@ export class SessionTable {
     if (sequence - session.acknowledgedBelow >= MAX_SESSION_RESULTS) {
       return failed('OVERLOADED', `more than ${MAX_SESSION_RESULTS} unacknowledged writes`, revision);
     }
-    const slot = sequence & (session.sequences.length - 1);
-    if (session.sequences[slot] !== sequence) return undefined;
-    const first = session.fingerprints?.get(sequence);
+    const slot = session.slots.get(sequence);
+    if (slot === undefined) return undefined;
+    if (typeof slot === 'number') return this.codec.restore(slot);
+    const first = slot.fingerprint;
     const isReused = first !== undefined && id.fingerprint !== undefined && id.fingerprint !== first;
-    return isReused ? failed('INVALID_ARGUMENT', KEY_REUSED, revision) : resultIn(session, slot);
+    return isReused ? failed('INVALID_ARGUMENT', KEY_REUSED, revision) : this.codec.restore(slot.result);
   }
 
   /**
    * Caches the result of a newly applied write.
    * REQUIRES: the preceding `begin` call was for this write and returned undefined.
    */
-  record(id: WriteId, result: CommandResult): void {
-    const session = this.current as Session;
-    if (id.sequence - session.acknowledgedBelow >= session.sequences.length) grow(session, id.sequence);
-    const slot = id.sequence & (session.sequences.length - 1);
-    session.sequences[slot] = id.sequence;
-    session.revisions[slot] = result.revision;
-    if (id.fingerprint !== undefined) {
-      session.fingerprints ??= new Map();
-      session.fingerprints.set(id.sequence, id.fingerprint);
+  record({ sequence, fingerprint }: WriteId, result: CommandResult): void {
+    let cachedBytes = cachedBytesOf(result);
+    let cached = result;
+    if (cachedBytes > MAX_CACHED_RESULT_BYTES || this.cachedBytes + cachedBytes > MAX_CACHED_TOTAL_BYTES) {
+      const message = `the write took effect at revision ${result.revision}; its result was too large to be kept`;
+      cached = failed('SESSION_EXPIRED', message, result.revision);
+      cachedBytes = 0;
     }
-    if (result.type === 'put' && result.previous === undefined) session.others[slot] = undefined;
-    else session.others[slot] = this.cacheResult(result);
+    const kept = this.codec.keep(cached);
+    const isPlain = typeof kept === 'number' && fingerprint === undefined;
+    const slot = isPlain ? kept : { result: kept, cachedBytes, fingerprint };
+    const session = this.current as Session;
+    session.slots.set(sequence, slot);
+    this.count(session, slot, 1);
   }
 
   capture(): SessionState[] {
     const states: SessionState[] = [];
-    for (const session of this.sessions.values()) {
+    for (const { id, acknowledgedBelow, lastActiveMs, slots } of this.sessions.values()) {
       const results: SessionResultState[] = [];
-      for (let slot = 0; slot < session.sequences.length; slot++) {
-        const sequence = integerAt(session.sequences, slot);
-        if (sequence === 0) continue;
-        const fingerprint = session.fingerprints?.get(sequence);
-        const result = resultIn(session, slot);
-        results.push(fingerprint === undefined ? { sequence, result } : { sequence, result, fingerprint });
+      for (const [sequence, slot] of slots) {
+        if (typeof slot === 'number') results.push({ sequence, result: slot });
+        else if (slot.fingerprint === undefined) results.push({ sequence, result: slot.result });
+        else results.push({ sequence, result: slot.result, fingerprint: slot.fingerprint });
       }
       results.sort((a, b) => a.sequence - b.sequence);
-      const { id, acknowledgedBelow, lastActiveMs } = session;
       states.push({ id, acknowledgedBelow, lastActiveMs, results });
     }
     return states;
@@ -188,6 +200,7 @@ export class SessionTable {
     this.sessions.clear();
     this.current = undefined;
     this.cachedBytes = 0;
+    this.heapBytes = 0;
     this.lastId = lastSessionId;
     for (const state of states) {
       const session = newSession(state.id, state.acknowledgedBelow, state.lastActiveMs);
@@ -196,7 +209,7 @@ export class SessionTable {
       for (const { sequence, result, fingerprint } of state.results) {
         this.record(
           { session: state.id, sequence, acknowledgedBelow: state.acknowledgedBelow, fingerprint },
-          result,
+          this.codec.restore(result),
         );
       }
     }
@@ -211,189 +224,82 @@ export class SessionTable {
 
   /** Drops the results below a sequence. */
   private dropResultsBelow(session: Session, below: number): void {
-    const slots = session.sequences.length;
-    const mask = slots - 1;
-    // The window fits in the ring, so one pass over the slots is enough. Count steps instead of sequences,
-    // which cannot be incremented past 2^53.
-    const first = session.acknowledgedBelow & mask;
-    const steps = Math.min(below - session.acknowledgedBelow, slots);
-    for (let step = 0; step < steps; step++) {
-      const slot = (first + step) & mask;
-      session.fingerprints?.delete(session.sequences[slot] as number);
-      session.sequences[slot] = 0;
-      const other = session.others[slot];
-      if (other !== undefined) {
-        this.cachedBytes -= cachedBytesOf(other);
-        session.others[slot] = undefined;
-      }
-    }
+    const { slots, acknowledgedBelow } = session;
+    const steps = below - acknowledgedBelow;
+    // Count steps instead of sequences, which cannot be incremented past 2^53.
+    if (steps <= slots.size)
+      for (let step = 0; step < steps; step++) this.drop(session, acknowledgedBelow + step);
+    else for (const sequence of slots.keys()) if (sequence < below) this.drop(session, sequence);
     session.acknowledgedBelow = below;
   }
 
-  private cacheResult(result: CommandResult): CachedResult {
-    const packed = result.type === 'txn' ? packTxn(result) : result;
-    const size = cachedBytesOf(packed);
-    if (size > MAX_CACHED_RESULT_BYTES || this.cachedBytes + size > MAX_CACHED_TOTAL_BYTES) {
-      const message = `the write took effect at revision ${result.revision}; its result was too large to be kept`;
-      return failed('SESSION_EXPIRED', message, result.revision);
+  private drop(session: Session, sequence: number): void {
+    const slot = session.slots.get(sequence);
+    if (slot === undefined) return;
+    session.slots.delete(sequence);
+    this.count(session, slot, -1);
+  }
+
+  private count(session: Session, slot: Slot, sign: 1 | -1): void {
+    let heapBytes = SLOT_HEAP_BYTES;
+    if (typeof slot !== 'number') {
+      heapBytes += OBJECT_HEAP_BYTES + (typeof slot.result === 'number' ? 0 : ARRAY_HEAP_BYTES);
+      this.cachedBytes += sign * slot.cachedBytes;
     }
-    this.cachedBytes += size;
-    return packed;
+    session.heapBytes += sign * heapBytes;
+    this.heapBytes += sign * heapBytes;
   }
 }
 
 function newSession(id: number, acknowledgedBelow: number, lastActiveMs: number): Session {
-  return {
-    id,
-    acknowledgedBelow,
-    lastActiveMs,
-    sequences: new Float64Array(INITIAL_SLOTS),
-    revisions: new Float64Array(INITIAL_SLOTS),
-    others: new Array<CachedResult | undefined>(INITIAL_SLOTS).fill(undefined),
-    fingerprints: undefined,
-  };
-}
-
-/** Grows the ring buffer until it covers the window up to `sequence`. */
-function grow(session: Session, sequence: number): void {
-  let slots = session.sequences.length;
-  while (sequence - session.acknowledgedBelow >= slots) slots *= 2;
-  const { sequences, revisions, others } = session;
-  session.sequences = new Float64Array(slots);
-  session.revisions = new Float64Array(slots);
-  session.others = new Array<CachedResult | undefined>(slots).fill(undefined);
-  for (let from = 0; from < sequences.length; from++) {
-    const slotSequence = sequences[from] as number;
-    if (slotSequence === 0) continue;
-    const to = slotSequence & (slots - 1);
-    session.sequences[to] = slotSequence;
-    session.revisions[to] = revisions[from] as number;
-    session.others[to] = others[from];
-  }
-}
-
-/** Math.trunc yields a small integer. A boxed double would make V8 change the layout of every put result. */
-function integerAt(numbers: Float64Array, slot: number): number {
-  return Math.trunc(numbers[slot] as number);
-}
-
-function resultIn(session: Session, slot: number): CommandResult {
-  const other = session.others[slot];
-  if (other === undefined) {
-    return { type: 'put', revision: integerAt(session.revisions, slot), previous: undefined };
-  }
-  return other.type === 'packedTxn' ? unpackTxn(other) : other;
+  return { id, acknowledgedBelow, lastActiveMs, heapBytes: 0, slots: new Map() };
 }
 
 export function failed(code: FailedResult['code'], message: string, revision: number): FailedResult {
   return { type: 'failed', revision, code, message };
 }
 
+const RESULT_BYTES = 64;
+const BARE_OPERATION_BYTES = 4;
+
 /**
- * Packs a transaction result, or returns it unchanged if it contains records. Per-operation revisions are
- * omitted, because they can be derived from the transaction's (see transactions.ts).
+ * Returns the size that counts towards the bounds. It decides which results are kept, so it must never change.
+ * Failures and plain puts are bounded by count only, which keeps the total independent of the order in which
+ * results are restored.
  */
-function packTxn(result: TxnResult): PackedTxn | TxnResult {
-  const { revision, succeeded, results } = result;
-  let codes = new Int32Array(results.length);
-  for (let at = 0; at < codes.length; at++) {
-    const code = packedCode(results[at] as OperationResult);
-    if (code === NOT_PACKED) return result;
-    if (code === NESTED) {
-      const all = packNested(results, []);
-      if (all === undefined) return result;
-      codes = Int32Array.from(all);
-      break;
-    }
-    codes[at] = code;
-  }
-  return { type: 'packedTxn', revision, succeeded, codes };
+function cachedBytesOf(result: CommandResult): number {
+  if (result.type === 'failed' || (result.type === 'put' && result.previous === undefined)) return 0;
+  const operations = result.type === 'txn' ? countBare(result.results) : undefined;
+  return operations === undefined ? fullBytesOf(result) : RESULT_BYTES + BARE_OPERATION_BYTES * operations;
 }
 
-const NOT_PACKED = -100;
-const NESTED = -101;
-
-function packedCode(result: OperationResult): number {
-  if (result.type === 'put') return result.previous === undefined ? PACKED_PUT : NOT_PACKED;
-  if (result.type === 'delete') return result.previous.length === 0 ? result.deleted : NOT_PACKED;
-  if (result.type === 'touch') return result.found ? PACKED_TOUCHED : PACKED_UNTOUCHED;
-  return result.type === 'txn' ? NESTED : NOT_PACKED;
-}
-
-function packNested(results: readonly OperationResult[], codes: number[]): number[] | undefined {
+/** Counts results at all depths. Returns undefined if one has records, is a range or is a sum. */
+function countBare(results: readonly OperationResult[]): number | undefined {
+  let count = results.length;
   for (const result of results) {
-    const code = packedCode(result);
-    if (code === NOT_PACKED) return undefined;
-    if (result.type !== 'txn') {
-      codes.push(code);
-      continue;
-    }
-    codes.push((result.succeeded ? PACKED_THEN : PACKED_ELSE) - 2 * result.results.length);
-    if (packNested(result.results, codes) === undefined) return undefined;
+    if (result.type === 'txn') {
+      const nested = countBare(result.results);
+      if (nested === undefined) return undefined;
+      count += nested;
+    } else if (result.type === 'put') {
+      if (result.previous !== undefined) return undefined;
+    } else if (result.type === 'delete' ? result.previous.length > 0 : result.type !== 'touch')
+      return undefined;
   }
-  return codes;
+  return count;
 }
 
-function unpackTxn({ revision, succeeded, codes }: PackedTxn): TxnResult {
-  const unpacker = new Unpacker(codes, revision);
-  return { type: 'txn', revision, succeeded, results: unpacker.take(Number.POSITIVE_INFINITY) };
-}
-
-class Unpacker {
-  private readonly codes: Int32Array;
-  private readonly finalRevision: number;
-  /** Revision of the next result. It is the pre-transaction revision until the first write. */
-  private revision: number;
-  private at = 0;
-
-  constructor(codes: Int32Array, finalRevision: number) {
-    this.codes = codes;
-    this.finalRevision = finalRevision;
-    this.revision = codes.some(isWrite) ? finalRevision - 1 : finalRevision;
-  }
-
-  /** Unpacks up to `count` results. */
-  take(count: number): OperationResult[] {
-    const results: OperationResult[] = [];
-    while (results.length < count && this.at < this.codes.length) results.push(this.next());
-    return results;
-  }
-
-  private next(): OperationResult {
-    const code = this.codes[this.at++] as number;
-    if (isWrite(code)) this.revision = this.finalRevision;
-    const { revision } = this;
-    if (code === PACKED_PUT) return { type: 'put', revision, previous: undefined };
-    if (code >= 0) return { type: 'delete', revision, deleted: code, previous: [] };
-    if (code > PACKED_THEN) return { type: 'touch', revision, found: code === PACKED_TOUCHED };
-    const succeeded = (PACKED_THEN - code) % 2 === 0;
-    const results = this.take(Math.floor((PACKED_THEN - code) / 2));
-    return { type: 'txn', revision: this.finalRevision, succeeded, results };
-  }
-}
-
-function isWrite(code: number): boolean {
-  return code > 0 || code === PACKED_PUT || code === PACKED_TOUCHED;
-}
-
-function cachedBytesOf(result: CachedResult): number {
-  const base = 64;
+function fullBytesOf(result: CommandResult): number {
   switch (result.type) {
-    case 'packedTxn':
-      return base + result.codes.byteLength;
     case 'txn':
-      return result.results.reduce((sum, nested) => sum + cachedBytesOf(nested), base);
+      return result.results.reduce((sum, nested) => sum + fullBytesOf(nested), RESULT_BYTES);
     case 'put':
-      return base + (result.previous === undefined ? 0 : recordBytes(result.previous));
+      return RESULT_BYTES + (result.previous === undefined ? 0 : recordBytes(result.previous));
     case 'delete':
-      return result.previous.reduce((sum, record) => sum + recordBytes(record), base);
+      return result.previous.reduce((sum, record) => sum + recordBytes(record), RESULT_BYTES);
     case 'range':
-      return result.records.reduce((sum, record) => sum + recordBytes(record), base);
-    case 'failed':
-      // Failures are bounded by count only. Size 0 keeps the total independent of the order in which results
-      // are restored.
-      return 0;
+      return result.records.reduce((sum, record) => sum + recordBytes(record), RESULT_BYTES);
     default:
-      return base;
+      return RESULT_BYTES;
   }
 }

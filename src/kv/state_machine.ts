@@ -9,7 +9,7 @@
  * - All checks precede the first write.
  * - Records in results and events are copies.
  */
-import { copyRecord, copyWithoutValue, keyAfter, liveRecord } from '../foundation/record.ts';
+import { compareKeys, copyWithoutValue, keyAfter, liveRecord } from '../foundation/record.ts';
 import type { KeyVersion, KvEngine, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -48,7 +48,8 @@ import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimi
 import { keyWithRevision } from './model/revision_keys.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
 import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_collector.ts';
-import { failed, type SessionState, SessionTable } from './sessions.ts';
+import { compareEnd } from './ranges/txn_ranges.ts';
+import { failed, type ResultCodec, type SessionState, SessionTable } from './sessions.ts';
 import { TimeIndex, type TimeRows } from './time_index.ts';
 import { Transactions } from './transactions.ts';
 
@@ -56,6 +57,7 @@ interface StateMachineOptions {
   readonly engine: KvEngine;
   /** This node's settings. Used only for log entries from older builds (see `legacyEntryLimits`). */
   readonly limits: StateMachineLimits;
+  readonly results: ResultCodec;
   /** Memory for the version cache. Default: 0. REQUIRES: the engine can read keys that were not loaded. */
   readonly versionCacheBytes?: number;
 }
@@ -92,6 +94,8 @@ export class StateMachine {
   readonly alarms = new AlarmTable();
   /** Callers must not modify this table. */
   readonly quotas = new QuotaTable();
+  /** Callers must not modify this table. */
+  readonly sessions: SessionTable;
   readonly versionCache: VersionCache;
   /** Callers must not modify its state. */
   readonly imports: Imports;
@@ -100,7 +104,6 @@ export class StateMachine {
   /** Limits for log entries that carry none. */
   private readonly legacyLimits: StateMachineLimits;
   private readonly transactions: Transactions;
-  private readonly sessions = new SessionTable();
   private readonly leaseCommands: Leases;
   private readonly loads: LoadPlanner;
   private readonly leaseKeys: LeaseKeys = (lease) => this.leaseCommands.attachedKeys(lease);
@@ -111,6 +114,7 @@ export class StateMachine {
 
   constructor(options: StateMachineOptions) {
     this.engine = options.engine;
+    this.sessions = new SessionTable(options.results);
     this.legacyLimits = legacyEntryLimits(options.limits);
     this.versionCache = new VersionCache(options.versionCacheBytes ?? 0);
     this.writer = new KeyWriter(options.engine, this.leases, this.quotas, this.versionCache);
@@ -324,7 +328,6 @@ export class StateMachine {
    * same revision.
    */
   private expire(command: ExpireCommand): CommandResult {
-    const withValues = this.writer.needsPrevious;
     let sub = 0;
     for (const key of command.keys) {
       // A duplicate key is already a tombstone on its second occurrence.
@@ -332,7 +335,7 @@ export class StateMachine {
       if (record === undefined || record.expiresAtMs === 0 || record.expiresAtMs > this.writer.timeMs)
         continue;
       if (sub === 0) this.writer.revision++;
-      this.writer.remove((withValues ? copyRecord : copyWithoutValue)(record), sub++);
+      this.writer.remove(copyWithoutValue(record), sub++);
     }
     this.writer.publish();
     return { type: 'done', revision: this.writer.revision };
@@ -485,13 +488,15 @@ class LoadPlanner {
 
   /** Adds the compares and both branches, including nested transactions. */
   private addTxn({ compares, success, failure }: TxnBody, request: MutableLoadRequest): void {
-    for (const { key, end, target, number } of compares) {
-      const keysOnly = target !== 'value';
-      if (target === 'unchangedSince') {
-        const range = this.latestRange(key, end ?? keyAfter(key), keysOnly);
-        request.ranges.push(range, { ...range, revision: number });
-      } else if (end === undefined) request.keys.push(key);
-      else request.ranges.push(this.latestRange(key, end, keysOnly));
+    for (const compare of compares) {
+      const { key, end, target, number } = compare;
+      if (end === undefined && target !== 'unchangedSince') {
+        request.keys.push(key);
+        continue;
+      }
+      const range = this.latestRange(key, end ?? keyAfter(key), target !== 'value');
+      request.ranges.push({ ...range, endsAt: compareEnd(compare) });
+      if (target === 'unchangedSince') request.ranges.push({ ...range, revision: number });
     }
     this.addOperations(success, request);
     this.addOperations(failure, request);
@@ -535,7 +540,8 @@ class LoadPlanner {
     if (end !== undefined) {
       const keyLimit = needsFullScan(operation)
         ? this.rangeKeyLimit
-        : Math.min(this.rangeKeyLimit, limit + 1);
+        : Math.min(this.rangeKeyLimit, limit + 1) +
+          (revision === 0 ? deletedIn(request.deletes, key, end) : 0);
       const keysOnly = needsNoValues(operation);
       const reverse = scansReverse(operation);
       request.ranges.push({ start: key, end, revision, reverse, keysOnly, limit: keyLimit });
@@ -546,6 +552,11 @@ class LoadPlanner {
   }
 
   private addDelete({ key, end, prevKv }: DeleteOp, request: MutableLoadRequest): void {
+    request.deletes ??= { first: key, last: key, keys: 0 };
+    const { deletes } = request;
+    if (compareKeys(key, deletes.first) < 0) deletes.first = key;
+    if (compareKeys(end ?? key, deletes.last) > 0) deletes.last = end ?? key;
+    deletes.keys += end === undefined ? 1 : this.rangeKeyLimit;
     if (end === undefined) request.keys.push(key);
     else request.ranges.push(this.latestRange(key, end, !prevKv && !this.needsDeletedValues()));
   }
@@ -567,7 +578,7 @@ function withLeases(request: LoadRequest, command: PlainCommand): LoadRequest {
         ? leasesOf([...command.success, ...command.failure])
         : [];
   if (leases.length === 0) return request;
-  return { ...request, ranges: [...request.ranges, ...leases.map(rowsOfLease)] };
+  return { ...request, ranges: [...request.ranges, ...[...new Set(leases)].map(rowsOfLease)] };
 }
 
 /** Returns the lease IDs of all puts, including those in nested transactions. */
@@ -587,4 +598,18 @@ interface MutableLoadRequest {
   readonly keys: Uint8Array[];
   readonly ranges: LoadRange[];
   readonly older: KeyVersion[];
+  deletes?: Deletes;
+}
+
+/** The deletes so far in a command: the bounds of their keys, and how many they may remove. */
+interface Deletes {
+  first: Uint8Array;
+  last: Uint8Array;
+  keys: number;
+}
+
+/** Returns how many keys a range with a limit may have to pass because its own command deletes them. */
+function deletedIn(deletes: Deletes | undefined, start: Uint8Array, end: Uint8Array): number {
+  if (deletes === undefined || compareKeys(deletes.last, start) < 0) return 0;
+  return compareKeys(deletes.first, end) < 0 ? deletes.keys : 0;
 }

@@ -144,7 +144,7 @@ export class Transactions {
     }
     if (prevKv && recordBytes(found) > limits.maxCommandBytes)
       return this.executeSingle({ type: 'delete', key, end: undefined, prevKv }, limits);
-    const victim = (prevKv || writer.needsPrevious ? copyRecord : copyWithoutValue)(found);
+    const victim = (prevKv ? copyRecord : copyWithoutValue)(found);
     writer.revision++;
     writer.remove(victim, 0);
     writer.publish();
@@ -174,7 +174,6 @@ export class Transactions {
       revision: writer.revision,
       compactRevision: this.options.compactRevision(),
       timeMs: writer.timeMs,
-      valuesWanted: writer.needsPrevious,
       scanBudget: { keys: limits.maxDeleteRangeKeys },
       writeBudgetBytes: writer.writeBudgetBytes,
       attachments: new LeaseAttachCheck(leases, engine, limits.maxLeaseKeys),

@@ -69,8 +69,6 @@ export interface PlanContext {
   readonly revision: number;
   readonly compactRevision: number;
   readonly timeMs: number;
-  /** Whether to copy the values of deleted records even without `prevKv`. */
-  readonly valuesWanted: boolean;
   /** Remaining scan budget for compares and ranges. */
   readonly scanBudget: ScanBudget;
   /** `MAX_WRITE_AMPLIFICATION_BYTES` minus the amount used by the entry's earlier commands. */
@@ -218,18 +216,17 @@ class Planner {
 
   private delete({ key, end, prevKv }: DeleteOp): void {
     const { engine, revision } = this.context;
-    const withValues = prevKv || this.context.valuesWanted;
     const victims: StoredRecord[] = [];
     if (end === undefined) {
       const record = liveRecord(engine.latest(key));
-      if (record !== undefined) this.planRemoval(record, prevKv, withValues, victims);
+      if (record !== undefined) this.planRemoval(record, prevKv, victims);
     } else {
-      const readValues = withValues || this.growth !== undefined;
+      const readValues = prevKv || this.growth !== undefined;
       const maxKeys = this.deletesLeft + 1;
       const range = { start: key, end, revision, reverse: false, maxKeys, withValues: () => readValues };
       walkRange(engine, range, (record) => {
         if (--this.deletesLeft < 0) this.firstRefusal = tooManyDeletes(this.context.limits);
-        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, withValues, victims);
+        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, victims);
         return this.firstRefusal === undefined;
       });
     }
@@ -238,18 +235,13 @@ class Planner {
   }
 
   /** Adds a record to the planned deletions. */
-  private planRemoval(
-    record: StoredRecord,
-    prevKv: boolean,
-    withValues: boolean,
-    victims: StoredRecord[],
-  ): void {
+  private planRemoval(record: StoredRecord, prevKv: boolean, victims: StoredRecord[]): void {
     if (this.growth !== undefined) this.releaseQuota(this.growth, record);
     if (prevKv && !this.chargeResult(recordBytes(record))) {
       this.firstRefusal = resultTooLarge(this.context.limits);
       return;
     }
-    victims.push((withValues ? copyRecord : copyWithoutValue)(record));
+    victims.push((prevKv ? copyRecord : copyWithoutValue)(record));
   }
 
   private releaseQuota(growth: QuotaGrowth, record: StoredRecord): void {

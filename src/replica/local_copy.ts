@@ -7,6 +7,7 @@
  * - While `blocked` is set, the engine and the state machine may disagree, and nothing may be read.
  * - After `end`, nothing is applied or flushed, so a half-applied entry never reaches the disk.
  */
+
 import { asError, KvError } from '../foundation/errors.ts';
 import type { StoredRecord } from '../foundation/record.ts';
 import { StateMachine } from '../kv/state_machine.ts';
@@ -20,6 +21,7 @@ import type { Entry } from '../raft/types.ts';
 import { StorageEngine } from '../storage/engine/engine.ts';
 import type { SharedReads } from '../storage/shared/shared_reads.ts';
 import { openPortable, saveSnapshot } from '../storage/snapshot/portable_file.ts';
+import { KEPT_RESULTS } from '../wire/commands/result_codec.ts';
 import type { DirectoryOptions, ReplicaDirectory } from './replica_directory.ts';
 
 const NO_MEMBERS = { voters: [], votersOutgoing: [], learners: [], members: [], lastId: 0 };
@@ -56,7 +58,7 @@ export class LocalCopy {
     this.#directory = directory;
     const retainsFlushed = tree.getNow !== undefined;
     const engine = new StorageEngine({ config: config.storage, tree, ports, retainsFlushed, shared });
-    const stateMachine = new StateMachine({ engine, limits: config.limits });
+    const stateMachine = new StateMachine({ results: KEPT_RESULTS, engine, limits: config.limits });
     this.engine = engine;
     this.stateMachine = stateMachine;
     engine.onFailure = this.end;

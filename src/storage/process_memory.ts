@@ -1,5 +1,6 @@
 /** Sizes the caches from the available memory when no size is configured. */
 import { freemem, totalmem } from 'node:os';
+import { getHeapStatistics } from 'node:v8';
 
 const MIB = 1024 * 1024;
 /** Leaves a quarter of the 2 GiB of table memory to filters and indexes. */
@@ -27,6 +28,8 @@ export function processMemory(): ProcessMemory {
     },
   };
 }
+
+export const heapLimitBytes = (): number => getHeapStatistics().heap_size_limit;
 
 export function automaticCache(memory: ProcessMemory): {
   blockCacheBytes: number;

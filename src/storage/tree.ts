@@ -13,6 +13,7 @@ import type {
   AppliedState,
   KeyRange,
   MaybePromise,
+  ReadMeter,
   ScanPage,
   ScanRequest,
   StoredRecord,
@@ -84,19 +85,22 @@ export interface Tree {
    * without preloading their keys. May change between turns.
    */
   readonly synchronous?: boolean;
+  /** The uncompressed size of the largest block, if it is known. */
+  readonly largestBlockBytes?: number;
   /** Access for reader threads. Present only if the implementation supports them. */
   readonly shared?: SharedTree;
   /** The applied state that the tree would recover after a restart. Undefined if nothing is durable yet. */
   readonly durable: AppliedState | undefined;
   /**
    * The newest version of a key at or below `revision`, tombstones included; undefined when there is none.
+   * `meter` may be charged for the blocks that are read.
    */
-  get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined>;
+  get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined>;
   /**
    * Synchronous `get`, which may block on the disk. Required if `synchronous` can be true, and callable even
    * while it is false.
    */
-  getNow?(key: Uint8Array, revision: number): StoredRecord | undefined;
+  getNow?(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined;
   /** Synchronous `scan`. See `getNow`. */
   scanNow?(request: ScanRequest): ScanPage;
   /**

@@ -134,6 +134,7 @@ interface MergeExports {
   mergeInto(builder: number, compactRevision: number, bytesLimit: number): number;
   mergedBytes(): number;
   nextRecord(): number;
+  takeDecodedBytes(): number;
   setRangesBelow(list: number, count: number): void;
 }
 
@@ -151,6 +152,7 @@ const MERGE_NAMES: readonly (keyof MergeExports)[] = [
   'mergeInto',
   'mergedBytes',
   'nextRecord',
+  'takeDecodedBytes',
   'setRangesBelow',
 ];
 
@@ -201,6 +203,7 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
     largest: number,
     limit: number,
   ): number;
+  weigh(node: number, stopLength: number, revision: number, reverse: number, count: number): number;
   cursorNode(): number;
   cursorVersion(): number;
   initBuilder(
@@ -250,6 +253,7 @@ const EXPORT_NAMES: readonly (keyof WasmExports)[] = [
   'last',
   'collect',
   'collectAll',
+  'weigh',
   'cursorNode',
   'cursorVersion',
   'initBuilder',

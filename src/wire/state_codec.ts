@@ -14,9 +14,8 @@
  * - Decoding rejects states that the state machine cannot produce.
  */
 import { KvError } from '../foundation/errors.ts';
-import type { CommandResult } from '../kv/model/command.ts';
 import { MAX_SESSION_RESULTS } from '../kv/model/limits.ts';
-import type { SessionState } from '../kv/sessions.ts';
+import type { KeptResult, SessionState } from '../kv/sessions.ts';
 import type { KvState } from '../kv/state_machine.ts';
 import { ByteReader, ByteWriter, malformed } from './bytes/varint.ts';
 import { decodeAuthState, encodeAuthState } from './commands/auth_codec.ts';
@@ -30,7 +29,7 @@ import {
   encodeQuotasSection,
   encodeTimesSection,
 } from './commands/maintenance_codec.ts';
-import { decodeResult, encodeResult, MIN_RESULT_BYTES } from './commands/result_codec.ts';
+import { decodeResult, encodeKeptResult, KEPT_RESULTS, MIN_RESULT_BYTES } from './commands/result_codec.ts';
 
 export const STATE_VERSION = 2;
 const OLDEST_VERSION = 1;
@@ -72,7 +71,7 @@ export function encodeState(state: KvState): Uint8Array {
     writer.varint(session.results.length);
     for (const { sequence, result } of session.results) {
       writer.varint(sequence);
-      encodeResult(result, writer);
+      encodeKeptResult(result, writer);
     }
   }
   writeSections(writer, state);
@@ -108,7 +107,7 @@ function readSections(reader: ByteReader): Map<number, Uint8Array> {
  * @throws KvError UNSUPPORTED_VERSION, UNSUPPORTED, PROTOCOL.
  */
 export function decodeState(bytes: Uint8Array): KvState {
-  // Copy the input: cached results live as long as their session and must not retain the caller's buffer.
+  // Copy the input: parts of the state are views, and must not retain the caller's buffer.
   const reader = new ByteReader(new Uint8Array(bytes));
   const version = reader.u8();
   if (version < OLDEST_VERSION || version > STATE_VERSION) {
@@ -184,7 +183,7 @@ function decodeSession(reader: ByteReader): SessionState {
   const acknowledgedBelow = reader.varint();
   if (acknowledgedBelow < 1) throw malformed('acknowledgedBelow must be at least 1');
   const lastActiveMs = reader.varint();
-  const results: { sequence: number; result: CommandResult }[] = [];
+  const results: { sequence: number; result: KeptResult }[] = [];
   let previous = acknowledgedBelow - 1;
   for (let left = reader.count(1 + MIN_RESULT_BYTES); left > 0; left--) {
     const sequence = reader.varint();
@@ -192,7 +191,7 @@ function decodeSession(reader: ByteReader): SessionState {
       throw malformed(`session result ${sequence} out of order`);
     }
     previous = sequence;
-    results.push({ sequence, result: decodeResult(reader) });
+    results.push({ sequence, result: KEPT_RESULTS.keep(decodeResult(reader)) });
   }
   return { id, acknowledgedBelow, lastActiveMs, results };
 }

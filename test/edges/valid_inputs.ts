@@ -2,6 +2,7 @@
  * Generates valid inputs for every codec with the real encoders, for the fuzz tests to mutate. See
  * test/wire/command_arbitraries.ts for commands, results and records.
  */
+
 import * as fc from 'fast-check';
 import { ERROR_CODES, type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import type { KvState } from '../../src/kv/state_machine.ts';
@@ -24,7 +25,7 @@ import {
 } from '../../src/wire/client/client_lease_codec.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
-import { encodeResult } from '../../src/wire/commands/result_codec.ts';
+import { encodeResult, KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
 import type {
   LeaseKeepAliveResponse,
@@ -113,7 +114,10 @@ const state: fc.Arbitrary<KvState> = fc
       id: at * 10 + 3,
       acknowledgedBelow,
       lastActiveMs,
-      results: results.map((kept, i) => ({ sequence: acknowledgedBelow + i * 7, result: kept })),
+      results: results.map((kept, i) => ({
+        sequence: acknowledgedBelow + i * 7,
+        result: KEPT_RESULTS.keep(kept),
+      })),
     })),
   }));
 export const stateBytes = state.map(encodeState);

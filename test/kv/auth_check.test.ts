@@ -195,4 +195,25 @@ test('requires permission on every possible final key for a put with a revision 
   );
 });
 
+test('reads the keys of a lease once when a transaction attaches many keys to it', () => {
+  const auth = new AuthTable(() => false);
+  const grant = { kind: 'write', key: Uint8Array.of(1), end: Uint8Array.of(2) } as const;
+  auth.apply({ type: 'userAdd', user: 'u', passwordHash: bytes('h') }, LIMITS);
+  auth.apply({ type: 'roleAdd', role: 'r' }, LIMITS);
+  auth.apply({ type: 'userGrantRole', user: 'u', role: 'r' }, LIMITS);
+  auth.apply({ type: 'roleGrant', role: 'r', grant }, LIMITS);
+  const success = [7n, 7n, 8n, 7n].map((lease, at) => put(`k${at}`, '', { lease }));
+  const read: bigint[] = [];
+  const refusal = checkCommandAccess(
+    auth,
+    'u',
+    { type: 'txn', id: NO_ID, compares: [], success, failure: [] },
+    (lease) => {
+      read.push(lease);
+      return [];
+    },
+  );
+  assert.equal([refusal, read], [undefined, [7n, 8n]]);
+});
+
 test.run();

@@ -19,6 +19,7 @@ import { storedKey } from '../../src/kv/model/keyspace.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import type { ClientCommandLimits } from '../../src/wire/commands/command_codec.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { PLAIN_SELECTION } from '../../src/wire/commands/selection_codec.ts';
 import { bytes, text } from '../bytes.ts';
 import { PlainEngine } from './plain_engine.ts';
@@ -134,7 +135,7 @@ export class Store {
   /** @param limits the limits recorded in each log entry */
   constructor(limits: Partial<StateMachineLimits> = {}) {
     this.limits = { ...LIMITS, ...limits };
-    this.machine = new StateMachine({ engine: this.engine, limits: LIMITS });
+    this.machine = new StateMachine({ results: KEPT_RESULTS, engine: this.engine, limits: LIMITS });
   }
 
   run(command: Command): CommandResult {

@@ -2,6 +2,7 @@
  * Tests that apply takes a command's limits from constants and from its log entry, never from the local
  * node's settings.
  */
+
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
@@ -15,6 +16,7 @@ import {
   type StateMachineLimits,
 } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { test } from '../suite.ts';
 import { code, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
 import { PlainEngine } from './plain_engine.ts';
@@ -36,7 +38,7 @@ test('allows no configured limit above what the state machine can apply', () => 
 
 /** Applies the commands, one per entry, as in an old log whose entries record no limits. */
 function replay(settings: StateMachineLimits, commands: readonly Command[]): CommandResult[] {
-  const machine = new StateMachine({ engine: new PlainEngine(), limits: settings });
+  const machine = new StateMachine({ results: KEPT_RESULTS, engine: new PlainEngine(), limits: settings });
   return commands.map((command, at) => machine.apply({ index: at + 1, term: 1, timeMs: 1_000 }, command));
 }
 

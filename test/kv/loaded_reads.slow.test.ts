@@ -3,10 +3,12 @@
  * not at all. Also tests the limit on an entry's write amplification. Memory use is tested in
  * loads.slow.test.ts.
  */
+
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { encodeState } from '../../src/wire/state_codec.ts';
 import { AsyncTree, ColdTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
@@ -76,7 +78,7 @@ test('produces the same results and state whatever is cached and however the LSM
 });
 
 test('bounds the total bytes that the commands of one log entry write beyond their payload', () => {
-  const machine = new StateMachine({ engine: new PlainEngine(), limits: HIGH_LIMITS });
+  const machine = new StateMachine({ results: KEPT_RESULTS, engine: new PlainEngine(), limits: HIGH_LIMITS });
   const at = (index: number, command: Command): CommandResult =>
     machine.apply({ index, term: 1, timeMs: 1_000, limits: HIGH_LIMITS }, command);
   for (let n = 0; n < 300; n++) at(1, write(put(name(n), '', { value: new Uint8Array(MIB) })));
@@ -96,7 +98,7 @@ test('bounds the total bytes that the commands of one log entry write beyond the
 
 test('deletes all keys of a lease in one log entry, a later one when the current entry is full', () => {
   const limits = { ...HIGH_LIMITS, maxLeaseKeys: 2_500, maxCommandBytes: 64 * MIB };
-  const machine = new StateMachine({ engine: new PlainEngine(), limits });
+  const machine = new StateMachine({ results: KEPT_RESULTS, engine: new PlainEngine(), limits });
   const at = (index: number, command: Command, timeMs = 1_000): CommandResult =>
     machine.apply({ index, term: 1, timeMs, limits }, command);
   const long = (n: number): string => name(n) + 'x'.repeat(34_000);

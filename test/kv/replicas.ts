@@ -2,6 +2,7 @@
  * State machines whose engines are driven as in a real node: reads are prefetched before each entry, and full
  * memtables are flushed to a tree.
  */
+
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
@@ -12,6 +13,7 @@ import type { KvEngine, LoadRequest } from '../../src/storage/engine/engine_port
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import type { Tree } from '../../src/storage/tree.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { LIMITS } from './commands.ts';
 import type { PlainEngine } from './plain_engine.ts';
 
@@ -66,7 +68,12 @@ export class Replica {
   ) {
     this.engine = engine;
     this.limits = limits;
-    this.machine = new StateMachine({ engine: engine satisfies KvEngine, limits, versionCacheBytes });
+    this.machine = new StateMachine({
+      results: KEPT_RESULTS,
+      engine: engine satisfies KvEngine,
+      limits,
+      versionCacheBytes,
+    });
   }
 
   async entry(commands: readonly Command[], timeMs: number): Promise<CommandResult[]> {

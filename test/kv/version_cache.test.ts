@@ -1,9 +1,11 @@
 /** Tests the version cache against a Map, and the state machine with the cache against one without it. */
+
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { hashOf, VersionCache } from '../../src/kv/key_writer.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { key, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
@@ -96,7 +98,7 @@ test('declines to cache a key when too many keys collide on its hash slot', () =
 
 test('reads nothing from storage for a repeated overwrite unless it needs the previous record', () => {
   const engine = new PlainEngine();
-  const machine = new StateMachine({ engine, limits: LIMITS, versionCacheBytes: MIB });
+  const machine = new StateMachine({ results: KEPT_RESULTS, engine, limits: LIMITS, versionCacheBytes: MIB });
   const latest = engine.latest.bind(engine);
   let reads = 0;
   engine.latest = (stored) => {

@@ -397,8 +397,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['clientReset', 'clientSilence', 'crash'] },
     edits: [
       {
-        find: 'if (session.sequences[slot] !== sequence)\n            return undefined;',
-        replace: 'return undefined;',
+        find: 'const slot = session.slots.get(sequence);\n        if (slot === undefined)\n            return undefined;',
+        replace: 'const slot = undefined;\n        return undefined;',
       },
     ],
   },

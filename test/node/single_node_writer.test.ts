@@ -18,6 +18,7 @@ import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { decodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
 import { ReusedEntry } from '../../src/wire/commands/entry_codec.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { text } from '../bytes.ts';
 import { failureOf } from '../outcomes.ts';
 import { AsyncTree } from '../storage/async_tree.ts';
@@ -286,7 +287,7 @@ test('applies a log entry once the records it needs have been read from disk', a
   const config = { memtableSizeBytes: MIB, maxFrozenMemtables: 2 };
   const engine = new StorageEngine({ config, tree, ports });
   const { limits } = parseConfig({});
-  const stateMachine = new StateMachine({ engine, limits });
+  const stateMachine = new StateMachine({ results: KEPT_RESULTS, engine, limits });
   const proposals = new Proposals({
     maxEntryBytes: MIB,
     maxPendingBytes: MIB,

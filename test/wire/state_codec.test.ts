@@ -1,12 +1,14 @@
 /**
  * Tests the on-disk encoding of the state machine's state: round trips, strict validation and corrupt input.
  */
+
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { leaseRowsOf } from '../../src/kv/model/lease_state.ts';
 import type { KvState } from '../../src/kv/state_machine.ts';
 import type { TimeRows } from '../../src/kv/time_index.ts';
+import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { decodeState, encodeState, STATE_VERSION } from '../../src/wire/state_codec.ts';
 import { put, remove, Store, txn, write } from '../kv/commands.ts';
 import { isProtocolError } from '../outcomes.ts';
@@ -61,7 +63,7 @@ const state: fc.Arbitrary<KvState> = fc
       lastActiveMs,
       results: results
         .sort(([a], [b]) => a - b)
-        .map(([offset, kept]) => ({ sequence: acknowledgedBelow + offset, result: kept })),
+        .map(([offset, kept]) => ({ sequence: acknowledgedBelow + offset, result: KEPT_RESULTS.keep(kept) })),
     })),
   }));
 
@@ -115,7 +117,9 @@ test('decodes a corrupt saved state to a KvError or to a state with that encodin
       try {
         const decoded = decodeState(spoilt);
         // An unknown error code decodes as INTERNAL. Only then may re-encoding change the bytes.
-        const kept = decoded.sessions.flatMap(({ results }) => results.map((held) => held.result));
+        const kept = decoded.sessions.flatMap(({ results }) =>
+          results.map((held) => KEPT_RESULTS.restore(held.result)),
+        );
         if (kept.every((held) => held.type !== 'failed' || held.code !== 'INTERNAL')) {
           assert.equal([...encodeState(decoded)], [...spoilt]);
         }
@@ -135,7 +139,7 @@ const INITIAL_TIME_ROWS: TimeRows = { ms: [0], revisions: [1] };
 test('rejects a saved state that no state machine could have produced', () => {
   const base: KvState = { ...EMPTY };
   const one = { id: 3, acknowledgedBelow: 4, lastActiveMs: 0, results: [] };
-  const done = { type: 'done', revision: 1 } as const;
+  const done = KEPT_RESULTS.keep({ type: 'done', revision: 1 });
   const bad: [string, KvState][] = [
     ['revision 0', { ...base, revision: 0, compactRevision: 0 }],
     ['compacted beyond the present', { ...base, compactRevision: 6 }],

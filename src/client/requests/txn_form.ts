@@ -281,6 +281,11 @@ function resultOf<Out, K>(
       return { type: 'increment', value: result.value };
     case 'get': {
       if (result.type !== 'range') throw resultMismatchError();
+      // Nodes before release 0.4.0 cut the result of a get.
+      if (result.more)
+        throw new KvError('REQUEST_TOO_LARGE', 'the transaction ran, but its result exceeds the size limit', {
+          maybeApplied: true,
+        });
       const [record] = result.records;
       return { type: 'get', entry: record === undefined ? undefined : entryOf(record, form) };
     }

@@ -91,6 +91,18 @@ const limits = z.strictObject({
     100_000,
     'Maximum number of keys that a range delete may remove, or that a range comparison, count, filter or sort may scan in a transaction.',
   ),
+  maxVisitedKeys: number(
+    1,
+    1_000_000_000,
+    500_000,
+    'Maximum number of keys that the reads of one write may visit, including deleted ones. At least four times `maxDeleteRangeKeys` applies.',
+  ),
+  maxReadBytes: number(
+    MIB,
+    1024 * 1024 * MIB,
+    256 * MIB,
+    'Maximum amount of stored data that one write may read, including old versions. A range delete on its own is exempt.',
+  ),
   maxSessions: number(
     1,
     1_000_000,

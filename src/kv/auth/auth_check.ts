@@ -62,6 +62,7 @@ function sessionOf(command: PlainCommand): number {
 class CommandCheck {
   private readonly permissions: UserPermissions;
   private readonly leaseKeys: LeaseKeys;
+  private checkedLeases: Set<bigint> | undefined;
 
   constructor(permissions: UserPermissions, leaseKeys: LeaseKeys) {
     this.permissions = permissions;
@@ -136,6 +137,9 @@ class CommandCheck {
 
   /** Revoking a lease or attaching a key to it requires write permission on all of its keys. */
   private lease(lease: bigint): Refusal | undefined {
+    this.checkedLeases ??= new Set();
+    if (this.checkedLeases.has(lease)) return undefined;
+    this.checkedLeases.add(lease);
     for (const key of this.leaseKeys(lease)) {
       if (!this.permissions.write.coversKey(key)) return DENIED;
     }

@@ -120,14 +120,14 @@ export class RangeCollector {
 
   private append(record: StoredRecord, isOwned: boolean): void {
     if (this.buffered.length >= this.limit) return;
-    const copy = isOwned ? record : this.selection.keysOnly ? copyWithoutValue(record) : copyRecord(record);
-    const bytes = recordBytes(copy);
+    const { keysOnly } = this.selection;
+    const bytes = recordBytes(record) - (keysOnly ? record.value.length : 0);
     if (this.bufferedBytes + bytes > this.maxBytes) {
       this.full = true;
       return;
     }
     this.bufferedBytes += bytes;
-    this.buffered.push(copy);
+    this.buffered.push(isOwned ? record : keysOnly ? copyWithoutValue(record) : copyRecord(record));
   }
 
   private addCandidate(record: StoredRecord, order: Order): void {

@@ -98,6 +98,10 @@ export class PutSizeIndex {
     return bytes + (this.valueBytes[to] as number) - (this.valueBytes[from] as number);
   }
 
+  countInRange({ key, end }: RangeOp): number {
+    return Math.max(0, this.position(end ?? keyAfter(key)) - this.position(key));
+  }
+
   /** Returns the number of puts whose key sorts before `key`. */
   private position(key: Uint8Array): number {
     let low = 0;
@@ -215,6 +219,14 @@ function isUnchanged(
   });
   if (budget.keys < 0) return undefined;
   return holds && walkRange(engine, { ...walk, revision: since, maxKeys: count + 1 }, () => true) === count;
+}
+
+/** Returns a test for the record at which `compareHolds` stops reading the compare's range. */
+export function compareEnd(compare: Compare): (record: StoredRecord) => boolean {
+  const { target, number } = compare;
+  if (target === 'unchangedSince') return ({ modRevision }) => modRevision > number;
+  const owned = { ...compare, value: new Uint8Array(compare.value) };
+  return (record) => !recordHolds(owned, target, record);
 }
 
 /** Evaluates a compare against one live record. `record` is undefined for a missing key. */

@@ -182,10 +182,11 @@ export class WatchHub {
   }
 
   /**
-   * Dispatches one revision's events to the matching watchers.
+   * Dispatches one revision's events to the matching watchers. If the events lack previous versions, the
+   * watchers that want them read this revision from history.
    * REQUIRES: called once for each revision that has events, in ascending order.
    */
-  publish(revision: number, events: readonly KvEvent[]): void {
+  publish(revision: number, events: readonly KvEvent[], lacksPrevious = false): void {
     this.publishingRevision = revision;
     for (const event of events) {
       this.event = event;
@@ -199,8 +200,12 @@ export class WatchHub {
     for (const watcher of matchedWatchers) {
       const matched = watcher.matched;
       watcher.matched = [];
-      if (!watcher.ended)
-        this.deliverOrQueue(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
+      if (watcher.ended) continue;
+      if (lacksPrevious && watcher.prevKv) {
+        watcher.synced = false;
+        watcher.nextRevision = revision;
+        if (!watcher.paused) this.requestCatchUp(watcher);
+      } else this.deliverOrQueue(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
     }
   }
 

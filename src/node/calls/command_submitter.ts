@@ -1,5 +1,5 @@
 /**
- * Takes a command into the log: checks its limits, authorizes it, prefetches what it reads on a single node,
+ * Takes a command into the log: checks its limits, authorizes it, reads what it will read (preflight.ts),
  * proposes it and returns its result.
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
@@ -9,6 +9,7 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
+import { type CommandShape, shapeOf, withWholeGets } from '../../kv/account.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
 import type { ImportCommand } from '../../kv/model/import_types.ts';
@@ -26,7 +27,8 @@ import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
-import { mayDeleteTooMany, preflight } from './preflight.ts';
+import { Preflight } from './preflight.ts';
+import { SessionEviction } from './session_eviction.ts';
 
 /** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
 const SPACE_REPLY_MS = 250;
@@ -45,6 +47,7 @@ interface CommandSubmitterOptions {
 interface Submission {
   readonly bytes: Uint8Array;
   readonly decoded: Command;
+  readonly shape: CommandShape | undefined;
   readonly call: CallOptions | undefined;
   /** Set before the first wait. Most writes do not wait here, and so read no clock. */
   deadlineMs: number | undefined;
@@ -54,6 +57,8 @@ export class CommandSubmitter {
   readonly #replica: Replica;
   readonly #options: CommandSubmitterOptions;
   readonly #maxItems: number;
+  readonly #preflight: Preflight;
+  readonly #eviction: SessionEviction;
   /** Settles when the last write that waits for its preflight reads may be proposed. */
   #lastPreflight: Promise<unknown> | undefined;
   /** Settles when the last write that waits for the feature level has been passed on. */
@@ -65,6 +70,8 @@ export class CommandSubmitter {
     this.#replica = replica;
     this.#options = options;
     this.#maxItems = maxCommandItems(replica.config.limits);
+    this.#preflight = new Preflight(replica, options.expiry);
+    this.#eviction = new SessionEviction(replica);
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
@@ -164,18 +171,21 @@ export class CommandSubmitter {
   }
 
   #submission(bytes: Uint8Array, decoded: Command | undefined, call: CallOptions | undefined): Submission {
+    const command = decoded ?? decodeCommand(bytes, 0, bytes.length, this.#maxItems);
+    const isPut = command.type === 'write' && command.operation.type === 'put';
     return {
       bytes,
-      decoded: decoded ?? decodeCommand(bytes, 0, bytes.length, this.#maxItems),
+      decoded: command,
+      shape: isPut ? undefined : shapeOf(command),
       call,
       deadlineMs: undefined,
     };
   }
 
-  #fixDeadline(submission: Submission): number {
+  readonly #fixDeadline = (submission: Submission): number => {
     submission.deadlineMs ??= this.#replica.deadline(submission.call);
     return submission.deadlineMs;
-  }
+  };
 
   #authorize(submission: Submission): MaybePromise<CommandResult> {
     const { checkOpen } = this.#replica;
@@ -198,7 +208,7 @@ export class CommandSubmitter {
 
   /** Waits until the store has reclaimed space or has given up. */
   async #proposeWithSpace(submission: Submission): Promise<CommandResult> {
-    const { bytes, call } = submission;
+    const { bytes } = submission;
     const deadlineMs = this.#fixDeadline(submission);
     const { waiters, config } = this.#replica;
     const waitingBytes = this.#awaitingSpaceBytes;
@@ -219,10 +229,11 @@ export class CommandSubmitter {
     } finally {
       this.#awaitingSpaceBytes -= copy.length;
     }
-    return this.#propose({ bytes: copy, decoded: decodeCommand(copy), call, deadlineMs }, true);
+    return this.#propose({ ...submission, bytes: copy, decoded: decodeCommand(copy) }, true);
   }
 
   #propose(submission: Submission, hasWaitedForSpace = false): MaybePromise<CommandResult> {
+    if (submission.shape?.hasLimitedGet) return this.#propose(withoutLimitedGets(submission));
     // Deletes queue behind waiting writes, too, which keeps the order of the calls.
     const needsSpace =
       this.#awaitingSpaceBytes > 0 || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
@@ -233,23 +244,14 @@ export class CommandSubmitter {
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, this.#fixDeadline(submission), call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
+    if (stateMachine.sessionCount > 0) this.#eviction.makeRoomFor(decoded);
     let reading: Promise<void> | undefined;
-    if (this.#replica.isSingleNode()) {
-      const reads = stateMachine.reads(decoded);
-      const mayWait =
-        this.#options.expiry.backlog !== undefined ||
-        (reads.ranges.length > 0 && mayDeleteTooMany(this.#replica, decoded));
-      reading = mayWait ? this.#preflightInTurn(bytes) : engine.checkReadable(reads);
-    }
+    if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)
+      reading = this.#preflight.check(submission, this.#lastPreflight, this.#fixDeadline);
+    else if (this.#replica.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
     if (reading !== undefined || this.#lastPreflight !== undefined)
       return this.#proposeAfter(reading, submission);
     return writer.propose(bytes, deadlineMs, call, decoded);
-  }
-
-  async #preflightInTurn(bytes: Uint8Array): Promise<void> {
-    const command = decodeCommand(new Uint8Array(bytes));
-    await this.#lastPreflight;
-    await preflight(this.#replica, this.#options.expiry, command);
   }
 
   /**
@@ -274,11 +276,17 @@ function hasFingerprint(command: Command): command is Extract<Command, { id: unk
   return 'id' in command && command.id.fingerprint !== undefined;
 }
 
+function withoutLimitedGets(submission: Submission): Submission {
+  const bytes = encodeCommand(withWholeGets(submission.decoded));
+  const decoded = decodeCommand(bytes);
+  return { ...submission, bytes, decoded, shape: shapeOf(decoded) };
+}
+
 /** Wraps a command in its author's name, so that the state machine can check the permissions again. */
 function asUser(submission: Submission, command: PlainCommand, author: Identity | undefined): Submission {
   if (author === undefined) return submission;
   const { user, generation } = author;
-  const { bytes, call, deadlineMs } = submission;
+  const { bytes, shape, call, deadlineMs } = submission;
   const decoded: Command = { type: 'asUser', user, generation, command };
-  return { bytes: encodeAsUser(user, generation, bytes), decoded, call, deadlineMs };
+  return { bytes: encodeAsUser(user, generation, bytes), decoded, shape, call, deadlineMs };
 }

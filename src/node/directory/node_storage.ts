@@ -38,6 +38,7 @@ import type { SharedReads } from '../../storage/shared/shared_reads.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { Tree } from '../../storage/tree.ts';
+import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { asStorageError } from '../stop_reason.ts';
 import {
@@ -159,6 +160,7 @@ async function openLocked(
   opened.push(engine);
 
   const stateMachine = new StateMachine({
+    results: KEPT_RESULTS,
     engine,
     limits: config.limits,
     versionCacheBytes:

@@ -26,6 +26,7 @@ import { StorageEngine } from '../../storage/engine/engine.ts';
 import { openTree } from '../../storage/open_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { dependsOnLimits, EntryReader } from '../../wire/commands/entry_codec.ts';
+import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { readsOf } from '../replication/applier.ts';
 
@@ -76,6 +77,7 @@ export class OfflineStore {
     this.#engine = engine;
     const { limits, limitsAreKnown } = options.config;
     this.#stateMachine = new StateMachine({
+      results: KEPT_RESULTS,
       engine,
       limits: limitsAreKnown ? limits : { ...limits, ...STRICTEST_LIMITS },
     });

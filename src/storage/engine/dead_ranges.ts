@@ -37,6 +37,8 @@ interface UntouchedRange {
 export class DeadRanges {
   /** At or above the revision of every record. */
   newestRevision: number;
+  /** The sum of the ranges' estimates. */
+  tombstones = 0;
   readonly #maxBytes: number;
   #ranges: DeadRange[] = [];
   #bytes = 0;
@@ -126,6 +128,7 @@ export class DeadRanges {
     const added = parts.filter(({ start, end }) => compareKeys(start, end) < 0);
     const removed = this.#ranges.splice(from, to - from, ...added);
     this.#bytes += bytesOf(added) - bytesOf(removed);
+    this.tombstones += tombstonesOf(added) - tombstonesOf(removed);
     while (this.#bytes > this.#maxBytes) this.#evict();
   }
 
@@ -137,6 +140,7 @@ export class DeadRanges {
     this.#basePriority = Math.max(this.#basePriority, victims.at(-1)!.priority);
     this.#ranges = this.#ranges.filter((range) => !evicted.has(range));
     this.#bytes -= bytesOf(victims);
+    this.tombstones -= tombstonesOf(victims);
   }
 
   /** Returns the index of the first range whose end is above `key`, or with `orAt` at least `key`. */
@@ -166,6 +170,10 @@ function rangeOf(
 
 function bytesOf(ranges: readonly DeadRange[]): number {
   return ranges.reduce((sum, { start, end }) => sum + start.length + end.length + RANGE_OVERHEAD_BYTES, 0);
+}
+
+function tombstonesOf(ranges: readonly DeadRange[]): number {
+  return ranges.reduce((sum, { tombstones }) => sum + tombstones, 0);
 }
 
 /** Ends the range before `key`, in the direction of its scan. */

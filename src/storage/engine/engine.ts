@@ -18,6 +18,7 @@ import {
   FLAG_TOMBSTONE,
   liveRecord,
   type MaybePromise,
+  type ReadMeter,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -41,6 +42,7 @@ import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts'
 const THROTTLE_UPDATE_BYTES = 128 * 1024;
 /** Typical size of a record in a table, without its key and value. */
 const STORED_RECORD_BYTES = 16;
+const LARGEST_RECORD_BYTES = 8 * 1024 * 1024;
 /** A retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
 
@@ -217,8 +219,16 @@ export class StorageEngine implements Engine {
     return this.synchronous ? undefined : this.#prefetch.load(request);
   }
 
-  checkReadable(request: LoadRequest): Promise<void> | undefined {
-    return this.#prefetch.check(request);
+  checkReadable(request: LoadRequest, meter?: ReadMeter): Promise<void> | undefined {
+    return this.#prefetch.check(request, meter);
+  }
+
+  get largestReadBytes(): number {
+    return this.#tree.largestBlockBytes ?? LARGEST_RECORD_BYTES;
+  }
+
+  get knownDeadKeys(): number {
+    return this.#dead.tombstones;
   }
 
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void {

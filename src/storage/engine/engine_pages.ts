@@ -34,6 +34,8 @@ const ROUND_RECORDS = 1024;
 const ROUND_EXTRA_BYTES = 4 * 1024;
 /** A scan that may wait yields to the event loop after this many tombstones. */
 const TOMBSTONES_PER_TURN = 2048;
+/** The seeks of a round take about as long as passing this many keys. */
+const ROUND_COST_KEYS = 8;
 
 type MergedPage = { -readonly [Field in keyof ScanPage]: ScanPage[Field] };
 
@@ -118,7 +120,11 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
   }
 
   mergeRound(pages: readonly ScanPage[]): boolean {
-    const { reverse } = this.#request;
+    const { reverse, meter } = this.#request;
+    meter?.charge(
+      pages.reduce((keys, { records }) => keys + records.length, ROUND_COST_KEYS),
+      0,
+    );
     const { records } = this.page;
     const gaps = this.#gaps;
     const sign = reverse ? -1 : 1;
@@ -148,13 +154,14 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
 
   /** `position` is the round's start, or its end in reverse. Only an end may be undefined. */
   #roundFrom(position: Uint8Array | undefined): ScanRequest {
-    const { revision, reverse, keysOnly } = this.#request;
+    const { revision, reverse, keysOnly, meter } = this.#request;
     const from = position && this.#gaps.skip(position);
     const start = reverse ? this.#request.start : from!;
     const end = reverse ? from : this.#request.end;
     // Rounds double while they meet tombstones.
     const limit = Math.min(this.roundRecords + this.#tombstones, ROUND_RECORDS);
-    return { start, end, revision, reverse, limit, maxBytes: this.roundBytes, keysOnly, tombstones: true };
+    const maxBytes = this.roundBytes;
+    return { start, end, revision, reverse, limit, maxBytes, keysOnly, tombstones: true, meter };
   }
 }
 

@@ -9,6 +9,7 @@ import type {
   AppliedState,
   KeyRange,
   MaybePromise,
+  ReadMeter,
   ScanPage,
   ScanRequest,
   StoredRecord,
@@ -84,6 +85,8 @@ export interface LoadRange extends KeyRange {
   readonly keysOnly: boolean;
   /** Maximum number of live keys that will be read. */
   readonly limit: number;
+  /** Returns true for a live record after which nothing is read. */
+  readonly endsAt?: ((record: StoredRecord) => boolean) | undefined;
 }
 
 export interface KeyVersion {
@@ -135,12 +138,16 @@ export interface Engine extends KvEngine {
    */
   load(request: LoadRequest): Promise<void> | undefined;
   /**
-   * Verifies that the data that a command reads is readable. A single node has no peer to repair from, so it
-   * must not log a write that it cannot apply. If the disk fails between the check and the apply, the node
-   * stops. Returns a promise only if the tree reads asynchronously.
-   * @throws KvError CORRUPT, synchronously or as a rejection.
+   * Reads the data that a command reads, and charges `meter` for it. A single node has no peer to repair
+   * from, so it must not log a write that it cannot apply. If the disk fails between the check and the apply,
+   * the node stops. Returns a promise only if the reads are long or asynchronous.
+   * @throws KvError CORRUPT, or what `meter` throws; synchronously or as a rejection.
    */
-  checkReadable(request: LoadRequest): Promise<void> | undefined;
+  checkReadable(request: LoadRequest, meter?: ReadMeter): Promise<void> | undefined;
+  /** The most bytes that reading one key may cost. */
+  readonly largestReadBytes: number;
+  /** An estimate of the deleted keys that scans skip without visiting them. */
+  readonly knownDeadKeys: number;
   /**
    * Call this after fully applying an entry. A full memtable is frozen only here, so an entry never spans two
    * flushes. Freezing calls `captureState`, which must return the state as of this entry.

@@ -6,8 +6,8 @@
  *   the tree can also read synchronously, it stops at `MAX_LOADED_BYTES`, skips unneeded values and honors
  *   range limits. The rest is read on demand, so the limit affects timing but never results. Without
  *   synchronous reads (RocksDB), everything is loaded.
- * - `check` proves that the data is readable before a single node logs the write. It reads ranges whole,
- *   because their limits are estimates, and yields between pages.
+ * - `check` reads what apply will read before the leader logs the write, and yields between pages. That proves
+ *   that the data is readable, and measures the cost.
  *
  * Invariants:
  * - Only data that was read is served, with values if the read needs them. A miss is never reported as an
@@ -15,6 +15,7 @@
  * - Nothing is kept beyond the next entry, and loads that finish later are discarded.
  * - Memtables flushed since a load stay readable until then (engine.ts), so a concurrent flush hides no
  *   record.
+ * - A costly read of a key is not repeated within an entry, up to `MAX_LOADED_BYTES`.
  * - A write that is refused after its check holds no memory once the engine has released idle memory.
  */
 import { KvError } from '../../foundation/errors.ts';
@@ -22,10 +23,12 @@ import type { Timers } from '../../foundation/ports.ts';
 import {
   compareKeys,
   copyRecord,
+  copyWithValue,
   FLAG_TOMBSTONE,
   type KeyRange,
   keyAfter,
   type MaybePromise,
+  type ReadMeter,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -40,7 +43,12 @@ const NOT_LOADED = null;
 /** Estimated memory overhead per record, excluding its key and value. */
 const RECORD_OVERHEAD_BYTES = 256;
 const MAX_LOADED_BYTES = 64 * 1024 * 1024;
+/** Loading is given up after passing this much data. A key counts as `RECORD_OVERHEAD_BYTES`. */
+const MAX_PASSED_BYTES = 4 * MAX_LOADED_BYTES;
+const COSTLY_READ_BYTES = 32 * 1024;
+/** The pages of a range, as apply reads them (kv/ranges/txn_ranges.ts). */
 const PAGE = { limit: 1024, maxBytes: 1024 * 1024 };
+const FIRST_PAGE_KEYS = 256;
 /** Limits on concurrent reads. They are low because a record can be 8 MiB. */
 const MAX_CONCURRENT_KEYS = 16;
 const MAX_CONCURRENT_RANGES = 4;
@@ -64,6 +72,9 @@ export class Prefetch {
   #firstKey: Uint8Array | undefined;
   #firstRecord: Found;
   #laterRecords: WeakMap<Uint8Array, Found> | undefined;
+  /** The results of costly reads. */
+  #costly: LoadedRecords | undefined;
+  readonly #tally = new Tally();
 
   /** @param engine scans the memtables and the tree together */
   constructor(tree: Tree, layers: Layers, engine: Scanner, timers: Timers, limitBytes = MAX_LOADED_BYTES) {
@@ -83,17 +94,31 @@ export class Prefetch {
   /** Always returns a promise if the request has ranges, also if the limit leaves no capacity for them. */
   load(request: LoadRequest): Reading {
     this.#loaded ??= new LoadedRecords(this.#limitBytes);
-    const reading = this.#read(request, this.#loaded);
-    return request.ranges.length === 0 ? reading : Promise.resolve(reading);
+    const { keys, ranges } = request;
+    const reading =
+      keys.length === 0 && readsOnlyKeys(request) ? undefined : this.#read(request, 0, this.#loaded);
+    return ranges.length === 0 ? reading : Promise.resolve(reading);
   }
 
-  check(request: LoadRequest): Reading {
-    for (const key of request.keys) {
+  check(request: LoadRequest, meter?: ReadMeter): Reading {
+    const { keys } = request;
+    const tree = this.#tree;
+    // The command pays for its own reads.
+    this.#costly = undefined;
+    for (const key of keys) {
       // The caller may have reused this array for a different key.
       if (key === this.#firstKey) this.#firstKey = undefined;
       this.#laterRecords?.delete(key);
     }
-    return this.#read(request, undefined);
+    let asked = 0;
+    // While the tree is fast, plain writes need no list of pending reads.
+    for (; asked < keys.length && tree.synchronous && tree.getNow; asked++) {
+      const key = keys[asked]!;
+      if (!this.#isAbsent(key) && !this.#layers.has(key))
+        this.#keepChecked(key, this.#getNow(key, NEWEST, meter));
+    }
+    if (asked === keys.length && readsOnlyKeys(request)) return undefined;
+    return this.#read(request, asked, undefined, meter);
   }
 
   /** Returns the tree's newest version of a key at or below `revision`, reading it now if necessary. */
@@ -105,7 +130,7 @@ export class Prefetch {
     const loaded = this.#loaded === undefined ? NOT_LOADED : this.#loaded.get(key, revision);
     if (loaded !== NOT_LOADED) return loaded;
     if (this.#tree.getNow === undefined) throw notLoaded();
-    return this.#tree.getNow(key, revision);
+    return this.#getNow(key, revision);
   }
 
   /** Returns a page of the tree, reading it now if necessary. */
@@ -125,36 +150,53 @@ export class Prefetch {
 
   /** Safe at any time: the write reads its keys again. */
   forgetChecked(): void {
-    this.#firstKey = this.#firstRecord = this.#laterRecords = undefined;
+    this.#firstKey = this.#firstRecord = this.#laterRecords = this.#costly = undefined;
   }
 
-  /** Keeps the records in `into`, if given. The request's buffers are not used after this call returns. */
-  #read(request: LoadRequest, into: LoadedRecords | undefined): Reading {
-    const { keys, ranges, older, naming } = request;
-    const tree = this.#tree;
-    let asked = 0;
-    // While the tree is fast, plain writes need no list of pending reads.
-    for (; asked < keys.length && into === undefined && tree.synchronous && tree.getNow; asked++) {
-      const key = keys[asked]!;
-      if (!this.#isAbsent(key) && !this.#layers.has(key)) this.#keepChecked(key, tree.getNow(key, NEWEST));
+  /** REQUIRES: the tree has `getNow`. */
+  #getNow(key: Uint8Array, revision: number, meter?: ReadMeter): Found {
+    const known = this.#costly === undefined ? NOT_LOADED : this.#costly.get(key, revision);
+    if (known !== NOT_LOADED) return known;
+    const tally = this.#tally;
+    tally.bytes = 0;
+    const record = this.#tree.getNow!(key, revision, tally);
+    const bytes = tally.costOf(record);
+    meter?.charge(1, bytes);
+    if (bytes >= COSTLY_READ_BYTES) {
+      this.#costly ??= new LoadedRecords(MAX_LOADED_BYTES);
+      this.#costly.addKey(key, revision, record);
     }
-    if (asked === keys.length && ranges.length === 0 && !older?.length && !naming?.length) return undefined;
-    return this.#readRest(request, asked, into);
+    return record;
   }
 
-  /** A separate method, so that `#read` allocates no closure context for each write. */
-  #readRest(
+  /**
+   * Reads everything but the first `asked` keys, and keeps the records in `into`, if given. The request's
+   * buffers are not used after this call returns.
+   */
+  #read(
     { keys, ranges, older, naming }: LoadRequest,
     asked: number,
     into: LoadedRecords | undefined,
+    meter?: ReadMeter,
   ): Reading {
     const versions = [...keys.slice(asked).map(newestOf), ...(older ?? []).map(copyVersion)];
-    const allRanges = deduplicateRanges([...ranges, ...(naming ?? []).map(wholeRange)]);
+    const allRanges = [...ranges, ...(naming ?? []).map(wholeRange)].map(copyRange);
+    const eachRange = (list: readonly LoadRange[], read: (range: LoadRange) => Reading) => (): Reading =>
+      readEach(list, MAX_CONCURRENT_RANGES, read);
     return inTurn([
-      () => this.#readVersions(versions, into),
-      () => readEach(allRanges, MAX_CONCURRENT_RANGES, (range) => this.#readRange(range, into)),
+      () => this.#readVersions(versions, into, meter),
+      into === undefined
+        ? eachRange(allRanges, (range) => this.#checkRange(range, meter))
+        : eachRange(deduplicateRanges(allRanges), (range) => this.#loadRange(range, into)),
+      eachRange(into === undefined && this.#loadsAll ? deduplicateRanges(allRanges) : [], (range) =>
+        readPages(this.#tree, { ...scanOf(range), keysOnly: true, tombstones: true, meter }, () => true),
+      ),
       () => readEach(naming ?? [], 1, (rows) => this.#readIndexedKeys(rows, into)),
     ]);
+  }
+
+  get #loadsAll(): boolean {
+    return this.#limitBytes === Number.POSITIVE_INFINITY;
   }
 
   #isAbsent(key: Uint8Array): boolean {
@@ -171,30 +213,58 @@ export class Prefetch {
     }
   }
 
-  #readVersions(versions: readonly KeyVersion[], into: LoadedRecords | undefined): Reading {
+  #readVersions(
+    versions: readonly KeyVersion[],
+    into: LoadedRecords | undefined,
+    meter?: ReadMeter,
+  ): Reading {
     return readEach(versions, MAX_CONCURRENT_KEYS, ({ key, revision }) => {
       if (into?.isFull || into?.has(key, revision)) return undefined;
+      // After a flush, each old revision of a key is a read of its own.
+      if (revision !== NEWEST) meter?.charge(1, this.#layers.find(key, revision)?.value.length ?? 0);
       const isAbsent = this.#isAbsent(key);
       if (!isAbsent && revision === NEWEST && this.#layers.has(key)) return undefined;
-      const record = isAbsent ? undefined : this.#tree.get(key, revision);
-      if (record instanceof Promise) return record.then((found) => into?.addKey(key, revision, found));
-      into?.addKey(key, revision, record);
-      return undefined;
+      const tally = new Tally();
+      const take = (found: Found): undefined => {
+        meter?.charge(1, tally.costOf(found));
+        into?.addKey(key, revision, found);
+        return undefined;
+      };
+      const record = isAbsent ? undefined : this.#tree.get(key, revision, tally);
+      return record instanceof Promise ? record.then(take) : take(record);
     });
   }
 
-  #readRange(range: LoadRange, into: LoadedRecords | undefined): Reading {
-    const { start, end, reverse } = range;
-    const revision = range.revision === 0 ? NEWEST : range.revision;
-    const request = { ...PAGE, start, end, revision, reverse, tombstones: true };
-    if (into === undefined)
-      return readPages(yielding(this.#tree, this.#timers), { ...request, keysOnly: true }, () => true);
+  /** Reads a range's live keys up to its limit, and skips the ranges that are known to be dead. */
+  #checkRange(range: LoadRange, meter: ReadMeter | undefined): Reading {
+    const { endsAt } = range;
+    const keysOnly = range.keysOnly || endsAt === undefined;
+    let left = range.limit;
+    const pages = yielding(this.#engine, this.#timers);
+    const source: Scanner = {
+      scan: (request) =>
+        pages.scan({
+          ...request,
+          limit: Math.min(left, left === range.limit ? FIRST_PAGE_KEYS : PAGE.limit),
+        }),
+    };
+    return readPages(source, { ...scanOf(range), keysOnly, meter }, (records) => {
+      left -= records.length;
+      return left > 0 && !(endsAt !== undefined && records.some(endsAt));
+    });
+  }
+
+  #loadRange(range: LoadRange, into: LoadedRecords): Reading {
     if (into.isFull) return undefined;
-    const loadsAll = this.#limitBytes === Number.POSITIVE_INFINITY;
+    const { start, end, reverse } = range;
+    const loadsAll = this.#loadsAll;
     const keysOnly = range.keysOnly && !loadsAll;
+    const limit = loadsAll ? PAGE.limit : Math.min(PAGE.limit, Math.max(range.limit, FIRST_PAGE_KEYS));
+    const request = { ...scanOf(range), limit, keysOnly, tombstones: true, meter: into };
+    const { revision } = request;
     const records: StoredRecord[] = [];
     let live = 0;
-    return readPages(this.#tree, { ...request, keysOnly }, (page, rest) => {
+    return readPages(this.#tree, request, (page, rest) => {
       for (const record of page) {
         records.push(into.copy(record));
         if ((record.flags & FLAG_TOMBSTONE) === 0) live++;
@@ -225,6 +295,28 @@ export class Prefetch {
       () => this.#readVersions(versions, into),
     ]);
   }
+}
+
+/** Sums the blocks that one lookup reads. */
+class Tally implements ReadMeter {
+  bytes = 0;
+
+  charge(_keys: number, bytes: number): void {
+    this.bytes += bytes;
+  }
+
+  /** A cached block is not read, but the value is still copied. */
+  costOf(record: Found): number {
+    return Math.max(this.bytes, record?.value.length ?? 0);
+  }
+}
+
+function readsOnlyKeys({ ranges, older, naming }: LoadRequest): boolean {
+  return ranges.length === 0 && !older?.length && !naming?.length;
+}
+
+function scanOf({ start, end, reverse, revision }: LoadRange): Omit<ScanRequest, 'keysOnly'> {
+  return { ...PAGE, start, end, reverse, revision: revision === 0 ? NEWEST : revision };
 }
 
 /** Reads the items in order, at most `width` at a time. Stays synchronous as long as the reads do. */
@@ -307,11 +399,12 @@ interface LoadedRange extends KeyRange {
 }
 
 /** Copies of the tree's records for one entry. */
-class LoadedRecords {
+class LoadedRecords implements ReadMeter {
   /** Maps a revision and a key to the key's newest version at or below that revision. */
   readonly #keys = new Map<number, Map<string, Found>>();
   readonly #ranges: LoadedRange[] = [];
   #bytesLeft: number;
+  #passedBytes = 0;
 
   constructor(limitBytes: number) {
     this.#bytesLeft = limitBytes;
@@ -319,6 +412,12 @@ class LoadedRecords {
 
   get isFull(): boolean {
     return this.#bytesLeft <= 0;
+  }
+
+  /** Ends the loads of ranges that pass much and keep little, unless everything must be loaded. */
+  charge(keys: number, bytes: number): void {
+    this.#passedBytes += keys * RECORD_OVERHEAD_BYTES + bytes;
+    if (this.#passedBytes > MAX_PASSED_BYTES && Number.isFinite(this.#bytesLeft)) this.discard();
   }
 
   /** Ends the loads that are still running. */
@@ -338,9 +437,10 @@ class LoadedRecords {
 
   addKey(key: Uint8Array, revision: number, record: Found): void {
     if (this.isFull) return;
-    if (record === undefined) this.#bytesLeft -= key.length + RECORD_OVERHEAD_BYTES;
+    this.#bytesLeft -= key.length + (record?.value.length ?? 0) + RECORD_OVERHEAD_BYTES;
     const records = this.#keys.get(revision) ?? new Map<string, Found>();
-    this.#keys.set(revision, records.set(mapKey(key), record && this.copy(record)));
+    // A record from the tree owns its value, but has the caller's key.
+    this.#keys.set(revision, records.set(mapKey(key), record && copyWithValue(record, record.value)));
   }
 
   addRange(range: Omit<LoadedRange, 'newest'>): void {
@@ -386,22 +486,19 @@ function mapKey(key: Uint8Array): string {
   return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 }
 
-/** Returns deduplicated copies of the ranges, keeping the largest limit. */
+function copyRange(range: LoadRange): LoadRange {
+  const { start, end } = range;
+  return { ...range, start: new Uint8Array(start), end: end && new Uint8Array(end) };
+}
+
+/** Of ranges that differ only in their limit, keeps the one with the largest. */
 function deduplicateRanges(ranges: readonly LoadRange[]): LoadRange[] {
   const known = new Map<string, LoadRange>();
-  for (const { start, end, revision, reverse, keysOnly, limit } of ranges) {
+  for (const range of ranges) {
+    const { start, end, revision, reverse, keysOnly, limit } = range;
     const bounds = `${mapKey(start)}\n${start.length}\n${end === undefined ? '' : mapKey(end)}`;
     const name = `${revision} ${reverse} ${keysOnly} ${end === undefined} ${bounds}`;
-    const same = known.get(name);
-    if (same !== undefined && same.limit >= limit) continue;
-    known.set(name, {
-      start: new Uint8Array(start),
-      end: end === undefined ? undefined : new Uint8Array(end),
-      revision,
-      reverse,
-      keysOnly,
-      limit,
-    });
+    if (limit > (known.get(name)?.limit ?? 0)) known.set(name, range);
   }
   return [...known.values()];
 }

@@ -129,16 +129,30 @@ export class MemtableReads {
    * exact.
    */
   scan(request: ScanRequest): ScanPage {
+    const { start, end, revision, reverse, meter } = request;
+    if (end !== undefined && compareKeys(start, end) >= 0) return { records: [], more: false };
+    const { mem } = this;
+    const first = !reverse ? this.seek(start) : end === undefined ? mem.wasm.last() : this.seekBefore(end);
+    const bound = reverse ? start : end;
+    const stop = bound === undefined ? -1 : mem.stageBound(bound);
+    const page = this.collect(request, first, stop);
+    if (meter !== undefined) {
+      // Other members, and this one after a restart, may find these keys in a table. A table also reads the
+      // record at the range's end.
+      const bytes = mem.wasm.weigh(first, stop, revision, reverse ? 1 : 0, page.records.length);
+      meter.charge(0, bytes + (end === undefined ? 0 : (this.getView(end)?.length ?? 0)));
+    }
+    return page;
+  }
+
+  private collect(request: ScanRequest, first: number, stop: number): ScanPage {
     const records: StoredRecord[] = [];
-    const { start, end, revision, limit, maxBytes, keysOnly } = request;
-    if (end !== undefined && compareKeys(start, end) >= 0) return { records, more: false };
+    const { revision, limit, maxBytes, keysOnly } = request;
     const { mem } = this;
     const { wasm } = mem;
     const reverse = request.reverse ? 1 : 0;
     const tombstones = request.tombstones === true ? 1 : 0;
-    let node = !request.reverse ? this.seek(start) : end === undefined ? wasm.last() : this.seekBefore(end);
-    const bound = request.reverse ? start : end;
-    const stop = bound === undefined ? -1 : mem.stageBound(bound);
+    let node = first;
     let bytes = 0;
     while (node !== 0 && records.length < limit && bytes < maxBytes) {
       // `collect` has no byte limit, so start with a small batch in case `maxBytes` is reached early.

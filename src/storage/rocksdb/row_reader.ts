@@ -189,6 +189,7 @@ function scanForward(pass: RowPass, page: Page, request: ScanRequest): Promise<b
   let done = false;
   return pass.each((value) => {
     const { row } = pass;
+    request.meter?.charge(1, value.length);
     if (!pass.sameKey) done = false;
     if (done) return NEXT_KEY;
     if (row.modRevision > request.revision) return NEXT;
@@ -211,6 +212,7 @@ async function scanBackward(pass: RowPass, page: Page, request: ScanRequest): Pr
   };
   const ended = await pass.each((value) => {
     const { row } = pass;
+    request.meter?.charge(1, value.length);
     if (!pass.sameKey) emitBest();
     if (full) return STOP;
     if (row.modRevision > request.revision) return NEXT;

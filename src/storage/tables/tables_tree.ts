@@ -13,8 +13,10 @@
  * - Only reads that need damaged bytes fail with CORRUPT. A damaged table is never compacted, so corrupt data
  *   never gets a valid checksum.
  */
+
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
+import type { ReadMeter } from '../../foundation/record.ts';
 import {
   type AppliedState,
   copyRecord,
@@ -170,18 +172,22 @@ export class TablesTree implements Tree {
     return this.#compactor.pressure;
   }
 
-  get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
+  get largestBlockBytes(): number {
+    return this.#store.set.largestBlockBytes;
+  }
+
+  get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined> {
     try {
-      const record = this.#store.set.get(key, revision);
+      const record = this.#store.set.get(key, revision, meter);
       return record instanceof Promise ? record.catch((error) => this.#reportAndThrow(error)) : record;
     } catch (error) {
       return this.#reportAndThrow(error);
     }
   }
 
-  getNow(key: Uint8Array, revision: number): StoredRecord | undefined {
+  getNow(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined {
     try {
-      return this.#store.set.getNow(key, revision);
+      return this.#store.set.getNow(key, revision, meter);
     } catch (error) {
       return this.#reportAndThrow(error);
     }

@@ -33,7 +33,8 @@ import type {
   TxnResult,
 } from '../../kv/model/command.ts';
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
-import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
+import type { KeptResult, ResultCodec } from '../../kv/sessions.ts';
+import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
 import { readLease } from './lease_codec.ts';
 import { KIND_ALARMS_RESULT, readAlarms, writeAlarms } from './maintenance_codec.ts';
 
@@ -123,6 +124,28 @@ export function decodeResult(reader: ByteReader): CommandResult {
     default:
       throw new KvError('UNSUPPORTED', `unknown result kind ${kind}`);
   }
+}
+
+const keptWriter = new ByteWriter();
+
+/** Converts results to and from the form in which sessions keep them. */
+export const KEPT_RESULTS: ResultCodec = {
+  keep(result) {
+    if (result.type === 'put' && result.previous === undefined) return result.revision;
+    encodeResult(result, keptWriter.reset());
+    return keptWriter.copy();
+  },
+  restore(kept) {
+    if (typeof kept === 'number') return { type: 'put', revision: kept, previous: undefined };
+    // An embedded caller owns the records of its result.
+    return decodeResult(new ByteReader(new Uint8Array(kept)));
+  },
+};
+
+/** Writes what `encodeResult` writes for the result. */
+export function encodeKeptResult(kept: KeptResult, writer: ByteWriter): void {
+  if (typeof kept === 'number') writer.u8(KIND_PUT).varint(kept);
+  else writer.raw(kept);
 }
 
 /** @param depth Number of enclosing transactions. */

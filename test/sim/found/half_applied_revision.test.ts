@@ -9,6 +9,7 @@ import { isCorruptionError, KvError } from '../../../src/foundation/errors.ts';
 import type { StoredRecord } from '../../../src/foundation/record.ts';
 import { StateMachine } from '../../../src/kv/state_machine.ts';
 import { WatchHub } from '../../../src/kv/watch/watch_hub.ts';
+import { KEPT_RESULTS } from '../../../src/wire/commands/result_codec.ts';
 import { bytes } from '../../bytes.ts';
 import { key, keyName, LIMITS, put, remove, txn, write } from '../../kv/commands.ts';
 import { PlainEngine } from '../../kv/plain_engine.ts';
@@ -32,7 +33,7 @@ for (const [name, command] of [
 ] as const) {
   test(`a ${name} that hits corruption exposes no revision whose watch events were not sent`, () => {
     const engine = new DamagedEngine();
-    const machine = new StateMachine({ engine, limits: LIMITS });
+    const machine = new StateMachine({ results: KEPT_RESULTS, engine, limits: LIMITS });
     const hub = new WatchHub({ store: machine, maxTotalQueueBytes: 1_000_000 });
     machine.writer.onEvents = (revision, events) => hub.publish(revision, events);
     const told: (readonly [number, number])[] = [];

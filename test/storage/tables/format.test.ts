@@ -20,6 +20,7 @@ import {
   decodeIndex,
   INDEX_ENTRY,
   IndexBuilder,
+  lateSeparator,
   shortSeparator,
 } from '../../../src/storage/tables/format/index_section.ts';
 import { BlockBuilder } from '../../../src/storage/tables/writer/block_builder.ts';
@@ -53,6 +54,21 @@ test('round-trips table file names and rejects other names', () => {
     't-000000004x.kvt',
   ])
     assert.is(parseTableName(name), undefined, name);
+});
+
+test('picks a separator just below the key of a large block', () => {
+  fc.assert(
+    fc.property(anyKey, anyKey, (a, b) => {
+      const [last, next] = compareKeys(a, b) <= 0 ? [a, b] : [b, a];
+      const separator = lateSeparator(last, next);
+      assert.ok(compareKeys(last, separator) <= 0);
+      assert.ok(compareKeys(separator, next) < 0 || compareKeys(separator, last) === 0);
+    }),
+    { numRuns: 3000 },
+  );
+  const late = (last: string, next: string): string =>
+    Buffer.from(lateSeparator(Buffer.from(last, 'latin1'), Buffer.from(next, 'latin1'))).toString('latin1');
+  assert.equal([late('a', 'job/2'), late('a', 'job\0'), late('k', 'k')], ['job/1\xff', 'job', 'k']);
 });
 
 test('picks an index separator between two keys that is no longer than the first key', () => {

@@ -63,7 +63,7 @@ export class Watches {
       maxTotalQueueBytes: config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR,
       onInterest: (watching, previousWanted) => {
         stateMachine.writer.onEvents = watching
-          ? (revision, events) => this.#hub.publish(revision, events)
+          ? (revision, events, lacksPrevious) => this.#hub.publish(revision, events, lacksPrevious)
           : undefined;
         stateMachine.writer.eventsWithPrevious = previousWanted;
         stateMachine.writer.watches = watching ? (key) => this.#hub.watches(key) : undefined;

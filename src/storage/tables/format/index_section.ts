@@ -13,6 +13,7 @@
  * - Blocks are contiguous from offset 0 to the filter.
  * - Separators are contiguous in `keys` and never decrease.
  */
+
 import { viewOf } from '../../../foundation/byte_views.ts';
 import { compareKeys } from '../../../foundation/record.ts';
 import { MAX_ENTRY_KEY_BYTES, MAX_PAYLOAD_BYTES, TRAILER_BYTES } from './block_layout.ts';
@@ -51,6 +52,21 @@ export function shortSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): U
   for (let at = common + 1; at + 1 < lastKey.length; at++)
     if (lastKey[at] !== 0xff) return incrementedPrefix(lastKey, at);
   return lastKey;
+}
+
+/**
+ * Like `shortSeparator`, but returns a key just below `nextFirstKey`, so that a range that ends before the next
+ * block does not read it.
+ */
+export function lateSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): Uint8Array {
+  const at = nextFirstKey.length - 1;
+  let late = nextFirstKey.subarray(0, at);
+  if (nextFirstKey[at]! > 0) {
+    late = new Uint8Array(at + 2).fill(0xff);
+    late.set(nextFirstKey);
+    late[at] = late[at]! - 1;
+  }
+  return compareKeys(late, lastKey) > 0 && late.length <= MAX_ENTRY_KEY_BYTES ? late : lastKey;
 }
 
 /** Returns a copy of the key up to and including `at`, with that last byte incremented. */

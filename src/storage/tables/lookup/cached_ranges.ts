@@ -99,6 +99,7 @@ export class CachedRanges {
     if (status === MERGE_STATUS.disordered)
       throw this.#blocks.damage('the records of a block are out of order');
     const memory = this.#memory;
+    request.meter?.charge(0, memory.wasm.takeDecodedBytes());
     const region = this.#area + REGION;
     const bytes = this.#slab.allocate(memory.wasm.collectedEnd() - region);
     copyBytes(memory.u8.subarray(region, region + bytes.length), bytes, 0);

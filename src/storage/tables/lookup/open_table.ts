@@ -70,6 +70,8 @@ export class OpenTable {
   readonly address: number;
   readonly bytes: number;
   readonly index: IndexView;
+  /** Uncompressed. */
+  readonly largestBlockBytes: number;
   /** Number of versions that reference the table. */
   refCount = 0;
   readonly #onDamage: (damage: TableDamage) => void;
@@ -86,6 +88,9 @@ export class OpenTable {
     this.address = place.address;
     this.bytes = place.bytes;
     this.index = index;
+    let largest = 0;
+    for (let block = 0; block < index.count; block++) largest = Math.max(largest, index.rawLength(block));
+    this.largestBlockBytes = largest;
     this.#onDamage = onDamage;
   }
 

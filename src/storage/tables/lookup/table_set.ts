@@ -7,8 +7,10 @@
  * - A file stays open while a version that references it is current, pinned or used by a pending lookup.
  * - Returned records own their values.
  */
+
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
+import type { ReadMeter } from '../../../foundation/record.ts';
 import {
   compareKeys,
   type MaybePromise,
@@ -19,6 +21,7 @@ import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
 import type { IndexView } from '../format/index_section.ts';
+import { INDEX_ENTRY } from '../format/index_section.ts';
 import { runsOf } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import { BlockCache, ENTRY_BYTES } from './block_cache.ts';
@@ -171,6 +174,10 @@ export class TableSet {
     this.#release(old);
   }
 
+  get largestBlockBytes(): number {
+    return this.#current.largestBlockBytes;
+  }
+
   /** False only when no table has a record of the key. Never reads a block. */
   mayContain(key: Uint8Array): boolean {
     const { length } = key;
@@ -185,7 +192,7 @@ export class TableSet {
    * The record uses the caller's key, or a copy if the read is asynchronous.
    * @throws KvError CORRUPT, CLOSED
    */
-  get(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
+  get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined> {
     const { length } = key;
     if (this.#closed) throw closedError();
     if (length > MAX_KEY_BYTES || this.#tables.size === 0) return undefined;
@@ -193,11 +200,11 @@ export class TableSet {
     scratch.stage(key);
     const status = scratch.lookup(this.#current.address, length, revision);
     if (status === MISSING) return undefined;
-    return status === NEED_BLOCK ? this.#continueLookup(key) : this.#finishLookup(status, key);
+    return status === NEED_BLOCK ? this.#continueLookup(key, meter) : this.#finishLookup(status, key);
   }
 
   /** Like `get`, but always synchronous, so it may block on the disk. */
-  getNow(key: Uint8Array, revision: number): StoredRecord | undefined {
+  getNow(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined {
     const { length } = key;
     if (this.#closed) throw closedError();
     if (length > MAX_KEY_BYTES || this.#tables.size === 0) return undefined;
@@ -205,7 +212,7 @@ export class TableSet {
     scratch.stage(key);
     let status = scratch.lookup(this.#current.address, length, revision);
     if (status === MISSING) return undefined;
-    while (status === NEED_BLOCK) status = this.#readBlock();
+    while (status === NEED_BLOCK) status = this.#readBlock(meter);
     return this.#finishLookup(status, key);
   }
 
@@ -360,22 +367,27 @@ export class TableSet {
   }
 
   /** Reads the block that the lookup needs and resumes the lookup. */
-  #readBlock(): number {
+  #readBlock(meter: ReadMeter | undefined): number {
     const scratch = this.#scratch;
+    meter?.charge(0, this.#neededBytes());
     return scratch.resume(this.#source.readSync(this.#lookupTable(), scratch.entry));
   }
 
-  #continueLookup(key: Uint8Array): MaybePromise<StoredRecord | undefined> {
+  #neededBytes(): number {
+    return this.memory.u32[(this.#scratch.entry + INDEX_ENTRY.rawLength) >>> 2]!;
+  }
+
+  #continueLookup(key: Uint8Array, meter: ReadMeter | undefined): MaybePromise<StoredRecord | undefined> {
     this.#cache.growIfFull();
     let status: number = NEED_BLOCK;
     while (status === NEED_BLOCK) {
-      if (!this.budget.warm) return this.#continueAsync(new Uint8Array(key));
-      status = this.#readBlock();
+      if (!this.budget.warm) return this.#continueAsync(new Uint8Array(key), meter);
+      status = this.#readBlock(meter);
     }
     return this.#finishLookup(status, key);
   }
 
-  async #continueAsync(key: Uint8Array): Promise<StoredRecord | undefined> {
+  async #continueAsync(key: Uint8Array, meter: ReadMeter | undefined): Promise<StoredRecord | undefined> {
     const scratch = this.#scratch;
     const version = this.#current;
     version.refCount++;
@@ -383,6 +395,7 @@ export class TableSet {
     try {
       let status: number = NEED_BLOCK;
       while (status === NEED_BLOCK) {
+        meter?.charge(0, this.#neededBytes());
         const saved = scratch.save();
         const { entry } = scratch;
         const table = this.#lookupTable();
@@ -452,6 +465,7 @@ class TableVersion {
   readonly infos: readonly (readonly TableInfo[])[];
   /** The sorted runs, newest first. */
   readonly runs: SlotRun[] = [];
+  readonly largestBlockBytes: number;
   readonly address: number;
   /**
    * Reference count: one while this is the current version, plus one per pin and per lookup awaiting a block.
@@ -465,6 +479,9 @@ class TableVersion {
     checkOrder(levels);
     this.#memory = memory;
     this.levels = levels;
+    this.largestBlockBytes = levels
+      .flat()
+      .reduce((most, table) => Math.max(most, table.largestBlockBytes), 0);
     this.infos = levels.map((level) => level.map((table) => table.info));
     const tables = levels.reduce((sum, level) => sum + level.length, 0);
     this.#bytes = HEADER_BYTES + levels.length * LEVEL_BYTES + tables * SLOT_BYTES;

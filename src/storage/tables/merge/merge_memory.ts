@@ -55,7 +55,7 @@ export class MergeMemory {
     return this.memory.buffer.byteLength;
   }
 
-  /** Whether the memory is too large for an idle scan to keep. */
+  /** Whether the memory is too large for several idle scans to keep. */
   get isLarge(): boolean {
     return this.sizeBytes > LARGE_BYTES;
   }

@@ -12,6 +12,7 @@ import {
   compareKeys,
   copyRecord,
   type MaybePromise,
+  type ReadMeter,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -74,6 +75,8 @@ export class OpenScan {
   budgetBytes = 0;
   /** Whether the page must be returned synchronously. */
   isSync = false;
+  /** The meter of the current page. */
+  meter: ReadMeter | undefined = undefined;
   /** Copies of the last records returned. They end at the cursor's position. */
   #retained: StoredRecord[] = [];
   /** The record that precedes the current page. */
@@ -165,6 +168,12 @@ export class OpenScan {
     return this.#collectPage();
   }
 
+  /** Charges the meter for the blocks decoded since the last call. */
+  charge(): void {
+    const bytes = this.memory.exports.takeDecodedBytes();
+    this.meter?.charge(0, bytes);
+  }
+
   /** Unpins the tables. The caller owns the memory again. */
   close(): void {
     this.cursor.close();
@@ -192,6 +201,7 @@ export class OpenScan {
 
   /** Appends the collected batch to the page. Returns true if the page needs another batch. */
   #takeBatch(status: number): boolean {
+    this.charge();
     const before = this.#records.length;
     this.#bytesLeft -= this.cursor.take(this.#records);
     const count = this.#records.length - before;

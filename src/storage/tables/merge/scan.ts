@@ -18,6 +18,7 @@ import {
   compareKeys,
   keyAfter,
   type MaybePromise,
+  type ReadMeter,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -128,6 +129,7 @@ export class TableScanner {
       limit,
       request.maxBytes - headBytes,
       isSync,
+      request.meter,
     );
     if (last === undefined) return page;
     const join = ({ records, more }: ScanPage): ScanPage => ({ records: head.concat(records), more });
@@ -183,17 +185,19 @@ export class TableScanner {
     limit: number,
     maxBytes: number,
     isSync: boolean,
+    meter?: ReadMeter,
   ): MaybePromise<ScanPage> {
     if (this.#closed) throw new KvError('CLOSED', 'cannot read SSTables: the store is closed');
     if (!isSync && this.#active >= MAX_ACTIVE)
       return new Promise<void>((resolve) => this.#waiting.push(resolve)).then(() =>
-        this.#page(params, position, limit, maxBytes, isSync),
+        this.#page(params, position, limit, maxBytes, isSync, meter),
       );
     this.#active++;
     const resumed = this.#takeIdle(params, position);
     const scan = resumed ?? this.#open(params, position, limit, maxBytes);
     scan.budgetBytes = SLICE_BYTES;
     scan.isSync = isSync;
+    scan.meter = meter;
     let page: MaybePromise<ScanPage>;
     try {
       page =
@@ -242,6 +246,7 @@ export class TableScanner {
 
   /** Reads an input's next window: synchronously in slices while files are warm, otherwise asynchronously. */
   #fill(scan: OpenScan, input: MergeInput): MaybePromise<void> {
+    scan.charge();
     if (scan.isSync) return input.fillSync();
     if (this.#closed) throw new KvError('CLOSED', 'cannot read SSTables: the store is closed');
     if (!this.#isWarm()) return input.fillAsync();
@@ -279,10 +284,13 @@ export class TableScanner {
   /** After a page, either keeps the scan idle for its next page or closes it. */
   #finishPage(scan: OpenScan, more: boolean): void {
     this.#releaseSlot();
-    if (!more || this.#closed || scan.memory.isLarge || scan.version !== this.#generation) {
+    if (!more || this.#closed || scan.version !== this.#generation) {
       this.#release(scan);
       return;
     }
+    // Only one large scan stays open. Without it, each page would read a large record that lies ahead again.
+    const large = scan.memory.isLarge ? this.#idle.findIndex(({ memory }) => memory.isLarge) : -1;
+    if (large >= 0) this.#release(this.#idle.splice(large, 1)[0]!);
     scan.idleSinceMs = this.#ports.clock.monotonicMs();
     this.#idle.push(scan);
     if (this.#idle.length > MAX_IDLE) this.#release(this.#idle.shift()!);

@@ -28,7 +28,7 @@ import {
   tablePath,
   temporaryTablePath,
 } from '../format/format.ts';
-import { IndexBuilder, shortSeparator } from '../format/index_section.ts';
+import { IndexBuilder, lateSeparator, shortSeparator } from '../format/index_section.ts';
 import type { BlockBuilder } from './block_builder.ts';
 
 /**
@@ -37,6 +37,7 @@ import type { BlockBuilder } from './block_builder.ts';
  */
 const MAX_COMPRESSED_FRACTION = 0.88;
 const RAW_LENGTH_BYTES = 4;
+const LARGE_BLOCK_BYTES = 32 * 1024;
 /**
  * Sync interval within a table. Syncing a whole table at once would stall log syncs, and therefore all
  * writes.
@@ -233,7 +234,14 @@ export class TableWriter {
     const firstKey = builder.firstKey(block);
     const pending = this.#pending;
     if (pending === undefined) this.#smallestKey = new Uint8Array(firstKey);
-    else this.#indexPending(pending, shortSeparator(pending.lastKey, firstKey));
+    // The separators enclose a large block closely, so that reads of its neighbours skip it.
+    else if (builder.blockF64(block, BLOCK.dataBytes) >= LARGE_BLOCK_BYTES)
+      this.#indexPending(pending, lateSeparator(pending.lastKey, firstKey));
+    else
+      this.#indexPending(
+        pending,
+        pending.rawLength >= LARGE_BLOCK_BYTES ? pending.lastKey : shortSeparator(pending.lastKey, firstKey),
+      );
     const largestRevision = builder.blockF64(block, BLOCK.largestRevision);
     const smallestRevision = builder.blockF64(block, BLOCK.smallestRevision);
     this.#pending = {

@@ -1,0 +1,163 @@
+/**
+ * The account of a command: what applying it may cost beyond its own size.
+ *
+ * The leader reads everything that the command may read, in every branch, and charges it here before it logs
+ * the command (node/calls/preflight.ts). Apply charges nothing. Every member therefore gives a logged entry
+ * the same outcome, whatever its release, its caches or its compactions.
+ *
+ * What a command keeps is bounded where it is kept: by `MAX_EVENT_PREVIOUS_BYTES` for watchers, and in
+ * sessions.ts for retries.
+ */
+import { KvError } from '../foundation/errors.ts';
+import type { ReadMeter } from '../foundation/record.ts';
+import type { Command, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
+import { EMPTY_BYTES } from './model/limits.ts';
+import { needsFullScan, needsNoValues } from './ranges/range_collector.ts';
+import { type KeyValue, PutSizeIndex } from './ranges/txn_ranges.ts';
+
+/** Watchers read the previous versions of a command that replaces more than this from history. */
+export const MAX_EVENT_PREVIOUS_BYTES = 16 * 1024 * 1024;
+
+export interface AccountLimits {
+  readonly maxVisitedKeys: number;
+  readonly maxReadBytes: number;
+  readonly maxDeleteRangeKeys: number;
+}
+
+export class Account implements ReadMeter {
+  keys = 0;
+  bytes = 0;
+  readonly maxKeys: number;
+  readonly maxBytes: number;
+
+  constructor(limits: AccountLimits, shape: CommandShape) {
+    // A command may read and delete `maxDeleteRangeKeys` each, and a key may be in a memtable and a table.
+    this.maxKeys = Math.max(limits.maxVisitedKeys, 4 * limits.maxDeleteRangeKeys);
+    // Such a delete reads each value once in its life, and may be the only way to free disk space.
+    this.maxBytes = shape.isRangeDelete ? Number.POSITIVE_INFINITY : limits.maxReadBytes;
+  }
+
+  get isExceeded(): boolean {
+    return this.keys > this.maxKeys || this.bytes > this.maxBytes;
+  }
+
+  /** @throws KvError REQUEST_TOO_LARGE */
+  charge(keys: number, bytes: number): void {
+    this.keys += keys;
+    this.bytes += bytes;
+    if (!this.isExceeded) return;
+    const [what, setting, limit] =
+      this.keys > this.maxKeys
+        ? [`visit more than ${this.maxKeys} keys, including deleted ones`, 'maxVisitedKeys', this.maxKeys]
+        : [`read more than ${this.maxBytes} bytes, including old versions`, 'maxReadBytes', this.maxBytes];
+    const message = `the write would ${what}: split it, narrow its ranges, or raise limits.${setting}`;
+    throw new KvError('REQUEST_TOO_LARGE', message, { details: { limit } });
+  }
+}
+
+/** What a command reads in all its branches, as far as the command itself shows. */
+export interface CommandShape {
+  /** Operations and compares of one key. */
+  keys: number;
+  ranges: number;
+  /** Whether a range stops at its limit, so that an earlier delete makes it read further. */
+  hasLimitedRange: boolean;
+  /** Whether a read of one key has a limit. See `withWholeGets`. */
+  hasLimitedGet: boolean;
+  /** Whether a key is read at an old revision. */
+  hasPastGet: boolean;
+  /** Whether the command is one range delete and nothing else. */
+  isRangeDelete: boolean;
+}
+
+/** Returns undefined for a command that reads at most one key or one lease's keys. */
+export function shapeOf(command: Command): CommandShape | undefined {
+  const txn = txnOf(command);
+  if (txn === undefined) return undefined;
+  const shape = {
+    keys: 0,
+    ranges: 0,
+    hasLimitedRange: false,
+    hasLimitedGet: false,
+    hasPastGet: false,
+    isRangeDelete: false,
+  };
+  addTxn(txn, shape);
+  shape.isRangeDelete = shape.ranges === 1 && shape.keys === 0 && txn.success[0]?.type === 'delete';
+  return shape;
+}
+
+function txnOf(command: Command): TxnBody | undefined {
+  if (command.type === 'write') {
+    const { operation } = command;
+    if (operation.type !== 'delete' || operation.end === undefined) return undefined;
+    return { compares: [], success: [operation], failure: [] };
+  }
+  if (command.type === 'asUser') return txnOf(command.command);
+  return command.type === 'txn' ? command : undefined;
+}
+
+function addTxn({ compares, success, failure }: TxnBody, shape: CommandShape): void {
+  for (const { end, target } of compares) {
+    if (end === undefined && target !== 'unchangedSince') shape.keys++;
+    else shape.ranges++;
+  }
+  for (const operation of success) addOperation(operation, shape);
+  for (const operation of failure) addOperation(operation, shape);
+}
+
+function addOperation(operation: Operation, shape: CommandShape): void {
+  if (operation.type === 'txn') addTxn(operation, shape);
+  else if (operation.type !== 'range' && operation.type !== 'delete') shape.keys++;
+  else if (operation.end === undefined) {
+    shape.keys++;
+    if (operation.type === 'range' && operation.limit > 0) shape.hasLimitedGet = true;
+    if (operation.type === 'range' && operation.revision > 0) shape.hasPastGet = true;
+  } else {
+    shape.ranges++;
+    if (operation.type === 'range' && !needsFullScan(operation)) shape.hasLimitedRange = true;
+  }
+}
+
+/**
+ * Removes the limit from reads of one key. Apply cuts a read with a limit when the result is full, so that the
+ * key would look missing. Without the limit, every release rejects the transaction instead.
+ */
+export function withWholeGets(command: Command): Command {
+  const plain = (one: PlainCommand): PlainCommand => (one.type === 'txn' ? wholeGetsIn(one) : one);
+  return command.type === 'asUser' ? { ...command, command: plain(command.command) } : plain(command);
+}
+
+function wholeGetsIn<T extends TxnBody>(txn: T): T {
+  const whole = (operation: Operation): Operation => {
+    if (operation.type === 'txn') return wholeGetsIn(operation);
+    return operation.type === 'range' && operation.end === undefined ? { ...operation, limit: 0 } : operation;
+  };
+  return { ...txn, success: txn.success.map(whole), failure: txn.failure.map(whole) };
+}
+
+/**
+ * Charges the command's ranges for the keys that the command itself writes, which the store does not hold yet.
+ * @throws KvError REQUEST_TOO_LARGE
+ */
+export function chargeOwnWrites(command: Command, account: Account): void {
+  const puts: KeyValue[] = [];
+  const ranges: RangeOp[] = [];
+  const collect = ({ success, failure }: TxnBody): void => {
+    for (const operation of [...success, ...failure]) {
+      if (operation.type === 'txn') collect(operation);
+      else if (operation.type === 'put') puts.push(operation);
+      else if (operation.type === 'increment') puts.push({ key: operation.key, value: EMPTY_BYTES });
+      else if (operation.type === 'range' && operation.end !== undefined) ranges.push(operation);
+    }
+  };
+  const txn = txnOf(command);
+  if (txn !== undefined) collect(txn);
+  if (puts.length === 0 || ranges.length === 0) return;
+  const index = new PutSizeIndex(puts);
+  for (const range of ranges) {
+    const count = index.countInRange(range);
+    if (needsFullScan(range)) account.charge(count, needsNoValues(range) ? 0 : index.bytesInRange(range));
+    else account.charge(range.revision === 0 ? Math.min(count, range.limit + 1) : count, 0);
+  }
+}

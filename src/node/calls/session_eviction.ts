@@ -1,0 +1,77 @@
+/**
+ * Closes write sessions on the leader, so that one user cannot take all of them, and their results cannot fill
+ * the heap. A client whose session is closed opens a new one.
+ *
+ * Invariant: a session is closed by an ordinary command, so members of every release agree.
+ */
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import type { Command } from '../../kv/model/command.ts';
+import type { SessionUsage } from '../../kv/sessions.ts';
+import { heapLimitBytes } from '../../storage/process_memory.ts';
+import type { Replica } from '../replication/replica.ts';
+
+/** An eviction frees this share of the results' memory, so that evictions are rare. */
+const FREED_SHARE = 0.1;
+
+export class SessionEviction {
+  readonly #replica: Replica;
+  readonly #warnings: BoundedWarnings;
+  readonly #maxHeapBytes: number;
+  /** Sessions whose close is proposed and not yet applied. */
+  readonly #closing = new Set<number>();
+
+  constructor(replica: Replica, maxHeapBytes = heapLimitBytes() / 6) {
+    this.#replica = replica;
+    this.#warnings = new BoundedWarnings(replica.logger, replica.clock);
+    this.#maxHeapBytes = maxHeapBytes;
+  }
+
+  /** Call before the command is proposed. REQUIRES: this node leads. */
+  makeRoomFor(command: Command): void {
+    const { stateMachine, config } = this.#replica;
+    const { sessions } = stateMachine;
+    if (sessions.heapBytes > this.#maxHeapBytes && this.#closing.size === 0) this.#freeMemory();
+    if (command.type !== 'asUser' || command.command.type !== 'openSession') return;
+    if (sessions.size >= config.limits.maxSessions) this.#freeSessionFor(command.user);
+  }
+
+  /** Closes the least recently active of the sessions that keep at least the average. */
+  #freeMemory(): void {
+    const { sessions } = this.#replica.stateMachine;
+    const average = sessions.heapBytes / sessions.size;
+    let excess = sessions.heapBytes - this.#maxHeapBytes * (1 - FREED_SHARE);
+    for (const { id, heapBytes } of oldestFirst(sessions.usage, (one) => one.heapBytes >= average)) {
+      if (excess <= 0) return;
+      excess -= heapBytes;
+      this.#close(id, 'the results that sessions keep for retries take too much memory');
+    }
+  }
+
+  /** Closes the least recently active session of the user who has most, unless that only swaps their ranks. */
+  #freeSessionFor(user: string): void {
+    const { auth, sessions } = this.#replica.stateMachine;
+    const byOwner = new Map<string, Set<number>>();
+    for (const { session, user: owner } of auth.sessionOwners.capture())
+      if (!this.#closing.has(session)) byOwner.set(owner, (byOwner.get(owner) ?? new Set()).add(session));
+    const [largest] = [...byOwner].sort(([, a], [, b]) => b.size - a.size);
+    if (largest === undefined || largest[1].size <= (byOwner.get(user)?.size ?? 0) + 1) return;
+    const [owner, owned] = largest;
+    const [oldest] = oldestFirst(sessions.usage, ({ id }) => owned.has(id));
+    this.#close(oldest!.id, 'limits.maxSessions is reached, and this user has the most sessions', owner);
+  }
+
+  #close(session: number, reason: string, user?: string): void {
+    const replica = this.#replica;
+    this.#warnings.warn(`closed a write session: ${reason}`, { session, user });
+    this.#closing.add(session);
+    const bytes = replica.encodeAsCluster({ type: 'closeSession', session });
+    replica.readyLoop
+      .propose(bytes, replica.deadline())
+      .catch((error: unknown) => replica.logger.debug('failed to close a write session', { session, error }))
+      .finally(() => this.#closing.delete(session));
+  }
+}
+
+function oldestFirst(all: Iterable<SessionUsage>, isWanted: (one: SessionUsage) => boolean): SessionUsage[] {
+  return [...all].filter(isWanted).sort((a, b) => a.lastActiveMs - b.lastActiveMs);
+}
