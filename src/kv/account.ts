@@ -87,7 +87,8 @@ export function shapeOf(command: Command): CommandShape | undefined {
   return shape;
 }
 
-function txnOf(command: Command): TxnBody | undefined {
+/** Returns a range delete as a transaction, too. */
+export function txnOf(command: Command): TxnBody | undefined {
   if (command.type === 'write') {
     const { operation } = command;
     if (operation.type !== 'delete' || operation.end === undefined) return undefined;

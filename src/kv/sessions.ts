@@ -92,12 +92,10 @@ export class SessionTable {
     return this.sessions.values();
   }
 
-  /** Whether `begin` would answer a write without applying it. */
+  /** Whether `begin` would answer a write without applying it. REQUIRES: `id.session` is not 0. */
   answers({ session: id, sequence }: WriteId): boolean {
     const session = this.sessions.get(id);
-    return session === undefined
-      ? id !== 0
-      : sequence < session.acknowledgedBelow || session.slots.has(sequence);
+    return session === undefined || sequence < session.acknowledgedBelow || session.slots.has(sequence);
   }
 
   has(session: number): boolean {

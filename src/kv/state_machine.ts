@@ -551,14 +551,18 @@ class LoadPlanner {
     if (revision > 0) request.older.push({ key, revision });
   }
 
-  private addDelete({ key, end, prevKv }: DeleteOp, request: MutableLoadRequest): void {
+  private addDelete(operation: DeleteOp, request: MutableLoadRequest): void {
+    const { key, end, prevKv } = operation;
     request.deletes ??= { first: key, last: key, keys: 0 };
     const { deletes } = request;
     if (compareKeys(key, deletes.first) < 0) deletes.first = key;
     if (compareKeys(end ?? key, deletes.last) > 0) deletes.last = end ?? key;
     deletes.keys += end === undefined ? 1 : this.rangeKeyLimit;
     if (end === undefined) request.keys.push(key);
-    else request.ranges.push(this.latestRange(key, end, !prevKv && !this.needsDeletedValues()));
+    else {
+      const range = this.latestRange(key, end, !prevKv && !this.needsDeletedValues());
+      request.ranges.push({ ...range, deletedBy: operation });
+    }
   }
 
   private latestRange(start: Uint8Array, end: Uint8Array | undefined, keysOnly: boolean): LoadRange {

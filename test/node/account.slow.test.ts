@@ -84,6 +84,7 @@ everywhere('refuses costly transactions without logging them', async ({ store, l
       key: 'history',
       revision: first + 1 + (n % 8),
     })),
+    'overlapping deletes': times(500, () => ({ type: 'deleteRange', prefix: 'k/' })),
     'its own puts': [
       ...puts('own/', 200),
       ...times(200, () => ({ type: 'range' as const, prefix: 'own/', limit: 1, revision: empty })),

@@ -57,7 +57,7 @@ export class CommandSubmitter {
   readonly #replica: Replica;
   readonly #options: CommandSubmitterOptions;
   readonly #maxItems: number;
-  readonly #preflight: Preflight;
+  readonly #preflight: Preflight<Submission>;
   readonly #eviction: SessionEviction;
   /** Settles when the last write that waits for its preflight reads may be proposed. */
   #lastPreflight: Promise<unknown> | undefined;
@@ -70,7 +70,7 @@ export class CommandSubmitter {
     this.#replica = replica;
     this.#options = options;
     this.#maxItems = maxCommandItems(replica.config.limits);
-    this.#preflight = new Preflight(replica, options.expiry);
+    this.#preflight = new Preflight(replica, options.expiry, (write) => this.#fixDeadline(write));
     this.#eviction = new SessionEviction(replica);
   }
 
@@ -182,10 +182,10 @@ export class CommandSubmitter {
     };
   }
 
-  readonly #fixDeadline = (submission: Submission): number => {
+  #fixDeadline(submission: Submission): number {
     submission.deadlineMs ??= this.#replica.deadline(submission.call);
     return submission.deadlineMs;
-  };
+  }
 
   #authorize(submission: Submission): MaybePromise<CommandResult> {
     const { checkOpen } = this.#replica;
@@ -244,10 +244,10 @@ export class CommandSubmitter {
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, this.#fixDeadline(submission), call);
     if (this.#options.space.isFull) assertCannotGrowStore(decoded);
-    if (stateMachine.sessionCount > 0) this.#eviction.makeRoomFor(decoded);
+    if (decoded.type !== 'write' || decoded.id.session !== 0) this.#eviction.makeRoomFor(decoded);
     let reading: Promise<void> | undefined;
     if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)
-      reading = this.#preflight.check(submission, this.#lastPreflight, this.#fixDeadline);
+      reading = this.#preflight.check(submission, this.#lastPreflight);
     else if (this.#replica.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
     if (reading !== undefined || this.#lastPreflight !== undefined)
       return this.#proposeAfter(reading, submission);
