@@ -84,6 +84,11 @@ function fakeInstaller(options: { allowed: boolean; works: boolean }): {
       if (options.works && packageName === 'seaweedfs') installed.add('weed');
       return options.works;
     },
+    unpack(packageName) {
+      calls.push(`unpack ${packageName}`);
+      if (options.works) installed.add('etcd35');
+      return options.works;
+    },
   };
   return { installer, calls };
 }
@@ -99,6 +104,12 @@ test('installs from conda-forge what Debian lacks, even without permission to us
   assert.equal(installMissing(['weed', 'etcd'], installer), ['etcd']);
   assert.equal(calls, ['conda seaweedfs']);
   assert.match(skippedLine(['weed', 'etcd']), 'apt-get install -y etcd-server; micromamba install');
+});
+
+test("unpacks a newer version of a program without replacing the system's", () => {
+  const { installer, calls } = fakeInstaller({ allowed: true, works: true });
+  assert.equal(installMissing(['etcd35'], installer), []);
+  assert.equal(calls, ['update', 'unpack etcd-server']);
 });
 
 test('does not run apt when no test program is missing', () => {

@@ -5,7 +5,7 @@
  * which skips if one is missing. Only `npm test -- --install` installs them (`installMissing`).
  */
 import { spawnSync } from 'node:child_process';
-import { accessSync, constants, existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { accessSync, constants, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { skip } from './skip.ts';
@@ -45,13 +45,21 @@ const CONDA_PACKAGES = {
   weed: 'seaweedfs',
 } as const;
 
-const condaFolder = (packageName: string): string =>
+/**
+ * Maps newer versions of binaries to packages of Debian 13. Each is unpacked into its own directory, so the
+ * system's version stays.
+ */
+const UNPACKED_PACKAGES = { etcd35: 'etcd-server' } as const;
+const UNPACKED_SUITE = 'trixie';
+
+const programFolder = (packageName: string): string =>
   join(homedir(), '.cache', 'kvorum-tests', 'programs', packageName.replace('=', '-'));
 
 /** The files of libraries and of particular versions, which a search of the PATH cannot find. */
 const FIXED_PATHS: Readonly<Record<string, string>> = {
-  node20: join(condaFolder(CONDA_PACKAGES.node20), 'bin', 'node'),
-  node24: join(condaFolder(CONDA_PACKAGES.node24), 'bin', 'node'),
+  etcd35: join(programFolder(UNPACKED_PACKAGES.etcd35), 'usr', 'bin', 'etcd'),
+  node20: join(programFolder(CONDA_PACKAGES.node20), 'bin', 'node'),
+  node24: join(programFolder(CONDA_PACKAGES.node24), 'bin', 'node'),
   'python3-etcd': '/usr/lib/python3/dist-packages/etcd/__init__.py',
   'python3-etcd3': '/usr/lib/python3/dist-packages/etcd3/__init__.py',
   'python3-etcd3gw': '/usr/lib/python3/dist-packages/etcd3gw/__init__.py',
@@ -59,7 +67,8 @@ const FIXED_PATHS: Readonly<Record<string, string>> = {
 
 type DebianName = keyof typeof PACKAGES;
 type CondaName = keyof typeof CONDA_PACKAGES;
-export type BinaryName = DebianName | CondaName;
+type UnpackedName = keyof typeof UNPACKED_PACKAGES;
+export type BinaryName = DebianName | CondaName | UnpackedName;
 
 /** Extra search directories. Debian installs servers outside a regular user's PATH. */
 const EXTRA_SEARCH_PATHS = [
@@ -67,19 +76,16 @@ const EXTRA_SEARCH_PATHS = [
   '/usr/sbin',
   '/usr/local/bin',
   '/usr/bin',
-  ...Object.values(CONDA_PACKAGES).map((name) => join(condaFolder(name), 'bin')),
+  ...Object.values(CONDA_PACKAGES).map((name) => join(programFolder(name), 'bin')),
 ];
 const INSTALL_TIMEOUT_MS = 300_000;
 
-function isBinaryName(name: string): name is BinaryName {
-  return Object.hasOwn(PACKAGES, name) || isCondaName(name);
-}
+const ALL_PACKAGES = { ...PACKAGES, ...CONDA_PACKAGES, ...UNPACKED_PACKAGES };
 
-function isCondaName(name: string): name is CondaName {
-  return Object.hasOwn(CONDA_PACKAGES, name);
-}
-
-const isDebianName = (name: BinaryName): name is DebianName => !isCondaName(name);
+const isBinaryName = (name: string): name is BinaryName => Object.hasOwn(ALL_PACKAGES, name);
+const isDebianName = (name: string): name is DebianName => Object.hasOwn(PACKAGES, name);
+const isCondaName = (name: string): name is CondaName => Object.hasOwn(CONDA_PACKAGES, name);
+const isUnpackedName = (name: string): name is UnpackedName => Object.hasOwn(UNPACKED_PACKAGES, name);
 
 /** Returns a PATH under which a shell finds the same programs as `findBinary`. */
 export function searchPath(): string {
@@ -117,6 +123,7 @@ function installHint(missing: readonly BinaryName[]): string {
   const ways = [
     ...(packages.length > 0 ? [`apt-get install -y ${packages.join(' ')}`] : []),
     ...(fromConda.length > 0 ? [`micromamba install -c conda-forge ${fromConda.join(' ')}`] : []),
+    ...missing.filter(isUnpackedName).map((name) => `copy ${UNPACKED_PACKAGES[name]}'s program from Debian 13 to ${FIXED_PATHS[name]}`),
   ];
   return `${missing.join(', ')} not installed; run npm test -- --install, or: ${ways.join('; ')}`;
 }
@@ -150,7 +157,7 @@ export function declaredBinaries(source: string): BinaryName[] {
     for (const name of match[1]!.split(/[\s,]+/).filter((word) => word !== '')) {
       if (!isBinaryName(name))
         throw new Error(
-          `needs: ${name}: not one of ${[...Object.keys(PACKAGES), ...Object.keys(CONDA_PACKAGES)].join(', ')}`,
+          `needs: ${name}: not one of ${Object.keys(ALL_PACKAGES).join(', ')}`,
         );
       names.push(name);
     }
@@ -167,6 +174,8 @@ export interface Installer {
   apt(args: readonly string[]): boolean;
   /** Installs a conda-forge package. Returns false on failure or if micromamba is missing. */
   conda(packageName: string): boolean;
+  /** Unpacks a package of Debian 13. Returns true on success. REQUIRES: apt has package lists. */
+  unpack(packageName: string): boolean;
 }
 
 function systemInstaller(): Installer {
@@ -175,6 +184,7 @@ function systemInstaller(): Installer {
       process.getuid?.() === 0 && existsSync('/etc/debian_version') && findBinary('apt-get') !== undefined,
     find: (name) => findBinary(name),
     apt: aptWithoutServices,
+    unpack: unpackNewerPackage,
     conda: (packageName) => {
       const micromamba = findBinary('micromamba');
       if (micromamba === undefined) return false;
@@ -183,7 +193,7 @@ function systemInstaller(): Installer {
         '-y',
         '-q',
         '-p',
-        condaFolder(packageName),
+        programFolder(packageName),
         '-c',
         'conda-forge',
         packageName,
@@ -212,10 +222,39 @@ function aptWithoutServices(args: readonly string[]): boolean {
   }
 }
 
+/**
+ * Downloads a package from the system's Debian mirror and unpacks it. apt verifies the signatures, and gets
+ * sources and lists of its own, so that the system never sees the newer suite.
+ */
+function unpackNewerPackage(packageName: string): boolean {
+  const [mirror] = spawnSync('apt-get', ['indextargets', '--format', '$(REPO_URI)', 'Label: Debian'], {
+    encoding: 'utf8',
+  }).stdout.split('\n');
+  const scratch = mkdtempSync(join(tmpdir(), 'kvorum-apt-'));
+  try {
+    writeFileSync(join(scratch, 'sources.list'), `deb ${mirror} ${UNPACKED_SUITE} main\n`);
+    for (const name of ['lists', 'parts']) mkdirSync(join(scratch, name));
+    const options = [
+      `Dir::Etc::SourceList=${scratch}/sources.list`,
+      `Dir::Etc::SourceParts=${scratch}/parts`,
+      `Dir::State::Lists=${scratch}/lists`,
+      `Dir::Cache=${scratch}`,
+    ].flatMap((option) => ['-o', option]);
+    const apt = (...args: string[]): boolean => runInstaller('apt-get', ['-qq', ...options, ...args], scratch);
+    if (!apt('update') || !apt('download', `${packageName}/${UNPACKED_SUITE}`)) return false;
+    const archives = readdirSync(scratch).filter((name) => name.endsWith('.deb'));
+    mkdirSync(programFolder(packageName), { recursive: true });
+    return runInstaller('dpkg-deb', ['--extract', ...archives, programFolder(packageName)], scratch);
+  } finally {
+    rmSync(scratch, { recursive: true });
+  }
+}
+
 /** Prints the command, and its errors if it fails. Returns true on success. */
-function runInstaller(program: string, args: readonly string[]): boolean {
+function runInstaller(program: string, args: readonly string[], cwd?: string): boolean {
   console.log(`${program} ${args.join(' ')}`);
   const { status, stderr, error } = spawnSync(program, args, {
+    cwd,
     env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
     stdio: ['ignore', 'ignore', 'pipe'],
     timeout: INSTALL_TIMEOUT_MS,
@@ -234,7 +273,10 @@ export function installMissing(
   for (const name of new Set(missing.filter(isCondaName).map((one) => CONDA_PACKAGES[one])))
     installer.conda(name);
   const packages = [...new Set(missing.filter(isDebianName).map((name) => PACKAGES[name]))];
-  if (packages.length === 0 || !installer.allowed) return missing.filter(isMissing);
-  if (installer.apt(['update'])) installer.apt(['install', '-y', '--no-install-recommends', ...packages]);
+  const unpacked = missing.filter(isUnpackedName).map((name) => UNPACKED_PACKAGES[name]);
+  if (packages.length + unpacked.length > 0 && installer.allowed && installer.apt(['update'])) {
+    if (packages.length > 0) installer.apt(['install', '-y', '--no-install-recommends', ...packages]);
+    for (const name of unpacked) installer.unpack(name);
+  }
   return missing.filter(isMissing);
 }
