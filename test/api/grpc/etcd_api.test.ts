@@ -21,7 +21,9 @@ import { http1Server } from '../../../src/api/http/http1.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
 import { realPorts } from '../../../src/real_ports.ts';
+import type { WatchSink } from '../../../src/service/service.ts';
 import { test } from '../../suite.ts';
+import { startTestServer } from '../conformance/one_server.ts';
 import { SAMPLE_ALARM } from '../fake_maintenance.ts';
 import { FakeService } from '../fake_service.ts';
 
@@ -400,6 +402,72 @@ test('a gRPC watch supports IDs, filters, prev_kv, cancel and progress, and send
   while (service.store.watcherCount > 0) await new Promise((done) => setImmediate(done));
   session.close();
   await door.close();
+});
+
+/** Returns the next responses as `[watch id, revision]`. */
+async function nextRevisions(client: WatchClient, count: number): Promise<unknown[]> {
+  const seen: unknown[] = [];
+  while (seen.length < count) {
+    const { watch_id, header } = await client.next();
+    seen.push([watch_id, header?.revision]);
+  }
+  return seen;
+}
+
+test('withholds progress when a watch of the stream starts beyond the next revision', async () => {
+  const server = await startTestServer();
+  cleanups.push(() => server.stop());
+  const store = server.embedded();
+  const { revision } = await store.put('other', 'x');
+  const client = new WatchClient(openSession(server.tcp));
+  client.create({ key: text('a'), start_revision: revision + 3, progress_notify: true });
+  client.send({ progress_request: {} });
+  // Requests are answered in order, so progress would precede this watch's creation.
+  client.create({ key: text('b') });
+  assert.equal(await nextRevisions(client, 2), [[0, revision], [1, revision]]);
+  // A compaction makes the node report progress to all watches at once.
+  await store.maintenance.compact((await store.put('other', 'x')).revision);
+  await store.put('other', 'x');
+  await store.put('b', 'x');
+  assert.equal(await nextRevisions(client, 2), [[1, revision + 3], [-1, revision + 3]]);
+});
+
+test('reports no progress below an event that it sent when another watch of the stream lags', async () => {
+  const { address, service } = await serve();
+  const { store } = service;
+  const session = openSession(address);
+  const client = new WatchClient(session).create({ key: text('a') });
+  await client.next();
+  let lagging: WatchSink | undefined;
+  store.watch = (_request, sink) => {
+    lagging = sink;
+    return { fromRevision: 1, resume() {}, cancel() {}, progress: () => false };
+  };
+  await call(session, PUT, encodeFrame(PutRequest, { key: text('0') }));
+  const { revision } = store;
+  client.create({ key: text('b'), start_revision: 1 });
+  client.send({ progress_request: {} });
+  client.create({ key: text('refused'), start_revision: -1 });
+  await nextRevisions(client, 2);
+  await call(session, PUT, encodeFrame(PutRequest, { key: text('a') }));
+  lagging!.deliver({ revision, events: [] });
+  await call(session, PUT, encodeFrame(PutRequest, { key: text('0') }));
+  lagging!.deliver({ revision: revision + 2, events: [] });
+  assert.equal(await nextRevisions(client, 2), [[0, revision + 1], [-1, revision + 2]]);
+});
+
+test('reports the revision before its start when a write overtakes the creation of a watch', async () => {
+  const { address, service } = await serve();
+  const session = openSession(address);
+  const watch = service.watch.bind(service);
+  service.watch = async (...request) => {
+    const handle = await watch(...request);
+    await call(session, PUT, encodeFrame(PutRequest, { key: text('a') }));
+    return handle;
+  };
+  const { revision } = service.store;
+  const client = new WatchClient(session).create({ key: text('a') });
+  assert.equal(await nextRevisions(client, 2), [[0, revision], [0, revision + 1]]);
 });
 
 test('creates, then cancels, a watch from a compacted revision, and reports the oldest revision', async () => {

@@ -93,6 +93,9 @@ test('an SSE watch keeps its future start revision when it reconnects', async ()
   const source = new Source(`prefix=future/&from=${revision + 2}`);
   await source.connect();
   await source.cut();
+  // The store has not reached the start yet.
+  await source.connect();
+  await source.cut();
   for (const key of ['future/1', 'future/2']) await store.put(key, 'x');
   await source.connect();
   await source.readUpTo('future/2');

@@ -3,7 +3,8 @@
  *
  * Invariants:
  * - Create responses are sent in request order.
- * - A progress request covers the whole stream, and reported progress is never ahead of the events sent.
+ * - A progress request covers the whole stream. Reported progress is never ahead of the events sent, and never
+ *   behind an event sent or the revision before a watch's start.
  * - If the client stops reading, its watches pause and later catch up from storage.
  */
 
@@ -61,8 +62,8 @@ class WatchStream implements StreamHandler<WatchRequest> {
   #assignedId = -1;
   #pending = 0;
   #closed = false;
-  /** Target revision of the pending progress request, or undefined if there is none. */
-  #progressTarget: number | undefined;
+  /** The state of the progress request: `waiting` for a watch, or `queued` for another attempt. */
+  #progress: 'none' | 'waiting' | 'queued' = 'none';
 
   /** @throws GrpcError NoLeader */
   constructor(context: EtcdContext, ports: Ports, call: StreamCall<WatchResponse>) {
@@ -79,7 +80,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
   message({ create_request, cancel_request, progress_request }: WatchRequest): void {
     if (create_request !== undefined) this.#create(create_request);
     else if (cancel_request !== undefined) this.#cancel(cancel_request.watch_id);
-    else if (progress_request !== undefined) this.#requestProgress();
+    else if (progress_request !== undefined) this.#enqueue(() => this.#reportProgress());
   }
 
   /** Keep the watches running: a JSON gateway client half-closes as soon as it has sent its body. */
@@ -119,7 +120,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
   /** Called when a watch ends without a cancel request from the client. */
   onEnded(id: number): void {
     this.#watches.delete(id);
-    this.reportProgress();
+    this.retryProgress();
   }
 
   onCreated(id: number): void {
@@ -130,15 +131,24 @@ class WatchStream implements StreamHandler<WatchRequest> {
     this.#call.end(error);
   }
 
-  /** Responds to the pending progress request once every watch has reached its revision. */
-  reportProgress(): void {
-    if (this.#progressTarget === undefined || this.#closed) return;
-    // Cap at the store's revision, because a watch may start at a future revision.
-    let { revision } = this.#service.summary();
-    for (const watch of this.#watches.values()) revision = Math.min(revision, watch.syncedRevision);
-    if (revision < this.#progressTarget) return;
-    this.#progressTarget = undefined;
-    this.send({ header: this.header(revision), watch_id: NO_WATCH });
+  /** Tries the pending progress request again, after the delivery that is under way. */
+  retryProgress(): void {
+    if (this.#progress !== 'waiting') return;
+    this.#progress = 'queued';
+    this.#queueTail = this.#queueTail
+      .then(() => (this.#progress === 'queued' ? this.#reportProgress() : undefined))
+      .catch((error) => this.endStream(error));
+  }
+
+  /**
+   * Reports progress if every watch is at exactly the store's revision. A client resumes all watches of the
+   * stream after the reported revision, so one that is ahead of it would receive old events.
+   */
+  #reportProgress(): void {
+    const { revision } = this.#service.summary();
+    const isDue = [...this.#watches.values()].every((watch) => watch.syncTo(revision));
+    this.#progress = isDue ? 'none' : 'waiting';
+    if (isDue) this.send({ header: this.header(revision), watch_id: NO_WATCH });
   }
 
   /**
@@ -199,15 +209,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
       this.#watches.delete(id);
       watch.cancel();
       this.send({ header: this.header(), watch_id: id, canceled: true });
-      this.reportProgress();
-    });
-  }
-
-  #requestProgress(): void {
-    this.#enqueue(() => {
-      this.#progressTarget = this.#service.summary().revision;
-      for (const watch of [...this.#watches.values()]) watch.requestProgress();
-      this.reportProgress();
+      this.retryProgress();
     });
   }
 }
@@ -243,7 +245,9 @@ function watchedRange({ key, range_end: rangeEnd }: WatchCreateRequest) {
  */
 class WatchSession {
   /** All events up to this revision have been sent. */
-  syncedRevision = 0;
+  #syncedRevision = 0;
+  /** True while progress is requested for the stream, which reports it once for all watches. */
+  #isSyncing = false;
   readonly #stream: WatchStream;
   readonly #id: number;
   readonly #request: WatchCreateRequest;
@@ -301,9 +305,14 @@ class WatchSession {
     this.#handle.resume();
   }
 
-  /** Requests a progress notification, unless the watch is paused. */
-  requestProgress(): void {
-    if (!this.#paused && !this.#closed) this.#handle?.progress();
+  /** Advances an idle watch to the store's revision. Returns false if it lags, or starts later. */
+  syncTo(revision: number): boolean {
+    if (this.#syncedRevision < revision && !this.#paused) {
+      this.#isSyncing = true;
+      this.#handle?.progress();
+      this.#isSyncing = false;
+    }
+    return this.#syncedRevision === revision;
   }
 
   #rejectCreate(reason: string): void {
@@ -314,17 +323,18 @@ class WatchSession {
 
   #onOpened(handle: WatchHandle): void {
     this.#handle = handle;
-    this.syncedRevision = handle.fromRevision - 1;
-    this.#sendCreated();
+    this.#syncedRevision = handle.fromRevision - 1;
+    // A client that gave no start revision resumes from this header, so it must not count later writes.
+    this.#sendCreated(this.#request.start_revision === 0 ? this.#syncedRevision : undefined);
     this.#paused = this.#queued.length > 0;
     this.resume();
     if (this.#pendingError !== undefined) this.#onError(this.#pendingError);
   }
 
-  #sendCreated(): void {
+  #sendCreated(revision?: number): void {
     this.#created = true;
     this.#stream.onCreated(this.#id);
-    this.#stream.send({ header: this.#stream.header(), watch_id: this.#id, created: true });
+    this.#stream.send({ header: this.#stream.header(revision), watch_id: this.#id, created: true });
   }
 
   #deliver(batch: WatchBatch): boolean {
@@ -340,7 +350,8 @@ class WatchSession {
   }
 
   #send({ revision, events }: WatchBatch): void {
-    this.syncedRevision = Math.max(this.syncedRevision, revision);
+    this.#syncedRevision = Math.max(this.#syncedRevision, revision);
+    if (this.#isSyncing) return;
     const filtered = eventsOf(events, this.#filter);
     const header = this.#stream.header(revision);
     const watch_id = this.#id;
@@ -354,7 +365,7 @@ class WatchSession {
     } else {
       this.#stream.send({ header, watch_id, events: filtered });
     }
-    this.#stream.reportProgress();
+    this.#stream.retryProgress();
   }
 
   #onError(error: Error): void {

@@ -102,8 +102,10 @@ async function sendChanges({
     },
     options,
   );
+  // An id that the store has not reached would be refused after a reconnect. The URL keeps the start.
+  const isAhead = !headers['last-event-id'] && fromRevision > api.service.summary().revision + 1;
   if (closed) handle.cancel();
-  else stream ??= beginEventStream(answer, handle.fromRevision);
+  else stream ??= beginEventStream(answer, handle.fromRevision, !isAhead);
 }
 
 /**
@@ -134,9 +136,10 @@ async function assertRevisionExists(
 }
 
 /** Confirms to the client that the watch is active, and from which revision. 0 means unknown. */
-function beginEventStream(answer: HttpResponse, fromRevision: number): HttpBodyStream {
+function beginEventStream(answer: HttpResponse, fromRevision: number, hasId = true): HttpBodyStream {
   const stream = answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
-  if (fromRevision > 0) stream.chunk(`: from revision ${fromRevision}\nid: ${fromRevision - 1}\n\n`);
+  const id = hasId ? `id: ${fromRevision - 1}\n` : '';
+  if (fromRevision > 0) stream.chunk(`: from revision ${fromRevision}\n${id}\n`);
   return stream;
 }
 
