@@ -105,6 +105,28 @@ test('removes the stale temporary files of a killed backup run', () =>
     assert.equal(readdirSync(join(path, 'unfinished')), []);
   }));
 
+test('removes the temporary file of a killed backup run when its successor has run for an hour', () =>
+  withTempDirectory(async (path) => {
+    let aheadMs = 0;
+    const ports = { ...realPorts(), clock: { ...realPorts().clock, wallMs: () => Date.now() + aheadMs } };
+    const target = await openTarget(path, { ports, env: {}, create: true });
+    writeFileSync(join(path, 'unfinished', 'part'), 'x');
+    aheadMs = 7_200_000;
+    await target.put('a', bytes);
+    assert.equal(readdirSync(join(path, 'unfinished')), []);
+  }));
+
+test("removes a snapshot's folder when its last part is deleted", () =>
+  withTempDirectory(async (path) => {
+    const target = await openTarget(path, { ports: realPorts(), env: {}, create: true });
+    for (const name of ['0.part', '1.part']) await target.put(`parts/g/s/${name}`, bytes);
+    await target.delete('parts/g/s/0.part');
+    assert.equal(await listNames(target, 'parts/'), ['parts/g/s/1.part']);
+    await target.delete('parts/g/s/1.part');
+    await target.delete('parts/g/s/1.part');
+    assert.equal(readdirSync(join(path, 'parts', 'g')), []);
+  }));
+
 test('an S3 target passes the conformance checks, pages its listings and stays in its prefix', () =>
   withStub(async (stub, target) => {
     stub.pageSize = 2;

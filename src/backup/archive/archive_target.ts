@@ -49,6 +49,9 @@ export interface ObjectRange {
 /** The details of a target's errors, which tell them from a node's errors with the same code. */
 export const OF_TARGET = { source: 'archive' } as const;
 
+export const isOfTarget = (error: unknown): boolean =>
+  error instanceof KvError && error.details['source'] === OF_TARGET.source;
+
 /** Deletes an object. Returns the reason if the target forbids that, as a write-once bucket does. */
 export async function deleteIfAllowed(target: ArchiveTarget, name: string): Promise<string | undefined> {
   try {

@@ -23,6 +23,7 @@ import type { ArchivePoint } from '../archive/coverage.ts';
 import { writeRecord } from '../archive/generation_record.ts';
 import { type ArchiveAudit, AUDIT_INTERVAL_MS, type AuditOptions } from './archive_audit.ts';
 import { mergeSegments, type SizedSegment } from './archived_log.ts';
+import { deleteFailedSnapshots, type Leftovers } from './failed_snapshots.ts';
 import { HistoryAnchor, type Probe } from './history_anchor.ts';
 import type { LogSource } from './log_source.ts';
 import type { OpenGeneration } from './open_generation.ts';
@@ -32,6 +33,8 @@ import { writeSnapshot } from './snapshot_writer.ts';
 export const FIRST_RETRY_MS = 500;
 const MAX_RETRY_MS = 30_000;
 const PRUNE_INTERVAL_MS = 60 * 60_000;
+const MAX_POSTPONE_MS = 60 * 60_000;
+const SNAPSHOT_FAILED = 'a snapshot failed';
 const TICK_MS = 1_000;
 const CONFIRM_POLL_MS = 200;
 
@@ -40,7 +43,7 @@ export interface MaintenanceOptions extends AuditOptions {
   readonly ports: Ports;
   readonly logger: Logger;
   readonly leaseTerm: number;
-  /** Checks that the lease is still held. Called before deleting anything. */
+  /** Checks that the lease is still held. Called before pruning and before completing a snapshot. */
   readonly holdsLease: () => Promise<boolean>;
   /** Asks for the lease to be renewed, so that it shows the progress. */
   readonly onProgress: () => void;
@@ -76,6 +79,8 @@ export class ArchiveMaintenance {
   /** The snapshot from which the newest state is restored. If undefined, a snapshot is due at once. */
   #snapshot: { readonly open: OpenGeneration; readonly index: number; readonly atMs: number } | undefined;
   #isHealing = false;
+  /** True from a gap in the log until the next snapshot. */
+  #isAfterGap = false;
   #gaps = 0;
   #prunedMs = Number.NEGATIVE_INFINITY;
 
@@ -94,23 +99,35 @@ export class ArchiveMaintenance {
     return this.#gaps;
   }
 
+  /** Why the last attempt at a snapshot failed, or empty. */
+  get snapshotProblem(): string {
+    return this.#problems.get(SNAPSHOT_FAILED) ?? '';
+  }
+
+  /** True if the end of the generation's log cannot be restored until another snapshot is archived. */
+  lacksSnapshot(open: OpenGeneration): boolean {
+    return this.#snapshot?.open !== open && (open.snapshotIndex === 0 || this.#isHealing || this.#isAfterGap);
+  }
+
   /** Makes a snapshot due, because the archived log has a gap. */
   onGap(): void {
+    this.#isAfterGap = true;
     this.#snapshot = undefined;
   }
 
   async run(signal: AbortSignal): Promise<void> {
     const jobs = [
       ['checking or merging the archive failed', () => this.#runAudit(signal)],
-      ['a snapshot failed', () => this.#takeSnapshot(signal)],
+      [SNAPSHOT_FAILED, () => this.#takeSnapshot(signal)],
       ['retention failed', () => this.#prune(signal)],
     ] as const;
     const { ports, logger, onProgress } = this.#options;
     for (let failures = 0; !signal.aborted; ) {
       const before = this.problem;
       for (const [what, job] of jobs) {
+        if (signal.aborted) return;
         try {
-          if (!signal.aborted) await job();
+          await job();
           this.#problems.delete(what);
         } catch (error) {
           if (signal.aborted) return;
@@ -218,17 +235,47 @@ export class ArchiveMaintenance {
     if (this.#audited?.open !== open && this.#problems.size === 0) return;
     if (last?.open === open && (open.tail.archivedIndex <= last.index || atMs - last.atMs < snapshotEveryMs))
       return;
+    this.#checkLeftovers(await this.#deleteFailedSnapshots(open));
     const { revision, index } = await writeSnapshot(target, seal, await source.snapshot(signal), {
       generation: open.name,
       leaseTerm,
       confirm: (snapshot, term) => this.#confirmSnapshot(open, snapshot, term, signal),
+    }).catch(async (error: unknown) => {
+      // At once, because the parts may have filled the disk that the log needs.
+      await this.#deleteFailedSnapshots(open);
+      throw error;
     });
     // A gap may have opened after the snapshot was confirmed.
-    if (open.tail.startIndex <= index) this.#snapshot = { open, index, atMs };
+    this.#isAfterGap = open.tail.startIndex > index;
+    if (!this.#isAfterGap) this.#snapshot = { open, index, atMs };
     open.snapshotIndex = index;
     this.#isHealing = false;
     this.#options.onProgress();
     logger.info('archived a snapshot', { revision, index });
+  }
+
+  #deleteFailedSnapshots(open: OpenGeneration): Promise<Leftovers | undefined> {
+    return deleteFailedSnapshots(this.#options, open).catch((error: unknown) => {
+      this.#options.logger.debug('cannot list the parts of failed snapshots', { error });
+      return undefined;
+    });
+  }
+
+  /**
+   * Doubles the delay before the next attempt with each failed snapshot that stays in the archive.
+   * @throws KvError UNAVAILABLE until that delay has passed
+   */
+  #checkLeftovers(leftovers: Leftovers | undefined): void {
+    if (leftovers === undefined) return;
+    const { count, newestMs, reason } = leftovers;
+    const delayMs = Math.min(MAX_POSTPONE_MS, FIRST_RETRY_MS * 2 ** count);
+    // The storage system's clock may be ahead.
+    if (Math.abs(this.#options.ports.clock.wallMs() - newestMs) >= delayMs) return;
+    const next = new Date(newestMs + delayMs).toISOString();
+    throw new KvError(
+      'UNAVAILABLE',
+      `failed snapshots cannot be deleted (${reason}); ${count} remain, next attempt at ${next}`,
+    );
   }
 
   /** Waits until the fetched log reaches the snapshot, then checks that both belong to one history. */
@@ -260,6 +307,8 @@ export class ArchiveMaintenance {
         'UNAVAILABLE',
         `the snapshot at entry ${index} does not match the archived log: taking another one`,
       );
+    // A successor deletes the parts that it finds without a manifest.
+    if (!(await this.#options.holdsLease())) throw new KvError('CANCELLED', 'the archiver has lost the lease');
   }
 
   async #prune(signal: AbortSignal): Promise<void> {

@@ -13,6 +13,7 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { ArchiveProgress } from '../archive/archive_lease.ts';
+import { isOfTarget } from '../archive/archive_target.ts';
 import type { ArchivePoint } from '../archive/coverage.ts';
 import { ArchiveAudit } from './archive_audit.ts';
 import {
@@ -91,6 +92,16 @@ export class ArchiveSession implements LogCopier {
     return { generation, ...end, clusterIndex, snapshotIndex, ...state };
   }
 
+  /** False while the end of the archived log has no snapshot to be restored from. */
+  get isRestorable(): boolean {
+    return this.#open !== undefined && !this.#maintenance.lacksSnapshot(this.#open);
+  }
+
+  /** The failure that keeps fetched entries from being restored, or empty. REQUIRES: `run` has ended. */
+  get failure(): string {
+    return this.#targetProblem || (this.isRestorable ? '' : this.#maintenance.snapshotProblem);
+  }
+
   readonly probe = (from: number): Promise<LogPage> => this.#fetch(from, 1, 0);
 
   refetch(open: OpenGeneration, point: ArchivePoint): void {
@@ -102,7 +113,7 @@ export class ArchiveSession implements LogCopier {
   }
 
   /**
-   * Runs until the signal aborts, then archives the entries that are already fetched.
+   * Runs until the signal aborts, then tries once to archive the entries that are already fetched.
    * @throws KvError on a failure that retrying cannot fix
    */
   async run(signal: AbortSignal): Promise<void> {
@@ -129,7 +140,9 @@ export class ArchiveSession implements LogCopier {
     } catch (error) {
       if (signal.aborted) return;
       if (isFatalError(error)) throw error;
-      this.#sourceProblem = logProblem(logger, 'cannot read the log', error, this.#sourceProblem);
+      if (isOfTarget(error))
+        this.#targetProblem = logProblem(logger, 'cannot open the archive', error, this.#targetProblem);
+      else this.#sourceProblem = logProblem(logger, 'cannot read the log', error, this.#sourceProblem);
       await pause(ports, FIRST_RETRY_MS, signal);
     }
     const tail = this.#open?.tail;
@@ -219,6 +232,7 @@ export class ArchiveSession implements LogCopier {
     });
     await open.saveRecord(target);
     this.#open = open;
+    this.#targetProblem = '';
     this.#mismatch = this.#refetchFrom = this.#oldestPendingMs = undefined;
     this.#clusterIndex = 0;
     if (open.tail.archivedIndex < open.end.index && this.#audit.findings === 0)

@@ -5,6 +5,7 @@
  * - One archiver writes at a time. The lease ensures this, or a cluster lock if the target lacks conditional
  *   writes.
  * - An unreachable target or cluster is retried until the signal aborts.
+ * - It reports success only if every fetched entry can be restored.
  */
 import { createHash } from 'node:crypto';
 import { KvError, messageOf } from '../../foundation/errors.ts';
@@ -12,7 +13,7 @@ import type { Random, TimerHandle } from '../../foundation/ports.ts';
 import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';
-import { type ArchiveTarget, deleteIfAllowed } from '../archive/archive_target.ts';
+import { type ArchiveTarget, deleteIfAllowed, isOfTarget, OF_TARGET } from '../archive/archive_target.ts';
 import { readRecords } from '../archive/generation_record.ts';
 import { ClockRecorder } from '../clock_record.ts';
 import { pause } from './archive_maintenance.ts';
@@ -69,6 +70,8 @@ export class Archiver {
   #state: ArchiverState = 'starting';
   /** The last logged problem, used to suppress repeats. */
   #lastProblem = '';
+  /** Why stopping now would leave the backup incomplete, or empty. */
+  #failure = '';
   #damageCount = 0;
   /** The generation that this archiver last compared with its own cluster while standing by. */
   #compared: { readonly generation: string; readonly isOther: boolean } | undefined;
@@ -110,7 +113,8 @@ export class Archiver {
 
   /**
    * Runs until the signal aborts.
-   * @throws KvError CONFIG_INVALID, PERMISSION_DENIED or NOT_FOUND if the target is unusable
+   * @throws KvError CONFIG_INVALID, PERMISSION_DENIED or NOT_FOUND if the target is unusable, or UNAVAILABLE if
+   * it stops while a failure keeps the backup incomplete
    */
   async run(signal: AbortSignal): Promise<void> {
     const { target, ports } = this.#options;
@@ -122,6 +126,8 @@ export class Archiver {
     try {
       const isConditional = await this.#probe(signal);
       while (!signal.aborted) await this.#tryOnce(isConditional, signal);
+      if (this.#failure !== '')
+        throw new KvError('UNAVAILABLE', `the backup is incomplete: ${this.#failure}`, { details: OF_TARGET });
     } finally {
       this.#state = 'stopped';
       signal.removeEventListener('abort', close);
@@ -143,10 +149,12 @@ export class Archiver {
           logger.warn('cannot delete from the backup: it will grow without limit', {
             reason: undeletable,
           });
+        this.#failure = '';
         return isConditional;
       } catch (error) {
         if (!(error instanceof KvError) || !error.retryable) throw error;
         this.#logProblem('the backup location is unreachable', error);
+        this.#failure = this.#lastProblem;
         await pause(ports, RETRY_MS, signal);
       }
     }
@@ -166,6 +174,7 @@ export class Archiver {
             term: other.term,
           });
         this.#state = 'standby';
+        this.#failure = '';
         await this.#checkArchivedCluster(other, signal);
         await pause(ports, leaseTtlMs / 4, signal);
         return;
@@ -182,6 +191,7 @@ export class Archiver {
       if (signal.aborted) return;
       if (isFatalError(error)) throw error;
       this.#logProblem('archiving is interrupted', error);
+      if (isOfTarget(error)) this.#failure = this.#lastProblem;
       await pause(ports, RETRY_MS, signal);
     } finally {
       // A lock that cannot be released expires.
@@ -252,7 +262,12 @@ export class Archiver {
         .release(session.progress)
         .catch((error) => this.#logProblem('cannot release the lease', error));
     }
-    logger.info('archived everything that was fetched', { ...session.progress });
+    const { failure, isRestorable, progress } = session;
+    this.#failure = failure;
+    if (failure !== '') logger.warn('cannot archive what was fetched', { ...progress, problem: failure });
+    else if (isRestorable) logger.info('archived everything that was fetched', { ...progress });
+    else if (progress !== undefined)
+      logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', { ...progress });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
   }
 

@@ -8,11 +8,11 @@
  *   an error, not an empty archive.
  * - Only the owner can read the files, because they contain all the data.
  */
-import { type FileHandle, link, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
+import { type FileHandle, link, mkdir, open, readdir, rename, rm, rmdir, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { damagedObject, LEASES } from '../archive/archive_format.ts';
+import { damagedObject, LEASES, PARTS } from '../archive/archive_format.ts';
 import {
   type ArchiveObject,
   type ArchiveTarget,
@@ -47,6 +47,8 @@ export class DirectoryTarget implements ArchiveTarget {
   readonly #path: string;
   readonly #ports: Ports;
   #closed = false;
+  /** The wall-clock time of the last search for abandoned temporary files, if there was one. */
+  #cleanedMs: number | undefined;
 
   /** @param path An absolute path. */
   constructor(path: string, ports: Ports) {
@@ -67,13 +69,19 @@ export class DirectoryTarget implements ArchiveTarget {
           `${this.#path} is a node's data directory: a backup needs its own`,
         );
       await mkdir(path, { recursive: true, mode: DIRECTORY_MODE });
-      const cutoffMs = this.#ports.clock.wallMs() - ABANDONED_MS;
-      for (const name of await readdir(path)) {
-        const file = join(path, name);
-        const found = await stat(file).catch(ignoreNotFound);
-        if (found !== undefined && found.mtimeMs < cutoffMs) await rm(file, { force: true });
-      }
+      await this.#removeAbandoned();
     });
+  }
+
+  async #removeAbandoned(): Promise<void> {
+    const path = join(this.#path, STAGING_DIR);
+    this.#cleanedMs = this.#ports.clock.wallMs();
+    const cutoffMs = this.#cleanedMs - ABANDONED_MS;
+    for (const name of (await readdir(path).catch(ignoreNotFound)) ?? []) {
+      const file = join(path, name);
+      const found = await stat(file).catch(ignoreNotFound);
+      if (found !== undefined && found.mtimeMs < cutoffMs) await rm(file, { force: true });
+    }
   }
 
   async *list(prefix: string): AsyncGenerator<ArchiveObject, void, undefined> {
@@ -133,7 +141,14 @@ export class DirectoryTarget implements ArchiveTarget {
   }
 
   async delete(name: string): Promise<void> {
-    await this.#run(name, (path) => rm(path, { force: true }));
+    await this.#run(name, async (path) => {
+      await rm(path, { force: true });
+      if (!name.startsWith(PARTS)) return;
+      // Each snapshot has a folder, which goes with its last part.
+      await rmdir(dirname(path)).catch((error) => {
+        if (!['ENOTEMPTY', 'EEXIST'].includes(codeOf(error))) ignoreNotFound(error);
+      });
+    });
   }
 
   close(): void {
@@ -147,6 +162,9 @@ export class DirectoryTarget implements ArchiveTarget {
     publish: (from: string, to: string) => Promise<void>,
   ): Promise<void> {
     await this.#run(name, async (path) => {
+      // The file of a killed archiver is still too young when its successor starts.
+      if (this.#cleanedMs !== undefined && this.#ports.clock.wallMs() - this.#cleanedMs > ABANDONED_MS)
+        await this.#removeAbandoned();
       const tempPath = join(
         this.#path,
         STAGING_DIR,
