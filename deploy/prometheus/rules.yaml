@@ -109,6 +109,15 @@ groups:
           summary: "{{ $labels.job }} has the alarm {{ $labels.type }}: it rejects writes"
           description: The alarm {{ $labels.type }} holds on all nodes until its cause is gone.
           runbook_url: docs/operations/alerts.md#kvorumalarm
+      - alert: KvorumImportUnfinished
+        expr: max without (instance, pod) (kvorum_import_unfinished) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} rejects writes until its import from etcd is finished"
+          description: An import from etcd began over 15 minutes ago. It is still following etcd, or was interrupted.
+          runbook_url: docs/operations/alerts.md#kvorumimportunfinished
 
   - name: kvorum-node
     rules:

@@ -6,6 +6,7 @@ import type { Ports } from '../foundation/ports.ts';
 import type { Config } from '../foundation/settings/config.ts';
 import { isLearnerOrJoining } from '../raft/configuration.ts';
 import type { RaftCore } from '../raft/types.ts';
+import { importMetrics } from '../service/unfinished_import.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
@@ -139,7 +140,11 @@ export class Health {
       health: this.state,
       alarms: stateMachine.alarms.list,
       endpoints,
-      metrics: Object.assign(storageMetrics(stats), ...this.metrics.map((source) => source())),
+      metrics: Object.assign(
+        storageMetrics(stats),
+        importMetrics(stateMachine.imports.running !== undefined),
+        ...this.metrics.map((source) => source()),
+      ),
     };
   }
 }

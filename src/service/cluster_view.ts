@@ -10,6 +10,7 @@ import {
 } from './call_activity.ts';
 import { alarmText, conditionTexts } from './member_conditions.ts';
 import { memberHealthOf } from './member_metrics.ts';
+import { importNotes, shownHealthOf } from './unfinished_import.ts';
 
 export interface ClusterSample {
   /** The nodes that responded. */
@@ -47,7 +48,7 @@ export interface TopView {
   readonly term: number;
   readonly revision: number;
   readonly nodes: readonly TopNode[];
-  /** Warnings about alarms and dead members. */
+  /** Warnings about alarms, an unfinished import and dead members. */
   readonly notes: readonly string[];
 }
 
@@ -65,7 +66,7 @@ export function viewOf(before: ClusterSample | undefined, now: ClusterSample, no
     term: Math.max(0, ...nodes.map(({ term }) => term)),
     revision: Math.max(0, ...nodes.map(({ revision }) => revision)),
     nodes: [...ids].toSorted((a, b) => a - b).map((id) => nodeOf(id, before, now, leader)),
-    notes: [...alarms, ...dead.map(([id, text]) => `node ${id}: ${text}`)],
+    notes: [...alarms, ...importNotes(nodes), ...dead.map(([id, text]) => `node ${id}: ${text}`)],
   };
 }
 
@@ -94,7 +95,7 @@ function nodeOf(
     id,
     role: status === leader ? 'leader' : status.role === 'learner' ? learner : 'voter',
     isUp: true,
-    health: status.health,
+    health: shownHealthOf(status),
     lag: leader === undefined ? undefined : Math.max(0, leader.commitIndex - status.appliedIndex),
     writesPerSecond: rate('writes'),
     readsPerSecond: rate('reads'),

@@ -10,6 +10,13 @@ import { killOnExit, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
 
+/** The releases of etcd that tests run, each with its name in test/binaries.ts. */
+export const ETCD_RELEASES = [
+  { release: '3.4', binary: 'etcd' },
+  { release: '3.5', binary: 'etcd35' },
+] as const;
+export type EtcdRelease = (typeof ETCD_RELEASES)[number]['release'];
+
 export interface RunningServer {
   readonly url: string;
   stop(): Promise<void>;

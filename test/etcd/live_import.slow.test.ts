@@ -1,14 +1,15 @@
 /** Imports a real, running etcd with `kvorum import`, and compares the result with that etcd. */
-// needs: etcd
+// needs: etcd, etcd35
 // waits: for etcd to stand still, and for leases to expire
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { verdictOf } from '../../src/console/panels/cluster_state.ts';
 import { open } from '../../src/index.ts';
 import { requireBinaries } from '../binaries.ts';
 import { firstSeed } from '../budget.ts';
 import { base64 } from '../bytes.ts';
 import { testCertificates } from '../certificates.ts';
-import { type RunningServer, startEtcd, startFollower } from '../differential/servers.ts';
+import { ETCD_RELEASES, type RunningServer, startEtcd, startFollower } from '../differential/servers.ts';
 import {
   Command,
   killAll,
@@ -22,7 +23,7 @@ import { test } from '../suite.ts';
 import { eventually, until } from '../waiting.ts';
 import { ALL_KEYS, assertSameContent, enableAuth, Gateway, writeRandomly } from './etcd_content.ts';
 
-const binaries = requireBinaries(['etcd']);
+const binaries = requireBinaries(['etcd', 'etcd35']);
 const running: RunningServer[] = [];
 reuseCommandProcess();
 test.after.each(() => Promise.all(running.splice(0).map((one) => one.stop())).then(() => undefined));
@@ -67,33 +68,61 @@ async function assertFails(args: readonly string[], message: RegExp): Promise<vo
   assert.is(status, 1);
 }
 
+/** Checks everything that shows the cluster's health. The probes pass either way, for the importer's sake. */
+async function assertShowsImport(cluster: Gateway, isUnfinished: boolean): Promise<void> {
+  const run = async (...args: string[]) => (await kvorum([...args, '--endpoints', cluster.address])).stdout;
+  const get = (path: string) => fetch(`${cluster.url}${path}`);
+  const shown = {
+    status: await run('status'),
+    json: await run('status', '--json'),
+    top: await run('top', '--once', '--json'),
+    console: await (await get('/v1/cluster')).text(),
+    etcd: JSON.stringify(await cluster.call('maintenance/status', {})),
+  };
+  for (const [where, text] of Object.entries(shown))
+    assert.is(text.includes('kvorum import --finish'), isUnfinished, `${where}: ${text}`);
+  const health = isUnfinished ? 'IMPORT_UNFINISHED' : 'ok';
+  assert.match(shown.status, new RegExp(`leader .* ${health} `));
+  for (const text of [shown.json, shown.top, shown.console, await (await get('/v1/status')).text()])
+    assert.match(text, new RegExp(`"health": ?"${health}"`));
+  assert.is(verdictOf(JSON.parse(shown.console)).title, isUnfinished ? 'Import unfinished' : 'Healthy');
+  assert.match(await (await get('/metrics')).text(), `\nkvorum_import_unfinished ${Number(isUnfinished)}\n`);
+  for (const path of ['/readyz', '/livez', '/health']) assert.is((await get(path)).status, 200, path);
+}
+
 if (binaries !== undefined) {
-  test('follows etcd through a kill of the importer, and equals it after the switch', async () => {
-    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
-    await writeRandomly(etcd, firstSeed(), 200);
-    const compacted = await etcd.revision();
-    await etcd.call('kv/compaction', { revision: compacted, physical: true });
-    const [first] = await Promise.all([follow(etcd, cluster), writeRandomly(etcd, firstSeed() + 1, 300)]);
-    await first.stop('SIGKILL');
-    assert.match(String(await thrownBy(cluster.put('early'))), 'until its import from etcd ends');
-    await assertFails(['hash', '--endpoints', cluster.address], /IMPORT_UNFINISHED/);
-    await writeRandomly(etcd, firstSeed() + 2, 100);
-    const second = await follow(etcd, cluster);
-    await writeRandomly(etcd, firstSeed() + 3, 200);
-    for (const TTL of [300, 900]) {
-      if (TTL === 900) await etcd.call('lease/revoke', { ID: 5 });
-      await etcd.call('lease/grant', { ID: 5, TTL });
-      await etcd.put('reused', 'v', '5');
-      await caughtUp(cluster, etcd);
-    }
-    const { status, stdout, stderr } = await endWith(second, 'SIGINT');
-    assert.is(status, 0, stderr);
-    assert.match(stdout, `imported at revision ${await etcd.revision()}; keys: `);
-    await assertSameContent(cluster, etcd, compacted);
-    await cluster.put('later');
-    assert.is((await kvorum(['hash', '--endpoints', cluster.address])).status, 0);
-    await assertFails(importArguments(etcd, cluster), /needs a new cluster without writes/);
-  });
+  for (const { release, binary } of ETCD_RELEASES)
+    test(`follows etcd ${release} through a kill of the importer, and equals it after the switch`, async () => {
+      const [etcd, cluster] = await Promise.all([
+        gatewayOf(startEtcd(binaries[binary], 10_000)),
+        newCluster(),
+      ]);
+      await writeRandomly(etcd, firstSeed(), 200);
+      const compacted = await etcd.revision();
+      await etcd.call('kv/compaction', { revision: compacted, physical: true });
+      const [first] = await Promise.all([follow(etcd, cluster), writeRandomly(etcd, firstSeed() + 1, 300)]);
+      await first.stop('SIGKILL');
+      assert.match(String(await thrownBy(cluster.put('early'))), 'until its import from etcd ends');
+      await assertFails(['hash', '--endpoints', cluster.address], /IMPORT_UNFINISHED/);
+      await assertShowsImport(cluster, true);
+      await writeRandomly(etcd, firstSeed() + 2, 100);
+      const second = await follow(etcd, cluster);
+      await writeRandomly(etcd, firstSeed() + 3, 200);
+      for (const TTL of [300, 900]) {
+        if (TTL === 900) await etcd.call('lease/revoke', { ID: 5 });
+        await etcd.call('lease/grant', { ID: 5, TTL });
+        await etcd.put('reused', 'v', '5');
+        await caughtUp(cluster, etcd);
+      }
+      const { status, stdout, stderr } = await endWith(second, 'SIGINT');
+      assert.is(status, 0, stderr);
+      assert.match(stdout, `imported at revision ${await etcd.revision()}; keys: `);
+      await assertSameContent(cluster, etcd, compacted);
+      await cluster.put('later');
+      await assertShowsImport(cluster, false);
+      assert.is((await kvorum(['hash', '--endpoints', cluster.address])).status, 0);
+      await assertFails(importArguments(etcd, cluster), /needs a new cluster without writes/);
+    });
 
   test('follows an empty etcd, and revisions that are larger than one command', async () => {
     const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
@@ -187,28 +216,32 @@ if (binaries !== undefined) {
     assert.match((await kvorum(importArguments(await etcdWith('abazd'), cluster))).stdout, 'keys: 4');
   });
 
-  test('brings the users and passwords that etcd has at the switch', async () => {
-    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
-    await enableAuth(etcd);
-    await assertFails(importArguments(etcd, cluster), /name a user with the root role in --from-user/);
-    const file = `${temporaryDirectory()}/password`;
-    writeFileSync(file, 'secret\r\n', { mode: 0o600 });
-    await assertFails(
-      importArguments(etcd, cluster, '--from-user', 'zoë', '--from-password-file', file),
-      /authentication failed/,
-    );
-    const importer = await follow(etcd, cluster, '--from-user', 'root', '--from-password-file', file);
-    await etcd.call('auth/user/changepw', { name: 'zoë', password: 'new' });
-    await etcd.call('auth/user/delete', { name: 'machine' });
-    await writeRandomly(etcd, firstSeed(), 50);
-    assert.match((await endWith(importer, 'SIGINT')).stdout, 'users: 2');
-    assert.match(String(await thrownBy(cluster.put('key/a'))), 'user name is empty');
-    assert.match(String(await thrownBy(cluster.logIn('zoë', 'pässword 🔑'))), 'authentication failed');
-    await cluster.logIn('zoë', 'new');
-    await cluster.logIn('root', 'secret');
-    assert.equal((await cluster.call('auth/user/list')).users, ['root', 'zoë']);
-    await assertSameContent(cluster, etcd, 0);
-  });
+  for (const { release, binary } of ETCD_RELEASES)
+    test(`brings the users and passwords that etcd ${release} has at the switch`, async () => {
+      const [etcd, cluster] = await Promise.all([
+        gatewayOf(startEtcd(binaries[binary], 10_000)),
+        newCluster(),
+      ]);
+      await enableAuth(etcd);
+      await assertFails(importArguments(etcd, cluster), /name a user with the root role in --from-user/);
+      const file = `${temporaryDirectory()}/password`;
+      writeFileSync(file, 'secret\r\n', { mode: 0o600 });
+      await assertFails(
+        importArguments(etcd, cluster, '--from-user', 'zoë', '--from-password-file', file),
+        /authentication failed/,
+      );
+      const importer = await follow(etcd, cluster, '--from-user', 'root', '--from-password-file', file);
+      await etcd.call('auth/user/changepw', { name: 'zoë', password: 'new' });
+      await etcd.call('auth/user/delete', { name: 'machine' });
+      await writeRandomly(etcd, firstSeed(), 50);
+      assert.match((await endWith(importer, 'SIGINT')).stdout, 'users: 2');
+      assert.match(String(await thrownBy(cluster.put('key/a'))), 'user name is empty');
+      assert.match(String(await thrownBy(cluster.logIn('zoë', 'pässword 🔑'))), 'authentication failed');
+      await cluster.logIn('zoë', 'new');
+      await cluster.logIn('root', 'secret');
+      assert.equal((await cluster.call('auth/user/list')).users, ['root', 'zoë']);
+      await assertSameContent(cluster, etcd, 0);
+    });
 
   test('reaches an etcd that demands a client certificate', async () => {
     const { ca, server, client, remove } = testCertificates();

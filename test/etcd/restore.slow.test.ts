@@ -1,5 +1,5 @@
 /** Restores snapshots of a real etcd, and compares the result with that etcd. */
-// needs: etcd, etcdctl
+// needs: etcd, etcd35, etcdctl
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
@@ -8,7 +8,7 @@ import { Etcdctl } from '../api/grpc/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { firstSeed } from '../budget.ts';
 import { base64 } from '../bytes.ts';
-import { startEtcd } from '../differential/servers.ts';
+import { ETCD_RELEASES, startEtcd } from '../differential/servers.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { thrownBy } from '../outcomes.ts';
@@ -16,14 +16,14 @@ import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { ALL_KEYS, assertSameContent, enableAuth, Gateway, writeRandomly } from './etcd_content.ts';
 
-const binaries = requireBinaries(['etcd', 'etcdctl']);
+const binaries = requireBinaries(['etcd', 'etcd35', 'etcdctl']);
 const running: { stop(): Promise<void> }[] = [];
 reuseCommandProcess();
 test.after.each(() => Promise.all(running.splice(0).map((one) => one.stop())).then(() => undefined));
 test.after(killAll);
 
-async function newEtcd(): Promise<Gateway> {
-  const server = await startEtcd(binaries!.etcd, 128);
+async function newEtcd(binary = binaries!.etcd): Promise<Gateway> {
+  const server = await startEtcd(binary, 128);
   running.push(server);
   return new Gateway(server.url);
 }
@@ -54,27 +54,28 @@ async function restored(file: string, nodes = 1, command = ['restore']): Promise
 }
 
 if (binaries !== undefined) {
-  test('gives three members the keys, history and leases of etcd, and goes on as etcd does', async () => {
-    const etcd = await newEtcd();
-    await writeRandomly(etcd, firstSeed(), 300);
-    const compacted = await etcd.revision();
-    await writeRandomly(etcd, firstSeed() + 1, 300);
-    await etcd.call('kv/compaction', { revision: compacted, physical: true });
-    await etcd.put('large', new Uint8Array(1_400_000).fill(7));
-    const members = await restored(await snapshotOf(etcd), 3);
-    for (const member of members) await assertSameContent(member, etcd, compacted);
-    const older = { ...ALL_KEYS, revision: compacted - 1 };
-    assert.match(String(await thrownBy(members[0]!.call('kv/range', older))), 'has been compacted');
-    const leases = Object.keys(await etcd.leases());
-    for (const server of [etcd, members[1]!]) {
-      await server.put('key/1', 'again');
-      for (const ID of leases) await server.call('lease/revoke', { ID });
-    }
-    const keysOf = async (server: Gateway) => (await server.call('kv/range', ALL_KEYS)).kvs;
-    assert.equal(await keysOf(members[2]!), await keysOf(etcd));
-    const hash = await kvorum(['hash', '--endpoints', members[0]!.address]);
-    assert.is(hash.status, 0, hash.stderr);
-  });
+  for (const { release, binary } of ETCD_RELEASES)
+    test(`gives three members the keys, history and leases of etcd ${release}, and goes on as etcd does`, async () => {
+      const etcd = await newEtcd(binaries[binary]);
+      await writeRandomly(etcd, firstSeed(), 300);
+      const compacted = await etcd.revision();
+      await writeRandomly(etcd, firstSeed() + 1, 300);
+      await etcd.call('kv/compaction', { revision: compacted, physical: true });
+      await etcd.put('large', new Uint8Array(1_400_000).fill(7));
+      const members = await restored(await snapshotOf(etcd), 3);
+      for (const member of members) await assertSameContent(member, etcd, compacted);
+      const older = { ...ALL_KEYS, revision: compacted - 1 };
+      assert.match(String(await thrownBy(members[0]!.call('kv/range', older))), 'has been compacted');
+      const leases = Object.keys(await etcd.leases());
+      for (const server of [etcd, members[1]!]) {
+        await server.put('key/1', 'again');
+        for (const ID of leases) await server.call('lease/revoke', { ID });
+      }
+      const keysOf = async (server: Gateway) => (await server.call('kv/range', ALL_KEYS)).kvs;
+      assert.equal(await keysOf(members[2]!), await keysOf(etcd));
+      const hash = await kvorum(['hash', '--endpoints', members[0]!.address]);
+      assert.is(hash.status, 0, hash.stderr);
+    });
 
   test('keeps the first revision, a revision that compaction has emptied, and an empty etcd', async () => {
     const etcd = await newEtcd();
@@ -117,31 +118,32 @@ if (binaries !== undefined) {
     assert.equal(await copy!.leases(), { '-7': { grantedTTL: '600', keys: [base64('server/-7')] } });
   });
 
-  test('brings users, roles and rights, whose passwords work on every member', async () => {
-    const etcd = await newEtcd();
-    await enableAuth(etcd);
-    const [copy, other] = (await restored(await snapshotOf(etcd, '--user', 'root:secret'), 2)) as [
-      Gateway,
-      Gateway,
-    ];
-    assert.match(String(await thrownBy(copy.put('key/a'))), 'user name is empty');
-    for (const [name, password] of [
-      ['root', 'Secret'],
-      ['machine', ''],
-      ['zoë', 'secret'],
-    ] as const)
-      assert.match(String(await thrownBy(copy.logIn(name, password))), 'authentication failed');
-    await copy.logIn('zoë', 'pässword 🔑');
-    other.token = copy.token;
-    await other.put('key/a');
-    assert.match(String(await thrownBy(other.put('other'))), 'permission denied');
-    await copy.logIn('root', 'secret');
-    const questions = { 'user/list': {}, 'user/get': { name: 'zoë' }, 'role/get': { role: 'app' } };
-    for (const [path, body] of Object.entries(questions)) {
-      const ask = async (server: Gateway) => ({ ...(await server.call(`auth/${path}`, body)), header: 0 });
-      assert.equal(await ask(copy), await ask(etcd));
-    }
-  });
+  for (const { release, binary } of ETCD_RELEASES)
+    test(`brings users, roles and rights of etcd ${release}, whose passwords work on every member`, async () => {
+      const etcd = await newEtcd(binaries[binary]);
+      await enableAuth(etcd);
+      const [copy, other] = (await restored(await snapshotOf(etcd, '--user', 'root:secret'), 2)) as [
+        Gateway,
+        Gateway,
+      ];
+      assert.match(String(await thrownBy(copy.put('key/a'))), 'user name is empty');
+      for (const [name, password] of [
+        ['root', 'Secret'],
+        ['machine', ''],
+        ['zoë', 'secret'],
+      ] as const)
+        assert.match(String(await thrownBy(copy.logIn(name, password))), 'authentication failed');
+      await copy.logIn('zoë', 'pässword 🔑');
+      other.token = copy.token;
+      await other.put('key/a');
+      assert.match(String(await thrownBy(other.put('other'))), 'permission denied');
+      await copy.logIn('root', 'secret');
+      const questions = { 'user/list': {}, 'user/get': { name: 'zoë' }, 'role/get': { role: 'app' } };
+      for (const [path, body] of Object.entries(questions)) {
+        const ask = async (server: Gateway) => ({ ...(await server.call(`auth/${path}`, body)), header: 0 });
+        assert.equal(await ask(copy), await ask(etcd));
+      }
+    });
 
   test('raises and compacts the revision when asked to', async () => {
     const etcd = await newEtcd();

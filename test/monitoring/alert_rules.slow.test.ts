@@ -38,6 +38,7 @@ const HEALTHY_METRICS: Values = {
   kvorum_raft_proposals_committed_total: growing(6_000),
   kvorum_raft_proposals_failed_total: growing(0),
   'kvorum_alarms{type="nospace"}': steady(0),
+  kvorum_import_unfinished: steady(0),
   kvorum_uptime_seconds: growing(60),
   'kvorum_log_fsync_duration_seconds_bucket{le="0.256"}': growing(1_000),
   'kvorum_log_fsync_duration_seconds_bucket{le="1.024"}': growing(1_000),
@@ -90,6 +91,7 @@ const ALERT_CASES: readonly AlertCase[] = [
     values: { kvorum_raft_proposals_failed_total: growing(600) },
   },
   { alert: 'KvorumAlarm', on: 'all nodes', values: { 'kvorum_alarms{type="nospace"}': steady(1) } },
+  { alert: 'KvorumImportUnfinished', on: 'all nodes', values: { kvorum_import_unfinished: steady(1) } },
   {
     alert: 'KvorumNodeRestarts',
     on: 'one node',
@@ -153,6 +155,8 @@ const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
   { on: 'all nodes', values: { kvorum_uptime_seconds: `0+60x20 0+60x20 0+60x${MINUTES}` } },
   // Some writes fail while there is no leader.
   { on: 'all nodes', values: { kvorum_raft_proposals_failed_total: `0x30 200x${MINUTES}` } },
+  // An import from etcd that takes ten minutes.
+  { on: 'all nodes', values: { kvorum_import_unfinished: '0x48 1x11' } },
   // A short bulk load.
   { on: 'all nodes', values: { kvorum_storage_write_limit_bytes_per_second: '5e6x5' } },
   // An archiver's pod is replaced.

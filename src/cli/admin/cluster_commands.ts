@@ -5,6 +5,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { alarmText, conditionTexts } from '../../service/member_conditions.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
+import { importNotes, shownHealthOf } from '../../service/unfinished_import.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
@@ -20,7 +21,7 @@ export function addClusterCommands(program: Command): void {
     .action(() =>
       withAdmin(globals(), async (admin) => {
         const nodes = await admin.clusterStatus();
-        if (globals().json) return printJson({ nodes: nodes.map(statusJson) });
+        if (globals().json) return printJson({ nodes: nodes.map(statusJson), notes: notesOf(nodes) });
         print(statusTable(nodes));
         // The member list is unavailable without a leader. Only the table is shown then.
         const members = await undefinedIfRetryable(() => admin.members());
@@ -115,7 +116,7 @@ export function addClusterCommands(program: Command): void {
 function statusJson(node: NodeStatus): Record<string, unknown> {
   // Report candidates as followers. To a client, a candidate is just a follower without a leader.
   const role = node.role === 'candidate' || node.role === 'preCandidate' ? 'follower' : node.role;
-  return { ...node, role };
+  return { ...node, role, health: shownHealthOf(node) };
 }
 
 function statusTable(nodes: readonly NodeStatus[]): string {
@@ -123,24 +124,29 @@ function statusTable(nodes: readonly NodeStatus[]): string {
     ['node', 'role', 'term', 'commit', 'applied', 'revision', 'pid', 'memory', 'health', 'clients'],
   ];
   for (const node of nodes) {
-    const { id, role, term, commitIndex, appliedIndex, revision, pid, rssBytes, health, endpoints } = node;
+    const { id, role, term, commitIndex, appliedIndex, revision, pid, rssBytes, endpoints } = node;
     const numbers = [term, commitIndex, appliedIndex, revision, pid].map(String);
     rows.push([
       String(id),
       role,
       ...numbers,
       `${Math.round(rssBytes / 1048576)} MiB`,
-      health,
+      shownHealthOf(node),
       endpoints.join(','),
     ]);
   }
+  return [table(rows), ...notesOf(nodes)].join('\n');
+}
+
+/** Describes what makes the nodes reject requests. */
+function notesOf(nodes: readonly NodeStatus[]): string[] {
   const alarms = new Set(nodes.flatMap((node) => node.alarms.map(alarmText)));
   const clocks = nodes.flatMap((node) => {
     const clock = clockStatusOf(node);
     if (clock?.isOff !== true) return [];
     return `${offsetText(clock.offsetMs, `the wall clock of node ${node.id}`)}: the node rejects point-in-time reads`;
   });
-  return [table(rows), ...alarms, ...clocks].join('\n');
+  return [...alarms, ...importNotes(nodes), ...clocks];
 }
 
 /** @param nodes The node statuses, if available. They include each node's view of its peers. */

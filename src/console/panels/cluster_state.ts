@@ -52,6 +52,8 @@ export function verdictOf(cluster: Cluster): Verdict {
   if (!hasLeader(cluster))
     return { tone: 'bad', title: 'No leader', text: `${text} Writes fail until a majority elects a leader.` };
   if (alarms.length > 0) return { tone: 'bad', title: 'Alarm', text: 'Writes are rejected.' };
+  if (nodes.some(({ role, health }) => role === 'leader' && health === 'IMPORT_UNFINISHED'))
+    return { tone: 'bad', title: 'Import unfinished', text: 'Writes are rejected.' };
   if (backupVerdictOf(cluster).tone === 'bad')
     return { tone: 'warn', title: 'Degraded', text: `${text} The continuous backup is silent.` };
   const isWell = notes.length === 0 && nodes.every(({ health }) => health === 'ok');

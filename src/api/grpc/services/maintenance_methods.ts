@@ -1,6 +1,7 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
 import type { Alarm } from '../../../kv/model/command.ts';
 import type { Service } from '../../../service/service.ts';
+import { importNotes } from '../../../service/unfinished_import.ts';
 import type { KeyHash } from '../../../wire/messages/maintenance_messages.ts';
 import { etcdError } from '../etcd_errors.ts';
 import {
@@ -38,6 +39,7 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
         const errors = status.leader === 0 ? ['etcdserver: no leader'] : [];
         if (status.health !== 'ok') errors.push(status.health);
         for (const alarm of status.alarms) errors.push(alarmText(alarm));
+        errors.push(...importNotes([status]));
         return {
           header: headers.header(status.revision),
           version: etcdVersion,

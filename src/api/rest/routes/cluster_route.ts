@@ -49,7 +49,7 @@ const Cluster = component(
     revision: count,
     nodes: z.array(Member),
     alarms: z.array(z.string()).describe('The types of the active alarms.'),
-    notes: z.array(z.string()).describe('Warnings about alarms and dead members.'),
+    notes: z.array(z.string()).describe('Warnings about alarms, an unfinished import and dead members.'),
     backup: z
       .object({ lagEntries: count.describe('An upper bound.'), silentMs: z.number() })
       .optional()

@@ -1,5 +1,6 @@
 /** REST routes for operators: the node's status, compaction and snapshots. */
 import * as z from 'zod';
+import { shownHealthOf } from '../../../service/unfinished_import.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
 import { component, count, flag, revision, WriteResponse } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
@@ -37,7 +38,10 @@ export const STATUS_ROUTE: Route = jsonRoute({
   summary: 'Returns the status of the node and its cluster.',
   isOpen: true,
   answer: Status,
-  handle: ({ api, options }) => api.service.status(options),
+  handle: ({ api, options }) => {
+    const status = api.service.status(options);
+    return { ...status, health: shownHealthOf(status) };
+  },
 });
 
 export const COMPACT_ROUTE: Route = jsonRoute({

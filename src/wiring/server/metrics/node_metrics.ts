@@ -4,6 +4,7 @@ import type { Metrics, Sample } from '../../../foundation/observability/metrics/
 import type { AlarmType } from '../../../kv/model/command.ts';
 import type { NodeParts } from '../../../node/node.ts';
 import type { TlsCredentials } from '../../../security/tls/tls_credentials.ts';
+import { hasUnfinishedImport } from '../../../service/unfinished_import.ts';
 import type { NodeStatus } from '../../../wire/messages/messages.ts';
 
 const ALARM_TYPES: readonly AlarmType[] = ['nospace', 'corrupt'];
@@ -18,6 +19,11 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
     'kvorum_healthy',
     '1 while the node accepts writes; 0 while its disk is full or damaged, or when it was removed.',
     () => Number(status().health === 'ok'),
+  );
+  metrics.gauge(
+    'kvorum_import_unfinished',
+    '1 while the cluster rejects writes because an import from etcd is unfinished.',
+    () => Number(hasUnfinishedImport(status())),
   );
   metrics.gauge('kvorum_uptime_seconds', 'Time since the node started.', () => status().uptimeMs / 1_000);
   metrics.gauge(
