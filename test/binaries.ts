@@ -5,7 +5,16 @@
  * which skips if one is missing. Only `npm test -- --install` installs them (`installMissing`).
  */
 import { spawnSync } from 'node:child_process';
-import { accessSync, constants, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { skip } from './skip.ts';
@@ -123,7 +132,9 @@ function installHint(missing: readonly BinaryName[]): string {
   const ways = [
     ...(packages.length > 0 ? [`apt-get install -y ${packages.join(' ')}`] : []),
     ...(fromConda.length > 0 ? [`micromamba install -c conda-forge ${fromConda.join(' ')}`] : []),
-    ...missing.filter(isUnpackedName).map((name) => `copy ${UNPACKED_PACKAGES[name]}'s program from Debian 13 to ${FIXED_PATHS[name]}`),
+    ...missing
+      .filter(isUnpackedName)
+      .map((name) => `copy ${UNPACKED_PACKAGES[name]}'s program from Debian 13 to ${FIXED_PATHS[name]}`),
   ];
   return `${missing.join(', ')} not installed; run npm test -- --install, or: ${ways.join('; ')}`;
 }
@@ -156,9 +167,7 @@ export function declaredBinaries(source: string): BinaryName[] {
   for (const match of source.matchAll(/^(?:\/\/| \*) needs: (.+)$/gm)) {
     for (const name of match[1]!.split(/[\s,]+/).filter((word) => word !== '')) {
       if (!isBinaryName(name))
-        throw new Error(
-          `needs: ${name}: not one of ${Object.keys(ALL_PACKAGES).join(', ')}`,
-        );
+        throw new Error(`needs: ${name}: not one of ${Object.keys(ALL_PACKAGES).join(', ')}`);
       names.push(name);
     }
   }
@@ -240,7 +249,8 @@ function unpackNewerPackage(packageName: string): boolean {
       `Dir::State::Lists=${scratch}/lists`,
       `Dir::Cache=${scratch}`,
     ].flatMap((option) => ['-o', option]);
-    const apt = (...args: string[]): boolean => runInstaller('apt-get', ['-qq', ...options, ...args], scratch);
+    const apt = (...args: string[]): boolean =>
+      runInstaller('apt-get', ['-qq', ...options, ...args], scratch);
     if (!apt('update') || !apt('download', `${packageName}/${UNPACKED_SUITE}`)) return false;
     const archives = readdirSync(scratch).filter((name) => name.endsWith('.deb'));
     mkdirSync(programFolder(packageName), { recursive: true });

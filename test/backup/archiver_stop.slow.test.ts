@@ -139,7 +139,10 @@ for (const hasSnapshot of [false, true])
       const second = startArchiver(target, source, { snapshotEveryMs: 1 });
       await until(() => (second.archiver.progress?.snapshotIndex ?? 0) > left, 'a snapshot', WAIT_MS);
       await second.stop();
-      assert.equal(uploadsIn(target).filter((index) => index <= left), complete);
+      assert.equal(
+        uploadsIn(target).filter((index) => index <= left),
+        complete,
+      );
       assert.equal(await problemsOf(target), []);
     });
   });

@@ -44,6 +44,7 @@ const PRESENCE_ONLY_BY_TYPE: Readonly<Record<string, ReadonlySet<string>>> = {
   'etcdserverpb.StatusResponse': new Set([
     ...['version', 'dbSize', 'leader', 'raftIndex', 'raftTerm', 'raftAppliedIndex', 'dbSizeInUse'],
   ]),
+  'etcdserverpb.AuthStatusResponse': new Set(['authRevision']),
   'etcdserverpb.HashResponse': new Set(['hash']),
   'etcdserverpb.HashKVResponse': new Set(['hash']),
 };

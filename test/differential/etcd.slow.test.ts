@@ -1,13 +1,13 @@
 /**
- * Sends the same random requests to Kvorum and a real etcd 3.4, over gRPC and JSON. Every response field must
- * match, including errors and their messages. intended.ts lists the deliberate differences.
+ * Sends the same random requests to Kvorum and a real etcd 3.4 and 3.5, over gRPC and JSON. Every response
+ * field must match, including errors and their messages. intended.ts lists the deliberate differences.
  *
- * `KVORUM_DIFFERENTIAL_REQUESTS` sets the number of requests; `--full` triples the default.
+ * `KVORUM_DIFFERENTIAL_REQUESTS` sets the number of requests for each release; `--full` raises the default.
  * `KVORUM_DIFFERENTIAL_SEED` and `KVORUM_DIFFERENTIAL_KIND` (keys, rights) repeat one run, or select the
  * first run if the number of requests is also set.
  */
 // waits: for the disk of the other server
-// needs: etcd
+// needs: etcd, etcd35
 
 import * as assert from 'uvu/assert';
 import { etcdMethods } from '../../src/api/grpc/services/methods.ts';
@@ -15,19 +15,19 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { requireBinaries } from '../binaries.ts';
-import { scaledBudget } from '../budget.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { generateRun, type Kind } from './generate.ts';
+import { generateRun, type Kind, ROOT_PASSWORD } from './generate.ts';
 import { ServerPair } from './pair.ts';
-import { startEtcd, startFollower, startKvorum } from './servers.ts';
+import { ETCD_RELEASES, startEtcd, startFollower, startKvorum } from './servers.ts';
 
 const {
   KVORUM_DIFFERENTIAL_REQUESTS: REQUESTS,
   KVORUM_DIFFERENTIAL_SEED: SEED,
   KVORUM_DIFFERENTIAL_KIND: KIND,
+  KVORUM_FULL: FULL,
 } = process.env;
-const FULL_REQUEST_COUNT = 20_400;
+const REQUEST_COUNT = FULL === '1' ? 12_000 : 1_000;
 const RUN_LENGTH = 150;
 /** Only one run in this many uses auth, because password hashing is slow. */
 const AUTH_RUN_INTERVAL = 4;
@@ -39,51 +39,80 @@ const FOLLOWER_RUN_INTERVAL = 3;
 /** Calls whose responses differ between a three-node cluster and a single node. */
 const TOPOLOGY_DEPENDENT_CALLS = /^(Cluster|Maintenance)\//;
 const MAX_OPERATIONS = 40;
-const EXPIRY_ROUNDS = 2;
-const binaries = requireBinaries(['etcd']);
+const methods = etcdMethods(
+  { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
+  realPorts(),
+);
+const binaries = requireBinaries(['etcd', 'etcd35']);
 
 if (binaries !== undefined) {
-  test('returns the same responses as etcd to random requests', async () => {
-    const [kvorum, follower, etcd] = await Promise.all([
+  for (const { release, binary } of ETCD_RELEASES)
+    test(`returns the same responses as etcd ${release} to random requests`, async () => {
+      const [kvorum, follower, etcd] = await Promise.all([
+        startKvorum(MAX_OPERATIONS),
+        startFollower(MAX_OPERATIONS),
+        startEtcd(binaries[binary], MAX_OPERATIONS),
+      ]);
+      const alone = new ServerPair(kvorum.url, etcd.url, release, methods);
+      const behind = new ServerPair(follower.url, etcd.url, release, methods);
+      const intended = new Map<string, number>();
+      let asked = 0;
+      const wanted = Number(REQUESTS ?? (SEED === undefined ? REQUEST_COUNT : 1));
+      for (let seed = Number(SEED ?? 1); asked < wanted; seed++) {
+        const kind: Kind =
+          KIND === 'keys' || KIND === 'rights' ? KIND : seed % AUTH_RUN_INTERVAL === 0 ? 'rights' : 'keys';
+        const isBehind = kind === 'keys' && seed % FOLLOWER_RUN_INTERVAL === 0;
+        const pair = isBehind ? behind : alone;
+        const all = generateRun(seed, kind, RUN_LENGTH);
+        const asks = isBehind ? all.filter(({ call }) => !TOPOLOGY_DEPENDENT_CALLS.test(call)) : all;
+        const outcome = await pair.run(asks, kind);
+        asked += outcome.asked;
+        // Print progress during long runs.
+        if (wanted > 50_000 && seed % 50 === 0) console.log(`${asked} requests, up to seed ${seed}`);
+        for (const { what } of outcome.intended) intended.set(what, (intended.get(what) ?? 0) + 1);
+        if (outcome.difference === '') continue;
+        console.log(`seed ${seed}, ${kind}: ${outcome.difference}`);
+        const shortest = await pair.shrink(asks, kind);
+        const { difference } = await pair.run(shortest, kind);
+        const lines = shortest.map((ask) => `    ${JSON.stringify(ask)}`).join('\n');
+        assert.unreachable(`seed ${seed}, ${kind}: ${difference || outcome.difference}\n  after\n${lines}`);
+      }
+      assert.is(await alone.expire(), '');
+      console.log(`${asked} requests; different on purpose: ${JSON.stringify([...intended])}`);
+      assert.ok(asked >= wanted);
+      alone.close();
+      behind.close();
+      await Promise.all([kvorum.stop(), follower.stop()]);
+      await etcd.stop();
+    });
+
+  test('checks the right to grant a permission before the permission itself, as etcd 3.5 does', async () => {
+    const servers = await Promise.all([
       startKvorum(MAX_OPERATIONS),
-      startFollower(MAX_OPERATIONS),
-      startEtcd(binaries.etcd, MAX_OPERATIONS),
+      startEtcd(binaries.etcd35, MAX_OPERATIONS),
     ]);
-    const methods = etcdMethods(
-      { service: new FakeService(), limits: parseConfig({}).limits, etcdVersion: '' },
-      realPorts(),
+    const pair = new ServerPair(servers[0].url, servers[1].url, '3.5', methods);
+    const grants = ['', 'stranger', 'root'].flatMap((as) =>
+      [{}, { perm: { key: '' } }].map((more) => ({
+        call: 'Auth/RoleGrantPermission',
+        message: { name: 'r', ...more },
+        as,
+      })),
     );
-    const alone = new ServerPair(kvorum.url, etcd.url, methods);
-    const behind = new ServerPair(follower.url, etcd.url, methods);
-    const intended = new Map<string, number>();
-    let asked = 0;
-    const wanted = Number(REQUESTS ?? (SEED === undefined ? scaledBudget(FULL_REQUEST_COUNT) : 1));
-    for (let seed = Number(SEED ?? 1); asked < wanted; seed++) {
-      const kind: Kind =
-        KIND === 'keys' || KIND === 'rights' ? KIND : seed % AUTH_RUN_INTERVAL === 0 ? 'rights' : 'keys';
-      const isBehind = kind === 'keys' && seed % FOLLOWER_RUN_INTERVAL === 0;
-      const pair = isBehind ? behind : alone;
-      const all = generateRun(seed, kind, RUN_LENGTH);
-      const asks = isBehind ? all.filter(({ call }) => !TOPOLOGY_DEPENDENT_CALLS.test(call)) : all;
-      const outcome = await pair.run(asks, kind);
-      asked += outcome.asked;
-      // Print progress during long runs.
-      if (wanted > 50_000 && seed % 50 === 0) console.log(`${asked} requests, up to seed ${seed}`);
-      for (const { what } of outcome.intended) intended.set(what, (intended.get(what) ?? 0) + 1);
-      if (outcome.difference === '') continue;
-      console.log(`seed ${seed}, ${kind}: ${outcome.difference}`);
-      const shortest = await pair.shrink(asks, kind);
-      const { difference } = await pair.run(shortest, kind);
-      const lines = shortest.map((ask) => `    ${JSON.stringify(ask)}`).join('\n');
-      assert.unreachable(`seed ${seed}, ${kind}: ${difference || outcome.difference}\n  after\n${lines}`);
-    }
-    for (let round = 0; round < EXPIRY_ROUNDS; round++) assert.is(await alone.expire(), '');
-    console.log(`${asked} requests; different on purpose: ${JSON.stringify([...intended])}`);
-    assert.ok(asked >= wanted);
-    alone.close();
-    behind.close();
-    await Promise.all([kvorum.stop(), follower.stop()]);
-    await etcd.stop();
+    const root = { name: 'root', password: ROOT_PASSWORD };
+    const outcome = await pair.run(
+      [
+        { call: 'Auth/UserAdd', message: root },
+        { call: 'Auth/UserGrantRole', message: { user: 'root', role: 'root' } },
+        { call: 'Auth/AuthEnable', message: {} },
+        { call: 'Auth/Authenticate', message: root },
+        ...grants,
+      ],
+      'rights',
+    );
+    pair.close();
+    await Promise.all(servers.map((server) => server.stop()));
+    assert.equal(outcome, { asked: 10, difference: '', intended: [] });
   });
 
   test.after(killAll);

@@ -161,6 +161,7 @@ class RequestGenerator {
     if (dice < 56) return { call: 'Auth/RoleAdd', message: { name: role } };
     if (dice < 60) return { call: 'Auth/RoleDelete', message: { role } };
     if (dice < 67) return { call: 'Auth/RoleGet', message: { role } };
+    if (dice < 68) return { call: 'Auth/AuthStatus', message: {} };
     if (dice < 70) return { call: 'Auth/RoleList', message: {} };
     if (dice < 78) return { call: 'Auth/UserGet', message: { name } };
     if (dice < 81) return { call: 'Auth/UserList', message: {} };
@@ -256,7 +257,7 @@ class RequestGenerator {
     sometimes('limit', 0.3, () => (this.#random.chance(0.05) ? -1 : this.#random.below(4)));
     sometimes('revision', 0.25, () => this.#revision());
     sometimes('sort_order', 0.4, () => (this.#random.chance(0.02) ? 7 : this.#random.below(3)));
-    // An invalid sort target combined with a sort order crashes etcd 3.4.
+    // An invalid sort target combined with a sort order crashes etcd.
     sometimes('sort_target', 0.4, () => this.#random.below(5));
     sometimes('serializable', 0.2, () => true);
     sometimes('keys_only', 0.2, () => true);

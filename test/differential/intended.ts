@@ -1,12 +1,15 @@
 /**
- * The table of all deliberate differences between Kvorum and etcd 3.4. Each row also appears in
+ * The table of all deliberate differences between Kvorum and etcd. Each row also appears in
  * docs/reference/etcd.md. Any other difference is a bug.
  */
 import { CODE } from '../../src/api/grpc/status.ts';
 import type { ApiRequest, ApiResponse, Plain } from './asks.ts';
+import type { EtcdRelease } from './servers.ts';
 
 export interface IntendedDifference {
   readonly what: string;
+  /** The release that differs, if Kvorum agrees with the other. */
+  readonly only?: EtcdRelease;
   /** True if the stores' contents differ afterwards, which ends the run. */
   readonly diverges: boolean;
   applies(ask: ApiRequest, ours: ApiResponse, theirs: ApiResponse): boolean;
@@ -54,6 +57,7 @@ export const INTENDED_DIFFERENCES: readonly IntendedDifference[] = [
   },
   {
     what: 'a right to an empty range or from an empty key is refused, as by etcd 3.5',
+    only: '3.4',
     diverges: true,
     applies: ({ call }, ours) =>
       call === 'Auth/RoleGrantPermission' && failedWith(ours, 'invalid auth management'),
@@ -80,6 +84,7 @@ export const INTENDED_DIFFERENCES: readonly IntendedDifference[] = [
   },
   {
     what: 'a watch without user or with a wrong token is told so, as by etcd 3.5',
+    only: '3.4',
     diverges: false,
     applies: ({ call }, ours, theirs) =>
       call === 'Watch/Watch' &&
@@ -143,6 +148,22 @@ export const INTENDED_DIFFERENCES: readonly IntendedDifference[] = [
       call === 'Maintenance/HashKV' &&
       succeeded(ours) &&
       failedWith(theirs, 'required revision has been compacted'),
+  },
+  {
+    what: 'the hash of the compacted revision names that revision, not the compaction before it',
+    only: '3.5',
+    diverges: false,
+    applies: ({ call, message }, ours, theirs) =>
+      call === 'Maintenance/HashKV' &&
+      'message' in ours &&
+      succeeded(theirs) &&
+      someField(ours.message, (name, value) => name === 'compact_revision' && value === message['revision']),
+  },
+  {
+    what: 'anyone may ask whether authentication is enabled',
+    only: '3.5',
+    diverges: false,
+    applies: ({ call }, ours, theirs) => call === 'Auth/AuthStatus' && succeeded(ours) && isDenied(theirs),
   },
   {
     what: 'compaction needs the role root',

@@ -31,8 +31,8 @@ export async function callJsonGateway(
   const body = numbers === '{}' ? `{${UNKNOWN_FIELD}}` : `{${UNKNOWN_FIELD},${numbers.slice(1)}`;
   const path = `${url}/v3/${ROUTES.get(`/etcdserverpb.${call}`)}`;
   const { ok, text } = await post(path, body, token === undefined ? {} : { authorization: token });
-  const value = parseExactJson(text) as { code?: number; error?: string };
-  if (!ok) return { code: value.code ?? -1, text: value.error ?? text };
+  const value = parseExactJson(text) as { code?: number; message?: string };
+  if (!ok) return { code: value.code ?? -1, text: value.message ?? text };
   return { message: fromJson(method.response, value) };
 }
 

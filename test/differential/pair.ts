@@ -4,6 +4,7 @@ import { type ApiRequest, type ApiResponse, type Plain, UNSHIFTED_START_REVISION
 import { type Kind, ROOT_PASSWORD } from './generate.ts';
 import { INTENDED_DIFFERENCES, type IntendedDifference } from './intended.ts';
 import { ServerClient, type WatchLog } from './server_side.ts';
+import type { EtcdRelease } from './servers.ts';
 
 const EVENTS_LIMIT_MS = 5_000;
 const MAX_ATTEMPTS = 150;
@@ -28,8 +29,10 @@ export interface Outcome {
 export class ServerPair {
   readonly #ours: ServerClient;
   readonly #theirs: ServerClient;
+  readonly #release: EtcdRelease;
 
-  constructor(ourUrl: string, theirUrl: string, methods: ReadonlyMap<string, Method>) {
+  constructor(ourUrl: string, theirUrl: string, release: EtcdRelease, methods: ReadonlyMap<string, Method>) {
+    this.#release = release;
     this.#ours = new ServerClient('kvorum', ourUrl, methods);
     this.#theirs = new ServerClient('etcd', theirUrl, methods);
   }
@@ -47,14 +50,16 @@ export class ServerPair {
     const done = (difference: string): Outcome => ({ asked, difference, intended });
     let compacted = UNSHIFTED_START_REVISION;
     let enabled = false;
+    const isOld = this.#release === '3.4';
     for (const planned of asks) {
       // etcd 3.4 rejects unknown tokens even when it needs no token: while auth is disabled, and in
       // Authenticate.
       const { as, ...nobody } = planned;
       const { call } = planned;
-      const ask: ApiRequest = enabled && call !== 'Auth/Authenticate' ? planned : nobody;
-      // Skip known differences. In a watch from the compacted revision, etcd 3.4 omits that revision's
-      // deletes. Kvorum rejects a watch from -1, while etcd creates and then cancels it.
+      const ask: ApiRequest = !isOld || (enabled && call !== 'Auth/Authenticate') ? planned : nobody;
+      if (isOld && call === 'Auth/AuthStatus') continue;
+      // Skip known differences. In a watch from the compacted revision, etcd before 3.5.18 omits that
+      // revision's deletes. Kvorum rejects a watch from -1, which etcd before 3.5.24 creates and then cancels.
       if (watchStartRevision(ask) === compacted || watchStartRevision(ask) === -1 || crashesEtcd(ask))
         continue;
       if (kind === 'keys' && disturbsWatches(ask)) {
@@ -67,7 +72,9 @@ export class ServerPair {
       if ('message' in theirs && call === 'Auth/AuthDisable') enabled = false;
       if (ask.call === 'KV/Compact' && 'message' in theirs) compacted = Number(ask.message['revision']);
       if (!same(ours, theirs)) {
-        const why = INTENDED_DIFFERENCES.find((one) => one.applies(ask, ours, theirs));
+        const why = INTENDED_DIFFERENCES.find(
+          (one) => (one.only ?? this.#release) === this.#release && one.applies(ask, ours, theirs),
+        );
         if (why === undefined) return done(formatDifference(ask, ours, theirs));
         intended.push(why);
         if (why.diverges) return done('');
@@ -195,7 +202,7 @@ function watchStartRevision({ message }: ApiRequest): number | undefined {
 }
 
 /**
- * Detects transactions that can crash etcd 3.4. It accepts an open-ended range delete followed by a put that
+ * Detects transactions that can crash etcd. It accepts an open-ended range delete followed by a put that
  * keeps the lease or value, and then finds neither.
  */
 function crashesEtcd({ call, message }: ApiRequest): boolean {

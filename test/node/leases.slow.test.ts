@@ -37,6 +37,23 @@ async function attach({ node }: LabNode, name: string, lease: bigint): Promise<v
   assert.is(result.type, 'put');
 }
 
+test('reports no TTL when a keep-alive races with an earlier revocation of its lease', async () => {
+  const lab = await ClusterLab.start(3, LEASES_CONFIG);
+  try {
+    const leader = await lab.leader();
+    for (const { node } of [leader, lab.follower(leader)]) {
+      const lease = await grant(leader, 60_000);
+      const [, { ttlMs }] = await Promise.all([
+        leader.node.service.write(encodeCommand({ type: 'leaseRevoke', id: NO_WRITE_ID, lease })),
+        node.service.leases.keepAlive(lease),
+      ]);
+      assert.is(ttlMs, 0);
+    }
+  } finally {
+    await lab.stop();
+  }
+});
+
 test('expires a lease with its keys unless it is kept alive, also through a follower', async () => {
   const lab = await ClusterLab.start(3, LEASES_CONFIG);
   try {

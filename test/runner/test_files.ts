@@ -25,7 +25,6 @@ export const LONG_FILES: readonly string[] = [
   'sim/node_versions.slow.test.js',
   // Long random runs.
   'chaos/chaos.slow.test.js',
-  'differential/etcd.slow.test.js',
   'operator/operator.slow.test.js',
   'raft/schedules.slow.test.js',
   'sim/check/speed.slow.test.js',

@@ -308,7 +308,8 @@ export class ArchiveMaintenance {
         `the snapshot at entry ${index} does not match the archived log: taking another one`,
       );
     // A successor deletes the parts that it finds without a manifest.
-    if (!(await this.#options.holdsLease())) throw new KvError('CANCELLED', 'the archiver has lost the lease');
+    if (!(await this.#options.holdsLease()))
+      throw new KvError('CANCELLED', 'the archiver has lost the lease');
   }
 
   async #prune(signal: AbortSignal): Promise<void> {

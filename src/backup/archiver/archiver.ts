@@ -127,7 +127,9 @@ export class Archiver {
       const isConditional = await this.#probe(signal);
       while (!signal.aborted) await this.#tryOnce(isConditional, signal);
       if (this.#failure !== '')
-        throw new KvError('UNAVAILABLE', `the backup is incomplete: ${this.#failure}`, { details: OF_TARGET });
+        throw new KvError('UNAVAILABLE', `the backup is incomplete: ${this.#failure}`, {
+          details: OF_TARGET,
+        });
     } finally {
       this.#state = 'stopped';
       signal.removeEventListener('abort', close);
@@ -267,7 +269,9 @@ export class Archiver {
     if (failure !== '') logger.warn('cannot archive what was fetched', { ...progress, problem: failure });
     else if (isRestorable) logger.info('archived everything that was fetched', { ...progress });
     else if (progress !== undefined)
-      logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', { ...progress });
+      logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', {
+        ...progress,
+      });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
   }
 

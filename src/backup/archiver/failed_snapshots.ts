@@ -7,7 +7,13 @@
  * - Parts up to the newest snapshot known to be complete are kept, even if their manifest is lost.
  */
 import { messageOf } from '../../foundation/errors.ts';
-import { parsePart, parseSnapshot, partFolder, partsFolder, snapshotFolder } from '../archive/archive_format.ts';
+import {
+  parsePart,
+  parseSnapshot,
+  partFolder,
+  partsFolder,
+  snapshotFolder,
+} from '../archive/archive_format.ts';
 import { listObjects } from '../archive/archive_reader.ts';
 import type { ArchiveTarget } from '../archive/archive_target.ts';
 import type { OpenGeneration } from './open_generation.ts';

@@ -424,12 +424,18 @@ test('withholds progress when a watch of the stream starts beyond the next revis
   client.send({ progress_request: {} });
   // Requests are answered in order, so progress would precede this watch's creation.
   client.create({ key: text('b') });
-  assert.equal(await nextRevisions(client, 2), [[0, revision], [1, revision]]);
+  assert.equal(await nextRevisions(client, 2), [
+    [0, revision],
+    [1, revision],
+  ]);
   // A compaction makes the node report progress to all watches at once.
   await store.maintenance.compact((await store.put('other', 'x')).revision);
   await store.put('other', 'x');
   await store.put('b', 'x');
-  assert.equal(await nextRevisions(client, 2), [[1, revision + 3], [-1, revision + 3]]);
+  assert.equal(await nextRevisions(client, 2), [
+    [1, revision + 3],
+    [-1, revision + 3],
+  ]);
 });
 
 test('reports no progress below an event that it sent when another watch of the stream lags', async () => {
@@ -453,7 +459,10 @@ test('reports no progress below an event that it sent when another watch of the 
   lagging!.deliver({ revision, events: [] });
   await call(session, PUT, encodeFrame(PutRequest, { key: text('0') }));
   lagging!.deliver({ revision: revision + 2, events: [] });
-  assert.equal(await nextRevisions(client, 2), [[0, revision + 1], [-1, revision + 2]]);
+  assert.equal(await nextRevisions(client, 2), [
+    [0, revision + 1],
+    [-1, revision + 2],
+  ]);
 });
 
 test('reports the revision before its start when a write overtakes the creation of a watch', async () => {
@@ -467,7 +476,10 @@ test('reports the revision before its start when a write overtakes the creation 
   };
   const { revision } = service.store;
   const client = new WatchClient(session).create({ key: text('a') });
-  assert.equal(await nextRevisions(client, 2), [[0, revision], [0, revision + 1]]);
+  assert.equal(await nextRevisions(client, 2), [
+    [0, revision],
+    [0, revision + 1],
+  ]);
 });
 
 test('creates, then cancels, a watch from a compacted revision, and reports the oldest revision', async () => {

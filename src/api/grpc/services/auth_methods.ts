@@ -125,17 +125,20 @@ export function authService({ service }: EtcdContext): ServiceTable {
         type: 'roleDelete',
         role,
       })),
-      change(
+      unary(
         'RoleGrantPermission',
         messages.AuthRoleGrantPermissionRequest,
         messages.AuthRoleGrantPermissionResponse,
-        ({ name, perm }) => {
-          if (perm === undefined) throw etcdError('PermissionNotGiven');
-          if (perm.key.length === 0) throw etcdError('InvalidAuthMgmt');
-          const grant = grantOf(perm);
-          if (grant === undefined)
-            throw new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown permission');
-          return { type: 'roleGrant', role: name, grant };
+        async ({ name, perm }, call) => {
+          const options = callOptionsOf(service, call);
+          const grant = grantOrErrorOf(perm);
+          if (grant instanceof GrpcError) {
+            // As in etcd, a permission error comes first. Listing roles needs the same right as changing one.
+            await service.auth.roles(options);
+            throw grant;
+          }
+          await service.auth.change({ type: 'roleGrant', role: name, grant }, options);
+          return { header: headers.header() };
         },
       ),
       change(
@@ -159,6 +162,12 @@ type Permission = ReturnType<typeof messages.Permission.create>;
 export function grantOf({ permType, key, range_end }: Permission): Grant | undefined {
   const kind = PERMISSION_KINDS[permType];
   return kind && { kind, key: storedKey(key), end: storedEndOf(range_end) };
+}
+
+function grantOrErrorOf(perm: Permission | undefined): Grant | GrpcError {
+  if (perm === undefined) return etcdError('PermissionNotGiven');
+  if (perm.key.length === 0) return etcdError('InvalidAuthMgmt');
+  return grantOf(perm) ?? new GrpcError(CODE.INVALID_ARGUMENT, 'etcdserver: unknown permission');
 }
 
 function permissionOf({ kind, key, end }: Grant): Permission {
