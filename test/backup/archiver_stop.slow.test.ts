@@ -66,6 +66,17 @@ test('fails when it stops with entries that it could not archive, and its succes
   });
 });
 
+test('fails when it stops while the location is unwritable and it has nothing to archive', async () => {
+  await withLab(1, async (lab) => {
+    const target = new MemoryTarget();
+    const running = startArchiver(target, new LabSource(lab));
+    await waitForCatchUp(lab, running, target);
+    target.outageError = OUTAGE;
+    assert.match((await failureOf(running.stop())).message, 'cannot release the lease');
+    assert.not.ok(claimsSuccess(running));
+  });
+});
+
 test('fails when it stops before the location has ever accepted its log', async () => {
   await withLab(1, async (lab) => {
     for (const prefix of ['probe/', 'leases/', 'generations/']) {

@@ -59,7 +59,7 @@ export class ServerPair {
       const ask: ApiRequest = !isOld || (enabled && call !== 'Auth/Authenticate') ? planned : nobody;
       if (isOld && call === 'Auth/AuthStatus') continue;
       // Skip known differences. In a watch from the compacted revision, etcd before 3.5.18 omits that
-      // revision's deletes. Kvorum rejects a watch from -1, which etcd before 3.5.24 creates and then cancels.
+      // revision's deletes. Kvorum rejects a watch from -1, which etcd before 3.5.24 accepts at first.
       if (watchStartRevision(ask) === compacted || watchStartRevision(ask) === -1 || crashesEtcd(ask))
         continue;
       if (kind === 'keys' && disturbsWatches(ask)) {

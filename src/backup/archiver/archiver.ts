@@ -113,8 +113,8 @@ export class Archiver {
 
   /**
    * Runs until the signal aborts.
-   * @throws KvError CONFIG_INVALID, PERMISSION_DENIED or NOT_FOUND if the target is unusable, or UNAVAILABLE if
-   * it stops while a failure keeps the backup incomplete
+   * @throws KvError CONFIG_INVALID, PERMISSION_DENIED or NOT_FOUND if the target is unusable, or UNAVAILABLE
+   * if it stops while a failure keeps the backup incomplete
    */
   async run(signal: AbortSignal): Promise<void> {
     const { target, ports } = this.#options;
@@ -127,7 +127,7 @@ export class Archiver {
       const isConditional = await this.#probe(signal);
       while (!signal.aborted) await this.#tryOnce(isConditional, signal);
       if (this.#failure !== '')
-        throw new KvError('UNAVAILABLE', `the backup is incomplete: ${this.#failure}`, {
+        throw new KvError('UNAVAILABLE', `the backup may be incomplete: ${this.#failure}`, {
           details: OF_TARGET,
         });
     } finally {
@@ -259,14 +259,16 @@ export class Archiver {
       await Promise.all([renewing, recording]);
       this.#session = undefined;
       this.#state = 'starting';
-      // If the release fails, the next archiver waits for the lease to expire.
-      await this.#lease
-        .release(session.progress)
-        .catch((error) => this.#logProblem('cannot release the lease', error));
+      this.#failure = session.failure;
+      // If the release fails, the archive's end is not recorded, and the next archiver waits for the lease.
+      await this.#lease.release(session.progress).catch((error) => {
+        this.#logProblem('cannot release the lease', error);
+        this.#failure ||= this.#lastProblem;
+      });
     }
-    const { failure, isRestorable, progress } = session;
-    this.#failure = failure;
-    if (failure !== '') logger.warn('cannot archive what was fetched', { ...progress, problem: failure });
+    const { isRestorable, progress } = session;
+    if (this.#failure !== '')
+      logger.warn('archiving ended with a failure', { ...progress, problem: this.#failure });
     else if (isRestorable) logger.info('archived everything that was fetched', { ...progress });
     else if (progress !== undefined)
       logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', {

@@ -3,8 +3,8 @@
  *
  * Invariants:
  * - Create responses are sent in request order.
- * - A progress request covers the whole stream. Reported progress is never ahead of the events sent, and never
- *   behind an event sent or the revision before a watch's start.
+ * - A progress request covers the whole stream. Reported progress is never ahead of the events sent, and
+ *   never behind an event sent or the revision before a watch's start.
  * - If the client stops reading, its watches pause and later catch up from storage.
  */
 
