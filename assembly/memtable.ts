@@ -287,7 +287,8 @@ const VERSION_COST_BYTES: u32 = 256;
 
 /**
  * Returns the bytes that a scan of `count` keys would read if the memtable were a table: each key's versions
- * down to the one at `revision`, and those of the key that shows `more`. The arguments are those of `collectKeys`.
+ * down to the one at `revision`, and those of the key that shows `more`. The arguments are those of
+ * `collectKeys`.
  */
 export function weighKeys(first: u32, stopLength: i32, revision: f64, reverse: bool, count: u32): f64 {
   let bytes: f64 = 0;

@@ -121,8 +121,8 @@ function addOperation(operation: Operation, shape: CommandShape): void {
 }
 
 /**
- * Removes the limit from reads of one key. Apply cuts a read with a limit when the result is full, so that the
- * key would look missing. Without the limit, every release rejects the transaction instead.
+ * Removes the limit from reads of one key. Apply cuts a read with a limit when the result is full, so that
+ * the key would look missing. Without the limit, every release rejects the transaction instead.
  */
 export function withWholeGets(command: Command): Command {
   const plain = (one: PlainCommand): PlainCommand => (one.type === 'txn' ? wholeGetsIn(one) : one);
@@ -138,7 +138,8 @@ function wholeGetsIn<T extends TxnBody>(txn: T): T {
 }
 
 /**
- * Charges the command's ranges for the keys that the command itself writes, which the store does not hold yet.
+ * Charges the command's ranges for the keys that the command itself writes, which the store does not hold
+ * yet.
  * @throws KvError REQUEST_TOO_LARGE
  */
 export function chargeOwnWrites(command: Command, account: Account): void {

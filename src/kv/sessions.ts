@@ -11,7 +11,8 @@
  * - A write that cannot be deduplicated (below `acknowledgedBelow`, or in an unknown session) is rejected.
  * - The state depends only on the commands, so it is equal on all nodes.
  * - Sessions, results per session and cached bytes are bounded.
- * - Results are kept encoded, because their objects take several times the size that counts towards the bound.
+ * - Results are kept encoded, because their objects take several times the size that counts towards the
+ *   bound.
  */
 import type { CommandResult, FailedResult, OperationResult, WriteId } from './model/command.ts';
 import { MAX_SESSION_RESULTS, recordBytes, type SessionLimits } from './model/limits.ts';
@@ -261,7 +262,8 @@ const RESULT_BYTES = 64;
 const BARE_OPERATION_BYTES = 4;
 
 /**
- * Returns the size that counts towards the bounds. It decides which results are kept, so it must never change.
+ * Returns the size that counts towards the bounds. It decides which results are kept, so it must never
+ * change.
  * Failures and plain puts are bounded by count only, which keeps the total independent of the order in which
  * results are restored.
  */

@@ -1,7 +1,7 @@
 /**
  * What the leader does before it logs a write. It reads what the write will read, and refuses a write that
- * exceeds its account (kv/account.ts) or deletes too many keys. A single node also deletes the expired keys that
- * the write would see, and proves that the data is readable.
+ * exceeds its account (kv/account.ts) or deletes too many keys. A single node also deletes the expired keys
+ * that the write would see, and proves that the data is readable.
  *
  * Invariants:
  * - Later writes wait meanwhile (command_submitter.ts).

@@ -1,6 +1,6 @@
 /**
- * Closes write sessions on the leader, so that one user cannot take all of them, and their results cannot fill
- * the heap. A client whose session is closed opens a new one.
+ * Closes write sessions on the leader, so that one user cannot take all of them, and their results cannot
+ * fill the heap. A client whose session is closed opens a new one.
  *
  * Invariant: a session is closed by an ordinary command, so members of every release agree.
  */
@@ -47,7 +47,9 @@ export class SessionEviction {
     }
   }
 
-  /** Closes the least recently active session of the user who has most, unless that only swaps their ranks. */
+  /**
+   * Closes the least recently active session of the user who has most, unless that only swaps their ranks.
+   */
   #freeSessionFor(user: string): void {
     const { auth, sessions } = this.#replica.stateMachine;
     const byOwner = new Map<string, Set<number>>();

@@ -6,8 +6,8 @@
  *   the tree can also read synchronously, it stops at `MAX_LOADED_BYTES`, skips unneeded values and honors
  *   range limits. The rest is read on demand, so the limit affects timing but never results. Without
  *   synchronous reads (RocksDB), everything is loaded.
- * - `check` reads what apply will read before the leader logs the write, and yields between pages. That proves
- *   that the data is readable, and measures the cost.
+ * - `check` reads what apply will read before the leader logs the write, and yields between pages. That
+ *   proves that the data is readable, and measures the cost.
  *
  * Invariants:
  * - Only data that was read is served, with values if the read needs them. A miss is never reported as an

@@ -55,8 +55,8 @@ export function shortSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): U
 }
 
 /**
- * Like `shortSeparator`, but returns a key just below `nextFirstKey`, so that a range that ends before the next
- * block does not read it.
+ * Like `shortSeparator`, but returns a key just below `nextFirstKey`, so that a range that ends before the
+ * next block does not read it.
  */
 export function lateSeparator(lastKey: Uint8Array, nextFirstKey: Uint8Array): Uint8Array {
   const at = nextFirstKey.length - 1;
