@@ -20,44 +20,56 @@ type TextKeys = { readonly keys: 'utf8' };
 type AnyStore<V> = Store<Value, Uint8Array, AnyKey> | Store<V, V, AnyKey>;
 type TupleKeys = { readonly keys: 'tuple' };
 
-const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>('connect', {
-  endpoints: ANY,
-  nats: ANY,
-  tls: ANY,
-  timeoutMs: CONNECT_TIMEOUT,
-  reads: oneOf('leader', 'spread', 'nearest'),
-  name: ANY,
-  user: ANY,
-  password: ANY,
-  token: ANY,
-  codec: CODEC,
-  keys: ANY,
-  tracer: ANY,
-  strict: FLAG,
-});
-const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>('connect({ nats })', {
-  servers: ANY,
-  cluster: ANY,
-  user: ANY,
-  password: ANY,
-  token: ANY,
-  nkeyFile: ANY,
-  credentialsFile: ANY,
-  passwordFile: ANY,
-  tokenFile: ANY,
-  tlsCaFile: ANY,
-  tlsCertFile: ANY,
-  tlsKeyFile: ANY,
-});
-const TLS_OPTIONS = new KnownOptions<TlsOptions>('connect({ tls })', {
-  ca: ANY,
-  cert: ANY,
-  key: ANY,
-  caFile: ANY,
-  certFile: ANY,
-  keyFile: ANY,
-  serverName: ANY,
-});
+const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>(
+  'connect',
+  {
+    endpoints: ANY,
+    nats: ANY,
+    tls: ANY,
+    timeoutMs: CONNECT_TIMEOUT,
+    reads: oneOf('leader', 'spread', 'nearest'),
+    name: ANY,
+    user: ANY,
+    password: ANY,
+    token: ANY,
+    codec: CODEC,
+    keys: ANY,
+    tracer: ANY,
+    strict: FLAG,
+  },
+  ['address', 'security', 'effect'],
+);
+const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>(
+  'connect({ nats })',
+  {
+    servers: ANY,
+    cluster: ANY,
+    user: ANY,
+    password: ANY,
+    token: ANY,
+    nkeyFile: ANY,
+    credentialsFile: ANY,
+    passwordFile: ANY,
+    tokenFile: ANY,
+    tlsCaFile: ANY,
+    tlsCertFile: ANY,
+    tlsKeyFile: ANY,
+  },
+  ['security'],
+);
+const TLS_OPTIONS = new KnownOptions<TlsOptions>(
+  'connect({ tls })',
+  {
+    ca: ANY,
+    cert: ANY,
+    key: ANY,
+    caFile: ANY,
+    certFile: ANY,
+    keyFile: ANY,
+    serverName: ANY,
+  },
+  ['security'],
+);
 
 /**
  * Connects to a cluster. Resolves once any node completes the handshake. An idle TCP store does not keep the
@@ -107,7 +119,9 @@ export async function resolveTransport({
       `endpoints begin with http${secure ? 's' : ''}://, which contradicts the tls option`,
     );
   if (!wantsTls && secure !== true) return { endpoints, dial: dialTcpUnref };
-  const options = tls === undefined || tls === true ? {} : TLS_OPTIONS.check(tls as TlsOptions, strict);
+  // The value may come from an environment variable.
+  const isSwitch = typeof tls !== 'object' && /^(undefined|true|1)$/.test(String(tls));
+  const options = isSwitch ? {} : TLS_OPTIONS.check(tls as TlsOptions, strict);
   // Imported lazily, because plaintext clients do not need it.
   const { tlsDialer } = await import('./security/tls/tls_dialer.ts');
   return { endpoints, dial: tlsDialer(options) };

@@ -5,7 +5,7 @@
  * directory open.
  */
 
-import { ANY, KnownOptions } from './client/requests/known_options.ts';
+import { ANY, KnownOptions, type Rules } from './client/requests/known_options.ts';
 import { CODEC, FLAG } from './client/requests/option_names.ts';
 import type { Codec, Tuple } from './client/types/store_types.ts';
 import { keepProcessAlive } from './wiring/embedded/close_on_exit.ts';
@@ -25,7 +25,7 @@ export type { BackupOptions, EmbeddedStore, OpenOptions };
 type TextKeys = { readonly keys: 'utf8' };
 type TupleKeys = { readonly keys: 'tuple' };
 
-const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
+const OPEN_RULES: Rules<AnyOptions> = {
   path: ANY,
   memory: FLAG,
   shared: FLAG,
@@ -38,7 +38,11 @@ const OPEN_OPTIONS = new KnownOptions<AnyOptions>('open', {
   tracer: ANY,
   strict: FLAG,
   ...REPLICA_RULES,
-});
+};
+const OPEN_TOPICS = ['place', 'settings', 'membership', 'effect'] as const;
+const OPEN_OPTIONS = new KnownOptions('open', OPEN_RULES, OPEN_TOPICS);
+/** A replica must not connect without the TLS or the credentials that belong in `joinAs`. */
+const REPLICA_OPTIONS = new KnownOptions('open', OPEN_RULES, [...OPEN_TOPICS, 'security']);
 
 /**
  * Opens a store in this process. It is fully durable unless `config.storage.durability` says otherwise. An
@@ -56,7 +60,8 @@ export function open(options: OpenOptions & TextKeys): Promise<EmbeddedStore<str
 export function open(options: OpenOptions & TupleKeys): Promise<EmbeddedStore<Tuple>>;
 export function open(options: OpenOptions): Promise<EmbeddedStore>;
 export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
-  const settings = settingsOf(OPEN_OPTIONS.check(input, input?.strict, extra));
+  const known = input?.join === undefined ? OPEN_OPTIONS : REPLICA_OPTIONS;
+  const settings = settingsOf(known.check(input, input?.strict, extra));
   if (isReplica(settings.options))
     return keepProcessAlive(async () =>
       (await import('./wiring/embedded/open_replica.ts')).openReplica(settings),

@@ -11,7 +11,7 @@ import { realPorts } from './real_ports.ts';
 export type { OtelTracerOptions as TracingOptions } from './foundation/observability/tracing/otel_tracer.ts';
 export type { Span, SpanOptions, TraceContext, Tracer } from './foundation/observability/tracing/tracer.ts';
 
-const OPTIONS = new KnownOptions<OtelTracerOptions>('tracing', { tracerProvider: ANY, keys: ANY });
+const OPTIONS = new KnownOptions<OtelTracerOptions>('tracing', { tracerProvider: ANY, keys: ANY }, []);
 
 /** Creates a tracer for the `tracer` option of `open`, `connect` and `startServer`. */
 export function tracing(options: OtelTracerOptions = {}): Tracer {

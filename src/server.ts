@@ -104,22 +104,26 @@ export interface ServerOptions {
 
 type CheckedOptions = ServerOptions & { readonly logger: Logger };
 
-const SERVER_OPTIONS = new KnownOptions<ServerOptions>('startServer', {
-  path: ANY,
-  config: ANY,
-  logger: ANY,
-  founders: ANY,
-  join: ANY,
-  joinAs: ANY,
-  learner: FLAG,
-  etcdListenIfFree: ANY,
-  middleware: ANY,
-  tracer: ANY,
-  strict: FLAG,
-});
-const FOUNDERS = new KnownOptions<Founders>('founders', { id: ANY, members: ANY });
-const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddress']);
-const JOIN_AS = new KnownOptions('joinAs', ['tls', 'user', 'password']);
+const SERVER_OPTIONS = new KnownOptions<ServerOptions>(
+  'startServer',
+  {
+    path: ANY,
+    config: ANY,
+    logger: ANY,
+    founders: ANY,
+    join: ANY,
+    joinAs: ANY,
+    learner: FLAG,
+    etcdListenIfFree: ANY,
+    middleware: ANY,
+    tracer: ANY,
+    strict: FLAG,
+  },
+  ['place', 'settings', 'listen', 'membership', 'security', 'effect'],
+);
+const FOUNDERS = new KnownOptions<Founders>('founders', { id: ANY, members: ANY }, []);
+const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddress'], []);
+const JOIN_AS = new KnownOptions('joinAs', ['tls', 'user', 'password'], ['security']);
 
 /** @throws KvError INVALID_ARGUMENT */
 function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {

@@ -26,17 +26,19 @@ test('parses durations with a unit in any case, and defaults to milliseconds', (
   }
 });
 
-test('rejects the duration unit M, which can mean minutes or months', () => {
-  for (const parse of [parseDurationMs, parseRetentionMs]) {
-    assert.throws(() => parse('--keep', '6M'), /minutes or months: write 6m or 180d/);
-    assert.equal([parse('--keep', '6MIN'), parse('--keep', '6MS')], [360_000, 6]);
-  }
+test('reads the unit M as minutes, except in a retention period', () => {
+  assert.is(parseDurationMs('--ttl', '6M'), 360_000);
+  assert.throws(() => parseRetentionMs('--keep', '6M'), /minutes or months: write 6m or 180d/);
+  assert.equal([parseRetentionMs('--keep', '6MIN'), parseRetentionMs('--keep', '6MS')], [360_000, 6]);
 });
 
-test('rejects a retention period without a unit', () => {
-  for (const text of ['30', ' 0.5 ', '604800000'])
+test('rejects a retention period without a unit when it is below one day', () => {
+  for (const text of ['30', ' 0.5 ', '2592000'])
     assert.throws(() => parseRetentionMs('--keep', text), /needs a unit/);
-  assert.is(parseRetentionMs('--keep', '30d'), 2_592_000_000);
+  assert.equal(
+    [parseRetentionMs('--keep', '30d'), parseRetentionMs('--keep', '604800000')],
+    [2_592_000_000, 604_800_000],
+  );
 });
 
 test('formats durations without rounding', () => {

@@ -1,4 +1,5 @@
 /** Gives an adapter its own keys in a store, whatever the codec and key form of the caller's view. */
+import { exactCodec } from '../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../client/internals.ts';
 import type { Codec, Store, Tuple } from '../client/types/store_types.ts';
 
@@ -11,5 +12,5 @@ export function asBuffer(bytes: Uint8Array): Buffer {
 /** @throws KvError INVALID_ARGUMENT if `store` is not a store */
 export function adapterView<V>(store: AnyStore, prefix: Tuple, codec: Codec<V>): Store<V, V, Tuple> {
   internalsOf(store);
-  return store.withPrefix(prefix).withTupleKeys().withCodec(codec);
+  return store.withPrefix(prefix).withTupleKeys().withCodec(exactCodec(codec));
 }

@@ -3,7 +3,7 @@
  *
  * Invariant: the key `a:b` is stored as ['unstorage', 'a', 'b'], so a base selects whole segments.
  */
-import { stringCodec } from '../client/codecs.ts';
+import { exactCodec, stringCodec } from '../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../client/internals.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
 import type { Tuple } from '../client/types/store_types.ts';
@@ -63,7 +63,7 @@ export function kvorumDriver(store: AnyStore, options: DriverOptions = {}): Kvor
   const watches = new Set<AbortController>();
 
   async function put(key: string, value: Uint8Array | string, item?: ItemOptions): Promise<void> {
-    const encoded = typeof value === 'string' ? stringCodec.encode(value) : value;
+    const encoded = typeof value === 'string' ? exactCodec(stringCodec).encode(value) : value;
     await bytes.put(keyOf(key), encoded, { ttlMs: ttlMsOf(item) });
   }
 

@@ -13,7 +13,7 @@
  * - An entry that is added to an expiring record outlives it briefly, because the store takes only relative
  *   expiries. So an entry counts only if its record exists and has the entry's value.
  */
-import { jsonCodec } from '../client/codecs.ts';
+import { exactCodec, jsonCodec } from '../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../client/internals.ts';
 import type { BatchOperation, KeyPart, Store, Transaction, Tuple } from '../client/types/store_types.ts';
 import { invalidArgument, KvError, messageOf } from '../foundation/errors.ts';
@@ -90,7 +90,7 @@ export class Entries {
 
   constructor(store: AnyStore, name: string) {
     this.name = name;
-    this.store = store.withCodec(jsonCodec<unknown>()).withTupleKeys();
+    this.store = store.withCodec(exactCodec(jsonCodec<unknown>())).withTupleKeys();
   }
 
   key(...parts: readonly KeyPart[]): Tuple {

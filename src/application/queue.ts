@@ -4,7 +4,7 @@
  * This file checks arguments and implements the calls that need no loop. A handle holds no timer and no
  * watch unless a claim is waiting or a worker is open.
  */
-import { jsonCodec } from '../client/codecs.ts';
+import { exactCodec, jsonCodec } from '../client/codecs.ts';
 import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/internals.ts';
 import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_options.ts';
 import { SIGNAL, wholeFrom } from '../client/requests/option_names.ts';
@@ -97,7 +97,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
   const checked = <O extends object>(known: KnownOptions, given: O): O =>
     core.checked(known, given, undefined);
   const { visibilityMs = 30_000, maxAttempts = 5, backoffMs = 1_000, concurrency } = checked(QUEUE, options);
-  const view = store.withPrefix(['queue', name]).withCodec(jsonCodec<unknown>()).withTextKeys();
+  const view = store.withPrefix(['queue', name]).withCodec(exactCodec(jsonCodec<unknown>())).withTextKeys();
   const context: QueueContext = { name, core, view, visibilityMs, maxAttempts, backoffMs, concurrency };
   const consumer = new Consumer(context);
   const jobFrom = (payload: T, given: EnqueueOptions) =>

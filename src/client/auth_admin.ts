@@ -107,9 +107,8 @@ export class AuthAdmin implements StoreAuth {
     keys: GrantKeys,
     options: ChannelOptions = NO_OPTIONS,
   ): Promise<void> {
-    const allowed = PERMISSIONS.filter((one) => one === (keys.permission ?? one));
-    if (!allowed.includes(kind))
-      throw new KvError('INVALID_ARGUMENT', `the permission is ${kind}, allowed: ${allowed.join(', ')}`);
+    if (!PERMISSIONS.includes(kind))
+      throw new KvError('INVALID_ARGUMENT', `the permission is ${kind}, allowed: ${PERMISSIONS.join(', ')}`);
     const grant = { kind, ...this.#toStoredRange(keys) };
     await this.#change({ type: 'roleGrant', role: checkName(role), grant }, options);
   }

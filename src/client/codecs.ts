@@ -3,30 +3,49 @@
  *
  * Invariant: in a store, every codec fails with a KvError, and a decoding error names the key.
  */
-import { KvError, messageOf } from '../foundation/errors.ts';
+import { isError, KvError, messageOf } from '../foundation/errors.ts';
+import { Warnings } from '../foundation/warnings.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import type { EntryCodec } from './requests/operations.ts';
 import type { Codec } from './types/store_types.ts';
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-const LONE_SURROGATE = /\p{Surrogate}/u;
-/** Built-in objects that `JSON.stringify` turns into `{}` or an object of indexes. */
-const NO_JSON_FORM =
-  /^((Weak)?(Map|Set)|Promise|RegExp|Error|Blob|URLSearchParams|Headers|FormData|DataView|.+Array|.*ArrayBuffer|.*(Iterator|Generator))$/;
+/** Built-in objects whose whole content `JSON.stringify` drops. */
+const EMPTIED =
+  /^(Map|Set|Promise|Blob|File|URLSearchParams|Headers|FormData|DataView|.*ArrayBuffer|.*(Iterator|Generator))$/;
+/** Built-in objects of which it keeps only the enumerable properties. */
+const FLATTENED = /^(Weak(Map|Set)|RegExp|Error|.+Array)$/;
+/** Leads from a built-in encoder to its variant that alters no value. Each bundle has its own encoders. */
+const EXACT = Symbol.for('kvorum.exactEncoder');
+const warnings = new Warnings('KVORUM_ALTERED_VALUE');
+
+/** Is told of a value that will be read back as another one. */
+type OnAltered = (subject: string, problem: string) => void;
+
+const reject: OnAltered = (_, problem) => {
+  throw invalid(problem);
+};
+const warn: OnAltered = (subject, problem) =>
+  warnings.warnOnce(subject, `${problem}; strict: true rejects such values`);
+
+function encoderOf(encode: (value: unknown, onAltered: OnAltered) => Uint8Array) {
+  const exact = (value: unknown): Uint8Array => encode(value, reject);
+  return Object.assign((value: unknown): Uint8Array => encode(value, warn), { [EXACT]: exact });
+}
+
+/** Returns a codec that rejects the values which a built-in codec alters with a warning. */
+export function exactCodec<V>(codec: Codec<V>): Codec<V> {
+  const encode: Codec<V>['encode'] | undefined = Object(codec.encode)[EXACT];
+  return encode === undefined ? codec : { encode, decode: (bytes) => codec.decode(bytes) };
+}
 
 /**
- * Values are strings, stored as UTF-8.
- * @throws KvError INVALID_ARGUMENT if a value is not a well-formed string or the stored bytes are not UTF-8
+ * Values are strings, stored as UTF-8. A lone surrogate becomes U+FFFD with a warning, or is rejected if the
+ * store is strict.
+ * @throws KvError INVALID_ARGUMENT if a value is neither a string nor bytes, or the stored bytes are not UTF-8
  */
 export const stringCodec: Codec<string> = {
-  encode(value: unknown) {
-    if (value instanceof Uint8Array && isUtf8(value)) return value;
-    if (typeof value !== 'string')
-      throw invalid(`stringCodec takes a string, not ${typeName(value)}: convert it, or use jsonCodec()`);
-    if (LONE_SURROGATE.test(value))
-      throw invalid('the string has a lone surrogate, which UTF-8 cannot encode: use toWellFormed()');
-    return Buffer.from(value, 'utf8');
-  },
+  encode: encoderOf(encodeText),
   decode(bytes) {
     try {
       return strictUtf8.decode(bytes);
@@ -36,22 +55,60 @@ export const stringCodec: Codec<string> = {
   },
 };
 
+function encodeText(value: unknown, onAltered: OnAltered): Uint8Array {
+  if (typeof value === 'string') {
+    if (!value.isWellFormed())
+      onAltered(
+        'surrogate',
+        'the string has a lone surrogate, which UTF-8 cannot encode: use toWellFormed()',
+      );
+    return Buffer.from(value, 'utf8');
+  }
+  if (value instanceof Uint8Array && isUtf8(value)) return value;
+  const type = typeName(value);
+  const problem = `stringCodec takes a string, not ${type}: convert it, or use jsonCodec()`;
+  const bytes = bytesOf(value);
+  if (bytes === undefined) throw invalid(problem);
+  onAltered(`${type} as text`, problem);
+  return bytes;
+}
+
+/** Returns the bytes of an object that stands for a string or for bytes. */
+function bytesOf(value: unknown): Uint8Array | undefined {
+  if (value instanceof Uint8Array) return value;
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  if (Array.isArray(value))
+    return value.every((one) => one === (Number(one) & 0xff)) ? Buffer.from(value) : undefined;
+  const object = Object(value);
+  const text: unknown = object[Symbol.toPrimitive]?.('string') ?? object.valueOf?.();
+  return typeof text === 'string' ? Buffer.from(text, 'utf8') : undefined;
+}
+
+const encodeJson = encoderOf((value, onAltered) => {
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value, function (this: Readonly<Record<string, unknown>>, name, part: unknown) {
+      if (typeof part !== 'string') checkJsonPart(this, name, part, onAltered);
+      return part;
+    });
+  } catch (cause) {
+    throw cause instanceof KvError
+      ? cause
+      : invalid(`the value is not JSON-serializable: ${messageOf(cause)}`, cause);
+  }
+  if (text === undefined) throw invalid('the value is not JSON-serializable');
+  return Buffer.from(text, 'utf8');
+});
+
 /**
- * Stores values as JSON. The type `V` is not validated when a value is read.
- * @throws KvError INVALID_ARGUMENT if a value is not serializable or the stored bytes are not JSON
+ * Stores values as JSON. The type `V` is not validated when a value is read. A value that JSON alters, such
+ * as NaN or an Error, causes a warning, or is rejected if the store is strict.
+ * @throws KvError INVALID_ARGUMENT if a value is not serializable or would lose its content, as a Map does,
+ * or if the stored bytes are not JSON
  */
 export function jsonCodec<V>(): Codec<V> {
   return {
-    encode(value) {
-      let text: string | undefined;
-      try {
-        text = JSON.stringify(value, rejectLoss);
-      } catch (cause) {
-        throw invalid(`the value is not JSON-serializable: ${messageOf(cause)}`, cause);
-      }
-      if (text === undefined) throw invalid('the value is not JSON-serializable');
-      return Buffer.from(text, 'utf8');
-    },
+    encode: encodeJson,
     decode(bytes) {
       try {
         const value: V = JSON.parse(strictUtf8.decode(bytes));
@@ -63,27 +120,41 @@ export function jsonCodec<V>(): Codec<V> {
   };
 }
 
-/** A replacer that throws where `JSON.stringify` would silently lose data. It runs after `toJSON`. */
-function rejectLoss(this: Readonly<Record<string, unknown>>, name: string, value: unknown): unknown {
-  let lost: string | undefined;
-  if (typeof value === 'number' && !Number.isFinite(value)) lost = String(value);
-  else if (typeof value === 'bigint') lost = 'a bigint';
-  else if (value === null && typeName(this[name]) === 'Date') lost = 'an invalid Date';
-  else if (typeof value === 'object' && NO_JSON_FORM.test(typeName(value)))
-    lost = `of type ${typeName(value)}`;
-  if (lost === undefined) return value;
-  throw new TypeError(`${name === '' ? 'it' : JSON.stringify(name)} is ${lost}; convert it first`);
+/** Finds what `JSON.stringify` would silently alter or lose. It sees `value` after `toJSON`. */
+function checkJsonPart(
+  owner: Readonly<Record<string, unknown>>,
+  name: string,
+  value: unknown,
+  onAltered: OnAltered,
+): void {
+  let what: string | undefined;
+  let isLost = false;
+  if (typeof value === 'number') what = Number.isFinite(value) ? undefined : String(value);
+  else if (typeof value === 'bigint') throw new TypeError(`${partName(name)} is a bigint; convert it first`);
+  else if (value === null) what = typeName(owner[name]) === 'Date' ? 'an invalid Date' : undefined;
+  else if (typeof value === 'object') {
+    const type = typeName(value);
+    if (EMPTIED.test(type)) isLost = Reflect.get(value, 'size') !== 0;
+    else if (!FLATTENED.test(type)) return;
+    what = `of type ${type}`;
+  }
+  if (what === undefined) return;
+  const problem = `JSON cannot represent the value: ${partName(name)} is ${what}; convert it first`;
+  (isLost ? reject : onAltered)(what, problem);
 }
+
+const partName = (name: string): string => (name === '' ? 'it' : JSON.stringify(name));
 
 /**
  * Adapts a caller's codec for a store.
  * @throws KvError INVALID_ARGUMENT if it is no codec
  */
-export function checkedCodec<V>(codec: Codec<V>): Omit<EntryCodec<V, V>, 'key'> {
-  if (typeof codec?.encode !== 'function' && typeof codec?.decode !== 'function')
+export function checkedCodec<V>(given: Codec<V>, strict?: boolean): Omit<EntryCodec<V, V>, 'key'> {
+  if (typeof given?.encode !== 'function' && typeof given?.decode !== 'function')
     throw invalid(
-      `a codec must have encode and decode methods, like the result of jsonCodec(); got ${typeName(codec)}`,
+      `a codec must have encode and decode methods, like the result of jsonCodec(); got ${typeName(given)}`,
     );
+  const codec = strict ? exactCodec(given) : given;
   return {
     encode(value) {
       try {
@@ -104,7 +175,7 @@ export function checkedCodec<V>(codec: Codec<V>): Omit<EntryCodec<V, V>, 'key'> 
         const key = isUtf8(name) ? name.toString() : `base64:${name.toString('base64')}`;
         const message = `the value of ${JSON.stringify(key)} cannot be decoded: ${messageOf(cause)}`;
         const { code = 'INVALID_ARGUMENT', details = {} } = cause instanceof KvError ? cause : {};
-        throw new KvError(code, message, { cause, details: { ...details, key } });
+        throw alsoInstanceOf(cause, new KvError(code, message, { cause, details: { ...details, key } }));
       }
     },
   };
@@ -116,4 +187,12 @@ const typeName = (value: unknown): string =>
   Object.prototype.toString.call(value).slice('[object '.length, -1);
 
 const invalid = (message: string, cause?: unknown): KvError =>
-  new KvError('INVALID_ARGUMENT', message, { cause });
+  alsoInstanceOf(cause, new KvError('INVALID_ARGUMENT', message, { cause }));
+
+/**
+ * Lets a caller catch a codec's error by its class and read its fields. The result stays a KvError, which
+ * `instanceof` recognizes by its brand.
+ */
+function alsoInstanceOf(cause: unknown, error: KvError): KvError {
+  return isError(cause) ? Object.setPrototypeOf(error, cause) : error;
+}

@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - Calls fail only with a KvError.
- * - Options and limits are checked before anything is sent. A parameter named `extra` must be absent.
+ * - Options and limits are checked before anything is sent. A parameter named `extra` is only checked.
  * - A `sequential` read never returns state older than this store has already seen.
  */
 import { KvError } from '../foundation/errors.ts';
@@ -26,6 +26,7 @@ import {
   checkTtl,
   checkValue,
   type EntryCodec,
+  hasLastingPut,
   incrementOperation,
   putOperation,
   type StoreLimits,
@@ -136,7 +137,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     const { core } = this;
     try {
       const options = this.core.checked(OPTIONS.put, input, extra);
-      const isConditional = input !== NO_OPTIONS && (options.ifAbsent || 'ifRevision' in input);
+      const isConditional = input !== NO_OPTIONS && (options.ifAbsent || 'ifRevision' in options);
       const isPlainKey = !isTuple(key) && this.limits.below === undefined;
       if (
         isConditional ||
@@ -190,7 +191,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
       end: undefined,
       prevKv: false,
     };
-    if ('ifRevision' in input) {
+    if ('ifRevision' in options) {
       const { revision } = await writeIf(this.core, operation, options);
       return { revision, deleted: options.ifRevision !== 0 };
     }
@@ -227,7 +228,8 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     input = NO_OPTIONS,
     extra?: unknown,
   ): Promise<{ readonly revision: number }> {
-    const options = this.core.checked(OPTIONS.batch, input, extra);
+    const known = input !== NO_OPTIONS && hasLastingPut(operations) ? OPTIONS.batchOfPuts : OPTIONS.batch;
+    const options = this.core.checked(known, input, extra);
     const success = batchOperations(operations, this.form, this.limits);
     const written = this.core.write(
       { type: 'txn', id: NO_WRITE_ID, compares: NONE, success, failure: NONE },
@@ -239,7 +241,8 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
 
   async txn(request: TxnRequest<In>, input = NO_OPTIONS, extra?: unknown): Promise<TxnResponse<Out, K>> {
     const { core, form } = this;
-    const options = this.core.checked(OPTIONS.txn, input, extra);
+    const hasPut = input !== NO_OPTIONS && (hasLastingPut(request?.then) || hasLastingPut(request?.else));
+    const options = this.core.checked(hasPut ? OPTIONS.txnOfPuts : OPTIONS.txn, input, extra);
     const { compares, success, failure } = txnBody(request, form, this.limits);
     const written = core.write({ type: 'txn', id: NO_WRITE_ID, compares, success, failure }, options);
     const result = core.accept('txn', written instanceof Promise ? await written : written);
@@ -349,7 +352,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   }
 
   withCodec<V>(codec: Codec<V>): Store<V, V, K> {
-    return new KvStore<V, V, K>(this.core, checkedCodec(codec), this.limits, this.keyOf);
+    return new KvStore<V, V, K>(this.core, checkedCodec(codec, this.limits.strict), this.limits, this.keyOf);
   }
 
   withTextKeys(): Store<In, Out, string> {

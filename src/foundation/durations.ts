@@ -1,8 +1,10 @@
 /** Parses and formats durations such as `5s`, `1.5h` and `500ms`. A bare number means milliseconds. */
 import { KvError } from './errors.ts';
+import { Warnings } from './warnings.ts';
 
 const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 } as const;
 const DURATION = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/i;
+const warnings = new Warnings('KVORUM_AMBIGUOUS_TIME');
 const DISPLAY_UNITS = [
   ['d', UNITS.d],
   ['h', UNITS.h],
@@ -17,10 +19,7 @@ const DISPLAY_UNITS = [
 export function parseDurationMs(name: string, text: string, minMs = 1): number {
   const [, digits = '', unit = 'ms'] = DURATION.exec(text.trim()) ?? [];
   if (unit === 'M')
-    throw new KvError(
-      'INVALID_ARGUMENT',
-      `${name} is ${JSON.stringify(text)}, which can mean minutes or months: write ${digits}m or ${Number(digits) * 30}d`,
-    );
+    warnings.warnOnce(name, `${name} is read as minutes: write ${digits}m, or days for months`);
   const value = Math.round(Number(digits) * UNITS[unit.toLowerCase() as keyof typeof UNITS]);
   if (digits !== '' && Number.isSafeInteger(value) && value >= minMs) return value;
   throw new KvError(
@@ -30,12 +29,28 @@ export function parseDurationMs(name: string, text: string, minMs = 1): number {
 }
 
 /**
- * Parses a duration after which data is deleted. A bare number is rejected, because it may be meant as days.
+ * For a duration that decides which backups are deleted or restored.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function rejectMonths(name: string, text: string): void {
+  const [, digits, unit] = DURATION.exec(text.trim()) ?? [];
+  if (unit === 'M')
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `${name} is ${JSON.stringify(text)}, which can mean minutes or months: write ${digits}m or ${Number(digits) * 30}d`,
+    );
+}
+
+/**
+ * Parses a duration after which backups are deleted. A bare number below one day is rejected, because it may
+ * be meant as days or seconds.
  * @throws KvError INVALID_ARGUMENT
  */
 export function parseRetentionMs(name: string, text: string): number {
   const [, digits, unit] = DURATION.exec(text.trim()) ?? [];
-  if (digits === undefined || unit !== undefined) return parseDurationMs(name, text);
+  rejectMonths(name, text);
+  if (digits === undefined || unit !== undefined || Number(digits) >= UNITS.d)
+    return parseDurationMs(name, text);
   throw new KvError(
     'INVALID_ARGUMENT',
     `${name} is ${JSON.stringify(text)} and needs a unit, such as ${digits}d or ${digits}h`,

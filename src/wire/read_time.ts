@@ -2,9 +2,11 @@
 
 /**
  * Parses Unix milliseconds or a date. Returns NaN for a text that can be read in two
- * ways: Unix seconds, a year or date in digits alone, or a date that begins with its day or month.
+ * ways: Unix seconds, a year or date in digits alone, or a date whose day and month can be swapped.
  */
 export function parseReadTimeMs(text: string): number {
-  if (/^\d{4,12}$|^\s*\d{1,2}[/.-]\d/.test(text)) return Number.NaN;
+  const [, first, second] = /^\s*(\d{1,2})[/.-](\d+)/.exec(text) ?? [];
+  const isAmbiguous = first !== undefined && Number(second) <= 12 && Number(first) !== Number(second);
+  if (isAmbiguous || /^\d{4,12}$/.test(text)) return Number.NaN;
   return /^\d+$/.test(text) ? Number(text) : Date.parse(text);
 }

@@ -151,4 +151,16 @@ test('serve, local and restore write nothing into the directory of another datab
 
 test.after(killAll);
 
+test('opens an empty path when the working directory already holds a store', async () => {
+  const path = at('working');
+  await (await open({ path })).close();
+  const before = process.cwd();
+  process.chdir(path);
+  try {
+    await (await open({ path: '' })).close();
+  } finally {
+    process.chdir(before);
+  }
+});
+
 test.run();

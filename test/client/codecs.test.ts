@@ -1,5 +1,8 @@
 /** Tests that codecs refuse what they cannot encode, and that every call names a key it cannot decode. */
 import * as assert from 'uvu/assert';
+import { adapterView } from '../../src/adapters/adapter_view.ts';
+import { collection } from '../../src/application/collections.ts';
+import { queue } from '../../src/application/queue.ts';
 import { type Codec, connect, jsonCodec, open, type Store, stringCodec } from '../../src/index.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { rejects } from '../outcomes.ts';
@@ -7,8 +10,8 @@ import { test } from '../suite.ts';
 
 const firstOf = (stream: AsyncIterable<unknown>): Promise<unknown> => stream[Symbol.asyncIterator]().next();
 
-test('every write rejects a value that its codec would alter or cannot encode', async () => {
-  await using bytes = await open({ memory: true });
+test('every write of a strict store rejects a value that its codec would alter or cannot encode', async () => {
+  await using bytes = await open({ memory: true, strict: true });
   const circle: unknown[] = [];
   circle.push(circle);
   const throwing: Codec<unknown> = { encode: () => JSON.parse('{'), decode: () => undefined };
@@ -39,6 +42,27 @@ test('every write rejects a value that its codec would alter or cannot encode', 
   assert.is(await bytes.count(), 0);
   const error = await rejects(() => bytes.withCodec(jsonCodec as never), 'INVALID_ARGUMENT');
   assert.match(error.message, 'jsonCodec()');
+});
+
+test('rejects a value that would lose its content when the store is not strict', async () => {
+  await using bytes = await open({ memory: true });
+  const emptied = [new Map([[1, 2]]), new Set([1]), new Blob(['a']), Promise.resolve(1), [1].values(), 1n];
+  for (const value of emptied)
+    await rejects(bytes.withCodec(jsonCodec()).put('k', { value }), 'INVALID_ARGUMENT');
+  for (const value of [1, null, {}, ['a'], [256], new Date()])
+    await rejects(bytes.withCodec<unknown>(stringCodec).put('k', value), 'INVALID_ARGUMENT');
+  assert.is(await bytes.count(), 0);
+});
+
+test('collections, queues and adapters reject an altered value when the store is not strict', async () => {
+  await using store = await open({ memory: true });
+  for (const value of [{ error: new Error('lost') }, { ratio: Number.NaN }]) {
+    await rejects(async () => collection<object>(store, 'c').put('k', value), 'INVALID_ARGUMENT');
+    await rejects(async () => queue<object>(store, 'q').enqueue(value), 'INVALID_ARGUMENT');
+    await rejects(async () => adapterView(store, ['a'], jsonCodec()).put('k', value), 'INVALID_ARGUMENT');
+  }
+  await rejects(adapterView(store, ['a'], stringCodec).put('k', '😀'.slice(0, 1)), 'INVALID_ARGUMENT');
+  assert.is(await store.count(), 0);
 });
 
 test('the text and JSON codecs accept values that have a standard representation', async () => {

@@ -112,9 +112,6 @@ test('the Helm chart rejects invalid values by name', () => {
     [{ backup: { to: 'http://elsewhere' } }, /\/backup\/to/],
     [{ backup: { enabled: true } }, /backup\.to says where backups go/],
     [{ terminationGracePeriodSeconds: 5 }, /terminationGracePeriodSeconds/],
-    [{ replicas: 1 }, /set founders: 1/],
-    [{ replicas: 2 }, /set founders: 2/],
-    [{ replicas: 3, founders: 5 }, /only with 4 of its 5 founders/],
     [{ backup: { enabled: true, to: '/backup/a' } }, /backup\.claim/],
     [{ backup: { enabled: true, to: 's3://bucket/a b' } }, /\/backup\/to/],
     [{ drainSeconds: 60 }, /drainSeconds/],
@@ -144,7 +141,19 @@ test('the Helm chart accepts a scaled-down or stopped cluster, and a backup to a
   const backup = { enabled: true, to: '/backup/a', ...mounted('backup') };
   const resources = { requests: { cpu: '1500m', memory: 1e9 }, limits: { cpu: 2, memory: '0.95Gi' } };
   assert.is(nodesOf(render(helm, { replicas: 0, backup, resources })).spec!.replicas, 0);
-  assert.is(runHelm(helm, 'template', { replicas: 1 }, CHART, '--is-upgrade').status, 0);
+  assert.is(nodesOf(render(helm, { replicas: 1 })).spec!.replicas, 1);
+});
+
+test('the notes of the Helm chart warn when an install has too few replicas for its founders', () => {
+  if (helm === undefined) return;
+  // `helm template` leaves the notes out, so a copy of the chart renders them as a manifest.
+  const chart = temporaryDirectory();
+  cpSync(CHART, chart, { recursive: true });
+  cpSync(join(chart, 'templates/NOTES.txt'), join(chart, 'notes'));
+  writeFileSync(join(chart, 'templates/notes.yaml'), 'notes: {{ tpl (.Files.Get "notes") . | quote }}\n');
+  const notesOf = (values: object): string => runHelm(helm!, 'template', values, chart).output;
+  assert.match(notesOf({ replicas: 3, founders: 5 }), /WARNING: .* only with 4 of its 5 founders/);
+  assert.not.match(notesOf({}), 'WARNING');
 });
 
 test('the Helm chart sets the image digest, volumes and user IDs of the pods', () => {

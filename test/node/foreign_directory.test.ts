@@ -28,13 +28,11 @@ const FOREIGN: readonly (readonly [string, readonly string[], string?])[] = [
   ['LevelDB', ['CURRENT', 'MANIFEST-000002', 'LOCK', '000003.log']],
   ['LMDB', ['data.mdb', 'lock.mdb']],
   ['LMDB', [`cache=${'\0'.repeat(16)}\xde\xc0\xef\xbe`]],
-  ['SQLite', ['app.anything=SQLite format 3\0']],
   ['Redis', ['dump.rdb']],
   ['Redis', ['other.rdb=REDIS0011']],
   ['Valkey', ['appendonlydir/appendonly.aof.manifest']],
   ['PostgreSQL', ['PG_VERSION', 'base/1/112']],
   ['PostgreSQL', ['PG_VERSION', 'base/1/112'], 'base'],
-  ['PostgreSQL', ['pgdata/PG_VERSION']],
   ['MySQL', ['ibdata1', 'mysql/']],
   ['MongoDB', ['WiredTiger', 'journal/']],
   ['MongoDB', ['WiredTiger', 'journal/'], 'journal'],
@@ -75,7 +73,7 @@ test('refuses a directory that holds another database, names it and writes nothi
 
 test('creates a store next to harmless files, or in a new subdirectory of any directory', async () => {
   const harmless = ['lost+found/', '.DS_Store', 'notes.db=text', 'member/list.csv', 'CURRENT', 'raft/'];
-  const path = withFiles(newFolder(), harmless);
+  const path = withFiles(newFolder(), [...harmless, 'app.db=SQLite format 3\0', 'pgdata/PG_VERSION']);
   if (process.platform !== 'win32') execFileSync('mkfifo', [join(path, 'pipe')]);
   for (const place of [path, join(withFiles(newFolder(), ETCD), 'kvorum'), join(path, 'inner')]) {
     const store = await open({ path: place, logger: silentLogger });

@@ -220,4 +220,20 @@ test("leaves the new owner's LOCK file alone when the old owner's directory was 
   await (await lockDirectory(moved, `${moved}/LOCK`)).release();
 });
 
+test('locks a directory when the process runs under flock of that directory', () => {
+  if (!hasFlock || process.platform !== 'linux')
+    return skip('needs flock and /proc: run it on Linux with util-linux');
+  const root = newRoot();
+  const outputOf = (...command: string[]): string[] =>
+    spawnSync('flock', [...command, process.execPath, SCRIPT, root], {
+      input: 'lock\nlock\n',
+      encoding: 'utf8',
+    })
+      .stdout.split('\n')
+      .map((line) => line.split(' ')[0]!);
+  assert.equal(outputOf(root), ['ready', 'locked', 'LOCKED', '']);
+  // Without the descriptor, the lock is another process's.
+  assert.equal(outputOf('--close', root), ['ready', 'LOCKED', 'LOCKED', '']);
+});
+
 test.run();

@@ -6,6 +6,7 @@
  */
 
 import { KnownOptions } from '../../client/requests/known_options.ts';
+import { topicsOf } from '../../client/requests/vocabulary.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { PROMETHEUS_TYPE } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
@@ -38,7 +39,11 @@ const MAX_UNKNOWN_FIELDS = 256;
 const LARGE_RESPONSE_BYTES = 64 * 1024;
 /** Estimated size ratio of JSON to binary, due to base64 and field names. */
 const JSON_GROWTH = 1.4;
-const NO_PARAMETERS = new KnownOptions('the query string of a /v3 request', []);
+const NO_PARAMETERS = new KnownOptions(
+  'the query string of a /v3 request',
+  [],
+  ['span', 'selection', 'limit', 'order', 'past', 'since', 'expiry', 'lifetime', 'condition', 'effect'],
+);
 const PREFIX = /^\/v3(?:alpha|beta)?\//;
 
 const HTTP_STATUS: Partial<Record<Code, number>> = {
@@ -87,7 +92,8 @@ export function gateway(options: GatewayOptions): HttpHandler {
         : undefined;
       if (method === undefined) return reply.send(404, TEXT_TYPE, 'Not Found\n');
       if (request.method !== 'POST') return reply.send(405, TEXT_TYPE, 'Method Not Allowed\n');
-      for (const [name, value] of request.query) NO_PARAMETERS.checkName(name, value, options.strict);
+      for (const [name, value] of request.query)
+        NO_PARAMETERS.checkName(name, value, options.strict, () => undefined);
       const context = new JsonContext(request);
       const { body } = request;
       const begin = (json: JsonText): void => call(options, method, context, json, reply);
@@ -304,13 +310,13 @@ function parseMessages(
     throw new KvError('INVALID_ARGUMENT', 'too many messages in one request');
   const unknownFields = new Set<string>();
   // etcd ignores unknown fields, but one such as `end` or `ttl` changes what the caller asks for.
-  const onUnknown: UnknownField = (type, name, value) => {
+  const onUnknown: UnknownField = (type, name, json) => {
     if (unknownFields.add(name).size > MAX_UNKNOWN_FIELDS)
       throw new KvError(
         'INVALID_ARGUMENT',
         `request has more than ${MAX_UNKNOWN_FIELDS} unknown fields: remove them`,
       );
-    fieldsOf(type).checkName(name, value, strict);
+    fieldsOf(type).checkName(name, Reflect.get(json, name), strict, (other) => Reflect.get(json, other));
   };
   return list.map((value) => fromJson(method.request, value, onUnknown));
 }
@@ -319,8 +325,13 @@ function parseMessages(
 const knownFields = new Map<AnyMessageType, KnownOptions>();
 
 function fieldsOf(type: AnyMessageType): KnownOptions {
-  const names = (): string[] => type.fields.map((field) => field.name);
-  if (!knownFields.has(type)) knownFields.set(type, new KnownOptions(type.name, names()));
+  if (!knownFields.has(type)) {
+    const names = type.fields.map((field) => field.name);
+    const topics = topicsOf(names);
+    if (/Put|Delete|Txn/.test(type.name)) topics.push('condition', 'limit', 'effect');
+    if (topics.includes('since')) topics.push('past');
+    knownFields.set(type, new KnownOptions(type.name, names, topics));
+  }
   return knownFields.get(type)!;
 }
 

@@ -15,7 +15,15 @@ import { threadId } from 'node:worker_threads';
 import { checkKey, flatKey, KeyBuffer } from '../../client/requests/key_range.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
 import { checkRevision, checkTtl, checkValue } from '../../client/requests/operations.ts';
-import { SCAN_VIEW, SELECTION, TIMEOUT } from '../../client/requests/option_names.ts';
+import {
+  DELETES,
+  GETS,
+  PUTS,
+  SCAN_VIEW,
+  SCANS,
+  SELECTION,
+  TIMEOUT,
+} from '../../client/requests/option_names.ts';
 import { readArguments, type ScanPlan, scanPlan } from '../../client/requests/ranges.ts';
 import { createStore } from '../../client/store.ts';
 import type {
@@ -48,9 +56,9 @@ export interface ReaderPutOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-const PUT_OPTIONS = new KnownOptions<ReaderPutOptions>('putSync', { ttlMs: ANY, timeoutMs: TIMEOUT });
-const DELETE_OPTIONS = new KnownOptions('deleteSync', { timeoutMs: TIMEOUT });
-const READ_OPTIONS = new KnownOptions("a reader's get, at or snapshot", []);
+const PUT_OPTIONS = new KnownOptions<ReaderPutOptions>('putSync', { ttlMs: ANY, timeoutMs: TIMEOUT }, PUTS);
+const DELETE_OPTIONS = new KnownOptions('deleteSync', { timeoutMs: TIMEOUT }, DELETES);
+const READ_OPTIONS = new KnownOptions("a reader's get, at or snapshot", [], GETS);
 
 /** A read-only view of the store at one revision. */
 export interface ReaderSnapshot {
@@ -383,7 +391,11 @@ type ReaderScanArguments =
   | [options?: ReaderScanOptions | AnyKey | undefined]
   | [prefix: AnyKey, options: Omit<ReaderScanOptions, 'key' | 'prefix'>];
 
-const SCAN_OPTIONS = new KnownOptions<ReaderScanOptions>("a reader's scan", { ...SELECTION, ...SCAN_VIEW });
+const SCAN_OPTIONS = new KnownOptions<ReaderScanOptions>(
+  "a reader's scan",
+  { ...SELECTION, ...SCAN_VIEW },
+  SCANS,
+);
 const PAGE_RECORDS = 500;
 /** Sized so that a page fits the reply ring, unless individual values are large. */
 const PAGE_BYTES = 64 * 1024;

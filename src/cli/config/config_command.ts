@@ -2,9 +2,8 @@
  * `kvorum config`: validates a config file, prints the effective settings and documents the available ones.
  */
 import type { Command } from 'commander';
-import { KvError } from '../../foundation/errors.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
-import { print, printJson } from '../terminal/output.ts';
+import { note, print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';
 
 export function addConfigCommands(program: Command): void {
@@ -26,8 +25,7 @@ export function addConfigCommands(program: Command): void {
       ]);
       const { given } = effectiveSettings([readConfigFile(file)]);
       const count = Object.values(given).reduce((sum, section) => sum + Object.keys(section ?? {}).length, 0);
-      if (count === 0)
-        throw new KvError('CONFIG_INVALID', `${file} holds no settings: there is nothing to check`);
+      if (count === 0) note(`warning: ${file} holds no settings, so all defaults apply`);
       if (globals().json) printJson({ file, settings: count });
       else print(`${file}: ${count === 1 ? '1 setting' : `${count} settings`}, valid`);
     });

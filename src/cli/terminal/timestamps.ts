@@ -3,7 +3,7 @@
  * ago`, `now`, or Unix milliseconds.
  */
 
-import { parseDurationMs } from '../../foundation/durations.ts';
+import { parseDurationMs, rejectMonths } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 
 const DATE =
@@ -61,6 +61,7 @@ function parseRelativeTime(name: string, input: string, nowMs: number): number |
     const moment = Number(digits);
     return ago === undefined && Number.isSafeInteger(moment) && moment >= MIN_EPOCH_MS ? moment : undefined;
   }
+  rejectMonths(name, `${digits}${unit}`);
   return nowMs - parseDurationMs(name, `${digits}${LONG_UNITS[unit.toLowerCase()] ?? unit}`, 0);
 }
 

@@ -1,18 +1,30 @@
 /**
- * Checks the options of a call, so that none is dropped in silence. Otherwise a misspelled bound would select
- * all keys, and a misnamed TTL or condition would be ignored.
+ * Checks the options of a call, so that none is dropped in silence.
  *
- * A name that the call does not know is refused if it is in the vocabulary below or is a near miss of a
- * valid name. Callers may pass their own objects, so any other name only causes one process warning, unless
- * the store is strict.
+ * A name that the call does not know is rejected if ignoring it would give a wrong result, such as a
+ * misspelled bound or another store's name for a TTL (vocabulary.ts). Callers also pass their own objects,
+ * other calls' options and spread results, so any other name causes one process warning, unless the store is
+ * strict.
  */
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { invalidArgument, type KvError } from '../../foundation/errors.ts';
+import { Warnings } from '../../foundation/warnings.ts';
+import {
+  isDefault,
+  isResultField,
+  SETTLED_BY,
+  type Siblings,
+  synonymsOf,
+  type Topic,
+  widensKey,
+} from './vocabulary.ts';
 
 export interface ValueRule {
   /** The allowed values, for error messages. */
   readonly allowed: string;
   accepts(value: unknown): boolean;
+  /** Returns what to use, with a warning, for a value that is not accepted. Undefined is the default. */
+  repair?(value: unknown): unknown;
 }
 /** A rule for every property of `T`, so an option without a rule does not compile. */
 export type Rules<T> = Readonly<Record<keyof T, ValueRule>>;
@@ -25,16 +37,23 @@ const HINTS: Readonly<Record<string, string>> = {
   timeoutMs: ', in milliseconds',
   keysOnly: ', true for keys without values',
 };
-/** These default to false wherever they exist, so `false` asks for nothing. */
-const OFF_BY_DEFAULT = ['reverse', 'keysOnly', 'countOnly', 'withTotal', 'prevKv', 'readOnly', 'strict'];
 /** A shorter name, such as the `t` that defeats HTTP caches, is one edit away from too many others. */
 const MIN_MISSPELLED_LENGTH = 3;
 /** Remote clients choose names too, so their number and length are bounded. */
-const MAX_WARNED_NAMES = 1_000;
+const MAX_REMEMBERED_NAMES = 1_000;
 const MAX_NAME_LENGTH = 64;
 /** What JSON leaves unescaped, though it breaks a line or steers a terminal. */
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}]/gu;
-const warnedNames = new Set<string>();
+const warnings = new Warnings('KVORUM_UNKNOWN_OPTION');
+
+/** What a call makes of a name that it does not know. */
+interface UnknownName {
+  readonly shown: string;
+  readonly topic: Topic | undefined;
+  /** The call's own name for it. */
+  readonly meant: string | undefined;
+  readonly remedy: string | undefined;
+}
 
 export class KnownOptions<T extends object = object> {
   readonly names: readonly string[];
@@ -42,59 +61,110 @@ export class KnownOptions<T extends object = object> {
   readonly #rules: ReadonlyMap<string, ValueRule>;
   /** In the order of `names`. */
   readonly #ruleList: readonly ValueRule[];
-  /** Names found to be harmless. Every operation of a batch may repeat one, and the search is slow. */
-  #ignored: Set<string> | undefined;
+  readonly #topics: readonly Topic[] | undefined;
+  /** Every operation of a batch may repeat a name, and the search for a similar one is slow. */
+  #unknownNames: Map<string, UnknownName> | undefined;
 
   /**
    * @param call The call's name in messages.
    * @param rules A plain list of names leaves all values to the caller.
+   * @param topics What the call cannot ignore without a wrong result. By default that is every topic, and
+   * every misspelling.
    */
-  constructor(call: string, rules: Rules<T> | readonly string[]) {
+  constructor(call: string, rules: Rules<T> | readonly string[], topics?: readonly Topic[]) {
     this.#call = call;
     this.#rules = new Map(Array.isArray(rules) ? rules.map((name) => [name, ANY]) : Object.entries(rules));
     this.names = [...this.#rules.keys()];
     this.#ruleList = [...this.#rules.values()];
+    this.#topics = topics;
   }
 
   /**
-   * Returns the options as a plain object, which a spread copies whole.
+   * Returns the known options as a plain object, which a spread copies whole.
    * @param extra The argument after the options, which no call takes.
    * @throws KvError INVALID_ARGUMENT
    */
   check<O extends object>(options: O, strict: boolean | undefined, extra?: unknown): O {
-    if (typeof options !== 'object' || options === null) throw this.#notOptionsError(options);
-    if (extra !== undefined)
-      throw invalidArgument(`${this.#call} got too many arguments: pass all options in one object`);
-    return this.#isPlainAndValid(options) ? options : this.#knownPart(options, strict);
+    if (extra === undefined && this.#isPlainAndValid(options)) return options;
+    if (extra !== undefined) this.#checkExtra(extra, strict);
+    if (typeof options === 'object' && options !== null) return this.#knownPart(options, strict);
+    // `map` and `forEach` pass an index and the list, and an event or a promise passes its value.
+    const isIndex = typeof options === 'number' && Array.isArray(extra);
+    const error = this.#notOptionsError(options);
+    if (strict || !(isIndex || this.#takesNothingVital())) throw error;
+    warnings.warnOnce(`${this.#call}()`, `${error.message}, and ignores it`);
+    return {} as O;
   }
 
   /**
-   * Refuses or warns of a name that the call does not know.
+   * Rejects or warns of a name that the call does not know.
    * @throws KvError INVALID_ARGUMENT
    */
-  checkName(name: string, value: unknown, strict: boolean | undefined): void {
+  checkName(name: string, value: unknown, strict: boolean | undefined, siblings: Siblings): void {
     if (value === undefined || this.#rules.has(name)) return;
-    if (value === false && OFF_BY_DEFAULT.includes(name)) return;
-    const shown = JSON.stringify(name.slice(0, MAX_NAME_LENGTH)).slice(1, -1).replace(UNPRINTABLE, '?');
-    if (!strict && this.#ignored?.has(shown)) return;
-    const synonyms = synonymsOf(shown);
-    const meant =
-      synonyms?.words.find((word) => this.#rules.has(word)) ??
-      (name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(shown, this.names));
+    const { shown, topic, meant, remedy } = this.#unknown(name.slice(0, MAX_NAME_LENGTH));
+    if (value === false && synonymsOf(shown) !== undefined && isDefault(shown, topic, value)) return;
+    const isMisspelled = this.#topics === undefined && meant !== undefined;
+    const rejects = strict || isMisspelled || this.#matters(shown, topic, value, siblings);
+    if (!rejects && warnings.isSilent(shown)) return;
     const problem = `${this.#call} has no option ${shown}`;
-    if (meant !== undefined) throw invalidArgument(`${problem}: use ${meant}${HINTS[meant] ?? ''}`);
-    if (synonyms === undefined && !strict) {
-      warnOnce(shown, problem);
-      if (this.#ignored === undefined || this.#ignored.size >= MAX_WARNED_NAMES) this.#ignored = new Set();
-      this.#ignored.add(shown);
+    const use = meant === undefined ? undefined : `use ${meant}${HINTS[meant] ?? ''}`;
+    if (rejects && use !== undefined) throw invalidArgument(`${problem}: ${use}`);
+    const advice = (use ?? remedy) === undefined ? '' : `; ${use ?? remedy}`;
+    if (rejects) throw invalidArgument(`${problem}, allowed: ${this.names.join(', ') || 'none'}${advice}`);
+    warnings.warnOnce(shown, `${problem} and ignores it${advice}; strict: true rejects unknown options`);
+  }
+
+  /** Whether the call would give a wrong result if it ignored this name and value. */
+  #matters(name: string, topic: Topic | undefined, value: unknown, siblings: Siblings): boolean {
+    if (topic === undefined) return false;
+    const topics = this.#topics;
+    if (topics !== undefined && !topics.includes(topic))
+      return topic === 'selection' && topics.includes('span') && widensKey(name, value, siblings);
+    if (isDefault(name, topic, value) || isResultField(name, siblings)) return false;
+    return !SETTLED_BY[topic]?.some((own) => this.#rules.has(own) && siblings(own));
+  }
+
+  #unknown(name: string): UnknownName {
+    let found = this.#unknownNames?.get(name);
+    if (found !== undefined) return found;
+    const shown = JSON.stringify(name).slice(1, -1).replace(UNPRINTABLE, '?');
+    const synonyms = synonymsOf(shown);
+    if (synonyms !== undefined) {
+      const meant = synonyms.words.find((word) => this.#rules.has(word));
+      found = { shown, topic: synonyms.topic, meant, remedy: synonyms.remedy };
     } else {
-      const remedy = synonyms?.remedy === undefined ? '' : `; ${synonyms.remedy}`;
-      throw invalidArgument(`${problem}, allowed: ${this.names.join(', ') || 'none'}${remedy}`);
+      const meant = name.length < MIN_MISSPELLED_LENGTH ? undefined : findSimilarWord(shown, this.names);
+      found = { shown, topic: synonymsOf(meant ?? '')?.topic, meant, remedy: undefined };
     }
+    if (this.#unknownNames === undefined || this.#unknownNames.size >= MAX_REMEMBERED_NAMES)
+      this.#unknownNames = new Map();
+    this.#unknownNames.set(name, found);
+    return found;
+  }
+
+  /** An argument after the options is never read, so it is rejected if it holds an option that matters. */
+  #checkExtra(extra: unknown, strict: boolean | undefined): void {
+    const problem = `${this.#call} got too many arguments: pass all options in one object`;
+    const fields = typeof extra === 'object' && extra !== null && !Array.isArray(extra) ? extra : {};
+    const matters = ([name, value]: [string, unknown]): boolean =>
+      value !== undefined &&
+      this.#matters(name, synonymsOf(name)?.topic, value, (other) =>
+        this.#rules.has(other) ? undefined : Reflect.get(fields, other),
+      );
+    if (strict || Object.entries(fields).some(matters)) throw invalidArgument(problem);
+    warnings.warnOnce(`${this.#call}()`, problem);
+  }
+
+  /** Whether a value in place of the options can only have been meant as a signal or a timeout. */
+  #takesNothingVital(): boolean {
+    const isPlainCall = this.names.every((name) => name === 'signal' || name === 'timeoutMs');
+    return isPlainCall && this.#topics?.every((topic) => topic === 'effect') === true;
   }
 
   /** Runs for every operation of a batch. Names compare by identity, so a loop is faster than the map. */
-  #isPlainAndValid(options: object): boolean {
+  #isPlainAndValid(options: unknown): boolean {
+    if (typeof options !== 'object' || options === null) return false;
     if (Object.getPrototypeOf(options) !== Object.prototype) return false;
     const { names } = this;
     let count = 0;
@@ -102,7 +172,7 @@ export class KnownOptions<T extends object = object> {
       let at = 0;
       while (at < names.length && names[at] !== name) at++;
       const rule = this.#ruleList[at];
-      if (rule === undefined || (rule !== ANY && !isAllowed(rule, Reflect.get(options, name)))) return false;
+      if (rule === undefined || (rule !== ANY && !isAllowed(rule, (options as Fields)[name]))) return false;
       count++;
     }
     return count === Object.getOwnPropertyNames(options).length;
@@ -110,25 +180,36 @@ export class KnownOptions<T extends object = object> {
 
   /** Also sees inherited and non-enumerable properties, such as the getters of a class. */
   #knownPart<O extends object>(options: O, strict: boolean | undefined): O {
-    if (Symbol.iterator in options || NOT_OPTIONS.some((type) => options instanceof type))
+    const isPlain = Object.getPrototypeOf(options) === Object.prototype;
+    if (!isPlain && (Symbol.iterator in options || NOT_OPTIONS.some((type) => options instanceof type)))
       throw this.#notOptionsError(options);
+    const siblings: Siblings = (name) => Reflect.get(options, name);
+    const known: Record<string, unknown> = {};
     for (let owner = options; !isRootPrototype(owner); owner = Object.getPrototypeOf(owner)) {
-      for (const [name, property] of Object.entries(Object.getOwnPropertyDescriptors(owner))) {
-        const isMethod = !property.enumerable && typeof property.value === 'function';
-        if (isMethod || this.#rules.has(name)) continue;
+      for (const name of Object.getOwnPropertyNames(owner)) {
+        if (this.#rules.has(name)) continue;
+        const { enumerable, value, get } = Object.getOwnPropertyDescriptor(owner, name)!;
+        if (!enumerable && typeof value === 'function') continue;
         // An unrelated getter may throw or have side effects, so it is not called.
-        const isUnrelated = property.get !== undefined && synonymsOf(name) === undefined;
-        this.checkName(name, isUnrelated || Reflect.get(options, name), strict);
+        const isUnrelated = get !== undefined && synonymsOf(name) === undefined;
+        this.checkName(name, isUnrelated || siblings(name), strict, siblings);
       }
     }
-    const known: Record<string, unknown> = {};
     for (const [name, rule] of this.#rules) {
-      const value: unknown = Reflect.get(options, name);
-      if (!isAllowed(rule, value))
-        throw invalidArgument(`${name} of ${this.#call} is ${describe(value)}, allowed: ${rule.allowed}`);
-      if (value !== undefined) known[name] = value;
+      const value = siblings(name);
+      if (value !== undefined || name in options) known[name] = this.#allowedValue(name, rule, value, strict);
     }
     return known as O;
+  }
+
+  #allowedValue(name: string, rule: ValueRule, value: unknown, strict: boolean | undefined): unknown {
+    if (isAllowed(rule, value)) return value;
+    const problem = `${name} of ${this.#call} is ${describe(value)}, allowed: ${rule.allowed}`;
+    const repaired = strict || rule.repair === undefined ? value : rule.repair(value);
+    if (!isAllowed(rule, repaired)) throw invalidArgument(problem);
+    const used = repaired === undefined ? 'the default' : describe(repaired);
+    warnings.warnOnce(`${name}=`, `${problem}; using ${used}`);
+    return repaired;
   }
 
   #notOptionsError(value: unknown): KvError {
@@ -136,6 +217,8 @@ export class KnownOptions<T extends object = object> {
     return invalidArgument(`${this.#call} takes ${takes}; got ${kindOf(value)}`);
   }
 }
+
+type Fields = Readonly<Record<string, unknown>>;
 
 /** The options of each parameter of a method, or undefined for a parameter that is no object. */
 export type Signature = readonly (KnownOptions | undefined)[];
@@ -197,135 +280,3 @@ function describe(value: unknown): string {
   if (typeof value === 'string') return JSON.stringify(value.slice(0, MAX_NAME_LENGTH));
   return typeof value === 'number' || typeof value === 'boolean' ? String(value) : kindOf(value);
 }
-
-function warnOnce(name: string, problem: string): void {
-  if (warnedNames.has(name) || warnedNames.size >= MAX_WARNED_NAMES) return;
-  warnedNames.add(name);
-  const isLast = warnedNames.size === MAX_WARNED_NAMES;
-  const more = isLast ? `; no more than ${MAX_WARNED_NAMES} names are reported` : '';
-  process.emitWarning(`${problem} and ignores it; strict: true rejects unknown options${more}`, {
-    type: 'KvorumWarning',
-    code: 'KVORUM_UNKNOWN_OPTION',
-  });
-}
-
-/** Words for one concept. An error suggests the first of them that the call knows, or else the remedy. */
-export interface Synonyms {
-  readonly words: readonly string[];
-  readonly remedy: string | undefined;
-}
-
-const CONDITIONS = 'for a conditional write, use txn with compare, or put with ifAbsent or ifRevision';
-
-/**
- * A call must honour or refuse each word of this vocabulary: those of Kvorum's calls and results, and those
- * of other stores. Letter case, `_` and `-` do not matter.
- *
- * Add each new option or result field here. test/client/options/ reads the public types and finds what is
- * missing.
- */
-const SYNONYMS: readonly (readonly [words: string, remedy?: string])[] = [
-  [
-    `ttlMs ttl TTL ex px exAt pxAt expire expires expiry expireIn expiresIn expireAt expiresAt expireAtMs expiresAtMs
-     expireAfter expireAfterSeconds expiration expirationTtl ttlSeconds ttlSecs ttlSec ttlMillis timeToLive maxAge
-     lifetime duration seconds milliseconds remainingMs`,
-  ],
-  ['ifAbsent nx ifNotExists ifNew onlyIfNew onlyIfAbsent notExists createOnly noOverwrite', CONDITIONS],
-  ['ifRevision cas ifMatch onlyIfMatch prevIndex previousSeq expectedRevision etag versionstamp', CONDITIONS],
-  ['maxAttempts attempts retries maxRetries'],
-  ['withState initial includeInitial sendInitialEvents', 'watchRevisions takes withState'],
-  ['progressMs progress progressNotify', 'watchRevisions takes progressMs'],
-  ['keepTtl keepExpiry', 'put and increment take keepTtl'],
-  ['appendRevision sequential', 'put takes appendRevision'],
-  ['persist', 'a put without ttlMs removes the expiry; use touch to change only the expiry'],
-  ['lease leaseId session sessionId'],
-  ['timeoutMs wait timeout timeoutSeconds deadline waitMs waitTime maxWait acquireTimeout block blocking'],
-  ['signal abortSignal abort'],
-  [
-    `compare if when condition conditions check checks compares comparisons precondition preconditions guard onlyIf
-     xx ifExists ifPresent ifNoneMatch ifEq ifNe ifValue ifVersion mustExist overwrite upsert prevExist prevValue
-     expected expectedValue expectedVersion conditionExpression exists modRevision createRevision version
-     unchangedSince held fence`,
-    CONDITIONS,
-  ],
-  ['then success operations ops mutations'],
-  ['else failure otherwise'],
-  ['start from fromKey min begin startKey startAt lower lowerBound ge gte'],
-  ['end range_end to toKey max stop until endKey endBefore upper upperBound lt before'],
-  ['gt after startAfter exclusiveStartKey exclusiveStart'],
-  [
-    'cursor continuationToken continue pageToken marker offset skip page',
-    'use gt to continue after a key, or page with a cursor',
-  ],
-  ['lte le endAt inclusive inclusiveEnd'],
-  ['is operator comparator not negate'],
-  ['prefix withPrefix keyPrefix startsWith beginsWith recursive recurse match pattern glob namespace range'],
-  ['limit count take first last top size maxResults maxCount pageSize batchSize'],
-  ['reverse sortOrder reversed descending desc descend ascending asc order direction'],
-  ['sortTarget sort sortBy orderBy'],
-  ['keysOnly values keyOnly onlyKeys'],
-  ['fromRevision from start_revision since sinceRevision afterRevision resumeFromRevision waitIndex index'],
-  ['revision rev atRevision snapshot'],
-  ['atTimeMs at atTime asOf time timestamp'],
-  ['level consistency consistent consistentRead serializable linearizable stale quorum'],
-  ['prevKv previous prev withPrevKv get returnValues'],
-  ['by amount delta step increment incr decrement'],
-  ['type op'],
-  ['path dir directory location data dataDir file filename'],
-  ['memory inMemory'],
-  ['endpoints endpoint hosts host servers nodes url urls address addresses port'],
-  ['reads readPreference readFrom scaleReads', 'reads is an option of connect'],
-  ['user username'],
-  ['password pass'],
-  ['tls ssl credentials'],
-  ['codec valueEncoding encoding json serializer', 'use store.withCodec to convert values'],
-  ['keys keyEncoding'],
-  ['readOnly', 'to restrict a client, give it a role with read permission only'],
-  ['strict', 'strict is an option of open, connect and startServer'],
-  [
-    `config limits storage raft membership server peerTls auth rates probes node audit backup upgrade log tree
-     durability compression sync fsync flush noSync`,
-    'settings belong in the config of open and startServer',
-  ],
-];
-
-const OTHER_WORDS = `
-  key value is by id name member members role roles permission grants actions enabled authRevision byNode
-  minModRevision maxModRevision minCreateRevision maxCreateRevision withTotal counted countOnly ignoreValue
-  ignoreLease physical compactRevision maxBytes maxKeys maxRequestsPerSecond bytes hash versions problem
-  differing deleted found entry entries more succeeded results events leases quotas sizeBytes chunks
-  readers logger tracer tracerProvider nats cluster token tokenFile passwordFile nkeyFile credentialsFile
-  tlsCaFile tlsCertFile tlsKeyFile ca cert caFile certFile keyFile serverName founders join joinAs learner
-  contains containsBase64 inValues
-  shared everyMs keepMs logEveryMs compress encryptKeyFile
-  middleware etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex
-  keyBase64 prefixBase64 startBase64 endBase64 prefixEncoding startEncoding endEncoding gteEncoding gtEncoding
-  ltEncoding lteEncoding maxStaleMs onProgress
-  filter filters where noPut noDelete ignoreDeletes fragment watchId target result delimiter
-  separator metadata flags acquire release append noDupData force dryRun cacheTtl fillCache createIfMissing
-  errorIfExists exclusive exclude except suffix endsWith olderThan encryptionKey`;
-
-let byWord: Map<string, Synonyms> | undefined;
-
-/** Returns undefined for a word outside the vocabulary. */
-export function synonymsOf(word: string): Synonyms | undefined {
-  byWord ??= indexWords();
-  return byWord.get(normalized(word));
-}
-
-function indexWords(): Map<string, Synonyms> {
-  const index = new Map<string, Synonyms>();
-  for (const word of wordsOf(OTHER_WORDS)) index.set(normalized(word), { words: [word], remedy: undefined });
-  // In reverse, so that a word in two rows belongs to the first.
-  for (const [text, remedy] of SYNONYMS.toReversed()) {
-    const synonyms = { words: wordsOf(text), remedy };
-    for (const word of synonyms.words) index.set(normalized(word), synonyms);
-  }
-  return index;
-}
-
-/** Every word of the vocabulary, in its normalized spelling. */
-export const vocabulary = (): string[] => [...indexWords().keys()];
-
-const wordsOf = (text: string): string[] => text.trim().split(/\s+/);
-const normalized = (word: string): string => word.toLowerCase().replaceAll(/[_-]/g, '');

@@ -117,6 +117,19 @@ export function batchOperations<In>(
   throw new KvError('DUPLICATE_KEY', `duplicate key ${key} in the batch`, { details: { key } });
 }
 
+/** Whether a list that is not yet validated may write a key without a TTL or a lease. */
+export function hasLastingPut(operations: unknown): boolean {
+  return (
+    Array.isArray(operations) &&
+    operations.some(
+      (one) =>
+        (one?.type === 'put' || one?.type === 'increment' || one?.type === 'txn') &&
+        one.ttlMs === undefined &&
+        one.lease === undefined,
+    )
+  );
+}
+
 /** Returns the index of the first operation that repeats an earlier key, or -1 if there is none. */
 function firstDuplicateIndex(operations: readonly (PutOp | DeleteOp)[]): number {
   if (operations.length <= MAX_PAIRWISE_OPERATIONS) {
@@ -229,7 +242,7 @@ export function touchOperation(key: AnyKey, ttlMs: number, limits: StoreLimits):
   return { type: 'touch', key: storedKeyOf(key, limits), ttlMs: checkTtl(ttlMs) };
 }
 
-/** @throws KvError INVALID_ARGUMENT for an unknown type, or a field that the type does not have */
+/** @throws KvError INVALID_ARGUMENT for an unknown type, or a field that the type cannot ignore */
 export function checkedOperation<O extends { readonly type: string }>(
   operation: O,
   types: ReadonlyMap<string, KnownOptions>,

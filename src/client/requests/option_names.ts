@@ -1,6 +1,7 @@
 /**
  * The options of every public call of a store, checked by known_options.ts. Each table is typed by the
- * call's options, so a new option or method does not compile without its entry.
+ * call's options, so a new option or method does not compile without its entry. The topics after a table
+ * are those that the call cannot ignore (vocabulary.ts).
  */
 import type { GrantKeys, StoreAuth } from '../types/auth_types.ts';
 import type { ContendOptions, GrantOptions, StoreLeases } from '../types/lease_types.ts';
@@ -30,6 +31,7 @@ import type {
   WatchOptions,
 } from '../types/store_types.ts';
 import { ANY, KnownOptions, type Rules, type Signature, type ValueRule } from './known_options.ts';
+import type { Topic } from './vocabulary.ts';
 
 /** A rule for an option where null means the default. */
 function rule(allowed: string, accepts: (value: NonNullable<unknown>) => boolean): ValueRule {
@@ -40,27 +42,62 @@ export const oneOf = (...values: readonly unknown[]): ValueRule =>
 const objectWith = (allowed: string, ...names: readonly string[]): ValueRule =>
   rule(allowed, (value) => names.every((name) => name in Object(value)));
 
-/** Refuses truthy values that do not mean true, such as `'false'`. */
-export const FLAG = rule('true, false', (value) => !value || value === true || /^(1|true)$/.test(`${value}`));
-export const CODEC = objectWith('an object with encode and decode', 'encode', 'decode');
-/** Takes a negative number, too: callers pass the time left until a deadline, and get one attempt. */
-export const TIMEOUT = rule('milliseconds', (value) => typeof value === 'number' && !Number.isNaN(value));
-/** No connection can be made in no time. */
-export const CONNECT_TIMEOUT = rule(
-  'milliseconds above 0',
-  (value) => typeof value === 'number' && value > 0,
+/** Truthy texts that do not mean true. */
+const NOT_TRUE = /^(false|0|no?|f|off|none|null|undefined|asc\w*)$/i;
+export const FLAG: ValueRule = {
+  ...rule(
+    'true, false',
+    (value) => !value || value === true || value === 1 || value === '1' || value === 'true',
+  ),
+  repair: (value) => (typeof value === 'string' && NOT_TRUE.test(value) ? value : true),
+};
+/** A store that only reads or only writes needs half of a codec. */
+export const CODEC = rule(
+  'an object with encode and decode',
+  (value) => 'encode' in Object(value) || 'decode' in Object(value),
 );
+/** Environment variables are strings. */
+const numberIn = (value: unknown): number | undefined =>
+  typeof value === 'string' && /^-?\d+(\.\d+)?$/.test(value.trim()) ? Number(value) : undefined;
+/** Takes a negative number, too: callers pass the time left until a deadline, and get one attempt. */
+export const TIMEOUT: ValueRule = {
+  ...rule('milliseconds', (value) => typeof value === 'number' && !Number.isNaN(value)),
+  repair: numberIn,
+};
+/** No connection can be made in no time. */
+export const CONNECT_TIMEOUT: ValueRule = {
+  ...rule('milliseconds above 0', (value) => typeof value === 'number' && value > 0),
+  repair: (value) => numberIn(value) ?? value,
+};
 /** Accepts the whole numbers from `min`. */
 export const wholeFrom = (min: number): ValueRule => ({
   allowed: `whole numbers from ${min}`,
   accepts: (value) => Number.isSafeInteger(value) && Number(value) >= min,
 });
-export const SIGNAL = objectWith('an AbortSignal', 'aborted');
+export const SIGNAL: ValueRule = {
+  ...objectWith('an AbortSignal', 'aborted'),
+  // Takes the signal of an AbortController.
+  repair: (value) => Object(value).signal,
+};
+
+const WRITES: readonly Topic[] = ['condition', 'effect'];
+export const PUTS: readonly Topic[] = [...WRITES, 'expiry', 'lifetime', 'value'];
+export const DELETES: readonly Topic[] = [...WRITES, 'span'];
+const RANGE_DELETES: readonly Topic[] = [...WRITES, 'selection', 'limit'];
+const TOUCHES: readonly Topic[] = [...DELETES, 'expiry'];
+const INCREMENTS: readonly Topic[] = [...WRITES, 'expiry', 'lifetime', 'amount'];
+const TXNS: readonly Topic[] = [...PUTS, 'branch'];
+export const GETS: readonly Topic[] = ['past', 'span'];
+export const SCANS: readonly Topic[] = ['past', 'selection', 'limit', 'order'];
+const RANGES: readonly Topic[] = [...SCANS, 'page'];
+const WATCHES: readonly Topic[] = ['selection', 'past', 'since', 'cancel'];
+const LOCKS: readonly Topic[] = ['expiry', 'lifetime', 'wait', 'cancel', 'effect'];
 
 export const CALL: Rules<CallOptions> = { signal: SIGNAL, timeoutMs: TIMEOUT };
 const READ: Rules<ReadCallOptions> = {
   ...CALL,
-  level: oneOf('linearizable', 'sequential', 'eventual'),
+  // The default is at least as strong as any level that the caller can mean.
+  level: { ...oneOf('linearizable', 'sequential', 'eventual'), repair: () => undefined },
   revision: ANY,
   atTimeMs: ANY,
 };
@@ -90,7 +127,8 @@ export const SCAN_VIEW: Rules<ScanView & Pick<RangeView, 'sortTarget'>> = {
 const TOTALS = { withTotal: FLAG, counted: FLAG, countOnly: FLAG };
 const VIEW: Rules<RangeView> = { limit: ANY, ...ORDER, ...TOTALS, ...FILTERS };
 
-export const callOptions = (call: string): KnownOptions => new KnownOptions<CallOptions>(call, CALL);
+export const callOptions = (call: string, topics: readonly Topic[] = []): KnownOptions =>
+  new KnownOptions<CallOptions>(call, CALL, topics);
 const CONTEND: Rules<ContendOptions> = {
   ttlMs: ANY,
   lease: objectWith('the result of leases.keepAlive', 'id', 'signal'),
@@ -103,54 +141,73 @@ const TRANSACTION: Rules<TransactionOptions> = { maxAttempts: wholeFrom(1), ...C
 const WATCH: Rules<WatchOptions> = { ...SELECTION, fromRevision: ANY, prevKv: FLAG, ...CALL };
 
 export const OPTIONS = {
-  get: new KnownOptions<ReadCallOptions>('get', READ),
-  getMany: new KnownOptions<ReadCallOptions>('getMany', READ),
-  put: new KnownOptions<PutOptions>('put', { ...PUT_FIELDS, ifAbsent: FLAG, ifRevision: ANY, ...CALL }),
-  delete: new KnownOptions<DeleteOptions>('delete', { ifRevision: ANY, ...CALL }),
-  update: new KnownOptions<UpdateOptions>('update', { ttlMs: ANY, ...TRANSACTION }),
-  transaction: new KnownOptions<TransactionOptions>('transaction', TRANSACTION),
-  page: new KnownOptions<PageOptions>('page', { ...BOUNDS, limit: ANY, reverse: FLAG, cursor: ANY, ...READ }),
-  deleteRange: new KnownOptions<KeySelection & CallOptions>('deleteRange', { ...SELECTION, ...CALL }),
-  touch: new KnownOptions('touch', { ttlMs: ANY, ...CALL }),
-  increment: new KnownOptions<IncrementOptions>('increment', { ...INCREMENT, ...CALL }),
-  batch: callOptions('batch'),
-  txn: callOptions('txn'),
-  scan: new KnownOptions<ScanOptions>('scan', { ...SELECTION, ...SCAN_VIEW, ...READ }),
-  range: new KnownOptions<RangeOptions>('range', { ...SELECTION, ...VIEW, ...READ }),
+  get: new KnownOptions<ReadCallOptions>('get', READ, GETS),
+  getMany: new KnownOptions<ReadCallOptions>('getMany', READ, GETS),
+  put: new KnownOptions<PutOptions>('put', { ...PUT_FIELDS, ifAbsent: FLAG, ifRevision: ANY, ...CALL }, PUTS),
+  delete: new KnownOptions<DeleteOptions>('delete', { ifRevision: ANY, ...CALL }, DELETES),
+  update: new KnownOptions<UpdateOptions>('update', { ttlMs: ANY, ...TRANSACTION }, [...PUTS, 'retry']),
+  transaction: new KnownOptions<TransactionOptions>('transaction', TRANSACTION, [...PUTS, 'past', 'retry']),
+  page: new KnownOptions<PageOptions>(
+    'page',
+    { ...BOUNDS, limit: ANY, reverse: FLAG, cursor: ANY, ...READ },
+    RANGES,
+  ),
+  deleteRange: new KnownOptions<KeySelection & CallOptions>(
+    'deleteRange',
+    { ...SELECTION, ...CALL },
+    RANGE_DELETES,
+  ),
+  touch: new KnownOptions('touch', { ttlMs: ANY, ...CALL }, TOUCHES),
+  increment: new KnownOptions<IncrementOptions>('increment', { ...INCREMENT, ...CALL }, INCREMENTS),
+  batch: callOptions('batch', WRITES),
+  txn: callOptions('txn', [...WRITES, 'branch']),
+  /** For a batch or txn with a put that has no expiry, which the caller may mean to give in the options. */
+  batchOfPuts: callOptions('batch', PUTS),
+  txnOfPuts: callOptions('txn', TXNS),
+  scan: new KnownOptions<ScanOptions>('scan', { ...SELECTION, ...SCAN_VIEW, ...READ }, SCANS),
+  range: new KnownOptions<RangeOptions>('range', { ...SELECTION, ...VIEW, ...READ }, RANGES),
   // The order and the form of the entries cannot change their number, so options of `range` may be reused.
-  count: new KnownOptions<CountOptions & Omit<RangeView, 'limit'>>('count', {
-    ...SELECTION,
-    ...FILTERS,
-    ...READ,
-    ...ORDER,
-    ...TOTALS,
-  }),
-  watch: new KnownOptions<WatchOptions>('watch', WATCH),
-  watchRevisions: new KnownOptions<RevisionWatchOptions>('watchRevisions', {
-    ...WATCH,
-    withState: FLAG,
-    progressMs: wholeFrom(10),
-  }),
-  snapshot: callOptions('snapshot'),
-  lock: new KnownOptions<ContendOptions>('lock', CONTEND),
-  release: callOptions('release'),
-  election: new KnownOptions('election', []),
-  campaign: new KnownOptions<ContendOptions>('campaign', CONTEND),
-  leader: callOptions('leader'),
-  observe: new KnownOptions('observe', { signal: SIGNAL }),
-  proclaim: callOptions('proclaim'),
-  resign: callOptions('resign'),
+  count: new KnownOptions<CountOptions & Omit<RangeView, 'limit'>>(
+    'count',
+    {
+      ...SELECTION,
+      ...FILTERS,
+      ...READ,
+      ...ORDER,
+      ...TOTALS,
+    },
+    ['past', 'selection'],
+  ),
+  watch: new KnownOptions<WatchOptions>('watch', WATCH, WATCHES),
+  watchRevisions: new KnownOptions<RevisionWatchOptions>(
+    'watchRevisions',
+    {
+      ...WATCH,
+      withState: FLAG,
+      progressMs: wholeFrom(10),
+    },
+    WATCHES,
+  ),
+  snapshot: callOptions('snapshot', ['past']),
+  lock: new KnownOptions<ContendOptions>('lock', CONTEND, LOCKS),
+  release: callOptions('release', ['effect']),
+  election: new KnownOptions('election', [], []),
+  campaign: new KnownOptions<ContendOptions>('campaign', CONTEND, LOCKS),
+  leader: callOptions('leader', ['past']),
+  observe: new KnownOptions('observe', { signal: SIGNAL }, ['past', 'since', 'cancel']),
+  proclaim: callOptions('proclaim', ['effect']),
+  resign: callOptions('resign', ['effect']),
 };
 
 /** The writes of a transaction's function. Its reads take the store's options. */
 export const BUFFERED_OPTIONS = {
-  put: new KnownOptions('put in a transaction', PUT_FIELDS),
-  delete: new KnownOptions('delete in a transaction', []),
-  deleteRange: new KnownOptions('deleteRange in a transaction', SELECTION),
-  batch: new KnownOptions('batch in a transaction', []),
-  touch: new KnownOptions('touch in a transaction', { ttlMs: ANY }),
-  increment: new KnownOptions('increment in a transaction', INCREMENT),
-  update: new KnownOptions('update in a transaction', { ttlMs: ANY }),
+  put: new KnownOptions('put in a transaction', PUT_FIELDS, PUTS),
+  delete: new KnownOptions('delete in a transaction', [], DELETES),
+  deleteRange: new KnownOptions('deleteRange in a transaction', SELECTION, RANGE_DELETES),
+  batch: new KnownOptions('batch in a transaction', [], PUTS),
+  touch: new KnownOptions('touch in a transaction', { ttlMs: ANY }, TOUCHES),
+  increment: new KnownOptions('increment in a transaction', INCREMENT, INCREMENTS),
+  update: new KnownOptions('update in a transaction', { ttlMs: ANY }, PUTS),
 };
 
 /** An object with the properties of all members of a union. */
@@ -159,9 +216,23 @@ type ByType<Union extends { readonly type: string }, Forbidden extends string = 
   readonly [Type in Union['type']]: Rules<Omit<Merged<Extract<Union, { readonly type: Type }>>, Forbidden>>;
 };
 
+const OPERATION_TOPICS: Readonly<Record<TxnOperation['type'], readonly Topic[]>> = {
+  put: PUTS,
+  delete: DELETES,
+  deleteRange: RANGE_DELETES,
+  get: GETS,
+  touch: TOUCHES,
+  increment: INCREMENTS,
+  range: RANGES,
+  txn: TXNS,
+};
+
 function byType(label: string, tables: Readonly<Record<string, object>>): ReadonlyMap<string, KnownOptions> {
   return new Map(
-    Object.entries(tables).map(([type, rules]) => [type, new KnownOptions(`${label} ${type}`, rules)]),
+    Object.entries(tables).map(([type, rules]) => [
+      type,
+      new KnownOptions(`${label} ${type}`, rules, Reflect.get(OPERATION_TOPICS, type)),
+    ]),
   );
 }
 
@@ -169,21 +240,25 @@ const TXN: Rules<TxnRequest & { type: 'txn' }> = { compare: ANY, then: ANY, else
 const KEYED = { type: ANY, key: ANY };
 const PUT = { ...KEYED, value: ANY, ...PUT_FIELDS };
 
-export const TXN_REQUEST = new KnownOptions('txn', TXN);
-export const COMPARE = new KnownOptions<Merged<TxnCompare>>('a comparison', {
-  key: ANY,
-  end: ANY,
-  prefix: ANY,
-  op: ANY,
-  is: ANY,
-  value: ANY,
-  version: ANY,
-  modRevision: ANY,
-  createRevision: ANY,
-  lease: ANY,
-  exists: ANY,
-  unchangedSince: ANY,
-});
+export const TXN_REQUEST = new KnownOptions('txn', TXN, TXNS);
+export const COMPARE = new KnownOptions<Merged<TxnCompare>>(
+  'a comparison',
+  {
+    key: ANY,
+    end: ANY,
+    prefix: ANY,
+    op: ANY,
+    is: ANY,
+    value: ANY,
+    version: ANY,
+    modRevision: ANY,
+    createRevision: ANY,
+    lease: ANY,
+    exists: ANY,
+    unchangedSince: ANY,
+  },
+  ['selection', 'relation', 'condition'],
+);
 export const TXN_OPERATIONS = byType('the operation', {
   put: { ...PUT, ignoreValue: FLAG, ignoreLease: FLAG, prevKv: FLAG },
   delete: { ...KEYED, prevKv: FLAG },
@@ -201,20 +276,26 @@ export const BATCH_OPERATIONS = byType('the batch operation', {
 
 /** A parameter that is no options object. */
 const _ = undefined;
-const LAST = callOptions('this call');
+const LAST = callOptions('this call', ['effect']);
 
 export const LEASE_CALLS: Readonly<Record<keyof StoreLeases, Signature>> = {
-  grant: [new KnownOptions<GrantOptions>('leases.grant', { ttlMs: ANY, id: ANY, ...CALL })],
+  grant: [
+    new KnownOptions<GrantOptions>('leases.grant', { ttlMs: ANY, id: ANY, ...CALL }, ['expiry', 'effect']),
+  ],
   revoke: [_, LAST],
   keepAlive: [_, LAST],
-  timeToLive: [_, new KnownOptions('leases.timeToLive', { keys: FLAG, ...CALL })],
+  timeToLive: [_, new KnownOptions('leases.timeToLive', { keys: FLAG, ...CALL }, [])],
   list: [LAST],
 };
 
-const GRANT_KEYS = new KnownOptions<Merged<GrantKeys> & KeySelection>('a grant', {
-  ...SELECTION,
-  permission: ANY,
-});
+const GRANT_KEYS = new KnownOptions<Merged<GrantKeys> & KeySelection>(
+  'a grant',
+  {
+    ...SELECTION,
+    permission: ANY,
+  },
+  ['selection'],
+);
 
 export const AUTH_CALLS: Readonly<Record<keyof StoreAuth, Signature>> = {
   enable: [LAST],
@@ -240,13 +321,17 @@ export const AUTH_CALLS: Readonly<Record<keyof StoreAuth, Signature>> = {
 const QUOTA: Rules<QuotaSettings> = { maxBytes: ANY, maxKeys: ANY, maxRequestsPerSecond: ANY };
 
 export const MAINTENANCE_CALLS: Readonly<Record<keyof StoreMaintenance, Signature>> = {
-  compact: [_, new KnownOptions('compact', { physical: FLAG, ...CALL })],
+  compact: [_, new KnownOptions('compact', { physical: FLAG, ...CALL }, ['effect'])],
   hash: [LAST],
-  nodeHash: [new KnownOptions('nodeHash', { revision: ANY, compactRevision: ANY, ...CALL })],
+  nodeHash: [new KnownOptions('nodeHash', { revision: ANY, compactRevision: ANY, ...CALL }, ['past'])],
   alarms: [LAST],
   // A listed alarm may be passed back, with the `byNode` that says who raised it.
-  changeAlarm: [_, new KnownOptions<StoreAlarm>('an alarm', { type: ANY, member: ANY, byNode: FLAG }), LAST],
+  changeAlarm: [
+    _,
+    new KnownOptions<StoreAlarm>('an alarm', { type: ANY, member: ANY, byNode: FLAG }, []),
+    LAST,
+  ],
   quotas: [LAST],
-  setQuota: [_, new KnownOptions('a quota', QUOTA), LAST],
+  setQuota: [_, new KnownOptions('a quota', QUOTA, ['quota', 'limit']), LAST],
   removeQuota: [_, LAST],
 };

@@ -40,7 +40,7 @@ export function readArguments<O extends KeySelection>(
   if (typeof first !== 'string' && !(first instanceof Uint8Array) && !isTuple(first))
     return known.check(first === undefined ? none : first, strict, second);
   const options = known.check(second === undefined ? none : second, strict, third);
-  if (options.prefix !== undefined)
+  if (options.prefix !== undefined && options.prefix !== first)
     throw invalidArgument('the prefix is given twice: as the first argument and as an option');
   return { ...options, prefix: first };
 }
@@ -86,7 +86,7 @@ export function selectionOf(view: RangeView): RangeSelection {
   return {
     limit: limit ?? 0,
     sortTarget,
-    sortOrder: sortOrderOf(view, sortTarget),
+    sortOrder: sortOrderOf(view.reverse || undefined, view.sortOrder, sortTarget),
     keysOnly: view.keysOnly ?? false,
     countOnly: view.countOnly ?? false,
     counted: view.counted || view.withTotal || false,
@@ -111,7 +111,11 @@ export function hasFilters(view: RevisionFilters): boolean {
 }
 
 /** Keys are stored in order, so ascending key order needs no sort. */
-function sortOrderOf({ reverse, sortOrder: given }: RangeView, target: SortTarget): SortOrder {
+function sortOrderOf(
+  reverse: boolean | undefined,
+  given: RangeView['sortOrder'],
+  target: SortTarget,
+): SortOrder {
   const implied = reverse ? 'descend' : 'ascend';
   const sortOrder = given === undefined ? implied : given;
   if (sortOrder !== 'ascend' && sortOrder !== 'descend')
@@ -149,7 +153,7 @@ export function scanPlan(options: KeySelection & ScanView, scope: KeyScope): Sca
   return {
     range: limit === 0 ? undefined : range,
     limit,
-    reverse: sortOrderOf(options, 'key') === 'descend',
+    reverse: sortOrderOf(options.reverse, options.sortOrder, 'key') === 'descend',
     keysOnly: Boolean(options.keysOnly),
     select: (page, remaining) => (isFiltered ? page.filter(passes).slice(0, remaining) : page),
     recordsToRead: (remaining) => (isFiltered ? Number.POSITIVE_INFINITY : remaining),

@@ -165,8 +165,6 @@ function txnCompare<In>(
   };
   const name = compare.is === undefined ? 'op' : 'is';
   const result = compare[name] ?? '=';
-  if (result !== (compare.op ?? result))
-    throw new KvError('INVALID_ARGUMENT', 'a comparison takes either op or is, not both');
   if (compare.exists !== undefined) {
     if (typeof compare.exists !== 'boolean')
       throw new KvError('INVALID_ARGUMENT', 'exists must be true or false');
@@ -241,7 +239,9 @@ export function txnResponse<Out, K>(
     // A caller that took this for a rejection would apply the transaction twice.
     const message = `the transaction ran at revision ${revision}, but ${error.message}`;
     const details = { ...error.details, succeeded, revision };
-    throw new KvError(error.code, message, { maybeApplied: true, details, cause: error.cause });
+    const applied = new KvError(error.code, message, { maybeApplied: true, details, cause: error.cause });
+    // Keeps the class of a codec's error.
+    throw Object.setPrototypeOf(applied, Object.getPrototypeOf(error));
   }
 }
 

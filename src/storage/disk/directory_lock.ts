@@ -114,7 +114,10 @@ async function acquireAll(
     acquired.add(() => stopListening(server));
   }
   // Windows cannot open a directory, but it does not let anybody remove LOCK either.
-  const directory = process.platform === 'win32' ? undefined : await openLocked(path, fs.constants.O_RDONLY);
+  let directory = process.platform === 'win32' ? undefined : await openLocked(path, fs.constants.O_RDONLY);
+  // The socket shows that no other store of this process is the holder.
+  if (directory?.state === 'held' && socketName !== undefined && hasInheritedLock(path))
+    directory = { state: 'unlocked', fd: fs.openSync(path, 'r'), why: 'the parent process has locked it' };
   if (directory?.state === 'held') return false;
   if (directory !== undefined) acquired.add(() => fs.closeSync(directory.fd));
   const file = await openLockFile(lockFile);
@@ -170,6 +173,22 @@ async function acquireAll(
     return true;
   };
   return true;
+}
+
+/** Whether this process runs under `flock DIRECTORY COMMAND`, which passes its descriptor on. Linux only. */
+function hasInheritedLock(path: string): boolean {
+  if (!fs.existsSync('/proc/self/fdinfo')) return false;
+  return fs.readdirSync('/proc/self/fdinfo').some((fd) => {
+    try {
+      return (
+        isSameFile(path, Number(fd)) &&
+        /^lock:.*FLOCK/m.test(fs.readFileSync(`/proc/self/fdinfo/${fd}`, 'utf8'))
+      );
+    } catch {
+      // The descriptor was closed after the listing.
+      return false;
+    }
+  });
 }
 
 function once(run: () => void): () => void {

@@ -6,6 +6,8 @@
  * - Nothing is written.
  * - A directory that already holds a store is accepted, whatever else is in it.
  */
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError, parentOf } from './disk.ts';
 
@@ -76,11 +78,10 @@ const LAYOUTS: readonly Layout[] = [
 ];
 
 /** Servers whose packages keep the data in a subdirectory of the path that operators know. */
-const CHILD_LAYOUTS: readonly Layout[] = [STORE, ETCD, POSTGRES];
+const CHILD_LAYOUTS: readonly Layout[] = [STORE, ETCD];
 
-/** Databases in a single file of any name, by the bytes at its start. */
+/** Key-value stores in a single file of any name, by the bytes at its start. SQLite is a usual neighbour. */
 const MAGIC_NUMBERS: readonly (readonly [what: string, pattern: RegExp])[] = [
-  ['a SQLite database', /^SQLite format 3\0/],
   ['data of Redis or Valkey', /^(REDIS\d{4}|VALKEY\d{3})/],
   ['a bbolt database, as etcd and Consul write it', /^.{16}\xed\xda\f\xed/s],
   ['data of LMDB', /^.{12,24}\xde\xc0\xef\xbe/s],
@@ -96,7 +97,7 @@ export async function refuseForeignDirectory(disk: Disk, path: string, isParent 
   const layouts = isParent ? [STORE, ...LAYOUTS] : LAYOUTS;
   const found =
     (await findLayout(disk, path, layouts)) ??
-    (await findInEntries(disk, path, isParent ? [ETCD, POSTGRES] : CHILD_LAYOUTS)) ??
+    (await findInEntries(disk, path, isParent ? [ETCD] : CHILD_LAYOUTS)) ??
     (await findInAncestors(disk, path));
   if (found === undefined) return;
   throw new KvError(
@@ -178,8 +179,8 @@ async function headerOf(disk: Disk, path: string): Promise<string> {
   }
 }
 
-/** An empty path is an unset variable, which would put a store into the working directory. */
+/** An empty path is an unset variable, which would create a store in the working directory. */
 export function refuseEmptyPath(path: string): void {
-  if (path.trim() === '')
+  if (path.trim() === '' && !existsSync(resolve(path, 'node.json')))
     throw new KvError('INVALID_ARGUMENT', 'the path is empty: name a directory, or "." for the current one');
 }

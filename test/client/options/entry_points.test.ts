@@ -63,26 +63,33 @@ test('each entry point accepts the options of its type and rejects all others', 
     assert.equal(known.sort(), names.toSorted());
     await rejects(() => call({ [ownName()]: 1 } as never), 'INVALID_ARGUMENT');
   }
-  assert.equal((await knownWords(tracing)).sort(), ['keys', 'tracerProvider']);
+  assert.match((await warningsOf(() => tracing({ [ownName()]: 1 }))).join(), 'tracing has no option');
 });
 
 test('entry points reject a second argument, a wrong value type and unused TLS options', async () => {
   const calls: readonly [entry: (...args: never[]) => unknown, ...args: unknown[]][] = [
-    [open, { memory: true }, { readers: 1 }],
+    [open, { memory: true }, { readOnly: true }],
+    [open, { memory: true, join: endpoints, tls: true }],
+    [open, { memory: true, confg: {} }],
     [open, { memory: 'false' }],
     [open, { memory: true, codec: 'json' }],
     [connect, { endpoints }, { user: 'u' }],
     [connect, endpoints],
     [connect, { endpoints, tls: 'ca.pem' }],
     [connect, { nats: { servers: endpoints }, tls: true }],
-    [startServer, { path, logger: silentLogger }, {}],
+    [startServer, { path, logger: silentLogger }, { join: 'a:1' }],
   ];
   for (const [entry, ...args] of calls)
     await rejects(() => Reflect.apply(entry, undefined, args), 'INVALID_ARGUMENT');
 });
 
 test('open() applies its codec to values, including in getMany', async () => {
-  await using store = await open({ memory: true, keys: 'utf8', codec: jsonCodec<{ n: number }>() });
+  await using store = await open({
+    memory: true,
+    keys: 'utf8',
+    codec: jsonCodec<{ n: number }>(),
+    strict: true,
+  });
   await store.put('a', { n: 1 });
   assert.equal(
     (await store.range()).entries.map(({ key, value }) => [key, value.n]),

@@ -8,7 +8,7 @@ import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway.ts';
 import { jsonRequest, ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import type { Route } from '../../../src/api/rest/routing/route.ts';
-import { synonymsOf } from '../../../src/client/requests/known_options.ts';
+import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
 import { realPorts } from '../../../src/real_ports.ts';
@@ -110,11 +110,18 @@ for (const route of ROUTES)
     const base = BASES[nameOf(route)] ?? {};
     const send = (query: object, body?: string): Promise<unknown> =>
       http.send(route.method, urlOf(route, { ...base, ...query }), { body });
-    const known = await knownWords(send, {}, [...new Set([...WORDS, ...names])]);
-    assert.equal(known.sort(), [...names, 'strict'].sort());
+    const known = await knownWords(
+      (query) => send({ ...query, strict: '1' }),
+      {},
+      [...new Set([...WORDS, ...names])].filter((word) => word !== 'strict'),
+    );
+    assert.equal(known.sort(), names.toSorted());
     if (route.body === undefined && route.bytes === undefined) {
-      assert.equal(await knownWords((fields) => send({}, JSON.stringify(fields)), {}, PUBLIC_NAMES), []);
-      await rejects(send({}, 'ttl=5s'), 'INVALID_ARGUMENT');
+      assert.equal(
+        await knownWords((fields) => send({ strict: '1' }, JSON.stringify(fields)), {}, PUBLIC_NAMES),
+        [],
+      );
+      await rejects(send({ strict: '1' }, 'ttl=5s'), 'INVALID_ARGUMENT');
     }
     const own = { [ownName()]: '1' };
     assert.match((await failureOf(send({ ...own, strict: '1' }))).message, 'has no option applicationField');
@@ -180,11 +187,11 @@ test('decodes every field of a key selection that is marked as base64', async ()
       await range({ [name]: base64('p/2'), [`${name}Encoding`]: 'base64' }),
       await range({ [name]: 'p/2' }),
     );
-  await rejects(range({ valueEncoding: 'hex' }), 'INVALID_ARGUMENT');
+  await rejects(range({ prefix: 'a', prefixEncoding: 'hex' }), 'INVALID_ARGUMENT');
 });
 
-test('REST bodies reject every unknown field', async () => {
-  await using world = await startWorld();
+test('REST bodies reject every unknown field when the server is strict', async () => {
+  await using world = await startWorld(true);
   const { send } = httpOf(world);
   const addresses = { peerAddress: '127.0.0.1:1', clientAddress: '127.0.0.1:2' };
   const bodies: Readonly<Record<string, object>> = {
@@ -223,7 +230,9 @@ test('a JSON call over NATS forwards each field to its REST route or rejects it'
 
 test("the JSON gateway accepts a message's own fields, and rejects or warns about others", async () => {
   await using world = await startWorld();
+  await using strict = await startWorld(true);
   using http = httpOf(world);
+  using strictHttp = httpOf(strict);
   for (const [path, method] of Object.entries(GATEWAY_PATHS)) {
     const fields = http.methods.get(method)!.request.fields.map(({ name }) => name);
     const isField = (word: string): boolean =>
@@ -231,7 +240,11 @@ test("the JSON gateway accepts a message's own fields, and rejects or warns abou
         (name) => name === word || name.replace(/_(\w)/g, (_, next: string) => next.toUpperCase()) === word,
       );
     const others = WORDS.filter((word) => !isField(word));
-    assert.equal(await knownWords((body) => post(http.send, `/v3/${path}`, body), {}, others), [], path);
+    assert.equal(
+      await knownWords((body) => post(strictHttp.send, `/v3/${path}`, body), {}, others),
+      [],
+      path,
+    );
     await rejects(post(http.send, `/v3/${path}?prefix=true`, {}), 'INVALID_ARGUMENT');
   }
   const put = { key: base64('a'), value: base64('2') };
@@ -242,8 +255,7 @@ test("the JSON gateway accepts a message's own fields, and rejects or warns abou
   );
   assert.is((await warningsOf(() => post(http.send, '/v3/kv/txn', nested({ [ownName()]: 1 })))).length, 1);
   assert.is(Buffer.from((await world.store.get('a'))!).toString(), '2');
-  await using strict = await startWorld(true);
-  await rejects(post(httpOf(strict).send, '/v3/kv/txn', nested({ [ownName()]: 1 })), 'INVALID_ARGUMENT');
+  await rejects(post(strictHttp.send, '/v3/kv/txn', nested({ [ownName()]: 1 })), 'INVALID_ARGUMENT');
 });
 
 test('rejects a request when part of it would be ignored or misread', async () => {
@@ -258,11 +270,22 @@ test('rejects a request when part of it would be ignored or misread', async () =
   );
   const requests: readonly [says: string, ...Parameters<Send>][] = [
     ['remove key or end', 'GET', '/v1/kv?key=a&end=z'],
-    ['remove key or limit', 'GET', '/v1/kv?key=a&limit=5'],
+    ['has no option ttlMs', 'PUT', '/v1/kv/a?ttlMs=5'],
+    ['has no option recurse', 'DELETE', '/v1/kv/a?recurse'],
+    ['has no option end', 'DELETE', '/v1/kv?key=a&end=z'],
+    ['has no option cas', 'DELETE', '/v1/kv/a?cas=2'],
+    ['has no option revision', 'GET', '/v1/watch?revision=2'],
+    ['has no option by', 'POST', '/v1/increment?by=5', { body: '{"key":"a"}' }],
+    ['has no option prefix', 'GET', '/v1/kv', { body: '{"prefix":"p"}' }],
+    ['has no option id', 'POST', '/v1/leases?ttl=5s', { body: 'id=9' }],
+    ['has no option compare', 'POST', '/v1/batch', { body: '{"operations":[],"compare":[]}' }],
+    ['has no option prefix', 'POST', '/v3/kv/deleterange', { body: '{"key":"YQ==","prefix":true}' }],
+    ['has no option revision', 'POST', '/v3/watch', { body: '{"create_request":{"revision":2}}' }],
+    ['has no time zone', 'GET', '/v1/kv?at=2026-01-02T10:00&strict'],
     ['remove key or prefix', 'GET', '/v1/watch?key=a&prefix=p'],
     ['either key or keyBase64', 'DELETE', '/v1/kv?key=a&keyBase64=eg'],
     ['either prefix or prefixBase64', 'PUT', '/v1/quotas?prefix=a&prefixBase64=eg'],
-    ['reverse is "maybe"', 'GET', '/v1/kv?reverse=maybe'],
+    ['reverse is "undefined"', 'GET', '/v1/kv?reverse=undefined'],
     ['cursor belongs to a different range', 'GET', `/v1/kv?prefix=z&cursor=${SAMPLES['cursor']}`],
     ["the cursor's revision 8", 'GET', `/v1/kv?revision=3&cursor=${SAMPLES['cursor']}`],
     ['not percent-encoded UTF-8', 'PUT', '/v1/kv?key=%FF'],

@@ -3,7 +3,7 @@
  * Calls and names come from the public types, so one that the table lacks fails the test.
  */
 import * as assert from 'uvu/assert';
-import { synonymsOf } from '../../../src/client/requests/known_options.ts';
+import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import { rejects } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { crossSite } from './crossing.ts';
@@ -45,13 +45,13 @@ for (const site of SITES)
   test(`${site.name} honors, rejects or warns about every option name`, () =>
     crossSite(site, ({ store }) => store));
 
-test('every call rejects non-object options, hidden unknown options and extra arguments', async () => {
+test('every call of a strict store rejects non-object options, hidden unknown options and extra arguments', async () => {
   class Hidden {
     get NX(): boolean {
       return true;
     }
   }
-  await using world = await startWorld();
+  await using world = await startWorld(true);
   for (const { name, prepare, base = {} } of SITES) {
     const call = await prepare(world.store);
     const hidden = [

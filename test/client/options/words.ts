@@ -1,6 +1,6 @@
 /** Collects the option names for the table tests, and finds those that a call knows. */
 import { readFileSync } from 'node:fs';
-import { vocabulary } from '../../../src/client/requests/known_options.ts';
+import { vocabulary } from '../../../src/client/requests/vocabulary.ts';
 import { thrownBy } from '../../outcomes.ts';
 
 const ROOT = new URL('../../../../', import.meta.url);
@@ -23,7 +23,7 @@ const OTHER_TYPES: Readonly<Record<string, readonly string[]>> = {
 const FOREIGN =
   `NX XX EX PX EXAT KEEPTTL COUNT MATCH TTL range_end prev_kv expireIn expirationTtl valueEncoding
   recurse cas StartAfter ifNotExists conditions check timeout offset readOnly`.split(/\s+/);
-/** No call knows this word, so a call that carries it is refused and has no effect. */
+/** No call knows this word, so a strict call that carries it is refused and has no effect. */
 const STOPPER = 'dryRun';
 
 const sourceOf = (path: string): string => readFileSync(new URL(path, ROOT), 'utf8');

@@ -4,20 +4,6 @@
 {{- fail "enabled is false, but only the `condition` of a parent chart's dependency can disable this chart" }}
 {{- end }}
 
-{{- /*
-`founders` cannot follow `replicas`: after scaling up, the new pods would bootstrap a second cluster.
-A cluster that exists may have fewer members than founders.
-*/}}
-{{- $replicas := int $values.replicas }}
-{{- $founders := int $values.founders }}
-{{- $needed := min $founders (div (add $founders 3) 2) }}
-{{- if or (dig "membership" "bootstrapWithMajority" false (default dict $values.settings)) (contains "BOOTSTRAP_WITH_MAJORITY" (toJson $values.extraEnv)) }}
-{{- $needed = add1 (div $founders 2) }}
-{{- end }}
-{{- if and .Release.IsInstall (gt $replicas 0) (lt $replicas $needed) }}
-{{- fail (printf "replicas is %d, but a new cluster starts only with %d of its %d founders: set founders: %d" $replicas $needed $founders $replicas) }}
-{{- end }}
-
 {{- if ge (int $values.drainSeconds) (int (default 30 $values.terminationGracePeriodSeconds)) }}
 {{- fail (printf "drainSeconds is %v, so pods are killed before they stop: raise terminationGracePeriodSeconds (%v) above it" $values.drainSeconds $values.terminationGracePeriodSeconds) }}
 {{- end }}

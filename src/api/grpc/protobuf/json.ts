@@ -23,7 +23,7 @@ import {
 
 type NamedField = AnyMessageType['fields'][number];
 
-export type UnknownField = (type: AnyMessageType, name: string, value: unknown) => void;
+export type UnknownField = (type: AnyMessageType, name: string, message: object) => void;
 
 const INTEGER = /^-?\d{1,20}$/;
 const LIMITS: Partial<Record<FieldKind, readonly [bigint, bigint]>> = {
@@ -117,7 +117,7 @@ export function fromJson(
     if (value === null) continue;
     const field = fieldsByName(type).get(name);
     if (field === undefined) {
-      onUnknown?.(type, name, value);
+      onUnknown?.(type, name, json);
       continue;
     }
     const rival = given.find((other) => other === field.name || field.oneofSiblings.includes(other));

@@ -137,7 +137,6 @@ export function parseCursor(text: string): { readonly revision: number; readonly
 }
 
 const KV_PATH = '/v1/kv';
-const LIST_PARAMETERS = Object.keys(PAGE_QUERY).filter((name) => !(name in READ_QUERY));
 
 /** Whether a route takes its key from the path or the query. Some keys cannot be expressed in a path. */
 interface KeyLocation {
@@ -192,7 +191,7 @@ export const KEY_ROUTES: readonly Route[] = [
 ];
 
 function requestedKey({ path, query }: Pick<KeyRequest, 'path' | 'query'>): Uint8Array | undefined {
-  const key = path.key ?? singleKeyOf(query, LIST_PARAMETERS);
+  const key = path.key ?? singleKeyOf(query);
   if (key?.length === 0) throw new KvError('INVALID_ARGUMENT', 'the key is empty');
   return key;
 }

@@ -203,7 +203,11 @@ const TxnResponseSchema = component(
   }),
 );
 
-const BATCH_FIELDS = new KnownOptions('batch', ['operations']);
+const BATCH_FIELDS = new KnownOptions(
+  'batch',
+  ['operations'],
+  ['condition', 'branch', 'expiry', 'lifetime', 'effect'],
+);
 
 export const TXN_ROUTES: readonly Route[] = [
   jsonRoute({

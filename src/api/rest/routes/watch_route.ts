@@ -50,7 +50,7 @@ export const WATCH_ROUTE: Route = route({
 
 /** @throws KvError INVALID_ARGUMENT */
 export function watchRequestOf(query: ParsedParams<typeof WATCH_QUERY>): WatchRequest {
-  const key = singleKeyOf(query, Object.keys(RANGE_QUERY));
+  const key = singleKeyOf(query);
   const { start, end } = key === undefined ? rangeOf(query) : { start: storedKey(key), end: undefined };
   return { start, end, fromRevision: query.from ?? 0, prevKv: query.previous ?? false };
 }

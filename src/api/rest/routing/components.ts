@@ -25,7 +25,10 @@ export const revision = count.describe('The revision of the store.');
 export const encoding = z.literal('base64').optional().describe('Set if the bytes are not valid UTF-8.');
 /** A boolean query parameter. It is true if present without a value. */
 export const flag = z
-  .stringbool({ truthy: ['', '1', 'true', 'yes', 'on'], falsy: ['0', 'false', 'no', 'off'] })
+  .string()
+  // These come from a variable that the caller has not set.
+  .refine((text) => !/^(undefined|null|none|nil)$/i.test(text), 'true or false')
+  .transform((text) => !/^(0|f|false|n|no|off)$/i.test(text))
   .optional()
   .meta({ type: 'boolean' });
 export const leaseText = z.string().describe('Hexadecimal.');

@@ -105,17 +105,17 @@ type BytesParams = { readonly [Name in BytesName | `${BytesName}Base64`]?: Uint8
 export function bytesOf(query: BytesParams, name: BytesName): Uint8Array | undefined {
   const [plain, encoded] = [query[name], query[`${name}Base64`]];
   if (plain === undefined || encoded === undefined) return plain ?? encoded;
+  if (Buffer.compare(plain, encoded) === 0) return plain;
   throw invalidArgument(`specify either ${name} or ${name}Base64, not both`);
 }
 
 /**
  * Returns the one key that the query names, if any.
- * @param rangeOnly The parameters that apply to ranges only.
  * @throws KvError INVALID_ARGUMENT
  */
-export function singleKeyOf(query: BytesParams, rangeOnly: readonly string[]): Uint8Array | undefined {
+export function singleKeyOf(query: BytesParams): Uint8Array | undefined {
   const key = bytesOf(query, 'key');
-  const other = key && rangeOnly.find((name) => Reflect.get(query, name));
+  const other = key && Object.keys(RANGE_QUERY).find((name) => Reflect.get(query, name)?.length > 0);
   if (other === undefined) return key;
   throw invalidArgument(`specify either a key or a range: remove key or ${other}`);
 }
@@ -150,9 +150,7 @@ export function readOptionsOf({
   at,
 }: ParsedParams<typeof READ_QUERY>): ReadOptions {
   if (at === undefined) return { level, minRevision: 0, revision };
-  // A time of day without a zone would be read in the node's zone, which the caller cannot know.
-  const lacksZone = /\d:\d\d(\.\d+)?$/.test(at) && !/:\d\d(\.\d+)?\s*(gmt|utc)?[+-]\d\d:\d\d$/i.test(at);
-  const atTimeMs = lacksZone ? Number.NaN : parseReadTimeMs(at);
+  const atTimeMs = parseReadTimeMs(at);
   if (!Number.isSafeInteger(atTimeMs) || revision !== 0)
     throw invalidArgument(
       'parameter "at" must be a date with a time zone (2026-05-01T12:00Z) or Unix time in milliseconds, and cannot be combined with revision',

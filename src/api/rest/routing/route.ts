@@ -8,12 +8,14 @@ import * as z from 'zod';
 import type { Counters } from '../../../client/increment.ts';
 import { KnownOptions } from '../../../client/requests/known_options.ts';
 import type { StoreLimits } from '../../../client/requests/operations.ts';
+import { type Topic, topicsOf } from '../../../client/requests/vocabulary.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { isObject } from '../../../foundation/is_object.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
 import type { Limits } from '../../../foundation/settings/config.ts';
+import { Warnings } from '../../../foundation/warnings.ts';
 import type { WriteId } from '../../../kv/model/command.ts';
 import type { ApiName } from '../../../service/caller.ts';
 import type { Identity } from '../../../service/identity.ts';
@@ -130,6 +132,7 @@ export function route<
     ...description,
     query: Object.keys({ ...query, ...COMMON_QUERY }),
     headers: Object.keys(headers ?? {}),
+    inPath: Object.keys(inPath ?? {}),
     readsBody: body !== undefined || description.bytes !== undefined,
   });
   return {
@@ -282,9 +285,13 @@ function pathRoutes(route: Route): PathRoutes {
 const RESTRICTING_HEADERS = ['if-match', 'content-range'];
 /** A read may ignore these and send its whole answer. */
 const RESTRICTING_WRITE_HEADERS = [...RESTRICTING_HEADERS, 'if-none-match', 'if-unmodified-since'];
+/** What a caller may mean to say in the URL about the write in the body. */
+const BODY_TOPICS: readonly Topic[] = ['expiry', 'lifetime', 'value', 'amount'];
 /** Bounds the work for a body that is of no use. */
 const MAX_EXAMINED_BYTES = 16 * 1024;
 const ENCODED_BYTES = /(?:%[0-9a-f]{2})+/gi;
+const LACKS_ZONE = /(?<![+\-\d:])\d\d?:\d\d(:\d\d)?(\.\d+)?$/;
+const warnings = new Warnings('KVORUM_AMBIGUOUS_TIME');
 const NOT_ASCII = /[^\0-\x7f]/;
 
 interface RouteInput {
@@ -292,6 +299,7 @@ interface RouteInput {
   readonly path: string;
   readonly query: readonly string[];
   readonly headers: readonly string[];
+  readonly inPath: readonly string[];
   readonly readsBody: boolean;
 }
 
@@ -305,12 +313,17 @@ class UnreadInput {
   readonly #body: KnownOptions | undefined;
   readonly #refusedHeaders: readonly string[];
 
-  constructor({ method, path, query, headers, readsBody }: RouteInput) {
+  constructor({ method, path, query, headers, inPath, readsBody }: RouteInput) {
     this.#call = `${method} ${path}`;
-    this.#query = new KnownOptions(this.#call, query);
-    this.#body = readsBody ? undefined : new KnownOptions(`the body of ${this.#call}`, []);
-    const restricting =
-      method === 'GET' || method === 'HEAD' ? RESTRICTING_HEADERS : RESTRICTING_WRITE_HEADERS;
+    const isRead = method === 'GET' || method === 'HEAD';
+    const topics = topicsOf([...query, ...inPath.filter((name) => name === 'key')]);
+    if (!isRead) topics.push('condition', 'effect');
+    if (readsBody) topics.push(...BODY_TOPICS);
+    // A watch's `from` is a revision, not a key.
+    if (query.includes('from')) topics.push('past', 'since');
+    this.#query = new KnownOptions(this.#call, query, topics);
+    this.#body = readsBody ? undefined : new KnownOptions(`the body of ${this.#call}`, [], topics);
+    const restricting = isRead ? RESTRICTING_HEADERS : RESTRICTING_WRITE_HEADERS;
     this.#refusedHeaders = restricting.filter((name) => !headers.includes(name));
   }
 
@@ -320,9 +333,10 @@ class UnreadInput {
     if (NOT_ASCII.test(path) || (search !== undefined && NOT_ASCII.test(search)))
       throw invalidArgument('the URL contains non-ASCII characters: percent-encode them as UTF-8');
     for (const [name, value] of query) {
-      this.#query.checkName(name, value, strict);
+      this.#query.checkName(name, value, strict, (other) => query.get(other) ?? undefined);
       if (!this.#query.names.includes(name)) continue;
       if (value !== query.get(name)) throw invalidArgument(`${name} is given twice, with different values`);
+      if (name === 'at' && LACKS_ZONE.test(value)) checkZonelessTime(strict);
       // The parser replaces invalid bytes, so different keys would become one.
       if (value.includes('\ufffd') && !isPercentEncodedUtf8(search ?? ''))
         throw invalidArgument(`${name} is not percent-encoded UTF-8; use ${name}Base64 for binary data`);
@@ -331,9 +345,22 @@ class UnreadInput {
       if (request.header(name) !== undefined)
         throw invalidArgument(`${this.#call} does not support the ${name} header`);
     if (this.#body === undefined || body.length === 0) return;
-    for (const [name, value] of fieldsOf(body.toString('utf8', 0, MAX_EXAMINED_BYTES)))
-      this.#body.checkName(name, value, strict);
+    const fields = new Map(fieldsOf(body.toString('utf8', 0, MAX_EXAMINED_BYTES)));
+    for (const [name, value] of fields) {
+      const isRepeated = typeof value !== 'object' && String(value) === query.get(name);
+      if (isRepeated && !strict) continue;
+      // The route would have honoured this in the URL. A key there may come back with its whole entry.
+      const isMisplaced = name !== 'key' && name !== 'level' && this.#query.names.includes(name);
+      this.#body.checkName(name, value, strict || isMisplaced, (other) => fields.get(other));
+    }
   }
+}
+
+/** The caller may not know the node's time zone. */
+function checkZonelessTime(strict: boolean | undefined): void {
+  const problem = 'parameter "at" has no time zone';
+  if (strict) throw invalidArgument(`${problem}: add one, as in 2026-05-01T12:00Z`);
+  warnings.warnOnce('at', `${problem}, so it is read in the zone of this node`);
 }
 
 function isPercentEncodedUtf8(search: string): boolean {
