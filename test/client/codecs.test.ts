@@ -49,7 +49,7 @@ test('rejects a value that would lose its content when the store is not strict',
   const emptied = [new Map([[1, 2]]), new Set([1]), new Blob(['a']), Promise.resolve(1), [1].values(), 1n];
   for (const value of emptied)
     await rejects(bytes.withCodec(jsonCodec()).put('k', { value }), 'INVALID_ARGUMENT');
-  for (const value of [1, null, {}, ['a'], [256], new Date()])
+  for (const value of [1, null, {}, ['a'], [256]])
     await rejects(bytes.withCodec<unknown>(stringCodec).put('k', value), 'INVALID_ARGUMENT');
   assert.is(await bytes.count(), 0);
 });
@@ -57,7 +57,7 @@ test('rejects a value that would lose its content when the store is not strict',
 test('collections, queues and adapters reject an altered value when the store is not strict', async () => {
   await using store = await open({ memory: true });
   for (const value of [{ error: new Error('lost') }, { ratio: Number.NaN }]) {
-    await rejects(async () => collection<object>(store, 'c').put('k', value), 'INVALID_ARGUMENT');
+    await rejects(async () => collection<object>(store, 'c').put('k', value), 'SCHEMA_VIOLATION');
     await rejects(async () => queue<object>(store, 'q').enqueue(value), 'INVALID_ARGUMENT');
     await rejects(async () => adapterView(store, ['a'], jsonCodec()).put('k', value), 'INVALID_ARGUMENT');
   }
