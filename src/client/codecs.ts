@@ -42,7 +42,7 @@ export function exactCodec<V>(codec: Codec<V>): Codec<V> {
 /**
  * Values are strings, stored as UTF-8. A lone surrogate becomes U+FFFD with a warning, or is rejected if the
  * store is strict.
- * @throws KvError INVALID_ARGUMENT if a value is neither a string nor bytes, or the stored bytes are not UTF-8
+ * @throws KvError INVALID_ARGUMENT if a value is no string or bytes, or the stored bytes are not UTF-8
  */
 export const stringCodec: Codec<string> = {
   encode: encoderOf(encodeText),

@@ -41,6 +41,7 @@ export const FOUNDATION = [
   'src/foundation/text_file.ts',
   'src/foundation/private_file.ts',
   'src/foundation/schema_issues.ts',
+  'src/foundation/warnings.ts',
 ] as const;
 
 const BYTE_STREAMS = ['src/foundation/streams/byte_stream.ts', 'src/foundation/streams/net_streams.ts'];
@@ -55,9 +56,9 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'durations',
     paths: ['src/foundation/durations.ts'],
-    mayImport: ['src/foundation/errors.ts'],
-    pure: true,
+    mayImport: ['src/foundation/errors.ts', 'src/foundation/warnings.ts'],
   },
+  { name: 'warnings', paths: ['src/foundation/warnings.ts'], mayImport: [] },
   { name: 'record', paths: ['src/foundation/record.ts'], mayImport: [] },
   { name: 'pending map', paths: ['src/foundation/pending_map.ts'], mayImport: [], pure: true },
   { name: 'turn share', paths: ['src/foundation/turn_share.ts'], mayImport: ['src/foundation/ports.ts'] },
@@ -276,6 +277,7 @@ export const LAYERS: readonly Layer[] = [
       'src/client/requests/operations.ts',
       'src/client/requests/tuples.ts',
       'src/client/requests/txn_form.ts',
+      'src/client/requests/vocabulary.ts',
       // The routes for users and queues run the client's own code in the caller's name.
       'src/client/auth_admin.ts',
       'src/client/store.ts',

@@ -92,7 +92,7 @@ const CALLS: Readonly<Record<string, Call>> = {
 
 const PUTS = ['put', 'increment', 'batch of puts', 'txn of puts', 'txn request', 'batch put', 'txn put'];
 
-/** The objects that a program passes on, and the calls that gave a wrong result by ignoring a part of them. */
+/** Objects that a program passes on, and the calls that gave a wrong result by ignoring a part of them. */
 const OBJECTS: Readonly<Record<string, readonly [(store: Store) => unknown, ...wrong: string[]]>> = {
   'read options': [
     () => ({ timeoutMs: 30_000, level: 'linearizable', signal: new AbortController().signal }),
