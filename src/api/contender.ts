@@ -9,6 +9,7 @@ import { AcquireAttempt, type QueueEntry, queueOf } from '../client/recipes/lock
 import { backoffOrThrow, WaitDeadline } from '../client/recipes/retry_backoff.ts';
 import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../foundation/errors.ts';
+import { momentOf } from '../foundation/moment.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { CallOptions, Service } from '../service/service.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
@@ -132,7 +133,7 @@ export class Contender {
   }
 
   async #grant(ttlMs: number): Promise<KeptLease> {
-    const sentAtMs = this.#ports.clock.monotonicMs();
+    const sentAt = momentOf(this.#ports.clock);
     const command = { type: 'leaseGrant', id: NO_WRITE_ID, lease: 0n, ttlMs } as const;
     const granted = await write(this.#service, command, 'lease', this.#options);
     const options = withoutTimeout(this.#options);
@@ -143,7 +144,7 @@ export class Contender {
       closed: new AbortController().signal,
       id: granted.lease,
       ttlMs: granted.ttlMs,
-      sentAtMs,
+      sentAt,
     });
   }
 }

@@ -31,6 +31,7 @@ import { onServiceSignals } from './terminal/signals.ts';
 const RESTART_PAUSE_MS = 3_000;
 /** A node that exits within this time counts as a failed start. After two in a row it is not restarted. */
 const MIN_UPTIME_MS = 10_000;
+/** After this long without a leader, the command says what it waits for. */
 const LEADER_WAIT_MS = 30_000;
 const STOP_WAIT_MS = 10_000;
 const MAX_NODES = 9;
@@ -172,7 +173,7 @@ class LocalCluster {
     await this.#broker?.start();
     mkdirSync(this.#options.data, PRIVATE_DIRECTORY);
     await Promise.all(this.#nodes.map((node) => this.#start(node)));
-    await this.#announce().catch((error: unknown) => {
+    this.#announce().catch((error: unknown) => {
       if (this.#stopping) return;
       // Nodes that do not enforce rights must not pass for a secure cluster.
       fail(error, false);
@@ -271,7 +272,8 @@ class LocalCluster {
     const endpoints = this.#nodes.map(({ client }) => client).join(',');
     if (this.#certsDir !== undefined) {
       const { caFile: cacert, certFile: cert, keyFile: key } = rootTls(this.#certsDir);
-      await enforceRightsWithRoot({ endpoints, cacert, cert, key, timeout: `${LEADER_WAIT_MS}ms` });
+      // The leader may still be replaying its log.
+      await enforceRightsWithRoot({ endpoints, cacert, cert, key, timeout: '24h' });
     }
     const rows = [['node', 'role', 'clients', 'etcd clients', 'peers', 'pid', 'log']];
     for (const node of this.#nodes) {
@@ -351,11 +353,26 @@ Try, from another terminal in this folder:
       endpoints: this.#nodes.map(({ client }) => client),
       tls: this.#certsDir === undefined ? undefined : rootTls(this.#certsDir),
     });
+    const hasFailed = ({ child, failures }: LocalNode): boolean => child === undefined && failures >= 2;
     let lastError: unknown;
-    while (!this.#stopping && Date.now() - startedMs < LEADER_WAIT_MS) {
-      if (this.#nodes.every(({ child, failures }) => child === undefined && failures >= 2)) return undefined;
+    let hasNoted = false;
+    while (!this.#stopping && !this.#nodes.every(hasFailed)) {
+      const waitedMs = Date.now() - startedMs;
+      if (waitedMs >= LEADER_WAIT_MS) {
+        const why = isError(lastError) ? `: ${lastError.message}` : '';
+        const message = `no leader after ${Math.floor(waitedMs / 1000)} s${why}; see the node.log files under ${this.#options.data}`;
+        // Nodes that run may only be slow.
+        if (this.#nodes.some(hasFailed)) {
+          if (this.#certsDir !== undefined) throw new KvError('UNAVAILABLE', message);
+          note(`kvorum: ${message}`);
+          break;
+        }
+        if (!hasNoted) note(`kvorum: ${message}; still waiting`);
+        hasNoted = true;
+      }
       try {
-        const admin = connectAdmin({ ...transport, timeoutMs: 1_000, ports: realPorts() });
+        const timeoutMs = Math.min(Math.max(1_000, Math.floor(waitedMs / 4)), LEADER_WAIT_MS);
+        const admin = connectAdmin({ ...transport, timeoutMs, ports: realPorts() });
         try {
           const statuses = await admin.clusterStatus();
           if (statuses.some(({ role }) => role === 'leader') && statuses.length === this.#nodes.length)
@@ -368,12 +385,6 @@ Try, from another terminal in this folder:
         lastError = error;
       }
       await new Promise((resolve) => setTimeout(resolve, 100));
-    }
-    if (!this.#stopping) {
-      const why = isError(lastError) ? `: ${lastError.message}` : '';
-      const message = `no leader after ${LEADER_WAIT_MS / 1000} s${why}; see the node.log files under ${this.#options.data}`;
-      if (this.#certsDir !== undefined) throw new KvError('UNAVAILABLE', message);
-      note(`kvorum: ${message}`);
     }
     return undefined;
   }

@@ -1,6 +1,7 @@
 /** The public lease API, shared by the embedded store and the cluster client. */
 
 import { KvError } from '../foundation/errors.ts';
+import { type Moment, momentOf } from '../foundation/moment.ts';
 import type { Command, CommandResult } from '../kv/model/command.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { checkLeaseId } from '../wire/commands/lease_codec.ts';
@@ -32,8 +33,8 @@ export class LeaseClient implements StoreLeases {
 
   /** Grants a lease and immediately starts keeping it alive. */
   async grantAndKeepAlive(options: GrantOptions): Promise<KeptLease> {
-    const sentAtMs = this.#core.ports.clock.monotonicMs();
-    return this.#keeper(await this.grant(options), sentAtMs);
+    const sentAt = momentOf(this.#core.ports.clock);
+    return this.#keeper(await this.grant(options), sentAt);
   }
 
   async revoke(id: bigint, options: CallOptions = NO_OPTIONS): Promise<void> {
@@ -44,10 +45,10 @@ export class LeaseClient implements StoreLeases {
 
   async keepAlive(id: bigint, options: CallOptions = NO_OPTIONS): Promise<KeptLease> {
     checkLeaseId(id);
-    const sentAtMs = this.#core.ports.clock.monotonicMs();
+    const sentAt = momentOf(this.#core.ports.clock);
     const { ttlMs } = await this.#call('leases.keepAlive', [id], options);
     if (ttlMs === 0) throw new KvError('LEASE_NOT_FOUND', `there is no lease ${id}`);
-    return this.#keeper({ id, ttlMs }, sentAtMs);
+    return this.#keeper({ id, ttlMs }, sentAt);
   }
 
   async timeToLive(
@@ -82,7 +83,7 @@ export class LeaseClient implements StoreLeases {
     throw new KvError('UNSUPPORTED', message);
   }
 
-  #keeper({ id, ttlMs }: Lease, sentAtMs: number): LeaseKeeper {
+  #keeper({ id, ttlMs }: Lease, sentAt: Moment): LeaseKeeper {
     const { ports, closeController } = this.#core;
     const call = this.#call;
     return new LeaseKeeper({
@@ -92,7 +93,7 @@ export class LeaseClient implements StoreLeases {
       closed: AbortSignal.any([closeController.signal]),
       id,
       ttlMs,
-      sentAtMs,
+      sentAt,
     });
   }
 }

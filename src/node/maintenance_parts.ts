@@ -139,6 +139,9 @@ export function makeLeaderDuties(
     graceMs: replica.options.embedded === true ? 0 : replica.electionTimeoutMs,
     history: config.node,
     isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
+    soleVoterTerm: () => (replica.isSingleNode() ? raft.term : undefined),
+    settledIndex: () =>
+      raft.role === 'leader' && replica.applier.appliedIndex === raft.lastIndex ? raft.lastIndex : undefined,
     isLowOnSpace: () => space.isShort,
     spareBytes: () => reserve.spareBytes,
     lowestPin: () => Math.min(pinnedRevisions.lowest(), watches.lowestNeeded()),

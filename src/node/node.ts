@@ -52,6 +52,7 @@ const DUTY_INTERVAL_MS = 200;
 const HOUSEKEEPING_MS = 1_000;
 const HAND_OVER_MS = 1_500;
 const REMOVED_LINGER_MS = 250;
+const PROGRESS_CHECK_MS = 500;
 
 /** A node's internal components, exposed read-only for simulator checks and metrics. */
 export interface NodeParts {
@@ -72,6 +73,7 @@ export class KvorumNode {
   readonly #frames: PeerFrames;
   readonly #forwarding: Forwarding;
   readonly #membership: Membership;
+  readonly #submitter: CommandSubmitter;
   readonly #watches: Watches;
   readonly #housekeeping: Housekeeping;
   readonly #diskReserve: DiskReserve;
@@ -181,7 +183,7 @@ export class KvorumNode {
     const gate = new AuthGate(stateMachine.auth, clock);
     const keyReads = new KeyReads(replica, {
       gate,
-      expiry: this.#duties.keyExpiry,
+      expiry: this.#duties.expiry,
       stallCount: () => this.#stallCount,
     });
     const submitter = new CommandSubmitter(replica, {
@@ -189,9 +191,10 @@ export class KvorumNode {
       gate,
       features,
       space,
-      expiry: this.#duties.keyExpiry,
+      expiry: this.#duties.expiry,
       barrier: keyReads.barrier,
     });
+    this.#submitter = submitter;
     const maintenance = new MaintenanceService(replica, { rpc, forwarding, submitter });
     const memberDuties = makeMemberDuties(replica, membership, statuses);
     this.#maintenanceDuties = makeMaintenanceDuties(replica, maintenance, space, memberDuties);
@@ -276,7 +279,7 @@ export class KvorumNode {
     this.#timers.push(
       timers.every(config.raft.tickMs, () => {
         if (!this.#checks.start.passed) return;
-        if (readyLoop.sinceTickMs > config.raft.tickMs * config.raft.electionTicks) this.#stallCount++;
+        if (readyLoop.hasStalledFor(this.#replica.electionTimeoutMs)) this.#stallCount++;
         readyLoop.tick();
         if (this.#diskReserve.isReclaiming) this.#diskReserve.run();
         if (this.#diskReserve.isReclaiming || this.#housekeeping.isDueEarly) this.#keepHouse();
@@ -306,11 +309,13 @@ export class KvorumNode {
   /** Resolves when a leader is known. @throws KvError NO_LEADER on timeout */
   whenLed(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
-    const onTimeout = (): KvError => {
-      const { waitingFor } = this.#checks.start;
-      return new KvError('NO_LEADER', `no leader after ${timeoutMs} ms${waitingFor && `: ${waitingFor}`}`);
-    };
+    const onTimeout = (): KvError => this.#noLeaderError(timeoutMs);
     return this.#replica.waiters.until(() => this.#replica.raft.leader !== 0, deadlineMs, onTimeout);
+  }
+
+  #noLeaderError(waitedMs: number): KvError {
+    const { waitingFor } = this.#checks.start;
+    return new KvError('NO_LEADER', `no leader after ${waitedMs} ms${waitingFor && `: ${waitingFor}`}`);
   }
 
   /** Whether any local proposal is pending, or any call waits, such as for disk space. */
@@ -318,12 +323,43 @@ export class KvorumNode {
     return this.#replica.proposals.pending || this.#replica.waiters.pending;
   }
 
-  /** Resolves when the log is applied through the first entry of the current term. */
-  whenApplied(timeoutMs: number): Promise<void> {
-    const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
-    const error = (): KvError => new KvError('TIMEOUT', `the log was not replayed within ${timeoutMs} ms`);
-    const { waiters, applier, raft } = this.#replica;
-    return waiters.until(() => applier.appliedTerm === raft.term, deadlineMs, error);
+  /**
+   * Resolves when a leader is known and the log is applied through the first entry of its term, or when
+   * `isPointless` holds.
+   * @throws KvError TIMEOUT or NO_LEADER after `stallMs` without progress
+   */
+  whenApplied(stallMs: number, isPointless = (): boolean => false): Promise<void> {
+    const { applier, raft } = this.#replica;
+    const error = (): KvError =>
+      raft.leader === 0
+        ? this.#noLeaderError(stallMs)
+        : new KvError(
+            'TIMEOUT',
+            `log replay made no progress for ${stallMs} ms at entry ${applier.appliedIndex}`,
+          );
+    const isDone = (): boolean => isPointless() || (raft.leader !== 0 && applier.appliedTerm === raft.term);
+    return this.#whileProgressing(isDone, stallMs, error);
+  }
+
+  /**
+   * Waits for as long as entries are applied, or wait for a disk that has space. It counts checks, not time, so
+   * that a pause of the process is no stall.
+   */
+  async #whileProgressing(isDone: () => boolean, stallMs: number, error: () => KvError): Promise<void> {
+    const { waiters, applier, readyLoop, engine, log, clock, pendingInstall } = this.#replica;
+    for (let stalledMs = 0; !isDone(); ) {
+      if (stalledMs >= stallMs) throw error();
+      const { appliedIndex } = applier;
+      const checkAtMs = clock.monotonicMs() + PROGRESS_CHECK_MS;
+      await waiters.until(
+        () => isDone() || clock.monotonicMs() >= checkAtMs,
+        Number.POSITIVE_INFINITY,
+        error,
+      );
+      const isBlocked = engine.noSpace || log.diskFull || pendingInstall() !== undefined;
+      const isWorking = !isBlocked && (applier.backlogBytes > 0 || !readyLoop.idle);
+      stalledMs = isWorking || applier.appliedIndex > appliedIndex ? 0 : stalledMs + PROGRESS_CHECK_MS;
+    }
   }
 
   /** Removes expired leases, and begins to remove expired keys. REQUIRES: this node leads. */
@@ -446,8 +482,12 @@ export class KvorumNode {
     }
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', 'timed out waiting for pending writes at shutdown');
+    const isDrained = (): boolean => !proposals.pending && !this.#submitter.isPreflighting;
     try {
-      await waiters.until(() => !proposals.pending, deadlineMs, timeoutError);
+      // Peers may keep forwarding writes, and another leader can finish the pending ones.
+      if (hasNoPeers(applier.appliedConfiguration, raft.id))
+        await this.#whileProgressing(isDrained, HAND_OVER_MS, timeoutError);
+      else await waiters.until(isDrained, deadlineMs, timeoutError);
     } catch (error) {
       logger.warn('shutting down with writes still pending', { error });
     }

@@ -8,6 +8,7 @@
  */
 import type { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { KvError } from '../foundation/errors.ts';
+import { elapsedMs } from '../foundation/moment.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import { type MaybePromise, ownedRecord } from '../foundation/record.ts';
 import { checkedRevision } from '../node/calls/reads/key_reads.ts';
@@ -227,7 +228,7 @@ export class ApplicationReplica {
   /** Negative if the copy is stale. */
   #freshForMs(): number {
     const { ports, maxStaleMs } = this.#options;
-    return maxStaleMs - (ports.clock.monotonicMs() - this.#follower.provenAtMs);
+    return maxStaleMs - elapsedMs(ports.clock, this.#follower.provenAt);
   }
 
   #publishFreshness(): void {

@@ -15,6 +15,7 @@ import type { ClusterClient } from '../client/cluster/cluster_client.ts';
 import { snapshotOfCluster } from '../client/cluster/cluster_snapshot.ts';
 import { pause } from '../client/recipes/retry_backoff.ts';
 import { KvError } from '../foundation/errors.ts';
+import { type Moment, momentOf } from '../foundation/moment.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Timers } from '../foundation/ports.ts';
 import { asStorageError } from '../node/stop_reason.ts';
@@ -107,14 +108,14 @@ async function* fromNode(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint
 export class LogFollower {
   /** The number of the newest question whose proof holds. */
   provenQuestion = 0;
-  /** When that question was asked, by the monotonic clock. */
-  provenAtMs = Number.NEGATIVE_INFINITY;
+  /** When that question was asked. */
+  provenAt: Moment = { monotonicMs: Number.NEGATIVE_INFINITY, wallMs: Number.NEGATIVE_INFINITY };
   readonly #options: FollowerOptions;
   readonly #stop = new AbortController();
   readonly #betweenPages: Nap;
   readonly #betweenQuestions: Nap;
   readonly #loops: Promise<unknown>;
-  readonly #proofs: { readonly question: number; readonly askedAtMs: number; readonly index: number }[] = [];
+  readonly #proofs: { readonly question: number; readonly askedAt: Moment; readonly index: number }[] = [];
   readonly #errors: { pages?: KvError | undefined; questions?: KvError | undefined } = {};
   #questions = 0;
   #isQuestionWanted = false;
@@ -151,7 +152,7 @@ export class LogFollower {
   checkProofs(): void {
     const { copy } = this.#options;
     while (!copy.blocked && (this.#proofs[0]?.index ?? Number.POSITIVE_INFINITY) <= copy.index)
-      ({ question: this.provenQuestion, askedAtMs: this.provenAtMs } = this.#proofs.shift()!);
+      ({ question: this.provenQuestion, askedAt: this.provenAt } = this.#proofs.shift()!);
   }
 
   /** Resolves when nothing changes the copy any more, which on a full disk takes until the copy has ended. */
@@ -202,13 +203,13 @@ export class LogFollower {
   async #ask(): Promise<void> {
     const { cluster, copy, maxStaleMs } = this.#options;
     const question = ++this.#questions;
-    const askedAtMs = cluster.ports.clock.monotonicMs();
+    const askedAt = momentOf(cluster.ports.clock);
     this.#isQuestionWanted = false;
     const { appliedIndex: index } = await this.#fetch(BEYOND_THE_LOG);
     this.#errors.questions = undefined;
     // A later proof implies an earlier one.
     if (this.#proofs.length >= MAX_PROOFS) this.#proofs.pop();
-    this.#proofs.push({ question, askedAtMs, index });
+    this.#proofs.push({ question, askedAt, index });
     if (index > copy.index) this.hurry();
     copy.onChange();
     copy.waiters.check();

@@ -38,6 +38,8 @@ interface JudgeOptions {
   readonly clocks: readonly ClockSetting[];
   /** Two election timeouts plus the interval of the leader's expiry check. */
   readonly graceMs: number;
+  /** Whether the cluster may have had only one voter. */
+  readonly hadSoleVoter?: boolean;
   /** Node start times, on the recorder's clock. */
   readonly starts?: readonly number[] | undefined;
   /** Periods in which a node's process was paused, on the recorder's clock. */
@@ -61,6 +63,7 @@ export function judge(recorder: Recorder, options: JudgeOptions): readonly Viola
   const leases = new LeaseHistory(operations, watchers, history);
   const clocks = {
     clocks: new ClockBounds(options.nodes, options.clocks),
+    hadSoleVoter: options.hadSoleVoter,
     graceMs: options.graceMs,
     disturbances:
       maintenance === undefined

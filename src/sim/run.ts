@@ -252,6 +252,7 @@ class Run {
         ...setting,
         fromMs: setting.fromMs + SIM_EPOCH_MS,
       })),
+      hadSoleVoter: this.#nodes === 1,
       graceMs: 2 * electionMs + EXPIRY_CHECK_MS,
       disturbances: this.#disturbances.list,
       starts: world.starts.map((atMs) => atMs + SIM_EPOCH_MS),

@@ -16,6 +16,7 @@ const TTL_MS = 9_000;
 /** A test environment with a manually advanced clock. */
 class KeeperFixture {
   nowMs = 1_000;
+  sleptMs = 0;
   readonly renewals: { readonly atMs: number; readonly timeoutMs: number | undefined }[] = [];
   answer: () => Promise<{ revision: number; ttlMs: number }> = async () => ({ revision: 1, ttlMs: TTL_MS });
   readonly closed = new AbortController();
@@ -31,8 +32,9 @@ class KeeperFixture {
       this.renewals.push({ atMs: this.nowMs, timeoutMs });
       return this.answer();
     };
-    const { closed, nowMs: sentAtMs } = this;
-    return new LeaseKeeper({ renew, ports: this.#ports(), closed: closed.signal, id: 7n, ttlMs, sentAtMs });
+    const { closed } = this;
+    const sentAt = { monotonicMs: this.nowMs, wallMs: this.nowMs + this.sleptMs };
+    return new LeaseKeeper({ renew, ports: this.#ports(), closed: closed.signal, id: 7n, ttlMs, sentAt });
   }
 
   /** Advances the clock to `endMs` and runs all due timers, including those scheduled on the way. */
@@ -53,7 +55,7 @@ class KeeperFixture {
     const real = realPorts();
     return {
       ...real,
-      clock: { wallMs: () => 0, monotonicMs: () => this.nowMs },
+      clock: { wallMs: () => this.nowMs + this.sleptMs, monotonicMs: () => this.nowMs },
       timers: {
         ...real.timers,
         after: (delayMs, run) => {
@@ -142,11 +144,32 @@ test('keeps a lease with a TTL of years alive without overflowing Node timers', 
   const ttlMs = 9_000_000_000_000;
   const keeper = world.keeper(ttlMs);
   world.answer = async () => ({ revision: 1, ttlMs });
-  await world.advanceTo(1_000 + 2 ** 33);
-  assert.ok(world.renewals.length >= 3);
+  world.sleptMs = ttlMs / 2;
+  await world.advanceTo(10_000);
+  assert.is(world.renewals.length, 1);
   assert.not(keeper.signal.aborted);
   keeper.close();
   assert.is(world.timers, 0);
+});
+
+test('reports the loss when the machine has slept for longer than the TTL', async () => {
+  const world = new KeeperFixture();
+  const [asked, { signal }] = [world.keeper(), world.keeper()];
+  world.sleptMs = TTL_MS;
+  assert.is(codeOf(asked), 'LEASE_EXPIRED');
+  await world.advanceTo(2_000);
+  assert.ok(signal.aborted);
+  assert.is(world.timers, 0);
+});
+
+test('renews early when the machine has slept for most of the TTL', async () => {
+  const world = new KeeperFixture();
+  const keeper = world.keeper();
+  world.sleptMs = TTL_MS - 2_000;
+  await world.advanceTo(2_000);
+  assert.is(world.renewals.length, 1);
+  await world.advanceTo(TTL_MS);
+  assert.not(keeper.signal.aborted);
 });
 
 test.run();

@@ -77,4 +77,24 @@ test('times out a call while its value is still being sent', () =>
     assert.ok(nowMs() - beganMs < 10_200);
   }));
 
+test('connects and reads when a round trip takes seconds and timeoutMs allows that', () =>
+  withSlowLink(
+    SLOW,
+    async (link) => {
+      assert.is(await link.store.get('none'), undefined);
+      assert.is(link.connections, 1);
+    },
+    { timeoutMs: 20_000, latencyMs: 1_500 },
+  ));
+
+test('completes a read that takes the node longer than a first attempt may', () =>
+  withSlowLink(1e9, async ({ store, service, sleep }) => {
+    const get = service.get.bind(service);
+    service.get = async (...call) => {
+      await sleep(7_000);
+      return get(...call);
+    };
+    assert.is(await store.get('none', { timeoutMs: 30_000 }), undefined);
+  }));
+
 test.run();

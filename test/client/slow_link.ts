@@ -29,6 +29,7 @@ export interface SlowLink {
   readonly service: FakeService;
   readonly store: Store;
   nowMs(): number;
+  sleep(ms: number): Promise<void>;
 }
 
 /** One end of a connection. */
@@ -37,14 +38,18 @@ class SlowStream implements ByteStream {
   destroyed = false;
   peer!: SlowStream;
   readonly #process: SimProcess;
-  readonly #link: { rate: number };
+  readonly #link: { rate: number; latencyMs: number };
   readonly #onDelivered: (sizeBytes: number) => void;
   readonly #listeners = new Map<string, ((value: never) => void)[]>();
   #queue: Uint8Array[] = [];
   #busy = false;
   #ending = false;
 
-  constructor(process: SimProcess, link: { rate: number }, carried: (sizeBytes: number) => void) {
+  constructor(
+    process: SimProcess,
+    link: { rate: number; latencyMs: number },
+    carried: (sizeBytes: number) => void,
+  ) {
     this.#process = process;
     this.#link = link;
     this.#onDelivered = carried;
@@ -96,7 +101,11 @@ class SlowStream implements ByteStream {
       if (this.#link.rate > 0) {
         this.#queue.shift();
         this.#onDelivered(next.length);
-        if (!this.peer.destroyed) this.peer.#emit('data', next);
+        const deliver = (): void => {
+          if (!this.peer.destroyed) this.peer.#emit('data', next);
+        };
+        if (this.#link.latencyMs === 0) deliver();
+        else this.#process.after(this.#link.latencyMs, deliver);
       }
       this.#transmit();
     });
@@ -111,12 +120,13 @@ class SlowStream implements ByteStream {
 export async function withSlowLink(
   bytesPerMs: number,
   body: (link: SlowLink) => Promise<void>,
+  { timeoutMs, latencyMs = 0 }: { timeoutMs?: number; latencyMs?: number } = {},
 ): Promise<void> {
   const scheduler = new Scheduler();
   const processOf = (lane: string): SimProcess =>
     new SimProcess(lane, scheduler, new MachineClock(scheduler, 0), new SeededRandom(lane));
   const [near, far] = [processOf('client'), processOf('node')];
-  const state = { rate: bytesPerMs };
+  const state = { rate: bytesPerMs, latencyMs };
   const carried = { up: 0, down: 0 };
   let connections = 0;
   let accept: ListenEvents['accept'] = () => undefined;
@@ -151,7 +161,7 @@ export async function withSlowLink(
       } as const;
       data.members = [{ ...member, matchIndex: undefined }];
       const door: TcpListener = await startTcpListener({ service, config, limits, ports: far.ports, listen });
-      const cluster = new ClusterClient({ endpoints: [ADDRESS], ports: near.ports, dial });
+      const cluster = new ClusterClient({ endpoints: [ADDRESS], ports: near.ports, dial, timeoutMs });
       const store = createStore({
         channel: new TcpChannel(cluster),
         limits,
@@ -173,6 +183,7 @@ export async function withSlowLink(
           service,
           store,
           nowMs: () => scheduler.nowMs,
+          sleep: (ms) => far.sleep(ms),
         });
       } finally {
         await store.close();

@@ -603,8 +603,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['clientSilence'], parts: ['locks'] },
     edits: [
       {
-        find: 'this.#expiresMs = sentAtMs + this.ttlMs * SAFE_TTL_FRACTION;',
-        replace: 'this.#expiresMs = sentAtMs + 2 * this.ttlMs;',
+        find: 'return this.ttlMs * SAFE_TTL_FRACTION - ',
+        replace: 'return 2 * this.ttlMs - ',
       },
     ],
   },

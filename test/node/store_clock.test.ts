@@ -16,6 +16,7 @@ class FakeHost {
     this.clock = new StoreClock(
       { wallMs: () => this.wall, monotonicMs: () => this.monotonic },
       () => this.applied,
+      () => false,
     );
   }
   advance(ms: number): void {

@@ -6,7 +6,7 @@ import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
-import { sleep } from '../waiting.ts';
+import { sleep, until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 
 useVirtualTime();
@@ -73,14 +73,21 @@ test('rejects only reads at earlier times when a long downtime has absorbed the 
   }));
 
 test('rejects reads at times from a run with a slow clock, also after a restart', () =>
-  withLab(1, async (lab) => {
-    let store = await restart(lab, -2 * HOUR_MS, 3 * HOUR_MS);
+  withLab(3, async (lab) => {
+    const restartAll = async (wallOffsetMs: number, downMs: number): Promise<Store> => {
+      for (const id of [1, 2, 3]) await lab.stopNode(id);
+      blockFor(downMs);
+      for (const id of [1, 2, 3]) await lab.startNode(id, wallOffsetMs);
+      return (await lab.leader()).store;
+    };
+    let store = await restartAll(-2 * HOUR_MS, 3 * HOUR_MS);
     const good = await write(store, 'good');
-    lab.node(1).ports.wallOffsetMs = 0;
-    blockFor(2_000);
+    for (const { ports } of lab.nodes.values()) ports.wallOffsetMs = 0;
     await write(store, 'bad');
     assert.is(await codeOf(read(store, good)), 'INVALID_ARGUMENT');
-    store = await restart(lab, 0);
+    store = await restartAll(0, 0);
+    const clock = () => clockStatusOf(lab.node(1).node.service.status());
+    await until(() => clock()?.isOff === false, 'the store clock to catch up');
     assert.is(await codeOf(read(store, good)), 'INVALID_ARGUMENT');
   }));
 
@@ -88,7 +95,7 @@ test('rejects reads at earlier times when the cluster clock has slewed to a step
   withLab(1, async (lab) => {
     const { store, ports, node } = lab.node(1);
     const before = await write(store, 'before');
-    ports.wallOffsetMs = 3_000;
+    ports.wallOffsetMs = -3_000;
     for (let round = 0; round < 8; round++) {
       await sleep(ROUND_MS);
       blockFor(40_000);

@@ -8,6 +8,14 @@ import { test } from '../suite.ts';
 import { pending, until } from '../waiting.ts';
 import { READER, SEQUENTIAL, scenario } from './site.ts';
 
+async function whileWallClockIsAhead(byMs: number, run: () => Promise<unknown>): Promise<void> {
+  const { now } = Date;
+  Date.now = () => now() + byMs;
+  await run().finally(() => {
+    Date.now = now;
+  });
+}
+
 const READS = ['get', 'scan', 'range', 'rangePage', 'watch'];
 
 scenario('shows an own write at every level and in reader threads once it has returned', async (site) => {
@@ -106,6 +114,16 @@ scenario('fails with STALE when cut off, in threads and mirrors too, and then re
   await until(async () => (await codeOf(thread.run(READER, ['get', 'k']))) === 'fine');
   assert.is(await replica.get('k'), 'new');
   await until(() => flags.staleMs < 200 && flags.get('k') === 'new');
+});
+
+scenario('rejects weak reads when the machine has slept for longer than maxStaleMs', async (site) => {
+  await site.direct.put('k', 'old');
+  const replica = await site.replica({ maxStaleMs: 3_600_000 });
+  site.proxy.freeze();
+  await site.direct.put('k', 'new');
+  await whileWallClockIsAhead(2 * 3_600_000, () =>
+    rejects(replica.get('k', { ...SEQUENTIAL, timeoutMs: 100 }), 'STALE'),
+  );
 });
 
 scenario('runs transactions, locks, collections, queues and mirrors across two replicas', async (site) => {

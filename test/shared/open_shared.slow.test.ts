@@ -3,6 +3,7 @@ import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { type OpenOptions, open, stringCodec } from '../../src/index.ts';
+import { DirectorySocket, lastHeartbeatMs } from '../../src/wiring/shared/directory_socket.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { rejects } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
@@ -26,6 +27,30 @@ test('serves all openers through a private socket when they start at once on a l
     readdirSync(path).filter((name) => name.startsWith('shared')),
     [],
   );
+});
+
+test('keeps a guest waiting beyond a minute while the owner is starting', async () => {
+  const path = newPath();
+  await (await share(path)).close();
+  const starting = await DirectorySocket.bind(path, 'program');
+  const heartbeat = async (): Promise<void> => {
+    const before = lastHeartbeatMs(path);
+    await until(() => lastHeartbeatMs(path) !== before);
+  };
+  const guest = share(path);
+  await heartbeat();
+  await heartbeat();
+  const now = performance.now.bind(performance);
+  performance.now = () => now() + 61_000;
+  try {
+    await heartbeat();
+    assert.ok(await pending(guest));
+    starting.close();
+    await (await guest).close();
+  } finally {
+    performance.now = now;
+    starting.close();
+  }
 });
 
 test('shares with a second copy of the package and with a worker thread', async () => {

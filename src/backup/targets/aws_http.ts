@@ -4,17 +4,19 @@
  */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
-import { buffer } from 'node:stream/consumers';
 import { AwsV4Signer } from 'aws4fetch';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import { type ArchiveObject, OF_TARGET } from '../archive/archive_target.ts';
+
+const UPLOAD_PIECE_BYTES = 256 * 1024;
 
 export interface HttpRequest {
   readonly method: string;
   readonly url: URL;
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: Uint8Array | undefined;
+  /** The longest time in which no part of either body is transferred. */
   readonly timeoutMs: number;
 }
 
@@ -50,7 +52,7 @@ export async function signRequest(
 
 /**
  * Follows no redirect.
- * @throws Error if no complete response arrives in time, or if the signal aborts
+ * @throws Error if the transfer stalls, or if the signal aborts
  */
 export async function exchange(
   { method, url, headers, body, timeoutMs }: HttpRequest,
@@ -63,16 +65,35 @@ export async function exchange(
   signal.throwIfAborted();
   const trust = ca === undefined ? {} : { ca, allowPartialTrustChain: true };
   const send = url.protocol === 'https:' ? httpsRequest : httpRequest;
-  const request = send(url, { method, headers: { 'user-agent': 'kvorum', ...headers }, ...trust });
+  const length = body === undefined ? {} : { 'content-length': String(body.length) };
+  const request = send(url, { method, headers: { 'user-agent': 'kvorum', ...length, ...headers }, ...trust });
   const stop = (): void => void request.destroy(new Error('request timed out'));
-  const timer = timers.after(timeoutMs, stop);
+  let timer = timers.after(timeoutMs, stop);
+  let isOver = false;
+  const progressed = (): void => {
+    timer.cancel();
+    if (!isOver) timer = timers.after(timeoutMs, stop);
+  };
+  const upload = (rest: Uint8Array | undefined): void => {
+    progressed();
+    if (rest === undefined || rest.length <= UPLOAD_PIECE_BYTES) return void request.end(rest);
+    request.write(rest.subarray(0, UPLOAD_PIECE_BYTES), (error) => {
+      if (!error && !isOver) upload(rest.subarray(UPLOAD_PIECE_BYTES));
+    });
+  };
+  const download = async (response: IncomingMessage): Promise<HttpResponse> => {
+    const chunks: Buffer[] = [];
+    for await (const chunk of response) {
+      chunks.push(chunk);
+      progressed();
+    }
+    return { status: response.statusCode ?? 0, bytes: Buffer.concat(chunks) };
+  };
   signal.addEventListener('abort', stop);
   try {
     return await new Promise((resolve, reject) => {
-      request.on('error', reject).on('response', (response: IncomingMessage) => {
-        buffer(response).then((bytes) => resolve({ status: response.statusCode ?? 0, bytes }), reject);
-      });
-      request.end(body);
+      request.on('error', reject).on('response', (response) => download(response).then(resolve, reject));
+      upload(body);
     });
   } catch (cause) {
     const { code = '' } = cause as NodeJS.ErrnoException;
@@ -80,6 +101,7 @@ export async function exchange(
     // The error for a host with several addresses has a code, but no message.
     throw new Error(`${messageOf(cause) || code}${hint}`, { cause });
   } finally {
+    isOver = true;
     timer.cancel();
     signal.removeEventListener('abort', stop);
     // A store may answer before it has read the body.

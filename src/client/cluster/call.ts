@@ -4,7 +4,7 @@
  * Invariants:
  * - A call settles once, and no attempt outlasts its deadline.
  * - By default, a retryable attempt is limited to `ATTEMPT_TIMEOUT_MS` plus its transfer time on a slow link.
- *   A stuck node thus leaves time to try another.
+ *   A stuck node thus leaves time to try another. The limit doubles after each timeout, so slow work ends too.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
@@ -121,6 +121,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   private connection: TcpConnection | undefined;
   private requestId = 0;
   private attemptTimeoutMs = 0;
+  private timeouts = 0;
 
   constructor(
     request: CallRequest<T>,
@@ -149,7 +150,8 @@ export class Call<T> implements ConnectionCall, PendingCall {
     const { sizeBytes, repeatable } = this.request;
     // A non-idempotent request cannot be retried after a timeout, so its attempt gets all the remaining time.
     const { attemptTimeoutMs = repeatable ? ATTEMPT_TIMEOUT_MS : Number.POSITIVE_INFINITY } = this.request;
-    this.attemptTimeoutMs = Math.min(attemptTimeoutMs + transferMs(sizeBytes), this.deadlineMs - nowMs);
+    const limitMs = (attemptTimeoutMs + transferMs(sizeBytes)) * 2 ** this.timeouts;
+    this.attemptTimeoutMs = Math.min(limitMs, this.deadlineMs - nowMs);
     this.attemptDeadlineMs = nowMs + this.attemptTimeoutMs;
     this.connection = connection;
     try {
@@ -181,6 +183,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
 
   failed(error: KvError, connection: TcpConnection): void {
     this.connection = undefined;
+    if (error.code === 'TIMEOUT') this.timeouts++;
     this.owner.attemptFailed(this, error, connection);
   }
 

@@ -48,7 +48,6 @@ const MIN_REFRESH_MS = 200;
 const REFRESH_TIMEOUT_MS = 1_500;
 /** If membership refreshes go unanswered this long, the client also tries former members. */
 const TRY_FORMER_MEMBERS_MS = 3_000;
-const CONNECT_TIMEOUT_MS = 2_000;
 const FOREVER_MS = 2 ** 31 - 1;
 /** How often a call is retried after being rejected as unauthenticated. */
 const MAX_REAUTH_ATTEMPTS = 10;
@@ -113,7 +112,7 @@ export class ClusterClient implements CallOwner {
     this.onClose = options.onClose;
     this.timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     this.watchWindowBytes = options.watchWindowBytes ?? WATCH_WINDOW_BYTES;
-    const connectTimeoutMs = Math.min(CONNECT_TIMEOUT_MS, this.timeoutMs);
+    const connectTimeoutMs = this.timeoutMs;
     this.credentials = ClientCredentials.of(options, connectTimeoutMs, this.ports.clock, () => this.drain());
     this.endpoints = new Endpoints({
       credentials: this.credentials,
@@ -155,8 +154,10 @@ export class ClusterClient implements CallOwner {
 
   readonly callByName: CallByName = (name, args, options) => {
     const tcp = tcpCallOf(name);
-    const timeoutMs = options.timeoutMs ?? tcp.attemptTimeoutMs;
-    return this.call(plainCall(tcp, ...args), { ...options, timeoutMs });
+    if (tcp.attemptTimeoutMs === undefined) return this.call(plainCall(tcp, ...args), options);
+    // A slow operation gets all its time in one attempt.
+    const timeoutMs = options.timeoutMs ?? Math.max(tcp.attemptTimeoutMs, this.timeoutMs);
+    return this.call(plainCall({ ...tcp, attemptTimeoutMs: timeoutMs }, ...args), { ...options, timeoutMs });
   };
 
   /**

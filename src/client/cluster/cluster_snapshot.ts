@@ -8,7 +8,7 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
-import { wireTimeoutMs } from '../../wire/client/client_codec.ts';
+import { MAX_TIMEOUT_MS, wireTimeoutMs } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import { readSnapshotHead } from '../../wire/client/client_maintenance_codec.ts';
 import type { SnapshotHead } from '../../wire/messages/maintenance_messages.ts';
@@ -23,6 +23,7 @@ import type { ConnectionStream } from './tcp_connection.ts';
 const WINDOW_BYTES = 4 * 1024 * 1024;
 const GRANT_BYTES = WINDOW_BYTES / 4;
 /** This is long because a node writes the whole snapshot before sending it. */
+/** How long to look for a node, unless the caller has a timeout. */
 const OPEN_TIMEOUT_MS = 120_000;
 const RETRY_DELAY_MS = 200;
 
@@ -56,9 +57,11 @@ async function snapshotOf(
   const attempts: RetryState = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   for (;;) {
     const connection = await cluster.connectionForStream(attempts, deadlineMs, signal, true);
-    const receiver = new SnapshotReceiver(Math.max(1, deadlineMs - clock.monotonicMs()));
+    // The time to create a snapshot grows with the store. Pings detect a node that has stopped.
+    const leftMs = options.timeoutMs === undefined ? MAX_TIMEOUT_MS : deadlineMs - clock.monotonicMs();
+    const receiver = new SnapshotReceiver(Math.max(1, leftMs));
     const requestId = connection.open(receiver);
-    const timer = timers.after(Math.max(0, deadlineMs - clock.monotonicMs()), () =>
+    const timer = timers.after(Math.max(0, leftMs), () =>
       receiver.ended(new KvError('TIMEOUT', 'timed out waiting for a node to create a snapshot')),
     );
     const stop = (): void => receiver.ended(cancelled(false));

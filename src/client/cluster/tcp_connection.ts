@@ -5,7 +5,8 @@
  * - Each call and stream is notified exactly once of its response, its error or the connection's loss.
  * - Requests from one event loop turn are coalesced into few writes.
  * - Calls have no timers. The owner calls `sweep` periodically.
- * - With a response pending, a silent connection is dropped after `PING_AFTER_MS` + `PING_TIMEOUT_MS`.
+ * - With a response pending, a silent connection is dropped after `PING_AFTER_MS` + `PING_TIMEOUT_MS`,
+ *   or after two round trips if the link is slower than that.
  * - Attempt timeouts are suspended while a large frame is in transit in either direction.
  */
 import { KvError } from '../../foundation/errors.ts';
@@ -133,6 +134,8 @@ export class TcpConnection {
   /** When a large frame last made progress, either inbound or, as reported by the node, outbound. */
   private lastProgressMs = Number.NEGATIVE_INFINITY;
   private lastSentMs: number;
+  /** How long the handshake took. */
+  private roundTripMs = 0;
 
   /** Use `openConnection`. */
   constructor(
@@ -264,7 +267,7 @@ export class TcpConnection {
     if (inTransit && nowMs - this.lastSentMs >= idlePingMs) this.writeEmpty(OPCODE.PONG, 0);
     const silentMs = nowMs - this.lastReceivedMs;
     if (this.pingSentMs !== undefined) {
-      if (nowMs - this.pingSentMs >= PING_TIMEOUT_MS) {
+      if (nowMs - this.pingSentMs >= Math.max(PING_TIMEOUT_MS, 2 * this.roundTripMs)) {
         this.fail(
           new KvError('UNAVAILABLE', `no data received from the node for ${Math.round(silentMs)} ms`),
         );
@@ -321,6 +324,7 @@ export class TcpConnection {
   private received(chunk: Uint8Array): void {
     if (this.isClosed) return;
     this.lastReceivedMs = this.options.ports.clock.monotonicMs();
+    if (this.greeting === undefined) this.roundTripMs = this.lastReceivedMs - this.lastSentMs;
     this.pingSentMs = undefined;
     this.frames.push(chunk);
     try {

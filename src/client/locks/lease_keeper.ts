@@ -3,15 +3,15 @@
  *
  * Invariants:
  * - The holder is notified of a loss before the store can expire the lease, regardless of network failures.
- *   The TTL is measured on the local monotonic clock from before the renewal was sent, minus a margin for
- *   clock drift.
+ *   The TTL is measured on the local clocks from before the renewal was sent, minus a margin for clock drift.
+ * - After a sleep of the machine, the holder is notified when it reads `signal`, or within `CHECK_MS`.
  * - An unanswered renewal is retried while time remains.
  * - Nothing runs after the keeper is closed or the lease is lost.
  */
 import { KvError } from '../../foundation/errors.ts';
+import { elapsedMs, type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { LeaseKeepAliveResponse } from '../../wire/messages/messages.ts';
-import { MAX_TIMER_MS } from '../recipes/retry_backoff.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { KeptLease } from '../types/lease_types.ts';
 
@@ -25,6 +25,8 @@ const SAFE_TTL_FRACTION = 0.98;
 const MIN_PAUSE_MS = 20;
 const MAX_PAUSE_MS = 1_000;
 const RETRIES_PER_TTL = 20;
+/** Timers stand still while the machine sleeps, so none is set for longer than this. */
+const CHECK_MS = 1_000;
 
 export interface LeaseKeeperOptions {
   readonly renew: (options: ChannelOptions) => Promise<LeaseKeepAliveResponse>;
@@ -33,8 +35,8 @@ export interface LeaseKeeperOptions {
   readonly closed: AbortSignal;
   readonly id: bigint;
   readonly ttlMs: number;
-  /** The monotonic send time of the request that last granted or renewed the lease. */
-  readonly sentAtMs: number;
+  /** The send time of the request that last granted or renewed the lease. */
+  readonly sentAt: Moment;
 }
 
 export class LeaseKeeper implements KeptLease {
@@ -46,29 +48,33 @@ export class LeaseKeeper implements KeptLease {
   /** A derived signal, because many listeners on the store's signal would trigger Node's leak warning. */
   readonly #closed: AbortSignal;
   #stopped = false;
-  #expiresMs = 0;
-  #expiryTimer: TimerHandle | undefined;
-  #renewTimer: TimerHandle | undefined;
+  #renewedAt: Moment;
+  /** Whether a renewal is in flight or waits for its retry. */
+  #isRenewing = false;
+  #checkTimer: TimerHandle | undefined;
+  #retryTimer: TimerHandle | undefined;
   #lastError: unknown;
 
   constructor(options: LeaseKeeperOptions) {
     this.#options = options;
     this.id = options.id;
     this.ttlMs = options.ttlMs;
+    this.#renewedAt = options.sentAt;
     this.#closed = AbortSignal.any([options.closed]);
     this.#closed.addEventListener('abort', this.#storeClosed, { once: true });
     if (this.#closed.aborted) this.#storeClosed();
-    else this.#onRenewed(options.sentAtMs);
+    else this.#check();
   }
 
   get signal(): AbortSignal {
+    if (!this.#stopped && this.#leftMs() <= 0) this.#markLost(this.#expiredError());
     return this.#controller.signal;
   }
 
   close(): void {
     this.#stopped = true;
-    this.#renewTimer?.cancel();
-    this.#expiryTimer?.cancel();
+    this.#retryTimer?.cancel();
+    this.#checkTimer?.cancel();
     this.#closed.removeEventListener('abort', this.#storeClosed);
   }
 
@@ -76,42 +82,46 @@ export class LeaseKeeper implements KeptLease {
     this.close();
   }
 
-  #onRenewed(sentAtMs: number): void {
-    const { clock } = this.#options.ports;
-    this.#expiresMs = sentAtMs + this.ttlMs * SAFE_TTL_FRACTION;
-    this.#expiryTimer?.cancel();
-    this.#scheduleExpiry();
-    if (!this.#stopped) this.#renewIn(sentAtMs + this.ttlMs / RENEWALS_PER_TTL - clock.monotonicMs());
+  #onRenewed(sentAt: Moment): void {
+    this.#renewedAt = sentAt;
+    this.#isRenewing = false;
+    this.#checkTimer?.cancel();
+    this.#check();
   }
 
-  #scheduleExpiry(): void {
+  #leftMs(): number {
+    return this.ttlMs * SAFE_TTL_FRACTION - elapsedMs(this.#options.ports.clock, this.#renewedAt);
+  }
+
+  /** Reports the loss or starts a renewal, if either is due. */
+  #check(): void {
     const { clock, timers } = this.#options.ports;
-    const leftMs = this.#expiresMs - clock.monotonicMs();
-    if (leftMs <= 0) this.#markLost(this.#expiredError());
-    else this.#expiryTimer = timers.after(Math.min(leftMs, MAX_TIMER_MS), () => this.#scheduleExpiry());
-  }
-
-  #renewIn(delayMs: number): void {
-    const { timers } = this.#options.ports;
-    this.#renewTimer = timers.after(Math.min(Math.max(0, delayMs), MAX_TIMER_MS), () => this.#renew());
+    const leftMs = this.#leftMs();
+    if (leftMs <= 0) return this.#markLost(this.#expiredError());
+    const renewInMs = this.ttlMs / RENEWALS_PER_TTL - elapsedMs(clock, this.#renewedAt);
+    const delayMs = Math.min(renewInMs > 0 ? renewInMs : leftMs, CHECK_MS);
+    this.#checkTimer = timers.after(delayMs, () => this.#check());
+    if (renewInMs <= 0 && !this.#isRenewing) this.#renew();
   }
 
   #renew(): void {
     const { renew, ports } = this.#options;
-    const sentAtMs = ports.clock.monotonicMs();
-    const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#expiresMs - sentAtMs));
+    const sentAt = momentOf(ports.clock);
+    this.#isRenewing = true;
+    const timeoutMs = Math.max(1, Math.min(this.ttlMs / RENEWALS_PER_TTL, this.#leftMs()));
     renew({ timeoutMs }).then(
       ({ ttlMs }) => {
         if (this.#stopped) return;
         if (ttlMs === 0)
           this.#markLost(new KvError('LEASE_EXPIRED', `lease ${this.id} has expired or was revoked`));
-        else this.#onRenewed(sentAtMs);
+        else this.#onRenewed(sentAt);
       },
       (error: unknown) => {
         if (this.#stopped) return;
         // Keep the error to report as the cause if the lease expires.
         this.#lastError = error;
-        this.#renewIn(Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / RETRIES_PER_TTL)));
+        const pauseMs = Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, this.ttlMs / RETRIES_PER_TTL));
+        this.#retryTimer = ports.timers.after(pauseMs, () => this.#renew());
       },
     );
   }

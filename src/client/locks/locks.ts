@@ -254,6 +254,7 @@ class HeldEntry implements Held {
    * trigger Node's listener leak warning.
    */
   readonly #leaseEnded: AbortSignal;
+  readonly #keptLease: KeptLease;
   /** Aborts when the lock is released or lost. */
   readonly #holding = new AbortController();
   #releasing: Promise<void> | undefined;
@@ -272,6 +273,7 @@ class HeldEntry implements Held {
     this.fence = entry.createRevision;
     this.lease = entry.lease;
     this.held = { key: Buffer.from(this.key), createRevision: entry.createRevision };
+    this.#keptLease = lease;
     this.#leaseEnded = AbortSignal.any([lease.signal]);
     const onLeaseEnded = (): void => this.#markLost(this.#leaseEnded.reason);
     this.#leaseEnded.addEventListener('abort', onLeaseEnded, { signal: this.#holding.signal });
@@ -280,6 +282,8 @@ class HeldEntry implements Held {
   }
 
   get signal(): AbortSignal {
+    // Reading the lease's signal checks the clocks, which a timer may not have done yet after a sleep.
+    void this.#keptLease.signal;
     return this.#loss.signal;
   }
 

@@ -1,6 +1,7 @@
 /** The leader's proposals that delete expired keys and leases. */
 import { isCorruptionError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import type { MaybePromise, ScanPage } from '../../foundation/record.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
 import type { Lease } from '../../kv/lease_table.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
@@ -25,7 +26,7 @@ export interface KeyExpiryOptions {
   readonly warn: (message: string, error: unknown) => void;
 }
 
-/** The keys that expired while an embedded store was closed, and that `open` did not wait for. */
+/** The keys that expired while an embedded store was closed or a sole voter slept, and that still exist. */
 export interface ExpiryBacklog {
   /** Resolves when the node has deleted those keys, or stops. Undefined if none is left. */
   readonly backlog: Promise<void> | undefined;
@@ -85,6 +86,30 @@ export class KeyExpiry implements ExpiryBacklog {
     return this.#expireKeys(keys).catch(this.#warn);
   }
 
+  /** Whether a key expires by `timeMs`. An unreadable index counts as one, and the next round reports it. */
+  hasDue(timeMs: number): MaybePromise<boolean> {
+    const hasRows = ({ records, more }: ScanPage): boolean => more || records.length > 0;
+    try {
+      const page = this.#scanIndex(timeMs, 1);
+      return page instanceof Promise ? page.then(hasRows, () => true) : hasRows(page);
+    } catch {
+      return true;
+    }
+  }
+
+  #scanIndex(untilMs: number, limit: number): MaybePromise<ScanPage> {
+    const { engine, stateMachine } = this.#options;
+    return engine.scan({
+      start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
+      end: dueKeysRange(untilMs).end,
+      revision: stateMachine.revision,
+      reverse: false,
+      limit,
+      maxBytes: SCAN_BYTES,
+      keysOnly: true,
+    });
+  }
+
   readonly #warn = (error: unknown): void =>
     this.#options.warn('failed to delete expired keys; retrying', error);
 
@@ -124,18 +149,10 @@ export class KeyExpiry implements ExpiryBacklog {
 
   /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
   async #expireBatch(nowMs: number): Promise<boolean> {
-    const { engine, stateMachine, propose, isSingleNode } = this.#options;
+    const { stateMachine, propose, isSingleNode } = this.#options;
     // Future writes expire after the store's current time, so no new expiry can precede this.
     const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
-    const page = await engine.scan({
-      start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
-      end: dueKeysRange(nowMs).end,
-      revision: stateMachine.revision,
-      reverse: false,
-      limit: MAX_EXPIRED_PER_COMMAND,
-      maxBytes: SCAN_BYTES,
-      keysOnly: true,
-    });
+    const page = await this.#scanIndex(nowMs, MAX_EXPIRED_PER_COMMAND);
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
     const keys = isSingleNode() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
@@ -200,6 +217,12 @@ export class LeaseExpiry {
         this.#round = undefined;
       });
     return this.#round;
+  }
+
+  /** Like `run`, but covers every lease that has expired by the time of this call. */
+  async expireAllDue(term: number): Promise<void> {
+    await this.#round;
+    await this.run(term);
   }
 
   async #expire(): Promise<void> {

@@ -20,11 +20,16 @@ import {
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import { KeyExpiry, LeaseExpiry, type LeaseExpiryOptions } from './expiry.ts';
+import { KeyExpiry, LeaseExpiry } from './expiry.ts';
+import { OverdueExpiry, type OverdueExpiryOptions } from './overdue_expiry.ts';
 
 const PIN_GRACE_MS = 5_000;
+/** The pause between two searches for a key with a TTL while the store clock lags. */
+const CATCH_UP_PAUSE_MS = 5_000;
 
-export interface LeaderDutiesOptions extends LeaseExpiryOptions {
+export interface LeaderDutiesOptions extends OverdueExpiryOptions {
+  /** Returns the applied index if this node leads and has applied its whole log. */
+  readonly settledIndex: () => number | undefined;
   readonly history: CompactionRules;
   /** Whether the disk is full. History is then dropped to keep the store writable. */
   readonly isLowOnSpace: () => boolean;
@@ -37,21 +42,27 @@ export interface LeaderDutiesOptions extends LeaseExpiryOptions {
 export class LeaderDuties {
   readonly #options: LeaderDutiesOptions;
   readonly keyExpiry: KeyExpiry;
+  /** The expiry that calls wait for. */
+  readonly expiry: OverdueExpiry;
   readonly #leases: LeaseExpiry;
+  #catchUpAtMs = Number.NEGATIVE_INFINITY;
   #compacting = false;
   #lowSpaceSinceMs: number | undefined;
   constructor(options: LeaderDutiesOptions) {
     this.#options = options;
     this.keyExpiry = new KeyExpiry(options);
     this.#leases = new LeaseExpiry(options);
+    this.expiry = new OverdueExpiry(options, this.keyExpiry, this.#leases);
   }
 
   /** Called several times a second on the leader. */
   run(term: number): void {
+    this.expiry.check();
     // The CORRUPT alarm would reject all of these commands.
     if (this.#options.stateMachine.alarms.has('corrupt')) return;
     void this.#leases.run(term);
     void this.keyExpiry.run();
+    void this.#catchUpClock();
     const target = this.#compactTarget();
     if (target > 0 && !this.#compacting) {
       this.#compacting = true;
@@ -76,6 +87,18 @@ export class LeaderDuties {
    */
   async beginExpiry(term: number): Promise<void> {
     await Promise.all([this.keyExpiry.expireFirstBatch(), this.#leases.run(term)]);
+    await this.#catchUpClock();
+  }
+
+  /** Drops the store clock's lag if that shortens no TTL. */
+  async #catchUpClock(): Promise<void> {
+    const { clock, storeClock, stateMachine, settledIndex } = this.#options;
+    if (!storeClock.canCatchUp || clock.monotonicMs() < this.#catchUpAtMs) return;
+    const index = settledIndex();
+    if (index === undefined || stateMachine.leases.size > 0) return;
+    this.#catchUpAtMs = clock.monotonicMs() + CATCH_UP_PAUSE_MS;
+    const hasTtl = await this.keyExpiry.hasDue(Number.MAX_SAFE_INTEGER);
+    if (!hasTtl && settledIndex() === index && storeClock.canCatchUp) storeClock.catchUp();
   }
 
   #compactTarget(): number {

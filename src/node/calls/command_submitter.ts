@@ -67,6 +67,11 @@ export class CommandSubmitter {
     this.#maxItems = maxCommandItems(replica.config.limits);
   }
 
+  /** Whether a write waits for its preflight. */
+  get isPreflighting(): boolean {
+    return this.#lastPreflight !== undefined;
+  }
+
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
   submit(bytes: Uint8Array, call?: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
     try {

@@ -52,6 +52,8 @@ export class NodeLeaseService implements LeaseService {
     checkLeaseId(lease);
     // Any authenticated user may renew a lease, because that changes no key.
     if (gate.auth.enabled) await checkWithBarrierRetry(barrier, () => gate.userOf(options?.identity));
+    // A lease that ran out while the machine slept must not be renewed.
+    if (this.#replica.isSingleNode()) await barrier();
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
   }
@@ -62,6 +64,7 @@ export class NodeLeaseService implements LeaseService {
    */
   async renewAll(leases: readonly bigint[], timeoutMs: number): Promise<readonly number[]> {
     this.#replica.checkOpen();
+    if (this.#replica.isSingleNode()) await this.#options.barrier();
     return this.#renewals.renewAll(leases, this.#replica.deadline({ timeoutMs }));
   }
 

@@ -5,12 +5,17 @@
  * A node cannot know which of two clocks is wrong, or since when. So it translates no time. It rejects all of
  * them while the clocks disagree, and afterwards those from before they agreed again.
  *
- *     clock.json := { formatVersion, isOff, reliableFromMs, checksum }    missing until the clocks disagree
+ *     clock.json := { formatVersion, isOff, reliableFromMs, lagMs, checksum }    missing until they disagree
  *
- * Invariant: a wall clock that jumps away and back within one process costs no past times.
+ * `lagMs` is how far the store clock is behind. Release 0.3.0 neither writes nor reads it.
+ *
+ * Invariants:
+ * - A wall clock that jumps away and back within one process costs no past times.
+ * - A member saves a new lag before it acknowledges an entry, so no restart shortens that entry's TTL.
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
@@ -26,15 +31,19 @@ const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
 /** Half the time that slewing needs from disagreement to agreement. Only a jump is faster. */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 
-const schema = z.object({ isOff: z.boolean(), reliableFromMs: z.number() });
-type Saved = Pick<ClockStatus, 'isOff' | 'reliableFromMs'>;
+const schema = z.object({
+  isOff: z.boolean(),
+  reliableFromMs: z.number(),
+  lagMs: z.number().min(0).optional(),
+});
+type Saved = z.infer<typeof schema>;
 
 interface ClockCheckOptions {
   readonly disk: Disk;
   /** The data directory. */
   readonly path: string;
   readonly clock: Clock;
-  readonly storeClock: Pick<StoreClock, 'estimateMs' | 'known'>;
+  readonly storeClock: Pick<StoreClock, 'estimateMs' | 'known' | 'resume'>;
   readonly store: Pick<StateMachine, 'revisionAt'>;
   readonly logger: Logger;
 }
@@ -45,8 +54,10 @@ export class ClockCheck {
   #state: Saved = { isOff: false, reliableFromMs: 0 };
   #saved = this.#state;
   #saving: Promise<void> | undefined;
-  /** When this process last saw the clocks disagree, by the monotonic clock. */
-  #offAtMs: number | undefined;
+  /** When this process last saw the clocks disagree. */
+  #offAt: Moment | undefined;
+  /** When they began to disagree, by the monotonic clock. */
+  #offSinceMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ClockCheckOptions) {
     this.#options = options;
@@ -55,11 +66,13 @@ export class ClockCheck {
 
   /** @throws DiskError */
   async load(): Promise<void> {
-    const { disk, path } = this.#options;
+    const { disk, path, storeClock } = this.#options;
     if (!(await disk.exists(`${path}/${FILE}`))) return;
     // Even a damaged file shows that the clocks once disagreed.
     this.#state = parse(await disk.readFile(`${path}/${FILE}`)) ?? { isOff: true, reliableFromMs: 0 };
     this.#saved = this.#state;
+    // Any lag is possible if none was saved.
+    if (this.#state.isOff) storeClock.resume(this.#state.lagMs ?? Number.POSITIVE_INFINITY);
   }
 
   get status(): ClockStatus {
@@ -72,10 +85,13 @@ export class ClockCheck {
   /** Compares the clocks and saves a change. Called about once a second. */
   run(): void {
     this.#compare();
-    if (this.#saved === this.#state) return;
-    this.#saving ??= this.#save().finally(() => {
-      this.#saving = undefined;
-    });
+    this.#startSaving();
+  }
+
+  /** Compares the clocks. While a change is being saved, returns a promise for that, which never rejects. */
+  whenSaved(): Promise<void> | undefined {
+    this.#compare();
+    return this.#saving;
   }
 
   /** Compares a last time, because an embedded store may be open for less than a second. */
@@ -108,32 +124,50 @@ export class ClockCheck {
     const { clock, storeClock, logger } = this.#options;
     if (!storeClock.known) return;
     const { timeMs, offsetMs, reliableFromMs } = this.status;
-    const nowMs = clock.monotonicMs();
+    const before = this.#state;
     if (Math.abs(offsetMs) > MAX_CLOCK_OFFSET_MS) {
-      if (!this.#state.isOff || this.#offAtMs === undefined) {
+      if (!before.isOff || this.#offAt === undefined) {
         const problem = offsetText(offsetMs, "this node's wall clock");
         logger.warn(`${problem}: point-in-time reads and restores are rejected; check the clocks`, {
           offsetMs,
         });
-        this.#state = { isOff: true, reliableFromMs };
       }
-      this.#offAtMs = nowMs;
-    } else if (this.#state.isOff && Math.abs(offsetMs) <= AGREED_OFFSET_MS) {
-      const hasJumpedBack = this.#offAtMs !== undefined && nowMs - this.#offAtMs < JUMP_MS;
-      this.#state = { isOff: false, reliableFromMs: hasJumpedBack ? reliableFromMs : timeMs };
+      this.#offAt = momentOf(clock);
+      if (!before.isOff) this.#offSinceMs = this.#offAt.monotonicMs;
+      const lagMs = Math.max(0, -offsetMs);
+      if (!before.isOff || before.lagMs === undefined || Math.abs(lagMs - before.lagMs) > AGREED_OFFSET_MS)
+        this.#state = { isOff: true, reliableFromMs, lagMs };
+    } else if (before.isOff && Math.abs(offsetMs) <= AGREED_OFFSET_MS) {
+      this.#state = { isOff: false, reliableFromMs: this.#hasJumpedBack() ? reliableFromMs : timeMs };
       logger.info('the store clock agrees with the wall clock again', { offsetMs });
     }
+    if (this.#state !== before) this.#startSaving();
+  }
+
+  /** Whether the clocks agree again because of the wall clock, or disagreed only for a moment. */
+  #hasJumpedBack(): boolean {
+    if (this.#offAt === undefined) return false;
+    const { monotonicMs, wallMs } = momentOf(this.#options.clock);
+    const passedMs = monotonicMs - this.#offAt.monotonicMs;
+    const hasWallJumped = Math.abs(wallMs - this.#offAt.wallMs - passedMs) >= AGREED_OFFSET_MS;
+    return (hasWallJumped ? passedMs : monotonicMs - this.#offSinceMs) < JUMP_MS;
+  }
+
+  #startSaving(): void {
+    if (this.#saved !== this.#state) this.#saving ??= this.#save();
   }
 
   async #save(): Promise<void> {
     const { disk, path } = this.#options;
-    const state = this.#state;
     try {
-      await writeChecksummedJson(disk, path, FILE, { formatVersion: FORMAT_VERSION, ...state });
-      this.#saved = state;
+      for (let state = this.#state; this.#saved !== state; state = this.#state) {
+        await writeChecksummedJson(disk, path, FILE, { formatVersion: FORMAT_VERSION, ...state });
+        this.#saved = state;
+      }
     } catch (error) {
       this.#warnings.warn(`${FILE} could not be written; retrying`, { error });
     }
+    this.#saving = undefined;
   }
 }
 

@@ -13,6 +13,7 @@
 
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { elapsedMs, type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -35,6 +36,7 @@ import type { NodeState } from '../node_state.ts';
 import { asStorageError, withFileDetails } from '../stop_reason.ts';
 import type { Waiters } from '../waiters.ts';
 import { Applier, type ApplyListener } from './applier.ts';
+import type { ClockCheck } from './clock_check.ts';
 import type { Proposals } from './proposals.ts';
 import type { ReadBarrier } from './read_barrier.ts';
 import type { Snapshots } from './snapshots.ts';
@@ -79,6 +81,7 @@ interface ReadyLoopOptions {
   readonly snapshots: Snapshots;
   readonly clock: Clock;
   readonly storeClock: StoreClock;
+  readonly clockCheck: Pick<ClockCheck, 'whenSaved'>;
   readonly timers: Timers;
   /**
    * When the loop runs. 'turn': at the end of the current turn (lowest latency for one caller). 'io': after
@@ -111,20 +114,25 @@ export class ReadyLoop {
   readonly #knownPeers = new Map<NodeId, string>();
   /** Peers that have introduced themselves but are not yet in the local configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
-  #lastTickMs: number;
+  #lastTick: Moment;
 
   constructor(options: ReadyLoopOptions) {
     this.#options = options;
     this.#raft = options.raft;
     this.applier = new Applier(options, this);
     this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);
-    this.#lastTickMs = options.clock.monotonicMs();
+    this.#lastTick = momentOf(options.clock);
     this.syncPeers(this.#raft.status().configuration);
   }
 
   /** Milliseconds since the last Raft tick. Large after the process was suspended. */
   get sinceTickMs(): number {
-    return this.#options.clock.monotonicMs() - this.#lastTickMs;
+    return this.#options.clock.monotonicMs() - this.#lastTick.monotonicMs;
+  }
+
+  /** Whether the last tick is more than `ms` ago, also because the machine slept. */
+  hasStalledFor(ms: number): boolean {
+    return elapsedMs(this.#options.clock, this.#lastTick) > ms;
   }
 
   get failed(): boolean {
@@ -183,8 +191,8 @@ export class ReadyLoop {
   }
 
   tick(): void {
-    this.#lastTickMs = this.#options.clock.monotonicMs();
-    if (this.#raft.leader !== 0) this.leaderSeenMs = this.#lastTickMs;
+    this.#lastTick = momentOf(this.#options.clock);
+    if (this.#raft.leader !== 0) this.leaderSeenMs = this.#lastTick.monotonicMs;
     this.guard(this.#tickRaft);
     this.scheduleIfNeeded();
   }
@@ -316,7 +324,10 @@ export class ReadyLoop {
       this.#afterAppend(this.#lastAppend, ready);
       return;
     }
-    const done = this.#options.log.append(hardState, entries, ready.mustSync);
+    let done = this.#options.log.append(hardState, entries, ready.mustSync);
+    // A node without peers gains no lag.
+    const saving = this.#knownPeers.size > 0 ? this.#options.clockCheck.whenSaved() : undefined;
+    if (saving !== undefined) done = Promise.all([done, saving]).then(() => undefined);
     if (entries.some((entry) => entry.kind === ENTRY_CONFIGURATION))
       this.syncPeers(this.#raft.status().configuration);
     if (done === undefined && this.#appendsInFlight === 0) this.#onAppended(ready);

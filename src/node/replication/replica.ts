@@ -13,6 +13,7 @@ import type { Clock, Ports, Timers } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { PlainCommand } from '../../kv/model/command.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
+import { isSoleVoter } from '../../raft/configuration.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { CallOptions } from '../../service/service.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
@@ -148,7 +149,11 @@ export class Replica {
       retryMs: this.electionTimeoutMs,
     });
     this.pinnedRevisions = new PinnedRevisions(nowMs);
-    const storeClock = new StoreClock(clock, () => stateMachine.timeMs);
+    const storeClock = new StoreClock(
+      clock,
+      () => stateMachine.timeMs,
+      () => isSoleVoter(this.raft.status().configuration, this.raft.id),
+    );
     const { disk, path } = options;
     this.storeClock = storeClock;
     this.clockCheck = new ClockCheck({ disk, path, clock, logger, storeClock, store: stateMachine });

@@ -7,12 +7,17 @@
  * towards its wall clock by at most 1%, so store time stays close to the time of day. Only a node that has
  * received no time since startup begins from its wall clock, and never earlier than the applied store time.
  *
+ * Monotonic clocks stand still while a machine sleeps. A sole voter has no peer to disagree with, so it follows
+ * its wall clock forward at once. Any other cluster lags afterwards. TTLs were granted in the lagging time, so a
+ * restart keeps the lag (clock_check.ts saves it), and it is dropped only while no TTL runs.
+ *
  * Invariants:
- * - `nowMs` never decreases while a node is leader, and is never earlier than the applied store time.
+ * - `nowMs` is never earlier than the applied store time. While a node is leader it never decreases, except that
+ *   a sole voter takes back an unused step when its wall clock is corrected.
  * - Across a leader change it may step back by up to one message delay, which includes a pause of the
  *   receiver. A late sample looks like a leader that is behind, and only following it keeps TTLs from ending
  *   early. The state machine hides the step by using the largest entry time so far.
- * - Its rate differs from the monotonic clock's by at most `SLEW`.
+ * - Between steps, its rate differs from the monotonic clock's by at most `SLEW`.
  */
 import type { Clock } from '../../foundation/ports.ts';
 
@@ -26,11 +31,21 @@ const SETTLE_MS = 1_000;
  * leader with a slow monotonic clock.
  */
 export const WINDOW_MS = 1_000;
+/** A smaller offset is left to slewing, unless a sole voter is behind. */
+const MIN_STEP_MS = 1_000;
 
 export class StoreClock {
   readonly #clock: Clock;
   readonly #appliedMs: () => number;
+  readonly #isSoleVoter: () => boolean;
   #known = false;
+  /** How far the store time is known to be behind the wall clock. A sole voter follows only what exceeds it. */
+  #lagMs = 0;
+  /** Whether this node began with the lag of an earlier run, and has followed no leader since. */
+  #hasResumed = false;
+  /** The sum of the forward steps since the applied store time became `#steppedFromMs`. */
+  #steppedMs = 0;
+  #steppedFromMs = 0;
   /** Store time = monotonic clock + this offset + the slew accumulated since `#sinceMs`. */
   #offsetMs = 0;
   #sinceMs = 0;
@@ -52,9 +67,31 @@ export class StoreClock {
   #previousMaxOffsetMs = Number.NEGATIVE_INFINITY;
 
   /** @param appliedMs Returns the store time as of this node's applied index. */
-  constructor(clock: Clock, appliedMs: () => number) {
+  constructor(clock: Clock, appliedMs: () => number, isSoleVoter: () => boolean) {
     this.#clock = clock;
     this.#appliedMs = appliedMs;
+    this.#isSoleVoter = isSoleVoter;
+  }
+
+  /**
+   * Keeps the lag of an earlier run. With Infinity, time continues from the applied store time.
+   * REQUIRES: the time is not `known` yet.
+   */
+  resume(lagMs: number): void {
+    this.#lagMs = lagMs;
+    this.#hasResumed = lagMs > 0;
+  }
+
+  /** Whether there is a lag that `catchUp` may drop. A running cluster trusts no single wall clock that far. */
+  get canCatchUp(): boolean {
+    return this.#lagMs > MIN_STEP_MS && (this.#hasResumed || this.#isSoleVoter());
+  }
+
+  /** Steps forward to the wall clock. REQUIRES: this node leads, and no key with a TTL or lease exists. */
+  catchUp(): void {
+    this.#set(Math.max(this.#clock.wallMs(), this.nowMs()), this.#clock.monotonicMs());
+    this.#lagMs = 0;
+    this.#hasResumed = false;
   }
 
   /** True once this node has received the time from a peer or has been leader. */
@@ -65,7 +102,7 @@ export class StoreClock {
   /** Returns the store time, in whole milliseconds, for the leader to stamp on entries. */
   nowMs(): number {
     const monotonicMs = this.#clock.monotonicMs();
-    if (!this.#known) this.#set(Math.max(this.#clock.wallMs(), this.#appliedMs()), monotonicMs);
+    if (!this.#known) this.#set(Math.max(this.#clock.wallMs() - this.#lagMs, this.#appliedMs()), monotonicMs);
     const nowMs = Math.floor(this.#timeAt(monotonicMs));
     const appliedMs = this.#appliedMs();
     if (appliedMs > nowMs) {
@@ -79,8 +116,17 @@ export class StoreClock {
 
   /** Estimates the store time without side effects. Unlike `nowMs`, it does not mark the time as known. */
   estimateMs(): number {
-    const nowMs = this.#known ? this.#timeAt(this.#clock.monotonicMs()) : this.#clock.wallMs();
-    return Math.floor(Math.max(nowMs, this.#appliedMs()));
+    const wallMs = this.#clock.wallMs();
+    const nowMs = this.#known ? this.#timeAt(this.#clock.monotonicMs()) : wallMs - this.#lagMs;
+    const stepMs = this.#known ? this.#stepMs(wallMs - nowMs) : 0;
+    return Math.floor(Math.max(nowMs + stepMs, this.#appliedMs()));
+  }
+
+  /** Like `estimateMs`, for a caller that relies on no later entry being older: no step is taken back. */
+  promiseMs(): number {
+    if (this.#known && this.#isSoleVoter()) this.adjust();
+    this.#steppedMs = 0;
+    return this.estimateMs();
   }
 
   /**
@@ -107,23 +153,46 @@ export class StoreClock {
     this.#rate = 1;
     this.#lastMs = 0;
     this.#known = true;
+    this.#lagMs = Math.max(0, this.#clock.wallMs() - this.#timeAt(monotonicMs));
+    this.#hasResumed = false;
   }
 
   /** Adopts a time sent by a non-leader if none is known yet. It is more reliable than the wall clock. */
   hint(timeMs: number): void {
-    if (!this.#known) this.#set(timeMs, this.#clock.monotonicMs());
+    if (this.#known) return;
+    this.#set(timeMs, this.#clock.monotonicMs());
+    this.#lagMs = Math.max(0, this.#clock.wallMs() - timeMs);
   }
 
-  /** Slews the store time towards the wall clock. The leader calls this several times a second. */
+  /** Steps or slews the store time towards the wall clock. The leader calls this several times a second. */
   adjust(): void {
-    const nowMs = this.nowMs();
+    // The wall clock is read first, so that a pause between the readings does not look like a jump.
+    const wallMs = this.#clock.wallMs();
+    const behindMs = wallMs - this.nowMs();
     const monotonicMs = this.#clock.monotonicMs();
-    const errorMs = this.#clock.wallMs() - nowMs;
-    this.#offsetMs = this.#timeAt(monotonicMs) - monotonicMs;
+    const stepMs = this.#stepMs(behindMs);
+    const errorMs = behindMs - stepMs;
+    this.#steppedMs = this.#unusedMs() + stepMs;
+    this.#steppedFromMs = this.#appliedMs();
+    this.#lastMs += stepMs;
+    this.#lagMs = Math.max(0, errorMs);
+    this.#offsetMs = this.#timeAt(monotonicMs) + stepMs - monotonicMs;
     this.#sinceMs = monotonicMs;
     this.#rate = 1 + Math.max(-SLEW, Math.min(SLEW, errorMs / SETTLE_MS));
     this.#errorMs = errorMs;
     this.#clearSamples();
+  }
+
+  /** Returns the step that is due when the store time is `behindMs` behind the wall clock. */
+  #stepMs(behindMs: number): number {
+    const jumpMs = Math.floor(behindMs - this.#lagMs);
+    const stepMs = jumpMs < -MIN_STEP_MS ? Math.max(jumpMs, -this.#unusedMs()) : Math.max(jumpMs, 0);
+    return stepMs !== 0 && this.#isSoleVoter() ? stepMs : 0;
+  }
+
+  /** Returns the sum of the steps that no applied entry has recorded. */
+  #unusedMs(): number {
+    return this.#appliedMs() === this.#steppedFromMs ? this.#steppedMs : 0;
   }
 
   #timeAt(monotonicMs: number): number {

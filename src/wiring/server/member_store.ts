@@ -92,12 +92,19 @@ class MemberChannel implements Channel {
 
   async write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
     // A leader that has vanished never responds, so an attempt must leave time for the next one.
-    const limitMs = ATTEMPT_TIMEOUT_MS + transferMs(command.length);
+    let limitMs = ATTEMPT_TIMEOUT_MS + transferMs(command.length);
     const attempt = async ({
       signal,
       timeoutMs = this.#timeoutMs,
     }: ChannelOptions): Promise<CommandResult> => {
-      const result = await this.#local.write(command, { signal, timeoutMs: Math.min(limitMs, timeoutMs) });
+      let result: CommandResult;
+      try {
+        result = await this.#local.write(command, { signal, timeoutMs: Math.min(limitMs, timeoutMs) });
+      } catch (error) {
+        // The cluster may just be slow.
+        if (error instanceof KvError && error.code === 'TIMEOUT') limitMs *= 2;
+        throw error;
+      }
       const refusal = refusalOfAttempt(result);
       if (refusal !== undefined) throw refusal;
       return result;

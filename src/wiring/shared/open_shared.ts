@@ -15,9 +15,10 @@ import { KvError } from '../../foundation/errors.ts';
 import { realPorts, unrefPorts } from '../../real_ports.ts';
 import { closeOnExit, keepProcessAlive } from '../embedded/close_on_exit.ts';
 import { EmbeddedChannel } from '../embedded/embedded_channel.ts';
-import { backupOf, OPEN_TIMEOUT_MS } from '../embedded/embedded_node.ts';
+import { backupOf, OPEN_STALL_MS } from '../embedded/embedded_node.ts';
 import type { AnyStore, OpenSettings } from '../embedded/open_options.ts';
 import { storeView } from '../embedded/store_view.ts';
+import { lastHeartbeatMs } from './directory_socket.ts';
 import type { Owner } from './owner.ts';
 import { identityIn, Seat } from './seat.ts';
 import { SharedChannel } from './shared_channel.ts';
@@ -57,7 +58,7 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
   if (guest !== undefined) {
     const promote = async (owner: Owner): Promise<void> => {
       // The handshake shows that the directory still holds the history that this store has seen.
-      await guest.client.firstWelcome(realPorts().clock.monotonicMs() + OPEN_TIMEOUT_MS);
+      await welcomeOfOwner(guest.client, path);
       if (!isClosing) channel.switchTo(own(owner));
     };
     seat.onOwned = (owner) => {
@@ -78,14 +79,14 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
 /** @throws KvError UNAVAILABLE if the owner does not answer */
 async function joinOwner(
   seat: Seat,
-  { config }: OpenSettings,
+  { config, path }: OpenSettings,
 ): Promise<{ readonly client: ClusterClient; readonly channel: Channel }> {
   const ports = realPorts();
   const timeoutMs = config.node.requestTimeoutMs;
   const client = new ClusterClient({ ...seat.transport, ports, background: unrefPorts(), timeoutMs });
   seat.onServed = () => client.endpoints.redial();
   try {
-    const { clusterId, limits } = await client.firstWelcome(ports.clock.monotonicMs() + OPEN_TIMEOUT_MS);
+    const { clusterId, limits } = await welcomeOfOwner(client, path);
     seat.joined(clusterId);
     // A later owner may have this process's settings.
     const maxSessionResults = Math.min(limits.maxSessionResults, config.limits.maxSessionResults);
@@ -94,6 +95,21 @@ async function joinOwner(
     client.close();
     await seat.close();
     throw error;
+  }
+}
+
+/** Waits for as long as an owner is starting. @throws KvError as `firstWelcome` */
+async function welcomeOfOwner(
+  client: ClusterClient,
+  path: string,
+): ReturnType<ClusterClient['firstWelcome']> {
+  for (;;) {
+    const heartbeatMs = lastHeartbeatMs(path);
+    try {
+      return await client.firstWelcome(realPorts().clock.monotonicMs() + OPEN_STALL_MS);
+    } catch (error) {
+      if (lastHeartbeatMs(path) === heartbeatMs) throw error;
+    }
   }
 }
 

@@ -24,14 +24,14 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
-import type { KeyExpiry } from '../../background/expiry.ts';
+import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
 import type { Replica } from '../../replication/replica.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 
 interface KeyReadsOptions {
   readonly gate: AuthGate;
-  readonly expiry: KeyExpiry;
+  readonly expiry: OverdueExpiry;
   /** Returns how often this process has stalled for longer than an election timeout. */
   readonly stallCount: () => number;
 }
@@ -118,6 +118,8 @@ export class KeyReads {
   /** Read barrier: resolves when this node has applied every write acknowledged before the call. */
   async readBarrier(options?: CallOptions): Promise<void> {
     await this.#awaitReadable(LINEARIZABLE, options);
+    // The caller may read or renew leases next.
+    if (this.#options.expiry.backlog !== undefined) await this.#options.expiry.expireIfDue([]);
     await this.#replica.pendingInstall();
   }
 
@@ -165,7 +167,7 @@ export class KeyReads {
     const stallCount = this.#options.stallCount();
     if (
       stallCount === this.#confirmedStalls &&
-      this.#replica.readyLoop.sinceTickMs <= this.#replica.electionTimeoutMs
+      !this.#replica.readyLoop.hasStalledFor(this.#replica.electionTimeoutMs)
     )
       return this.#awaitMinRevision(request, options);
     // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
@@ -198,8 +200,11 @@ export class KeyReads {
     if (found instanceof Promise)
       return found.then((record) => this.#finishGet({ revision, record }, request, options, isRetry));
     const answer = { revision, record: found };
-    // Fast path for the common case: a small value without a TTL.
-    if (found === undefined || (found.expiresAtMs === 0 && found.value.length <= LARGE_VALUE_BYTES))
+    // Fast path for the common case: a small value without a TTL or lease.
+    if (
+      found === undefined ||
+      (found.expiresAtMs === 0 && found.lease === 0n && found.value.length <= LARGE_VALUE_BYTES)
+    )
       return answer;
     return this.#finishGet(answer, request, options, isRetry);
   }
@@ -248,8 +253,9 @@ export class KeyReads {
    * Whether the record has expired and must be deleted before this read is served. If the deletion fails, the
    * read still returns it.
    */
-  #needsExpiry(request: ReadOptions, { expiresAtMs }: StoredRecord): boolean {
-    if (expiresAtMs === 0 || expiresAtMs > this.#replica.storeClock.estimateMs()) return false;
+  #needsExpiry(request: ReadOptions, { expiresAtMs, lease }: StoredRecord): boolean {
+    const isDue = expiresAtMs !== 0 && expiresAtMs <= this.#replica.storeClock.estimateMs();
+    if (!isDue && (lease === 0n || this.#options.expiry.backlog === undefined)) return false;
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
     // Weaker reads must work without a quorum, so they cannot wait for a delete.
     return (
@@ -262,7 +268,7 @@ export class KeyReads {
   #expire(key: Uint8Array | undefined): Promise<void> {
     const { expiry } = this.#options;
     if (key === undefined || expiry.backlog === undefined) return expiry.expireAllDue();
-    return expiry.expireIfDue([new Uint8Array(key)]);
+    return expiry.expireIfDue([key]);
   }
 
   #expireThenRead<T>(key: Uint8Array | undefined, read: () => MaybePromise<T>): Promise<T> {

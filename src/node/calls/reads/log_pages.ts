@@ -49,7 +49,7 @@ export class LogPages {
     else hold.recordProgress(reader, archived);
     if (applier.appliedIndex === from - 1) await this.#awaitNextEntry(request, options?.timeoutMs);
     // The read barrier below distinguishes a lagging node from a cluster that has no new entries.
-    const timeMs = storeClock.estimateMs();
+    const timeMs = reader === REPLICA_READER ? storeClock.estimateMs() : storeClock.promiseMs();
     if (applier.appliedIndex < from) await barrier(options);
     await pendingInstall();
     checkOpen();

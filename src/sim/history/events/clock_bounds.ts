@@ -59,6 +59,17 @@ export class ClockBounds {
     return { slowest: Math.min(1, ...rates), fastest: Math.max(1, ...rates) };
   }
 
+  /** Returns the sum of all forward jumps of wall clocks within [fromMs, toMs]. */
+  jumpedMs(fromMs: number, toMs: number): number {
+    let sumMs = 0;
+    for (const [at, interval] of this.intervals.entries()) {
+      if (interval.fromMs < fromMs || interval.fromMs > toMs) continue;
+      const before = this.intervals[at - 1]!;
+      sumMs += Math.max(0, readingAt(interval, interval.fromMs) - readingAt(before, interval.fromMs));
+    }
+    return sumMs;
+  }
+
   /** Returns the lowest reading of any node's clock within [fromMs, toMs]. */
   lowest(fromMs: number, toMs: number): number {
     let lowest = Number.POSITIVE_INFINITY;

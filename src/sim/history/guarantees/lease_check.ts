@@ -4,8 +4,8 @@
  *
  * Both are modelled as TTL periods. A period starts at a grant or renewal, and ends at the next renewal or at
  * expiry. Store time passes between leaders on monotonic clocks and slews towards the wall clock by at most
- * `SLEW`, so a wrong wall clock must not expire anything early. The bounds are exact while all clocks are
- * correct.
+ * `SLEW`, so a wrong wall clock must not expire anything early. Only a sole voter follows a forward jump.
+ * The bounds are exact while all clocks are correct.
  *
  * Violations:
  * - Early: the period ended before even the fastest clock could have counted its TTL, starting from when a
@@ -66,6 +66,8 @@ export interface LeaseCheckOptions {
   readonly disturbances: readonly Disturbance[];
   /** True times at which nodes were started. */
   readonly starts?: readonly number[];
+  /** Whether the cluster may have had only one voter. */
+  readonly hadSoleVoter?: boolean | undefined;
   /** The allowance for rounding between two readings of one clock. */
   readonly toleranceMs?: number;
 }
@@ -113,7 +115,10 @@ function earlyByRates(period: TtlPeriod, seenExpiredMs: number, options: LeaseCh
   // A new leader extrapolates from the last store time it heard, so it can be ahead of the slow leader that
   // granted the TTL.
   const aheadMs = (1 - slowest / fastest) * (2 * WINDOW_MS + graceMs);
-  const maxElapsedMs = (seenExpiredMs - beganFromMs) * fastest * (1 + SLEW) + aheadMs;
+  const jumpedMs = options.hadSoleVoter
+    ? clocks.jumpedMs(beganFromMs - CLOCK_SYNC_DELAY_MS, seenExpiredMs)
+    : 0;
+  const maxElapsedMs = (seenExpiredMs - beganFromMs) * fastest * (1 + SLEW) + aheadMs + jumpedMs;
   return maxElapsedMs + toleranceMs < ttlMs ? ttlMs - maxElapsedMs : 0;
 }
 

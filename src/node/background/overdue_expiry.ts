@@ -1,0 +1,68 @@
+/**
+ * Keeps a sole voter's calls from seeing keys and leases that expired while its timers stood still: the
+ * machine slept, the process was paused, or the wall clock was set. A call may arrive before any timer fires.
+ *
+ * Invariants:
+ * - While the timers run, a check costs one reading of the wall clock.
+ * - No call is delayed if nothing is known to be due.
+ */
+import type { ExpiryBacklog, KeyExpiry, LeaseExpiry, LeaseExpiryOptions } from './expiry.ts';
+
+/** Several intervals of the leader's duties. */
+const OVERDUE_MS = 1_000;
+
+export interface OverdueExpiryOptions extends LeaseExpiryOptions {
+  /** Returns the term if this node leads as the only voter and has applied its log. */
+  readonly soleVoterTerm: () => number | undefined;
+}
+
+export class OverdueExpiry implements ExpiryBacklog {
+  readonly #options: OverdueExpiryOptions;
+  readonly #keys: KeyExpiry;
+  readonly #leases: LeaseExpiry;
+  #checkedWallMs: number;
+  #round: { readonly leases: Promise<void>; readonly all: Promise<void> } | undefined;
+
+  constructor(options: OverdueExpiryOptions, keys: KeyExpiry, leases: LeaseExpiry) {
+    this.#options = options;
+    this.#keys = keys;
+    this.#leases = leases;
+    this.#checkedWallMs = options.clock.wallMs();
+  }
+
+  /** Starts a round if one is overdue. */
+  get backlog(): Promise<void> | undefined {
+    if (Math.abs(this.#options.clock.wallMs() - this.#checkedWallMs) > OVERDUE_MS) this.check();
+    return this.#round?.all ?? this.#keys.backlog;
+  }
+
+  /** Also waits for the expired leases, because any key may belong to one. */
+  async expireIfDue(keys: readonly Uint8Array[]): Promise<void> {
+    const copies = keys.map((key) => new Uint8Array(key));
+    await this.#round?.leases;
+    await this.#keys.expireIfDue(copies);
+  }
+
+  expireAllDue(): Promise<void> {
+    return this.#keys.expireAllDue();
+  }
+
+  /** Called several times a second on the leader. */
+  check(): void {
+    const { clock, storeClock, stateMachine, soleVoterTerm } = this.#options;
+    const beforeMs = this.#checkedWallMs;
+    this.#checkedWallMs = clock.wallMs();
+    const term = soleVoterTerm();
+    if (term === undefined || Math.abs(this.#checkedWallMs - beforeMs) <= OVERDUE_MS) return;
+    storeClock.adjust();
+    // The CORRUPT alarm would reject the commands.
+    if (stateMachine.alarms.has('corrupt')) return;
+    const nowMs = storeClock.nowMs();
+    if (stateMachine.leases.due(nowMs, 1).length === 0 && this.#keys.hasDue(nowMs) === false) return;
+    const leases = this.#leases.expireAllDue(term);
+    const all = Promise.all([leases, this.#keys.expireAllDue()]).then(() => {
+      if (this.#round?.all === all) this.#round = undefined;
+    });
+    this.#round = { leases, all };
+  }
+}
