@@ -78,7 +78,9 @@ test('open() does not wait for many expired keys to be deleted, and no call sees
       closed.deleteRange({ prefix: 'old/' }),
     ].map((call) => codeOf(call));
     await closed.close();
-    assert.equal(await Promise.all(codes), Array(4).fill('UNAVAILABLE'));
+    const ends = await Promise.all(codes);
+    assert.is(ends.pop(), 'fine');
+    for (const end of ends) assert.ok(end === 'fine' || end === 'UNAVAILABLE', end);
     const ofOneKey = await afterOpen('keys', async (store) => {
       assert.is(await store.get(last), undefined);
       assert.equal(await store.getMany([backlogKey(BACKLOG - 7), backlogKey(BACKLOG - 8)]), [

@@ -14,6 +14,11 @@ import type { CallOptions, Service } from '../service/service.ts';
 /** Enough for a login, and for a range between two keys of the greatest length. */
 export const SMALL_REQUEST_BYTES = 160 * 1024;
 const SMALL_BUDGET_BYTES = 32 * 1024 * 1024;
+/** 128 kbit/s. A slower upload would hold its memory for too long. */
+const SLOWEST_BYTES_PER_MS = 16;
+
+/** The time that an upload has earned, beyond its timeout, with the bytes that have arrived. */
+export const earnedMs = (receivedBytes: number): number => receivedBytes / SLOWEST_BYTES_PER_MS;
 
 /**
  * Returns undefined if the caller has logged in or need not. Otherwise returns the outcome of

@@ -342,8 +342,8 @@ export class KvorumNode {
   }
 
   /**
-   * Waits for as long as entries are applied, or wait for a disk that has space. It counts checks, not time, so
-   * that a pause of the process is no stall.
+   * Waits for as long as entries are applied, or wait for a disk that has space. It counts checks, not
+   * time, so that a pause of the process is no stall.
    */
   async #whileProgressing(isDone: () => boolean, stallMs: number, error: () => KvError): Promise<void> {
     const { waiters, applier, readyLoop, engine, log, clock, pendingInstall } = this.#replica;

@@ -265,6 +265,7 @@ export class EtcdApi {
   #sweep(): void {
     const now = this.#options.ports.clock.monotonicMs();
     for (const connection of [...this.#http2]) connection.checkLiveness(now);
+    this.#http1?.checkUploads(now);
     this.#reconnectQueue.runBatch();
   }
 

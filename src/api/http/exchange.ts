@@ -81,6 +81,8 @@ export interface Http1 {
   accept(stream: ByteStream): void;
   /** Ends a connection's streaming responses, and closes it after its next response. */
   closeAfterResponse(stream: ByteStream): void;
+  /** Called periodically. Ends the requests whose bodies arrive too slowly. */
+  checkUploads(nowMs: number): void;
   /** Closes idle connections and ends streaming responses. Other requests complete first. */
   goAway(): void;
   destroy(): void;

@@ -11,6 +11,7 @@ import type { Duplex } from 'node:stream';
 import type { Ports, Timers } from '../../foundation/ports.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { exceedsFieldLimit, MAX_HEAD_BYTES } from '../http2/request_head.ts';
+import { earnedMs } from '../request_budget.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
@@ -62,7 +63,7 @@ function absoluteTarget({
 }
 
 /** Replaces Node's handler, which answers a long URL without a body and then resets the connection. */
-function onClientError({ code = '' }: NodeJS.ErrnoException, socket: Duplex): void {
+function onClientError({ code = '' }: Pick<NodeJS.ErrnoException, 'code'>, socket: Duplex): void {
   const status = CLIENT_ERRORS[code] ?? 400;
   // Node has no public way to the response in progress, which a second response would corrupt.
   const mayRespond = socket.writable && Reflect.get(socket, '_httpMessage')?._headerSent !== true;
@@ -86,6 +87,8 @@ class Http1Server implements Http1 {
   readonly #closeRequested = new WeakSet<ByteStream>();
   readonly #pipelines = new WeakMap<Socket, PipelinedRequests>();
   readonly #outputs = new WeakMap<Socket, Http1Output>();
+  /** The requests whose bodies have not ended. */
+  readonly #uploads = new Map<IncomingMessage, { deadlineMs: number }>();
 
   constructor(options: Http1Options) {
     this.#options = options;
@@ -94,7 +97,8 @@ class Http1Server implements Http1 {
       {
         maxHeaderSize: MAX_HEAD_BYTES,
         headersTimeout: HEADERS_TIMEOUT_MS,
-        requestTimeout: REQUEST_TIMEOUT_MS,
+        // `checkUploads` replaces it.
+        requestTimeout: 0,
         keepAliveTimeout: KEEP_ALIVE_MS,
         connectionsCheckingInterval: HEADERS_TIMEOUT_MS / 2,
       },
@@ -102,7 +106,7 @@ class Http1Server implements Http1 {
     );
     this.#server.on('clientError', onClientError);
     // This server never calls listen(). Without the event, Node would not track connections or enforce the
-    // idle and request timeouts.
+    // idle and header timeouts.
     this.#server.emit('listening');
   }
 
@@ -119,6 +123,15 @@ class Http1Server implements Http1 {
   closeAfterResponse(stream: ByteStream): void {
     this.#closeRequested.add(stream);
     for (const [run, socket] of [...this.#shutdownCallbacks]) if (socket === stream) run();
+  }
+
+  checkUploads(nowMs: number): void {
+    for (const [request, { deadlineMs }] of this.#uploads) {
+      const isOver = request.complete || request.socket.destroyed;
+      if (!isOver && nowMs < deadlineMs) continue;
+      this.#uploads.delete(request);
+      if (!isOver) onClientError({ code: 'ERR_HTTP_REQUEST_TIMEOUT' }, request.socket);
+    }
   }
 
   goAway(): void {
@@ -175,12 +188,18 @@ class Http1Server implements Http1 {
         answer.send(status, PROBLEM_TYPE, problem, { ...CLOSE, ...headers }),
     });
     let missingBytes = Number(length);
+    const upload = { deadlineMs: this.#options.ports.clock.monotonicMs() + REQUEST_TIMEOUT_MS };
+    this.#uploads.set(request, upload);
     response.on('close', () => body.release());
     request.on('data', (part: Buffer) => {
       missingBytes -= part.length;
+      upload.deadlineMs += earnedMs(part.length);
       body.push(part, missingBytes === 0);
     });
-    request.on('end', () => body.push(NO_BODY, true));
+    request.on('end', () => {
+      this.#uploads.delete(request);
+      body.push(NO_BODY, true);
+    });
   }
 
   #pipelineOf(socket: Socket): PipelinedRequests {

@@ -26,6 +26,7 @@ import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
 import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { RemoteEnd } from '../../service/caller.ts';
 import { CLOSING } from '../reconnect_queue.ts';
+import { earnedMs } from '../request_budget.ts';
 import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget } from '../response_budget.ts';
 import {
@@ -242,7 +243,8 @@ export class Http2Connection implements StreamHost {
       return;
     }
     for (const stream of [...this.streams.values()]) {
-      if (stream.awaitsRequest && nowMs - stream.openedMs >= requestTimeoutMs) stream.fail(REASON.CANCEL);
+      const limitMs = requestTimeoutMs + earnedMs(stream.receivedBytes);
+      if (stream.awaitsRequest && nowMs - stream.openedMs >= limitMs) stream.fail(REASON.CANCEL);
     }
     if (silentMs >= idleTimeoutMs) {
       // While reading is paused, silence does not mean that the client is gone.

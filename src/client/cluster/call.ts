@@ -4,7 +4,7 @@
  * Invariants:
  * - A call settles once, and no attempt outlasts its deadline.
  * - By default, a retryable attempt is limited to `ATTEMPT_TIMEOUT_MS` plus its transfer time on a slow link.
- *   A stuck node thus leaves time to try another. The limit doubles after each timeout, so slow work ends too.
+ *   A stuck node thus leaves time to try another. Each timeout doubles the limit, for a node that is slow.
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';

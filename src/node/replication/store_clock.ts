@@ -7,13 +7,13 @@
  * towards its wall clock by at most 1%, so store time stays close to the time of day. Only a node that has
  * received no time since startup begins from its wall clock, and never earlier than the applied store time.
  *
- * Monotonic clocks stand still while a machine sleeps. A sole voter has no peer to disagree with, so it follows
- * its wall clock forward at once. Any other cluster lags afterwards. TTLs were granted in the lagging time, so a
- * restart keeps the lag (clock_check.ts saves it), and it is dropped only while no TTL runs.
+ * Monotonic clocks stand still while a machine sleeps. A sole voter has no peer to disagree with, so it
+ * follows its wall clock forward at once. Any other cluster lags afterwards. TTLs are granted in the lagging
+ * time, so a restart keeps the lag (clock_check.ts saves it), and it is dropped only while no TTL runs.
  *
  * Invariants:
- * - `nowMs` is never earlier than the applied store time. While a node is leader it never decreases, except that
- *   a sole voter takes back an unused step when its wall clock is corrected.
+ * - `nowMs` is never earlier than the applied store time. While a node is leader it never decreases, except
+ *   that a sole voter takes back an unused step when its wall clock is corrected.
  * - Across a leader change it may step back by up to one message delay, which includes a pause of the
  *   receiver. A late sample looks like a leader that is behind, and only following it keeps TTLs from ending
  *   early. The state machine hides the step by using the largest entry time so far.
@@ -39,7 +39,7 @@ export class StoreClock {
   readonly #appliedMs: () => number;
   readonly #isSoleVoter: () => boolean;
   #known = false;
-  /** How far the store time is known to be behind the wall clock. A sole voter follows only what exceeds it. */
+  /** How far the store time is behind the wall clock. A sole voter follows only what exceeds it. */
   #lagMs = 0;
   /** Whether this node began with the lag of an earlier run, and has followed no leader since. */
   #hasResumed = false;
@@ -82,7 +82,7 @@ export class StoreClock {
     this.#hasResumed = lagMs > 0;
   }
 
-  /** Whether there is a lag that `catchUp` may drop. A running cluster trusts no single wall clock that far. */
+  /** Whether `catchUp` may drop a lag. A running cluster does not trust a single wall clock that far. */
   get canCatchUp(): boolean {
     return this.#lagMs > MIN_STEP_MS && (this.#hasResumed || this.#isSoleVoter());
   }
