@@ -22,7 +22,6 @@ import type { ConnectionStream } from './tcp_connection.ts';
 /** The flow-control window: the bytes that may be in flight or buffered. */
 const WINDOW_BYTES = 4 * 1024 * 1024;
 const GRANT_BYTES = WINDOW_BYTES / 4;
-/** This is long because a node writes the whole snapshot before sending it. */
 /** How long to look for a node, unless the caller has a timeout. */
 const OPEN_TIMEOUT_MS = 120_000;
 const RETRY_DELAY_MS = 200;
