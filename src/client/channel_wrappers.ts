@@ -20,6 +20,7 @@ const MAX_KEY_BYTES = 256;
 export function wrapChannel(channel: Channel, overrides: Partial<Channel>): Channel {
   return {
     needsSession: channel.needsSession,
+    seen: channel.seen,
     call: channel.call,
     write: (command, options, decoded) => channel.write(command, options, decoded),
     get: (request, options) => channel.get(request, options),

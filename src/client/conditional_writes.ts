@@ -38,7 +38,7 @@ export async function writeIf(
     const mayHaveExpired = expected === 0 && found !== undefined && found.expiresAtMs !== 0;
     if (
       mayHaveExpired &&
-      (await core.channel.get({ key, ...readOptionsOf({}, 0) }, options)).record === undefined
+      (await core.channel.get({ key, ...readOptionsOf({}) }, options)).record === undefined
     )
       continue;
     const modRevision = found?.modRevision ?? 0;

@@ -19,6 +19,7 @@ import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_range.ts';
 import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
+import { SeenRevisions } from './requests/seen_revisions.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { Channel } from './types/channel.ts';
 import type { CallOptions } from './types/store_types.ts';
@@ -50,7 +51,8 @@ export const NO_OPTIONS: CallOptions = {};
 /** What reads need: a store's core, or an attempt of a transaction. */
 export interface ReadSource {
   readonly channel: Pick<Channel, 'get' | 'scan' | 'range'>;
-  readonly seenRevision: number;
+  /** Absent in a transaction, which reads its own snapshot. */
+  readonly seen?: SeenRevisions;
   observeRevision(revision: number): void;
   /** @throws KvError CLOSED */
   checkOpen(): void;
@@ -61,8 +63,7 @@ export interface ReadSource {
 export class StoreCore implements ReadSource {
   readonly channel: Channel;
   readonly limits: StoreLimits;
-  /** The highest revision seen in any response. */
-  seenRevision = 0;
+  readonly seen: SeenRevisions;
   readonly closeController = new AbortController();
   readonly ports: Ports;
   readonly keyBuffer = new KeyBuffer();
@@ -77,6 +78,7 @@ export class StoreCore implements ReadSource {
 
   constructor(options: StoreOptions) {
     this.channel = withSessions(options.channel, options);
+    this.seen = options.channel.seen ?? new SeenRevisions();
     this.isRemote = options.channel.needsSession;
     this.limits = options.limits;
     this.ports = options.ports;
@@ -94,7 +96,7 @@ export class StoreCore implements ReadSource {
   }
 
   observeRevision(revision: number): void {
-    if (revision > this.seenRevision) this.seenRevision = revision;
+    this.seen.observe(revision);
   }
 
   /**

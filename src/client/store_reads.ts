@@ -58,10 +58,7 @@ export class StoreReads<In, Out, K> {
   #read(key: AnyKey, input: ReadCallOptions, extra: unknown): GetResponse | Promise<GetResponse> {
     const { source } = this;
     const options = source.checked(OPTIONS.get, input, extra);
-    const request = new KeyRequest(
-      storedKeyOf(key, this.limits),
-      readOptionsOf(options, source.seenRevision),
-    );
+    const request = new KeyRequest(storedKeyOf(key, this.limits), readOptionsOf(options, source.seen));
     return source.channel.get(request, options);
   }
 
@@ -88,7 +85,7 @@ export class StoreReads<In, Out, K> {
       for (let from = 0; from < indexes.length; from += MAX_GETS_IN_FLIGHT)
         await Promise.all(indexes.slice(from, from + MAX_GETS_IN_FLIGHT).map(readOne));
     };
-    const read = readOptionsOf(options, source.seenRevision);
+    const read = readOptionsOf(options, source.seen);
     const indexes = [...stored.keys()];
     await readAll(indexes, read);
     if (read.revision === 0 && read.atTimeMs === undefined) {
@@ -117,7 +114,7 @@ export class StoreReads<In, Out, K> {
     const { source, limits } = this;
     source.checkOpen();
     const options = readArguments<RangeOptions>(OPTIONS.range, args, limits.strict);
-    const request = rangeRequest(options, limits, source.seenRevision);
+    const request = rangeRequest(options, limits, source.seen);
     const { revision, records, more, count } = await source.channel.range(request, options);
     source.observeRevision(revision);
     return { revision, entries: entriesOf(records, request.keysOnly, this.form), more, count };
@@ -127,7 +124,7 @@ export class StoreReads<In, Out, K> {
     const { source, limits } = this;
     const options = source.checked(OPTIONS.page, input, extra);
     const { limit = DEFAULT_PAGE_ENTRIES, cursor } = options;
-    const whole = rangeRequest({ ...options, limit }, limits, source.seenRevision);
+    const whole = rangeRequest({ ...options, limit }, limits, source.seen);
     const { revision, records, more } = await source.channel.range(continuedRequest(whole, cursor), options);
     source.observeRevision(revision);
     const last = more ? records.at(-1) : undefined;

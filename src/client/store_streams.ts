@@ -47,7 +47,7 @@ async function* scanPages(
   options: ScanOptions,
 ): AsyncGenerator<readonly StoredRecord[], void, undefined> {
   core.checkOpen();
-  const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, core.seenRevision);
+  const { level, minRevision, revision, atTimeMs } = readOptionsOf(options, core.seen);
   if (plan.range === undefined) return;
   let remaining = plan.limit;
   const pageLimit = (): number => Math.min(plan.recordsToRead(remaining), PAGE_RECORDS);
@@ -185,7 +185,7 @@ function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptio
   const call = { signal, timeoutMs: options.timeoutMs };
   const startsNow = given === 0 && !options.withState;
   // Skip revisions that this store has already seen, which a lagging node would deliver as new.
-  const seen = startsNow ? core.seenRevision : 0;
+  const seen = startsNow ? core.seen.highest : 0;
   const atCall = startsNow ? core.channel.startRevision?.(start, 'eventual', call) : undefined;
   // Prevent an unhandled rejection if the watch is never iterated. Otherwise `next()` throws the error.
   if (atCall instanceof Promise) atCall.catch(() => {});
@@ -201,7 +201,7 @@ function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptio
         limit: PAGE_RECORDS,
         maxBytes: PAGE_BYTES,
       };
-      let next: ScanPageRequest = { ...bounds, ...readOptionsOf({}, 0) };
+      let next: ScanPageRequest = { ...bounds, ...readOptionsOf({}) };
       try {
         while (!signal.aborted) {
           const page = await core.channel.scan(next, call);

@@ -7,6 +7,7 @@
  * - Every read sees the writes that `sawWrite` has reported.
  */
 import type { ClusterClient } from '../client/cluster/cluster_client.ts';
+import { SeenRevisions } from '../client/requests/seen_revisions.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import { type MaybePromise, ownedRecord } from '../foundation/record.ts';
@@ -40,12 +41,11 @@ export interface ApplicationReplicaOptions extends CopyOptions {
 
 export class ApplicationReplica {
   readonly copy: LocalCopy;
+  readonly seen = new SeenRevisions();
   readonly range: LocalService['range'];
   readonly #options: ApplicationReplicaOptions;
   readonly #follower: LogFollower;
   readonly #sweeper: TimerHandle;
-  /** The newest revision of an own write that returned before the copy had it. */
-  #ownRevision = 0;
 
   /**
    * Resolves when the copy has caught up with the cluster, however long that takes while it makes progress.
@@ -91,17 +91,18 @@ export class ApplicationReplica {
 
   /** The revision after which a watch starts, which is below that of every later write. */
   get revision(): number {
-    return Math.max(this.copy.stateMachine.revision, this.#ownRevision);
+    return Math.max(this.copy.stateMachine.revision, this.seen.written);
   }
 
   getValue(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
-    if (level !== 'linearizable' && this.#isReadable(0)) return this.#value(key);
+    if (level !== 'linearizable' && this.#isReadable(this.seen.minRevision(level))) return this.#value(key);
     return this.#valueLater(key, level);
   }
 
   /** A separate method, so that a read within the call allocates no closure context. */
   #valueLater(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
-    return this.whenReadable({ level, minRevision: 0, revision: 0 }, undefined, () => this.#value(key));
+    const minRevision = this.seen.minRevision(level);
+    return this.whenReadable({ level, minRevision, revision: 0 }, undefined, () => this.#value(key));
   }
 
   #value(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
@@ -176,11 +177,11 @@ export class ApplicationReplica {
     this.#follower.hurry();
     const deadlineMs = this.#options.ports.clock.monotonicMs() + OWN_WRITE_MS;
     const isOver = (): boolean =>
-      stateMachine.revision >= revision || this.#ownRevision > stateMachine.revision;
+      stateMachine.revision >= revision || this.seen.written > stateMachine.revision;
     // The write has succeeded, whatever has become of the copy.
     await Promise.allSettled([waiters.until(isOver, deadlineMs, () => this.#behindError(true))]);
     if (stateMachine.revision >= revision) return;
-    this.#ownRevision = Math.max(this.#ownRevision, revision);
+    this.seen.wrote(revision);
     this.#publishFreshness();
   }
 
@@ -221,7 +222,7 @@ export class ApplicationReplica {
   #hasRevision(minRevision: number): boolean {
     const { blocked, failure, stateMachine } = this.copy;
     const { revision } = stateMachine;
-    return !blocked && failure === undefined && revision >= minRevision && revision >= this.#ownRevision;
+    return !blocked && failure === undefined && revision >= minRevision && revision >= this.seen.written;
   }
 
   /** Negative if the copy is stale. */

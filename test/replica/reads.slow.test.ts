@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import { collection } from '../../src/application/collections.ts';
 import { mirror } from '../../src/application/mirror.ts';
 import { queue } from '../../src/application/queue.ts';
+import { internalsOf } from '../../src/client/internals.ts';
 import { codeOf, codeOfSync, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { pending, until } from '../waiting.ts';
@@ -24,6 +25,25 @@ scenario('shows an own write at every level and in reader threads once it has re
     assert.equal(await replica.getMany(['k', 'none'], SEQUENTIAL), [`thread ${i}`, undefined]);
   }
 });
+
+scenario(
+  'holds back every sequential read until the copy has a revision that the store has seen',
+  async (site) => {
+    const replica = await site.replica({ readers: 1 });
+    await replica.readers[0]!.run(READER, ['get', 'k']);
+    site.proxy.freeze();
+    // As a call that the nodes answer does, such as `leases.timeToLive`.
+    internalsOf(replica).core.observeRevision((await site.direct.put('k', 'new')).revision);
+    const reads = Promise.all([
+      replica.get('k', SEQUENTIAL),
+      replica.getEntry('k', SEQUENTIAL).then((entry) => entry?.value),
+      replica.getMany(['k'], SEQUENTIAL).then(([value]) => value),
+    ]);
+    assert.is(await replica.get('k', { level: 'eventual' }), undefined);
+    site.proxy.thaw();
+    assert.equal(await reads, ['new', 'new', 'new']);
+  },
+);
 
 scenario('serves reads, scans, watches and threads without a read on the node', async (site) => {
   await site.direct.put('a/1', 'one');

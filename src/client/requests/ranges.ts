@@ -23,6 +23,7 @@ import type {
 import { type KeyScope, keysOf, type SelectedKeys, type StoredRange, selectedRange } from './key_range.ts';
 import type { KnownOptions } from './known_options.ts';
 import { checkRevision, type EntryCodec, entryOf, keyOnlyEntryOf } from './operations.ts';
+import type { SeenRevisions } from './seen_revisions.ts';
 import { isTuple } from './tuples.ts';
 
 const SORT_TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];
@@ -46,7 +47,7 @@ export function readArguments<O extends KeySelection>(
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-export function readOptionsOf(options: ReadCallOptions, seenRevision: number): ReadOptions {
+export function readOptionsOf(options: ReadCallOptions, seen?: SeenRevisions): ReadOptions {
   const level = options.level ?? 'linearizable';
   const revision = checkRevision(options.revision, 'revision');
   const { atTimeMs } = options;
@@ -58,13 +59,17 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
     if (options.revision !== undefined)
       throw invalidArgument('a read takes either a revision or a time, not both');
   }
-  return { level, minRevision: level === 'sequential' ? seenRevision : 0, revision, atTimeMs };
+  return { level, minRevision: seen?.minRevision(level) ?? 0, revision, atTimeMs };
 }
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
-export function rangeRequest(options: RangeOptions, scope: KeyScope, seenRevision: number): RangeRequest {
+export function rangeRequest(
+  options: RangeOptions,
+  scope: KeyScope,
+  seen: SeenRevisions | undefined,
+): RangeRequest {
   const { key, end } = selectedKeys(options, scope);
-  return rangeRequestOf(key, end, selectionOf(options), readOptionsOf(options, seenRevision), 0);
+  return rangeRequestOf(key, end, selectionOf(options), readOptionsOf(options, seen), 0);
 }
 
 /**

@@ -43,7 +43,6 @@ const MAX_RANGE_BYTES = 64 * 1024 * 1024;
 export class Attempt implements ReadSource, TransactionInternals {
   readonly core: StoreCore;
   readonly channel = this;
-  readonly seenRevision = 0;
   readonly writes = new WriteBuffer();
   /** True once a read has found that the snapshot holds an expired key. The attempt must be repeated. */
   isOutdated = false;

@@ -18,6 +18,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';
+import type { SeenRevisions } from '../requests/seen_revisions.ts';
 import type { StoreSnapshot } from './maintenance_types.ts';
 
 export interface ChannelOptions {
@@ -37,6 +38,8 @@ export type CallByName = <Name extends ClientCall>(
 export interface Channel {
   /** True if the channel may retry writes, which then need a session and sequence numbers. */
   readonly needsSession: boolean;
+  /** Present if the channel reads from a local copy, which may lag behind its own writes. */
+  readonly seen?: SeenRevisions | undefined;
   /** Present if the channel supports the calls for users, leases and maintenance. */
   readonly call?: CallByName | undefined;
   /**
@@ -53,7 +56,7 @@ export interface Channel {
    * @throws KvError
    */
   getValue?(storedKey: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined>;
-  /** True if `getValue` serves every level. Otherwise it gets only `linearizable`. */
+  /** True if `getValue` serves every level, and follows `seen`. Otherwise it gets only `linearizable`. */
   readonly getsValueAtAnyLevel?: boolean;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;

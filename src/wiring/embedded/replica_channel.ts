@@ -7,6 +7,7 @@
  */
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
+import type { SeenRevisions } from '../../client/requests/seen_revisions.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
 import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
 import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
@@ -26,6 +27,7 @@ import { LocalReadChannel } from './embedded_channel.ts';
 
 export class ReplicaChannel extends LocalReadChannel implements Channel {
   readonly getsValueAtAnyLevel = true;
+  readonly seen: SeenRevisions;
   readonly #replica: ApplicationReplica;
   readonly #remote: Channel;
   #remoteCalls = 0;
@@ -40,6 +42,7 @@ export class ReplicaChannel extends LocalReadChannel implements Channel {
     const { ports, timeoutMs } = cluster;
     const remote = withSessions(new TcpChannel(cluster), { ports, timeoutMs, maxSessionResults });
     super(replica, () => onClose(() => replica.close().finally(() => remote.close())), ports.timers);
+    this.seen = replica.seen;
     this.#replica = replica;
     this.#remote = remote;
   }

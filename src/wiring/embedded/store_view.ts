@@ -8,6 +8,7 @@
 import { getMany } from '../../api/threads/get_many.ts';
 import { tracedChannel } from '../../client/channel_wrappers.ts';
 import { checkedCodec } from '../../client/codecs.ts';
+import { internalsOf } from '../../client/internals.ts';
 import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import { flatKey, storedKeyOf } from '../../client/requests/key_range.ts';
 import { OPTIONS } from '../../client/requests/option_names.ts';
@@ -15,10 +16,19 @@ import { readOptionsOf } from '../../client/requests/ranges.ts';
 import { createStore } from '../../client/store.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
-import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
+import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import { realPorts } from '../../real_ports.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import type { StoreReaders } from './store_readers.ts';
+
+const FIRST_KEY = {
+  start: USER_SPACE_START,
+  end: USER_SPACE_END,
+  reverse: false,
+  keysOnly: true,
+  limit: 1,
+  maxBytes: 1,
+};
 
 export function storeView(settings: OpenSettings, channel: Channel, readers?: StoreReaders): AnyStore {
   const { config, withKeyForm } = settings;
@@ -42,8 +52,10 @@ export function storeView(settings: OpenSettings, channel: Channel, readers?: St
       const running = readers.threads.filter((reader) => reader.running);
       const isLatest = call.revision === undefined && call.atTimeMs === undefined;
       if (running.length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
-      // Any read tells the revision that the call's level requires.
-      const { revision } = await channel.get({ key: USER_SPACE_END, ...readOptionsOf(call, 0) }, call);
+      // A scan tells the revision that the call's level requires, and deletes the expired keys first.
+      const { core } = internalsOf(store);
+      const { revision } = await channel.scan({ ...FIRST_KEY, ...readOptionsOf(call, core.seen) }, call);
+      core.observeRevision(revision);
       const values = await withSignalAndTimeout(call, false, ports.timers, () =>
         getMany(keys.map(flatKey), revision, running, (key) => store.get(key, { revision })),
       );

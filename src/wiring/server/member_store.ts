@@ -14,6 +14,7 @@ import { ATTEMPT_TIMEOUT_MS, transferMs } from '../../client/cluster/call.ts';
 import { refusalOfAttempt } from '../../client/cluster/tcp_channel.ts';
 import { pause } from '../../client/recipes/retry_backoff.ts';
 import { cancelled } from '../../client/requests/call_options.ts';
+import { SeenRevisions } from '../../client/requests/seen_revisions.ts';
 import { isRetryableElsewhere, retryPauseMs } from '../../client/retries/retry_policy.ts';
 import { createStore } from '../../client/store.ts';
 import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
@@ -73,13 +74,12 @@ export class MemberStore {
 
 class MemberChannel implements Channel {
   readonly needsSession = true;
+  readonly seen = new SeenRevisions();
   readonly #local: EmbeddedChannel;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
   #isClosed = false;
   #hasEnded = false;
-  /** The revision of the latest write. */
-  #written = 0;
 
   constructor({ service, ports, config, ended }: MemberStoreOptions) {
     this.#local = new EmbeddedChannel(withCaller(service), async () => undefined, ports.timers);
@@ -103,7 +103,7 @@ class MemberChannel implements Channel {
       return result;
     };
     const result = await this.#retried(attempt, options, true);
-    this.#written = Math.max(this.#written, result.revision);
+    this.seen.wrote(result.revision);
     return result;
   }
 
@@ -136,10 +136,13 @@ class MemberChannel implements Channel {
     return this.#local.close();
   }
 
-  /** A follower waits only for a second to apply a write that it has forwarded. Then its reads must wait. */
+  /**
+   * A follower waits only for a second to apply a write that it has forwarded. Then its reads must wait, but
+   * a node ignores the `minRevision` of an `eventual` read.
+   */
   #afterOwnWrites<R extends ReadOptions>(request: R): R {
-    if (request.level === 'linearizable' || this.#local.startRevision() >= this.#written) return request;
-    return { ...request, level: 'sequential', minRevision: Math.max(request.minRevision, this.#written) };
+    if (request.level !== 'eventual' || this.#local.startRevision() >= request.minRevision) return request;
+    return { ...request, level: 'sequential' };
   }
 
   /** Returns a local read's response without a promise. */
