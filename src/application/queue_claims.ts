@@ -161,9 +161,13 @@ export class Consumer {
       for (const { job, record } of candidates) {
         if (result?.type !== 'txn') break;
         const first: Result = result.results[0];
-        if (first?.type === 'get')
-          claims.push(new Claim(queue, idOf(job), first.entry?.value, revision, record));
-        else this.#calmClaims = -1;
+        if (first?.type === 'get') {
+          // Nodes up to 0.3.0 leave out the payloads beyond their response limit. A job whose payload was
+          // deleted never runs: its claims run out until it is dead.
+          const payload = first.entry ?? (await queue.view.getEntry(['value', idOf(job)]));
+          if (payload !== undefined)
+            claims.push(new Claim(queue, idOf(job), payload.value, revision, record));
+        } else this.#calmClaims = -1;
         result = first;
       }
     }

@@ -14,7 +14,8 @@ import { type Change, type Claim, errorText, nowMs, type QueueContext } from './
 import type { Job, QueueWorker, WorkOptions } from './queue_types.ts';
 
 const MAX_CLAIMS = 64;
-const MAX_CHANGES = 256;
+/** Results shrink with the claims, because an acknowledgement deletes a payload. */
+const CHANGES_PER_CLAIM = 4;
 const MAX_RETRY_MS = 1_000;
 
 interface Held<T> {
@@ -162,7 +163,7 @@ export class WorkLoop<T> implements QueueWorker {
     const byId = new Map<string, Held<T>>();
     for (const held of this.#held) {
       if (held.result !== undefined || this.#renewAtMs(held) <= now) byId.set(held.claim.id, held);
-      if (byId.size === MAX_CHANGES) break;
+      if (byId.size === CHANGES_PER_CLAIM * this.#maxClaims) break;
     }
     return [...byId.values()];
   }

@@ -71,6 +71,23 @@ test('takes tuples below a view, and drops a key when it expires', () =>
     await until(() => !copy.has(['f', 9]));
   }));
 
+test('rejects a tuple whose part only begins like the last part of the prefix', () =>
+  withNodes(1, async (store) => {
+    await store.put(['f\0g', 1], 'outside');
+    await store.put('f\xff', 'inside');
+    const copy = await mirror(store, ['f']);
+    assert.is(
+      codeOfSync(() => copy.get(['f\0g', 1])),
+      'INVALID_ARGUMENT',
+    );
+    assert.is(
+      codeOfSync(() => copy.has(['f\0'])),
+      'INVALID_ARGUMENT',
+    );
+    assert.is(copy.has(['f', 1]), false);
+    assert.is((await mirror(store, 'f')).has('f\xff'), true);
+  }));
+
 test('stays fresh while nothing is written', () =>
   withNodes(3, async (store) => {
     const copy = await mirror(store, 'f/', { maxStaleMs });

@@ -308,4 +308,34 @@ scenario('refuses the call and changes nothing when an argument is wrong', async
   await rejects((await claimed(jobs)).extend(0), 'INVALID_ARGUMENT');
 });
 
+for (const [count, sizeBytes] of [
+  [20, 1024 * 1024],
+  [3, 8 * 1024 * 1024 - 2],
+] as const)
+  scenario(
+    `runs each of ${count} jobs with its payload when together they exceed a response`,
+    async (store) => {
+      const jobs = queue<string>(store, 'large');
+      for (let i = 0; i < count; i++) await jobs.enqueue('x'.repeat(sizeBytes));
+      const sizes: (number | undefined)[] = [];
+      const worker = jobs.work(({ payload }) => void sizes.push(payload?.length), { concurrency: count });
+      await until(() => sizes.length === count);
+      await worker.close();
+      assert.equal(sizes, Array(count).fill(sizeBytes));
+      assert.equal(await jobs.length(), EMPTY);
+    },
+  );
+
+scenario('neither runs nor acknowledges a job whose payload is gone', async (store) => {
+  const jobs = queue<string>(store, 'q', { maxAttempts: 1, visibilityMs: 500 });
+  const id = await jobs.enqueue('lost');
+  await jobs.enqueue('kept');
+  await store.delete(['queue', 'q', 'value', id]);
+  const payloads: string[] = [];
+  const worker = jobs.work(({ payload }) => void payloads.push(payload));
+  await sleep(2_000);
+  await worker.close();
+  assert.equal([payloads, await jobs.length()], [['kept'], { ...EMPTY, dead: 1 }]);
+});
+
 test.run();
