@@ -162,15 +162,17 @@ export class ResponseBudget {
   /** @internal Resolves once `bytes` are reserved for the response. */
   wait(hold: Reservation, bytes: number, deadlineMs: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      const timer = this.#ports.timers.after(Math.max(0, deadlineMs - this.nowMs()), () =>
+      const expire = (): void =>
         hold.abort(
           new KvError('OVERLOADED', 'response memory limit reached: too many unread responses; retry later'),
-        ),
-      );
+        );
+      const timer = Number.isFinite(deadlineMs)
+        ? this.#ports.timers.after(Math.max(0, deadlineMs - this.nowMs()), expire)
+        : undefined;
       const { share, isKnownToRead } = hold.connection;
       const kind = isKnownToRead ? 'known' : 'others';
       const dequeue = (): void => {
-        timer.cancel();
+        timer?.cancel();
         share.waiting[kind]--;
         this.#waiting.delete(hold);
         if (this.#waiting.size === 0) this.#stallTimer?.cancel();
@@ -369,7 +371,12 @@ class Reservation implements ResponseReservation {
     return this.#budget.wait(this, 2 * bytes, deadlineMs);
   }
 
+  charge(bytes: number): void {
+    if (!this.connection.closed) this.#set(bytes);
+  }
+
   release(): void {
+    if (this.waiter !== undefined) return this.abort(clientGoneError());
     this.connection.removeHold(this);
     this.#releaseBytes();
   }

@@ -77,6 +77,7 @@ export class CallActivity implements Middleware {
             counts.watchEvents += batch.events.length;
             return sink.deliver(batch);
           },
+          pauseIfFull: sink.pauseIfFull?.bind(sink),
           end: (error) => sink.end(error),
         };
         return service.watch(request, counted, options);

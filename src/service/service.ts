@@ -71,7 +71,9 @@ export interface ResponseReservation {
    * disconnects.
    */
   grow(bytes: number, deadlineMs: number): Promise<void> | undefined;
-  /** Releases the reservation once the response is complete or abandoned. */
+  /** Reserves a total of `bytes` at once, for a response that exists already and must be sent. */
+  charge(bytes: number): void;
+  /** Releases the reservation once the response is complete or abandoned. A pending wait is cancelled. */
   release(): void;
 }
 
@@ -220,6 +222,11 @@ export interface WatchSink {
   deliver(batch: WatchBatch): boolean;
   /** The watch has ended with an error (COMPACTED, UNAVAILABLE, CLOSED); nothing follows. */
   end(error: Error): void;
+  /**
+   * Asked before history is read, so that watches that share a full connection do not each hold a batch.
+   * Returning true pauses the watch until `resume`.
+   */
+  readonly pauseIfFull?: (() => boolean) | undefined;
 }
 export interface WatchHandle {
   /** The revision from which events are delivered. */

@@ -443,7 +443,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['clientDelay'] },
     edits: [
       {
-        find: 'watcher.nextRevision = revision;\n            watcher.synced = false;',
+        find: 'watcher.nextRevision = revision;\n        watcher.synced = false;',
         replace: 'watcher.nextRevision = revision + 1;',
       },
     ],

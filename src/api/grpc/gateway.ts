@@ -16,6 +16,7 @@ import type { RequestContext, ResponseMemory, Service } from '../../service/serv
 import { measureJson } from '../../wire/bytes/request_size.ts';
 import { BackpressureGate } from '../backpressure_gate.ts';
 import type { HttpBodyStream, HttpHandler, HttpHead, HttpResponse } from '../http/exchange.ts';
+import { isLargeJson } from '../http/packed_text.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
 import { LazySignal } from '../lazy_signal.ts';
 import { parseInTurn } from '../parse_queue.ts';
@@ -35,7 +36,6 @@ const TEXT_TYPE = 'text/plain; charset=utf-8';
 const MAX_REQUESTS = 10_000;
 /** Each unknown field is compared with all valid names, so the number of different ones is bounded. */
 const MAX_UNKNOWN_FIELDS = 256;
-const LARGE_RESPONSE_BYTES = 64 * 1024;
 /** Estimated size ratio of JSON to binary, due to base64 and field names. */
 const JSON_GROWTH = 1.4;
 const NO_PARAMETERS = new KnownOptions('the query string of a /v3 request', []);
@@ -194,10 +194,10 @@ function sendLarge(
  * Serializes a response. A large one goes straight into a buffer, because an intermediate object would triple
  * its memory.
  */
-function serializeBody(method: UnaryMethod, response: object): string | Buffer {
-  const sizeBytes = method.weigh?.(response) ?? 0;
-  if (sizeBytes < LARGE_RESPONSE_BYTES) return JSON.stringify(toJson(method.response, response));
-  const out = new ByteOutput(sizeBytes * JSON_GROWTH);
+function serializeBody(method: Method, response: object): string | Buffer {
+  if (!isLargeJson(response)) return JSON.stringify(toJson(method.response, response));
+  const sizeBytes = method.kind === 'unary' ? (method.weigh?.(response) ?? 0) : 0;
+  const out = new ByteOutput(Math.ceil(sizeBytes * JSON_GROWTH));
   writeJson(out, method.response, response);
   return out.view();
 }
@@ -249,7 +249,9 @@ class JsonStreamCall implements StreamCall<object> {
   send(response: object): void {
     if (this.#closed) return;
     this.#parts ??= this.#reply.begin(200, JSON_TYPE);
-    this.#parts.chunk(`${JSON.stringify({ result: toJson(this.#method.response, response) })}\n`);
+    const body = serializeBody(this.#method, response);
+    if (typeof body === 'string') this.#parts.chunk(`{"result":${body}}\n`);
+    else for (const part of ['{"result":', body, '}\n']) this.#parts.chunk(part);
   }
 
   end(cause?: unknown): void {

@@ -65,6 +65,8 @@ export interface HttpResponse {
 
 export interface HttpBodyStream {
   readonly hasSpace: boolean;
+  /** True once the client is gone, which may have happened before the response began. */
+  readonly isClosed: boolean;
   /** Writes a chunk. The caller must not modify the bytes until they are sent. */
   chunk(chunk: string | Uint8Array): void;
   end(): void;

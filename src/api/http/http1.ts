@@ -220,7 +220,11 @@ class Http1Server implements Http1 {
           get hasSpace() {
             return !response.destroyed && response.writableLength < QUEUE_BYTES && output.hasSpace;
           },
+          get isClosed() {
+            return response.destroyed;
+          },
           chunk(part) {
+            output.memory.writtenBytes += part.length;
             response.write(part);
             output.reportBacklog();
           },

@@ -141,6 +141,9 @@ class Exchange implements StreamReceiver {
           get hasSpace() {
             return stream.hasSpace;
           },
+          get isClosed() {
+            return stream.isClosed;
+          },
           chunk: (part) => write(part, false),
           end: () => write('', true),
           abort: () => stream.reset(REASON.INTERNAL_ERROR),

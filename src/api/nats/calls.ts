@@ -132,11 +132,7 @@ export class Calls {
       : handleBinaryCall(this.#deps, call));
     if (response === undefined) return;
     const { data, headers, maybeApplied } = response;
-    const limitBytes = this.#deps.output.maxPayloadBytes;
-    if (data.length > limitBytes) {
-      const message = `response too large: ${data.length} bytes, the limit is ${limitBytes}; request less data, or raise max_payload on the NATS servers`;
-      throw new KvError('FRAME_TOO_LARGE', message, { maybeApplied, details: { limitBytes } });
-    }
+    this.#deps.output.checkSize(data.length, maybeApplied);
     this.#deps.output.publish(call.reply, data, { headers });
   }
 

@@ -115,13 +115,26 @@ export class JsonCalls {
   async #run(route: Route, request: UnparsedRequest): Promise<CallResponse> {
     let response: CallResponse | undefined;
     const registered: (() => void)[] = [];
+    const maybeApplied = route.method !== 'GET';
     const respond: HttpResponse = {
       send(status, _type, body, headers) {
         const all = { ...JSON_FORMAT.headers, ...headers, ...statusHeaders(status) };
-        response = { data: Buffer.from(body), headers: all, maybeApplied: route.method !== 'GET' };
+        response = { data: Buffer.from(body), headers: all, maybeApplied };
       },
-      begin() {
-        throw new TypeError(`${route.path} streams its response, which JSON calls over NATS do not support`);
+      begin: (status, type, { 'content-length': length, ...headers } = {}) => {
+        if (length === undefined)
+          throw new TypeError(
+            `${route.path} streams its response, which JSON calls over NATS do not support`,
+          );
+        this.#deps.output.checkSize(Number(length), maybeApplied);
+        const pieces: Uint8Array[] = [];
+        return {
+          hasSpace: true,
+          isClosed: false,
+          chunk: (piece) => void pieces.push(typeof piece === 'string' ? Buffer.from(piece) : piece),
+          end: () => respond.send(status, type, Buffer.concat(pieces), headers),
+          abort: () => undefined,
+        };
       },
       onAborted: () => undefined,
       onDrain: () => undefined,

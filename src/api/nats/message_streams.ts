@@ -18,7 +18,7 @@ import type { Subjects } from '../../foundation/nats/subjects.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { NATS_CALLER } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
-import type { CallOptions, Service } from '../../service/service.ts';
+import type { CallOptions, ResponseMemory, Service } from '../../service/service.ts';
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { endFrame, FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';
 import type { ApiStream, BatchEncoder, StreamOutput } from '../tcp/streams.ts';
@@ -94,6 +94,10 @@ export class MessageStream {
   /** Maximum number of bytes to send in one burst. */
   get availableBytes(): number {
     return Math.min(this.#options.output.memory.availableBytes, WINDOW_BYTES);
+  }
+
+  get memory(): ResponseMemory {
+    return this.#options.output.memory;
   }
 
   get maxPayloadBytes(): number {
@@ -320,6 +324,10 @@ export class FrameOutput implements StreamOutput {
 
   get hasSpace(): boolean {
     return this.#messages.hasSpace;
+  }
+
+  get answers(): ResponseMemory {
+    return this.#messages.memory;
   }
 
   get freeBytes(): number {

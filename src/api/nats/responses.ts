@@ -6,6 +6,7 @@ import { writeBatch } from '../../wire/client/client_codec.ts';
 import { asKvError, encodeError } from '../../wire/error_codec.ts';
 import type { WatchBatch } from '../../wire/messages/messages.ts';
 import { splitByRevision } from '../../wire/messages/watch_revisions.ts';
+import { jsonText } from '../http/packed_text.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
 import { eventJson } from '../rest/routing/components.ts';
 import { problemOf } from '../rest/routing/problem.ts';
@@ -89,7 +90,8 @@ function writeJsonBatch(
   partial: boolean,
 ): void {
   const json = { revision, ...(partial && { partial }), events: events.slice(from, to).map(eventJson) };
-  out.raw(Buffer.from(JSON.stringify(json)));
+  const text = jsonText(json);
+  for (const piece of typeof text === 'string' ? [Buffer.from(text)] : text.pieces()) out.raw(piece);
 }
 
 /** At this backlog, a flush round trip confirms that the server has read the output. */
@@ -129,6 +131,14 @@ export class ResponseOutput {
 
   get hasSpace(): boolean {
     return this.#unreadBytes < this.#options.maxBytes && this.memory.mayAddTo(this.#unreadBytes);
+  }
+
+  /** @throws KvError FRAME_TOO_LARGE */
+  checkSize(sizeBytes: number, maybeApplied: boolean): void {
+    const limitBytes = this.maxPayloadBytes;
+    if (sizeBytes <= limitBytes) return;
+    const message = `response too large: ${sizeBytes} bytes, the limit is ${limitBytes}; request less data, or raise max_payload on the NATS servers`;
+    throw new KvError('FRAME_TOO_LARGE', message, { maybeApplied, details: { limitBytes } });
   }
 
   /** REQUIRES: `data` is at most `maxPayloadBytes` long and is not modified afterwards. */

@@ -28,6 +28,7 @@ export interface StreamOutput {
   readonly identity: Identity | undefined;
   readonly caller: Caller | undefined;
   readonly request?: CallOptions['request'];
+  readonly answers?: CallOptions['responseMemory'];
   readonly out: ByteWriter;
   /** If false, the stream must stop writing until the connection calls its `onDrain`. */
   readonly hasSpace: boolean;
@@ -311,10 +312,14 @@ class WatchStream extends ApiStream {
   start(): void {
     const sink = {
       deliver: (batch: WatchBatch) => this.deliver(batch),
+      pauseIfFull: () => {
+        this.paused ||= !this.mayContinue();
+        return this.paused;
+      },
       end: (error: Error) => this.end(asKvError(error)),
     };
-    const { context, identity, caller, request } = this.output;
-    context.service.watch(this.request, sink, { identity, caller, request }).then(
+    const { context, identity, caller, request, answers } = this.output;
+    context.service.watch(this.request, sink, { identity, caller, request, responseMemory: answers }).then(
       (handle) => this.onOpened(handle),
       (error) => this.end(asKvError(error)),
     );

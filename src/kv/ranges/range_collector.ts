@@ -79,6 +79,11 @@ export class RangeCollector {
     return this.bufferedBytes;
   }
 
+  /** Number of buffered records. */
+  get size(): number {
+    return this.buffered.length;
+  }
+
   /** True if every record belongs to the result until the limit is reached. */
   get isPlain(): boolean {
     return this.order === undefined && !this.filtered && !this.selection.countOnly;

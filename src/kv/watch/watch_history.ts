@@ -8,8 +8,10 @@
  * Invariants:
  * - The result holds exactly the range's events from `fromRevision` through `completeUpTo`.
  * - A revision is never split.
- * - The first revision is always included, even if it exceeds the budget.
+ * - The first revision is included even if it exceeds the budget, unless its previous versions exceed their
+ *   limit. Nothing else bounds those: one revision can delete gigabytes.
  */
+import { KvError } from '../../foundation/errors.ts';
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/keyspace.ts';
@@ -22,12 +24,16 @@ interface WatchHistoryOptions {
   /** Size budget for the result. The buffer may reach twice this during the scan. */
   readonly maxBytes: number;
   readonly prevKv: boolean;
+  /** Maximum size of the previous versions of one revision. */
+  readonly maxPreviousBytes?: number | undefined;
 }
 interface WatchHistory {
   /** Copies, sorted by (revision, subRevision). */
   readonly events: readonly KvEvent[];
   /** The last revision covered. Later revisions need another scan. */
   readonly completeUpTo: number;
+  /** True if the revision after `completeUpTo` exceeds `maxPreviousBytes`. */
+  readonly isNextTooLarge: boolean;
 }
 
 interface CollectedEvent {
@@ -48,6 +54,7 @@ export class WatchHistoryCollector {
   private trimAtBytes: number;
   /** Events above this revision are discarded. */
   private revisionLimit: number;
+  private isNextTooLarge = false;
   /** The last collected event. The next record may be its previous version. */
   private pendingEvent: CollectedEvent | undefined;
 
@@ -81,7 +88,7 @@ export class WatchHistoryCollector {
   /** Returns the collected events that fit the budget. Call once, after the last page. */
   finish(): WatchHistory {
     this.trim();
-    return { events: this.events, completeUpTo: this.revisionLimit };
+    return { events: this.events, completeUpTo: this.revisionLimit, isNextTooLarge: this.isNextTooLarge };
   }
 
   private addRecord(record: StoredRecord): void {
@@ -111,19 +118,30 @@ export class WatchHistoryCollector {
     );
     let kept = 0;
     let keptBytes = 0;
+    let isTooLarge = false;
+    const { maxBytes, maxPreviousBytes = Number.POSITIVE_INFINITY } = this.options;
     while (kept < events.length) {
       const end = endOfRevision(events, kept);
       let size = 0;
-      for (let at = kept; at < end; at++) size += bytesOf(events[at] as CollectedEvent);
-      if (kept > 0 && keptBytes + size > this.options.maxBytes) break;
+      let previousBytes = 0;
+      for (let at = kept; at < end; at++) {
+        const { record, previous } = events[at] as CollectedEvent;
+        size += recordBytes(record);
+        if (previous !== undefined) previousBytes += recordBytes(previous);
+      }
+      size += previousBytes;
+      isTooLarge = previousBytes > maxPreviousBytes;
+      if (isTooLarge || (kept > 0 && keptBytes + size > maxBytes)) break;
       kept = end;
       keptBytes += size;
     }
     // Raise the threshold, so that one oversized revision does not trigger a sort for every further record.
-    this.trimAtBytes = 2 * Math.max(this.options.maxBytes, keptBytes);
+    const base = Math.max(maxBytes, keptBytes);
+    this.trimAtBytes = base + Math.min(base, maxPreviousBytes / 4);
     const firstDropped = events[kept];
     if (firstDropped === undefined) return;
     this.revisionLimit = firstDropped.record.modRevision - 1;
+    this.isNextTooLarge = isTooLarge;
     this.events = events.slice(0, kept);
     this.bytes = keptBytes;
   }
@@ -136,6 +154,10 @@ function endOfRevision(events: readonly CollectedEvent[], start: number): number
   return end;
 }
 
-function bytesOf(event: CollectedEvent): number {
-  return recordBytes(event.record) + (event.previous === undefined ? 0 : recordBytes(event.previous));
+/** Ends a watch. Not retryable, because every node would refuse the same revision. */
+export function previousTooLarge(revision: number): KvError {
+  const message =
+    `the previous values of revision ${revision} exceed node.maxRangeBytes: ` +
+    `watch that revision without previous values, or start at revision ${revision + 1}`;
+  return new KvError('REQUEST_TOO_LARGE', message, { details: { revision } });
 }

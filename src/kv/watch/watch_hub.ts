@@ -44,6 +44,11 @@ export interface WatcherSink {
    */
   deliver(revision: number, events: readonly KvEvent[]): boolean;
   /**
+   * Asked before events of this size are delivered. Returning false drops them and pauses delivery. After
+   * `resume` the watcher gets them from history.
+   */
+  readonly admit?: ((bytes: number) => boolean) | undefined;
+  /**
    * Called when the watch ends, with COMPACTED (see `details.compactRevision`) or the error passed to
    * `endAll` or `fail`.
    */
@@ -184,8 +189,9 @@ export class WatchHub {
   /**
    * Dispatches one revision's events to the matching watchers.
    * REQUIRES: called once for each revision that has events, in ascending order.
+   * @param lacksPrevious Some previous versions were not copied. Watchers that want them read the history.
    */
-  publish(revision: number, events: readonly KvEvent[]): void {
+  publish(revision: number, events: readonly KvEvent[], lacksPrevious = false): void {
     this.publishingRevision = revision;
     for (const event of events) {
       this.event = event;
@@ -199,9 +205,18 @@ export class WatchHub {
     for (const watcher of matchedWatchers) {
       const matched = watcher.matched;
       watcher.matched = [];
-      if (!watcher.ended)
-        this.deliverOrQueue(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
+      if (watcher.ended) continue;
+      if (lacksPrevious && watcher.prevKv) this.fallBehind(watcher, revision);
+      else this.deliverOrQueue(watcher, revision, watcher.prevKv ? matched : withoutPrevious(matched));
     }
+  }
+
+  /** Pauses a watcher until `resume`. Ignores unknown IDs. */
+  pause(id: number): void {
+    const watcher = this.watchers.get(id);
+    if (watcher === undefined) return;
+    watcher.paused = true;
+    this.waiting.delete(watcher);
   }
 
   /** Resumes a paused watcher: drains its queue, then schedules catch-up if it is lagging. */
@@ -271,12 +286,13 @@ export class WatchHub {
       const { modRevision } = event.record;
       return modRevision >= from && modRevision <= upTo && !isFilteredOut(excludedType, event);
     });
+    const wanted = watcher.prevKv ? fresh : withoutPrevious(fresh);
+    if (!this.admits(watcher, wanted)) return 'paused';
     watcher.nextRevision = upTo + 1;
     if (upTo === revision) {
       watcher.synced = true;
       this.waiting.delete(watcher);
     }
-    const wanted = watcher.prevKv ? fresh : withoutPrevious(fresh);
     if (wanted.length > 0) this.deliver(watcher, upTo, wanted);
     if (watcher.ended) return 'ended';
     return watcher.paused ? 'paused' : watcher.synced ? 'synced' : 'lagging';
@@ -324,21 +340,32 @@ export class WatchHub {
 
   private deliverOrQueue(watcher: Watcher, revision: number, events: readonly KvEvent[]): void {
     if (!watcher.paused) {
+      if (!this.admits(watcher, events)) return this.fallBehind(watcher, revision);
       watcher.nextRevision = revision + 1;
       this.deliver(watcher, revision, events);
       return;
     }
     const size = eventBytes(events);
     const { maxTotalQueueBytes } = this.options;
-    if (watcher.queue.bytes + size > watcher.maxQueueBytes || this.queuedBytes + size > maxTotalQueueBytes) {
-      // Keep the queued events: catch-up continues right after them.
-      watcher.nextRevision = revision;
-      watcher.synced = false;
-      return;
-    }
+    if (watcher.queue.bytes + size > watcher.maxQueueBytes || this.queuedBytes + size > maxTotalQueueBytes)
+      return this.fallBehind(watcher, revision);
     watcher.nextRevision = revision + 1;
     watcher.queue.push(revision, events, size);
     this.queuedBytes += size;
+  }
+
+  /** Keeps the queued events: catch-up continues right after them. */
+  private fallBehind(watcher: Watcher, revision: number): void {
+    watcher.nextRevision = revision;
+    watcher.synced = false;
+    if (!watcher.paused) this.requestCatchUp(watcher);
+  }
+
+  /** Pauses the watcher if its sink has no memory for the events. */
+  private admits(watcher: Watcher, events: readonly KvEvent[]): boolean {
+    if (watcher.sink.admit?.(eventBytes(events)) !== false) return true;
+    this.pause(watcher.id);
+    return false;
   }
 
   private drain(watcher: Watcher): void {
@@ -352,9 +379,7 @@ export class WatchHub {
   }
 
   private deliver(watcher: Watcher, revision: number, events: readonly KvEvent[]): void {
-    if (watcher.sink.deliver(revision, events) || watcher.ended) return;
-    watcher.paused = true;
-    this.waiting.delete(watcher);
+    if (!watcher.sink.deliver(revision, events)) this.pause(watcher.id);
   }
 
   private requestCatchUp(watcher: Watcher): void {

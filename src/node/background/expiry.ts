@@ -1,6 +1,13 @@
 /** The leader's proposals that delete expired keys and leases. */
 import { isCorruptionError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import {
+  compareKeys,
+  type KeyRange,
+  type MaybePromise,
+  type ScanPage,
+  type StoredRecord,
+} from '../../foundation/record.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
 import type { Lease } from '../../kv/lease_table.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
@@ -11,6 +18,8 @@ import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_EXPIRED_PER_COMMAND = 1_000;
 const SCAN_BYTES = 1024 * 1024;
+/** With more expired keys than this, a scan deletes them instead of searching them for its own. */
+const MAX_EXAMINED_ROWS = 64;
 
 export interface KeyExpiryOptions {
   readonly engine: Engine;
@@ -48,6 +57,8 @@ export class KeyExpiry implements ExpiryBacklog {
   #round: Promise<void> | undefined;
   /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
   #expiredBeforeMs = 0;
+  /** Saves a burst of scans the lookup in the expiry index. */
+  #noneDue = { upToMs: 0, revision: 0 };
 
   constructor(options: KeyExpiryOptions) {
     this.#options = options;
@@ -68,6 +79,26 @@ export class KeyExpiry implements ExpiryBacklog {
     // A running round may have started before some of those keys expired.
     await this.#round;
     await this.run();
+  }
+
+  /** Whether a key of the range may have expired by `nowMs`, and is not yet deleted. */
+  hasDue({ start, end }: KeyRange, nowMs: number): MaybePromise<boolean> {
+    const { revision } = this.#options.stateMachine;
+    if (Math.floor(nowMs) <= this.#noneDue.upToMs && revision === this.#noneDue.revision) return false;
+    const answer = ({ records, more }: ScanPage): boolean => {
+      if (records.length === 0) this.#noneDue = { upToMs: Math.floor(nowMs), revision };
+      const isInRange = ({ key }: StoredRecord): boolean => {
+        const due = parseExpiryRow(key)?.key;
+        return due !== undefined && compareKeys(due, start) >= 0 && (!end || compareKeys(due, end) < 0);
+      };
+      return more || records.some(isInRange);
+    };
+    try {
+      const page = this.#dueRows(nowMs, MAX_EXAMINED_ROWS);
+      return page instanceof Promise ? page.then(answer, mayBeDue) : answer(page);
+    } catch (error) {
+      return mayBeDue(error);
+    }
   }
 
   /** Like `expireAllDue`, but resolves after the first batch. The rest becomes the `backlog`. */
@@ -122,20 +153,25 @@ export class KeyExpiry implements ExpiryBacklog {
     return readable;
   }
 
-  /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
-  async #expireBatch(nowMs: number): Promise<boolean> {
-    const { engine, stateMachine, propose, isSingleNode } = this.#options;
-    // Future writes expire after the store's current time, so no new expiry can precede this.
-    const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
-    const page = await engine.scan({
+  #dueRows(nowMs: number, limit: number): MaybePromise<ScanPage> {
+    const { engine, stateMachine } = this.#options;
+    return engine.scan({
       start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
       end: dueKeysRange(nowMs).end,
       revision: stateMachine.revision,
       reverse: false,
-      limit: MAX_EXPIRED_PER_COMMAND,
+      limit,
       maxBytes: SCAN_BYTES,
       keysOnly: true,
     });
+  }
+
+  /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
+  async #expireBatch(nowMs: number): Promise<boolean> {
+    const { stateMachine, propose, isSingleNode } = this.#options;
+    // Future writes expire after the store's current time, so no new expiry can precede this.
+    const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
+    const page = await this.#dueRows(nowMs, MAX_EXPIRED_PER_COMMAND);
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
     const keys = isSingleNode() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
@@ -147,6 +183,12 @@ export class KeyExpiry implements ExpiryBacklog {
     this.#expiredBeforeMs = Math.max(this.#expiredBeforeMs, watermarkMs);
     return false;
   }
+}
+
+/** A corrupt expiry index must not fail the scans of intact keys. The round that follows reports it. */
+function mayBeDue(error: unknown): true {
+  if (!isCorruptionError(error)) throw error;
+  return true;
 }
 
 const MAX_LEASES_PER_ROUND = 1_000;

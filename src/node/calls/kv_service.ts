@@ -182,7 +182,7 @@ export class KvService implements LocalService {
       // Permissions may have changed during the wait.
       check();
     }
-    return this.#options.watches.start(request, sink, options?.identity);
+    return this.#options.watches.start(request, sink, options?.identity, options?.responseMemory);
   }
 
   status(): NodeStatus {

@@ -264,6 +264,10 @@ class RecordedWatch implements WatchSink {
     return this.#sink.deliver(batch);
   }
 
+  pauseIfFull(): boolean {
+    return this.#sink.pauseIfFull?.() ?? false;
+  }
+
   end(error: Error): void {
     this.#recordEnd(error instanceof KvError ? error.code : 'INTERNAL');
     this.#sink.end(error);

@@ -47,7 +47,7 @@ export function httpOf({ service, limits }: Pick<World, 'service' | 'limits'>) {
           const chunk = (part: string | Uint8Array): void => {
             stream.text += String(part);
           };
-          return { hasSpace: true, chunk, end: () => undefined, abort: () => undefined };
+          return { hasSpace: true, isClosed: false, chunk, end: () => undefined, abort: () => undefined };
         },
         onAborted: (run) => void hangUps.push(run),
         onDrain: () => undefined,

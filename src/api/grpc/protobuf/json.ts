@@ -11,6 +11,7 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import { decodeBase64 } from '../../base64.ts';
+import { isLargeJson } from '../../http/packed_text.ts';
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
   type AnyMessageType,
@@ -55,9 +56,14 @@ export function writeJson(out: ByteOutput, type: AnyMessageType, message: object
     if (field.repeated && field.message !== undefined && Array.isArray(value) && value.length > 0) {
       out.utf8(`${separator}"${field.name}":`);
       for (const [index, item] of value.entries()) {
-        out.utf8(`${index === 0 ? '[' : ','}${JSON.stringify(valueToJson(field, item))}`);
+        out.utf8(index === 0 ? '[' : ',');
+        if (isLargeJson(item)) writeJson(out, field.message(), item);
+        else out.utf8(JSON.stringify(valueToJson(field, item)));
       }
       out.utf8(']');
+    } else if (!field.repeated && field.message !== undefined && isLargeJson(value)) {
+      out.utf8(`${separator}"${field.name}":`);
+      writeJson(out, field.message(), value as object);
     } else {
       const json = fieldToJson(field, value);
       if (json === undefined) continue;

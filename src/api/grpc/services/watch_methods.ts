@@ -220,6 +220,7 @@ const WATCH_LEVEL_ERRORS: readonly string[] = [
   'USER_EMPTY',
   'UNAUTHENTICATED',
   'KEY_TOO_LARGE',
+  'REQUEST_TOO_LARGE',
 ];
 const SMALLEST_KEY = Uint8Array.of(0);
 
@@ -269,6 +270,10 @@ class WatchSession {
     if (fromRevision < 0) return this.#rejectCreate(ETCD_ERRORS.Compacted[1]);
     const sink = {
       deliver: (batch: WatchBatch) => this.#deliver(batch),
+      pauseIfFull: () => {
+        this.#paused ||= this.#handle !== undefined && !this.#stream.hasSpace;
+        return this.#paused;
+      },
       end: (error: Error) => this.#onError(error),
     };
     try {
@@ -369,7 +374,7 @@ class WatchSession {
     else this.#stream.endStream(error);
   }
 
-  /** Cancels a running watch whose client has lost permission. */
+  /** Cancels a running watch that would fail again on any node, as when its client has lost permission. */
   #cancelForbidden(error: KvError): void {
     this.#closed = true;
     this.#stream.send({

@@ -9,7 +9,9 @@ import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
+import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
+import { byteLengthOf, type JsonText, jsonText } from '../../http/packed_text.ts';
 import { keyReused, write } from '../../write.ts';
 import { component, Entry, entryJson, flag, revision, WriteResponse } from '../routing/components.ts';
 import {
@@ -81,7 +83,7 @@ async function readPage(
   { service, maxBodyBytes }: RouteDependencies,
   query: ParsedParams<typeof PAGE_QUERY>,
   options: CallOptions,
-): Promise<string> {
+): Promise<JsonText> {
   const { reverse = false, keysOnly = false, cursor } = query;
   const limit = Math.min(query.limit || PAGE_RECORDS, PAGE_RECORDS);
   const from = cursor === undefined ? undefined : parseCursor(cursor);
@@ -101,8 +103,8 @@ async function readPage(
   for (let more = page.more; ; more = true) {
     const last = page.records[entries.length - 1];
     const next = more && last !== undefined ? { cursor: cursorOf(page.revision, last.key) } : {};
-    const json = JSON.stringify({ revision: page.revision, entries, ...next } satisfies z.input<typeof Page>);
-    const fraction = limitBytes === undefined ? 1 : limitBytes / Buffer.byteLength(json);
+    const json = jsonText({ revision: page.revision, entries, ...next } satisfies z.input<typeof Page>);
+    const fraction = limitBytes === undefined ? 1 : limitBytes / byteLengthOf(json);
     if (fraction >= 1 || entries.length <= 1) return json;
     // Drop at least a tenth, so that few rounds are needed when the large entries come first.
     entries.length = Math.max(1, Math.floor(entries.length * Math.min(fraction, 0.9)));
@@ -184,7 +186,7 @@ export const KEY_ROUTES: readonly Route[] = [
       if (call.headers['if-match'] !== undefined)
         throw new KvError('INVALID_ARGUMENT', 'the if-match header is not supported when listing keys');
       const page = await readPage(call.api, call.query, call.options);
-      call.answer.send(200, JSON_TYPE, page);
+      sendBody(call.answer, call.options.responseMemory, JSON_TYPE, page);
     },
   }),
   readRoute('HEAD', IN_QUERY),
@@ -244,12 +246,12 @@ async function readKey(
   const recordHeaders = headersOf(record, found.revision);
   const wantsJson = prefersJson(request.header('accept'));
   const type = wantsJson ? JSON_TYPE : BYTES_TYPE;
-  const body = wantsJson ? JSON.stringify(entryJson(record)) : Buffer.from(record.value);
+  const body = wantsJson ? jsonText(entryJson(record)) : Buffer.from(record.value);
   // HEAD and 304 responses report the content length without sending the body.
-  const headersWithLength = { ...recordHeaders, 'content-length': String(Buffer.byteLength(body)) };
+  const headersWithLength = { ...recordHeaders, 'content-length': String(byteLengthOf(body)) };
   if (matches(none, record.modRevision)) answer.send(304, type, '', headersWithLength);
   else if (request.method === 'HEAD') answer.send(200, type, '', headersWithLength);
-  else answer.send(200, type, body, recordHeaders);
+  else sendBody(answer, options.responseMemory, type, body, recordHeaders);
 }
 
 function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {

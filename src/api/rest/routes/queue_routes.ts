@@ -7,8 +7,9 @@
 import * as z from 'zod';
 import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
 import type { Channel } from '../../../client/types/channel.ts';
-import { KvError, shortened } from '../../../foundation/errors.ts';
-import { copyRecord, keyAfter } from '../../../foundation/record.ts';
+import { bufferOf } from '../../../foundation/byte_views.ts';
+import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
+import { copyRecord, copyWithValue, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { component, count } from '../routing/components.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
@@ -20,6 +21,10 @@ const QUEUE = '/v1/queues/{queue}';
 const MAX_PAGE_ITEMS = 100;
 const DEFAULT_PAGE_ITEMS = 20;
 const MAX_PAYLOAD_LENGTH = 2_000;
+/** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */
+const PREVIEW_END_BYTES = 2 * MAX_PAYLOAD_LENGTH;
+/** The largest state is a dead job's, whose error has 1,000 characters of up to 6 bytes. */
+const MAX_STATE_BYTES = 8 * 1024;
 const PAGE_QUERY = {
   limit: pageLimit(MAX_PAGE_ITEMS).describe(`Default: ${DEFAULT_PAGE_ITEMS}.`),
   cursor: z.string().optional().describe('The cursor of the previous page.'),
@@ -40,17 +45,40 @@ async function queueOf({ api: { service, limits, ports }, options }: Request, na
     import('../../../application/queue.ts'),
   ]);
   // The calls that these routes lead to. A range returns copies, whereas the engine reuses the other records.
+  // The queue reads payloads with `get`, and nothing else.
   const channel: Pick<Channel, 'needsSession' | 'get' | 'scan' | 'range' | 'write'> = {
     needsSession: false,
     get: (request) =>
-      owned(service.get(request, options), ({ record }) => ({ record: record && copyRecord(record) })),
+      owned(service.get(request, options), ({ record }) => ({ record: record && withPreview(record) })),
     scan: (request) =>
-      owned(service.scan(request, options), ({ records }) => ({ records: records.map(copyRecord) })),
+      owned(service.scan(request, options), ({ records }) => ({ records: records.map(checkedCopy) })),
     range: (request) => service.range(request, options),
     write: async (command) => service.write(command, options),
   };
   const { maxSessionResults } = limits;
-  return queue(createStore({ channel: channel as Channel, limits, ports, maxSessionResults }), name);
+  return queue<string | undefined>(
+    createStore({ channel: channel as Channel, limits, ports, maxSessionResults }),
+    name,
+  );
+}
+
+/** Replaces a payload with its shortened text as a JSON string. Parsed, it could take 30 times its size. */
+function withPreview(record: StoredRecord): StoredRecord {
+  const bytes = bufferOf(record.value);
+  const text =
+    bytes.length <= 2 * PREVIEW_END_BYTES
+      ? bytes.toString()
+      : bytes.toString('utf8', 0, PREVIEW_END_BYTES) +
+        bytes.toString('utf8', bytes.length - PREVIEW_END_BYTES);
+  return copyWithValue(record, Buffer.from(JSON.stringify(shortened(text, MAX_PAYLOAD_LENGTH))));
+}
+
+/** @throws KvError INVALID_ARGUMENT if the value is too large to be a job's state */
+function checkedCopy(record: StoredRecord): StoredRecord {
+  if (record.value.length <= MAX_STATE_BYTES) return copyRecord(record);
+  throw invalidArgument(
+    `a key of the queue holds ${record.value.length} bytes instead of a job's state: the queue did not write it`,
+  );
 }
 
 function owned<T>(response: T | Promise<T>, copies: (response: T) => Partial<T>): T | Promise<T> {
@@ -85,9 +113,9 @@ async function queueNames({ api, options }: Request, limit: number, after: strin
   }
 }
 
-const withText = <T extends { readonly payload: unknown }>(job: T) => ({
+const withText = <T extends { readonly payload: string | undefined }>(job: T) => ({
   ...job,
-  payload: shortened(JSON.stringify(job.payload ?? null), MAX_PAYLOAD_LENGTH),
+  payload: job.payload ?? 'null',
 });
 
 function deadJobRoute(move: 'retryDead' | 'deleteDead', method: Method, end: string, summary: string): Route {

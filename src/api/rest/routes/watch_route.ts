@@ -12,16 +12,21 @@ import * as z from 'zod';
 import { KvError } from '../../../foundation/errors.ts';
 import { keyAfter } from '../../../foundation/record.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
+import { previousTooLarge } from '../../../kv/watch/watch_history.ts';
 import type { CallOptions, Service, WatchHandle } from '../../../service/service.ts';
 import type { WatchBatch, WatchRequest } from '../../../wire/messages/messages.ts';
 import { splitByRevision } from '../../../wire/messages/watch_revisions.ts';
-import type { HttpBodyStream, HttpResponse } from '../../http/exchange.ts';
+import { BodyWriter } from '../../http/body_writer.ts';
+import type { HttpResponse } from '../../http/exchange.ts';
+import { isLargeJson, type JsonText, PackedText } from '../../http/packed_text.ts';
 import { eventJson, flag } from '../routing/components.ts';
 import { KEY_IN_QUERY, RANGE_QUERY, rangeOf, singleKeyOf, wholeNumber } from '../routing/parameters.ts';
 import { HttpProblem, problemOf } from '../routing/problem.ts';
 import { type ParsedParams, type Route, type RoutedRequest, route } from '../routing/route.ts';
 
 const STREAM_TYPE = 'text/event-stream';
+/** The id of the error for a revision that is too large. */
+const REFUSED_ID = /^too-large-(\d{1,15})$/;
 
 export const WATCH_QUERY = {
   ...KEY_IN_QUERY,
@@ -67,20 +72,27 @@ async function sendChanges({
 }): Promise<void> {
   const request = watchRequestOf(query);
   const fromRevision = headers['last-event-id'] ?? request.fromRevision;
-  let stream: HttpBodyStream | undefined;
+  let stream: BodyWriter | undefined;
+  const begin = (from: number): BodyWriter => beginEventStream(answer, options, from);
   let handle: WatchHandle | undefined;
   let closed = false;
   const finish = (): void => {
     closed = true;
     handle?.cancel();
   };
-  answer.onAborted(finish);
+  answer.onAborted(() => {
+    stream?.discard();
+    finish();
+  });
   answer.onGoingAway(() => {
     if (!closed) handle?.progress();
     if (!closed) stream?.end();
     finish();
   });
-  answer.onDrain(() => handle?.resume());
+  answer.onDrain(() => {
+    stream?.flush();
+    if (stream?.isFlushed !== false) handle?.resume();
+  });
   if (headers['last-event-id'] !== undefined)
     await assertRevisionExists(api.service, request.start, fromRevision - 1, options);
   handle = await api.service.watch(
@@ -88,14 +100,14 @@ async function sendChanges({
     {
       deliver: (batch) => {
         if (closed) return false;
-        stream ??= beginEventStream(answer, batch.events[0]?.record.modRevision ?? batch.revision + 1);
-        stream.chunk(formatEvents(batch));
+        stream ??= begin(batch.events[0]?.record.modRevision ?? batch.revision + 1);
+        stream.write(formatEvents(batch));
         return stream.hasSpace;
       },
       end: (error) => {
         if (closed) return;
-        stream ??= beginEventStream(answer, fromRevision);
-        stream.chunk(`event: error\ndata: ${JSON.stringify(problemOf(error).body)}\n\n`);
+        stream ??= begin(fromRevision);
+        stream.write(formatError(error));
         stream.end();
         finish();
       },
@@ -103,7 +115,7 @@ async function sendChanges({
     options,
   );
   if (closed) handle.cancel();
-  else stream ??= beginEventStream(answer, handle.fromRevision);
+  else stream ??= begin(handle.fromRevision);
 }
 
 /**
@@ -134,26 +146,48 @@ async function assertRevisionExists(
 }
 
 /** Confirms to the client that the watch is active, and from which revision. 0 means unknown. */
-function beginEventStream(answer: HttpResponse, fromRevision: number): HttpBodyStream {
+function beginEventStream(
+  answer: HttpResponse,
+  { responseMemory }: CallOptions,
+  fromRevision: number,
+): BodyWriter {
   const stream = answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
   if (fromRevision > 0) stream.chunk(`: from revision ${fromRevision}\nid: ${fromRevision - 1}\n\n`);
-  return stream;
+  return new BodyWriter(stream, responseMemory);
 }
 
 /**
  * Returns the revision to resume from after `Last-Event-ID`, or undefined if the header is empty.
- * @throws HttpProblem
+ * @throws HttpProblem, KvError REQUEST_TOO_LARGE
  */
 function revisionAfter(last: string): number | undefined {
   if (last === '') return undefined;
+  const refused = REFUSED_ID.exec(last)?.[1];
+  if (refused !== undefined) throw previousTooLarge(Number(refused));
   const revision = Number(last);
   if (!/^\d+$/.test(last) || !Number.isSafeInteger(revision + 1))
     throw new HttpProblem(400, 'invalid Last-Event-ID: expected the revision of the last event received');
   return revision + 1;
 }
 
-function formatEvents(batch: WatchBatch): string {
+/** A browser reconnects after any error, and would meet the same revision again. Its id gets it a refusal. */
+function formatError(error: Error): string {
+  const isTooLarge = error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';
+  const id = isTooLarge ? `id: too-large-${error.details['revision']}\n` : '';
+  return `event: error\n${id}data: ${JSON.stringify(problemOf(error).body)}\n\n`;
+}
+
+function formatEvents(batch: WatchBatch): JsonText {
   if (batch.events.length === 0) return `: revision ${batch.revision}\nid: ${batch.revision}\n\n`;
+  if (isLargeJson(batch.events)) {
+    const text = new PackedText();
+    for (const { revision, events } of splitByRevision(batch))
+      text
+        .literal(`id: ${revision}\ndata: {"revision":${revision},"events":`)
+        .list(events, eventJson)
+        .literal('}\n\n');
+    return text;
+  }
   return splitByRevision(batch)
     .map(({ revision, events }) => {
       const data = JSON.stringify({ revision, events: events.map(eventJson) });

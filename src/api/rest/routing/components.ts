@@ -71,26 +71,27 @@ export function keyJson(key: Uint8Array): z.input<typeof KeyName> {
   return text === undefined ? { key: base64Of(key), keyEncoding: 'base64' } : { key: text };
 }
 
-function valueJson(value: Uint8Array): Pick<z.input<typeof Entry>, 'value' | 'valueEncoding'> {
-  const text = tryDecodeUtf8(value);
-  return text === undefined ? { value: base64Of(value), valueEncoding: 'base64' } : { value: text };
-}
-
+/** JSON omits the undefined fields. Object spreads would make a large response several times slower. */
 export function entryJson(record: StoredRecord, keysOnly = false): z.input<typeof Entry> {
   const { value, createRevision, modRevision, version, expiresAtMs, lease } = record;
+  const { key, keyEncoding } = keyJson(userKey(record.key));
+  const text = keysOnly ? undefined : tryDecodeUtf8(value);
+  const isBinary = !keysOnly && text === undefined;
   return {
-    ...keyJson(userKey(record.key)),
-    ...(keysOnly ? {} : valueJson(value)),
+    key,
+    keyEncoding,
+    value: isBinary ? base64Of(value) : text,
+    valueEncoding: isBinary ? 'base64' : undefined,
     createRevision,
     modRevision,
     version,
-    ...(expiresAtMs === 0 ? {} : { expiresAtMs }),
-    ...(lease === 0n ? {} : { lease: textOf(lease) }),
+    expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+    lease: lease === 0n ? undefined : textOf(lease),
   };
 }
 
 /** Encodes a watch event. */
 export function eventJson({ type, record, previous }: KvEvent): object {
   const json = type === 'put' ? entryJson(record) : keyJson(userKey(record.key));
-  return { type, ...json, ...(previous === undefined ? {} : { previous: entryJson(previous) }) };
+  return { type, ...json, previous: previous && entryJson(previous) };
 }

@@ -20,7 +20,9 @@ import type { Identity } from '../../../service/identity.ts';
 import type { CallOptions, Service } from '../../../service/service.ts';
 import { writeIdOf } from '../../../service/write_key.ts';
 import { NO_WRITE_ID } from '../../../wire/commands/operation_codec.ts';
+import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders, HttpRequest, HttpResponse } from '../../http/exchange.ts';
+import { jsonText } from '../../http/packed_text.ts';
 import { SMALL_REQUEST_BYTES } from '../../request_budget.ts';
 import { flag } from './components.ts';
 import { jsonBody, largeJsonBody } from './json_body.ts';
@@ -187,7 +189,13 @@ export function jsonRoute<
     responses: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: schema } }],
     handle: async (call: Call<Path, Query, Headers, Body>) => {
       const payload = await handle(call);
-      call.answer.send(200, JSON_TYPE, JSON.stringify(payload), answerHeaders?.(payload));
+      sendBody(
+        call.answer,
+        call.options.responseMemory,
+        JSON_TYPE,
+        jsonText(payload),
+        answerHeaders?.(payload),
+      );
     },
   });
 }

@@ -44,6 +44,9 @@ const MAX_CLOCK_SKEW_MS = 1_000;
 /** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
+/** A page with smaller values is bounded by the `maxBytes` of its listener. */
+const LARGE_PAGE_VALUE_BYTES = 1024 * 1024;
+
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
 export class KeyReads {
@@ -219,27 +222,28 @@ export class KeyReads {
     const { record } = answer;
     if (record !== undefined && !isRetry && this.#needsExpiry(request, record))
       return this.#expireThenRead(request.key, () => this.#get(request, options, true));
-    return this.#reserveMemory(answer, request, options);
+    const sizeBytes = record?.value.length ?? 0;
+    if (sizeBytes <= LARGE_VALUE_BYTES) return answer;
+    return this.#reserveMemory(answer, sizeBytes, options, (call) => this.get(request, call));
   }
 
   /**
    * Reserves response memory for a large value. If none is free, discards the value and rereads it once
    * memory is available.
    */
-  #reserveMemory(
-    answer: GetResponse,
-    request: GetRequest,
+  #reserveMemory<T>(
+    answer: T,
+    sizeBytes: number,
     options: CallOptions | undefined,
-  ): MaybePromise<GetResponse> {
-    const sizeBytes = answer.record?.value.length ?? 0;
-    if (sizeBytes <= LARGE_VALUE_BYTES || options?.responseMemory === undefined) return answer;
+    reread: (options: CallOptions) => MaybePromise<T>,
+  ): MaybePromise<T> {
+    if (options?.responseMemory === undefined) return answer;
     const hold = options.responseMemory.begin();
     const reserved = hold.grow(sizeBytes, this.#replica.deadline(options));
-    if (reserved !== undefined) {
-      const reread = (): MaybePromise<GetResponse> =>
-        this.get(request, { ...options, responseMemory: undefined });
-      return reserved.then(reread).finally(() => hold.release());
-    }
+    if (reserved !== undefined)
+      return reserved
+        .then(() => reread({ ...options, responseMemory: undefined }))
+        .finally(() => hold.release());
     hold.release();
     return answer;
   }
@@ -250,6 +254,10 @@ export class KeyReads {
    */
   #needsExpiry(request: ReadOptions, { expiresAtMs }: StoredRecord): boolean {
     if (expiresAtMs === 0 || expiresAtMs > this.#replica.storeClock.estimateMs()) return false;
+    return this.#hidesExpired(request);
+  }
+
+  #hidesExpired(request: ReadOptions): boolean {
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
     // Weaker reads must work without a quorum, so they cannot wait for a delete.
     return (
@@ -269,11 +277,19 @@ export class KeyReads {
     return this.#expire(key).then(() => this.#afterInstall(read));
   }
 
-  #scan(
-    request: ScanPageRequest,
-    options: CallOptions | undefined,
-    isRetry = false,
-  ): MaybePromise<ScanPageResponse> {
+  /** Deletes the expired keys of the whole range first, because later pages are read at this one's revision. */
+  #scan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
+    const isDue =
+      this.#hidesExpired(request) &&
+      this.#options.expiry.hasDue(request, this.#replica.storeClock.estimateMs());
+    if (isDue === false) return this.#readPage(request, options);
+    const read = (): MaybePromise<ScanPageResponse> => this.#readPage(request, options);
+    return Promise.resolve(isDue).then((is) =>
+      is ? this.#expireThenRead(undefined, read) : this.#afterInstall(read),
+    );
+  }
+
+  #readPage(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
     const { engine, pinnedRevisions } = this.#replica;
@@ -282,10 +298,13 @@ export class KeyReads {
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
     // Pin the revision only if the client may request another page.
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
-    const answer = ({ records, more, owned }: ScanPage): MaybePromise<ScanPageResponse> =>
-      !isRetry && records.some((record) => this.#needsExpiry(request, record))
-        ? this.#expireThenRead(undefined, () => this.#scan(request, options, true))
-        : { revision, records, more, owned };
+    const answer = ({ records, more, owned }: ScanPage): MaybePromise<ScanPageResponse> => {
+      const response = { revision, records, more, owned };
+      // Only its last record can take a page beyond `maxBytes`.
+      const lastBytes = records.at(-1)?.value.length ?? 0;
+      if (lastBytes <= LARGE_PAGE_VALUE_BYTES) return response;
+      return this.#reserveMemory(response, lastBytes, options, (call) => this.scan(request, call));
+    };
     return page instanceof Promise ? page.then(answer) : answer(page);
   }
 }

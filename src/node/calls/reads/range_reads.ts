@@ -7,7 +7,9 @@
  * - A read buffers at most about twice the response size limit, and keeps a page only after reserving memory
  *   for it.
  * - An oversized response without a limit is rejected, never truncated.
+ * - A response with `more` holds a record after which to continue.
  */
+import { getHeapStatistics } from 'node:v8';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
@@ -38,6 +40,10 @@ const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
 /** Maximum attempts for a read whose revision is compacted during the scan. */
 const MAX_ATTEMPTS = 3;
+/** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
+const RECORD_HEAP_BYTES = 320;
+/** The records of one response to a remote client. More would exhaust the heap while they are encoded. */
+const MAX_REMOTE_RECORDS = Math.floor(getHeapStatistics().heap_size_limit / 1024);
 
 interface RangeLimits {
   readonly requestTimeoutMs: number;
@@ -103,6 +109,7 @@ export class RangeReads {
           }
           if (collector.overflows) throw tooLarge(maxBytes);
           const { records, more, count } = collector.finish();
+          if (more && records.length === 0) throw firstTooLarge(maxBytes);
           counting?.end(count, more && collector.isPlain && !scansReverse(request) ? records : []);
           return { revision, records, more, count };
         } catch (error) {
@@ -153,6 +160,8 @@ export class RangeReads {
     const wanted = fullScan ? Number.POSITIVE_INFINITY : request.limit + (collector.isPlain ? 0 : 1);
     let { level, revision, minRevision, atTimeMs } = request;
     let responseRevision = 0;
+    // `hold` covers the pages, and a second reservation could wait for it forever.
+    const pageOptions = hold === undefined ? options : { ...options, responseMemory: undefined };
     for (let taken = 0; ; ) {
       const keysOnly = needsNoValues(request) || collector.countsOnly;
       const pageSize = keysOnly ? KEYS_ONLY_PAGE_RECORDS : PAGE_RECORDS;
@@ -173,7 +182,7 @@ export class RangeReads {
           maxBytes: PAGE_BYTES,
           keysOnly,
         },
-        options,
+        pageOptions,
         collector,
         (bytes) => hold?.grow(bytes, deadlineMs),
       );
@@ -184,6 +193,7 @@ export class RangeReads {
         responseRevision = isHistorical ? Math.max(shown, this.#store.revision) : shown;
         if (lastKey !== undefined) collector.total = counting?.begin(shown);
       }
+      if (hold !== undefined && collector.size > MAX_REMOTE_RECORDS) throw tooManyRecords();
       taken += count;
       if (lastKey !== undefined && taken === wanted && collector.isPlain) collector.noteMore();
       if (lastKey === undefined || collector.done || collector.overflows) return responseRevision;
@@ -207,7 +217,11 @@ export class RangeReads {
     reserve: (bytes: number) => Promise<void> | undefined,
   ): MaybePromise<CollectedPage | MemoryWait> {
     const collect = ({ records, more, revision, owned }: ScanPageResponse): CollectedPage | MemoryWait => {
-      const reserved = reserve(collector.bytes + (collector.countsOnly ? 0 : totalRecordBytes(records)));
+      const reserved = reserve(
+        collector.bytes +
+          collector.size * RECORD_HEAP_BYTES +
+          (collector.countsOnly ? 0 : totalRecordBytes(records)),
+      );
       if (reserved !== undefined) return { reserved };
       // A result that keeps only some records of a page copies them, so that it does not hold the rest.
       const keepsAll = collector.isPlain && !collector.countsOnly;
@@ -270,6 +284,16 @@ function totalRecordBytes(records: readonly StoredRecord[]): number {
 function tooLarge(maxBytes: number): KvError {
   const message = `the range exceeds the response limit of ${maxBytes} bytes: set a limit, or use a scan`;
   return new KvError('REQUEST_TOO_LARGE', message, { details: { limitBytes: maxBytes } });
+}
+
+function firstTooLarge(maxBytes: number): KvError {
+  const message = `the range's first entry exceeds the response limit of ${maxBytes} bytes: use a scan or a get`;
+  return new KvError('REQUEST_TOO_LARGE', message, { details: { limitBytes: maxBytes } });
+}
+
+function tooManyRecords(): KvError {
+  const message = `the range exceeds the ${MAX_REMOTE_RECORDS} entries that fit this node's heap: set a lower limit, or use a scan`;
+  return new KvError('REQUEST_TOO_LARGE', message, { details: { limit: MAX_REMOTE_RECORDS } });
 }
 
 /**

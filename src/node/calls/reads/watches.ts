@@ -14,18 +14,21 @@ import { keyAfter, type ScanPage } from '../../../foundation/record.ts';
 import type { NodeConfig } from '../../../foundation/settings/config.ts';
 import { MAX_KEY_BYTES } from '../../../kv/model/limits.ts';
 import type { StateMachine } from '../../../kv/state_machine.ts';
-import { WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
+import { previousTooLarge, WatchHistoryCollector } from '../../../kv/watch/watch_history.ts';
 import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
 import type { Identity } from '../../../service/identity.ts';
-import type { WatchHandle, WatchSink } from '../../../service/service.ts';
+import type { ResponseMemory, WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import type { StopReason } from '../../stop_reason.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
+import { WatchMemory } from './watch_memory.ts';
 
 /** Maximum size of the historical events collected for one delivery. */
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
+/** The previous values of one revision may always take this much, even if `maxRangeBytes` is lower. */
+const MIN_PREVIOUS_BYTES = 64 * 1024 * 1024;
 const PAGE_RECORDS = 1_000;
 const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
@@ -96,12 +99,24 @@ export class Watches {
   }
 
   /** @throws KvError COMPACTED, INVALID_ARGUMENT, KEY_TOO_LARGE */
-  start(request: WatchRequest, consumer: WatchSink, identity?: Identity): WatchHandle {
+  start(
+    request: WatchRequest,
+    consumer: WatchSink,
+    identity?: Identity,
+    responseMemory?: ResponseMemory,
+  ): WatchHandle {
     if (this.#closed) throw new KvError('UNAVAILABLE', 'the node is stopping');
     const { start, end, fromRevision, prevKv, filters } = request;
     // History is read in the background, where the engine's refusal of such a bound would stop the node.
     if (Math.max(start.length, end?.length ?? 0) > MAX_KEY_BYTES + 2)
       throw new KvError('KEY_TOO_LARGE', `the start or end key of the watch exceeds ${MAX_KEY_BYTES} bytes`);
+    const memory =
+      responseMemory &&
+      new WatchMemory({
+        memory: responseMemory,
+        onRetry: () => this.#hub.resume(id),
+        onFailure: (error) => this.#hub.fail(id, error),
+      });
     const sink: WatchSink = {
       deliver: (batch) => {
         try {
@@ -110,7 +125,14 @@ export class Watches {
           this.#report(cause);
           this.#hub.fail(id, new KvError('INTERNAL', 'failed to deliver watch events', { cause }));
           return false;
+        } finally {
+          memory?.release();
         }
+      },
+      pauseIfFull: () => {
+        const isFull = consumer.pauseIfFull?.() ?? false;
+        if (isFull) memory?.release();
+        return isFull;
       },
       end: (error) => {
         try {
@@ -129,7 +151,9 @@ export class Watches {
       maxQueueBytes: this.#options.config.maxWatchQueueBytes,
       sink: {
         deliver: (revision, events) => sink.deliver({ revision, events }),
+        admit: memory && ((bytes) => memory.admit(bytes)),
         end: (error) => {
+          memory?.release();
           this.#open.delete(id);
           sink.end(error);
         },
@@ -140,6 +164,7 @@ export class Watches {
       resume: () => this.#hub.resume(id),
       progress: () => this.#hub.progress(id),
       cancel: () => {
+        memory?.release();
         this.#open.delete(id);
         this.#hub.cancel(id);
       },
@@ -242,6 +267,7 @@ export class Watches {
   async #catchUp(watcher: LaggingWatcher): Promise<void> {
     // A tree that awaits repair is incomplete, so reading it would silently skip events.
     await this.#awaitInstall();
+    if (this.#open.get(watcher.id)?.sink.pauseIfFull?.()) return this.#hub.pause(watcher.id);
     const restores = this.#restores;
     const { engine, stateMachine, config } = this.#options;
     const { id, start, fromRevision, prevKv } = watcher;
@@ -252,6 +278,7 @@ export class Watches {
       toRevision,
       maxBytes: Math.min(MAX_HISTORY_BYTES, config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR),
       prevKv,
+      maxPreviousBytes: Math.max(MIN_PREVIOUS_BYTES, config.maxRangeBytes),
     });
     let after: { key: Uint8Array; modRevision: number } | undefined;
     for (;;) {
@@ -275,8 +302,11 @@ export class Watches {
     // After a restore, the pages may mix two states or lack history that the snapshot had compacted. Read
     // them again.
     if (this.#closed || restores !== this.#restores) return;
-    const { events, completeUpTo } = collector.finish();
-    this.#hub.catchUp(id, completeUpTo, events);
+    const { events, completeUpTo, isNextTooLarge } = collector.finish();
+    const state = this.#hub.catchUp(id, completeUpTo, events);
+    // Earlier events go first, so that the error cannot overtake them in a listener's queue.
+    if (isNextTooLarge && state === 'lagging' && events.length === 0)
+      this.#hub.fail(id, previousTooLarge(completeUpTo + 1));
   }
 
   async #awaitInstall(): Promise<void> {
