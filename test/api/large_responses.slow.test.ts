@@ -145,6 +145,7 @@ scenario('ends a watch for good when the previous values of a revision are too l
   const { store, rest, clients, etcd } = site;
   for (let i = 0; i < 17; i++) await store.put(`p/${i}`, CONTROL);
   const before = (await store.put('p/small', 'x')).revision;
+  const live = await openStream(clients, 'watch?prefix=p/&previous');
   const { revision } = await store.deleteRange({ prefix: 'p/' });
   const seen: number[] = [];
   const error = await rejects(async () => {
@@ -153,7 +154,7 @@ scenario('ends a watch for good when the previous values of a revision are too l
   }, 'REQUEST_TOO_LARGE');
   assert.equal([seen, error.details['revision']], [[before], revision]);
   const path = `watch?prefix=p/&previous&from=${revision}`;
-  const [kind, id] = await firstEvent(await openStream(clients, path));
+  const [kind, id] = await firstEvent(live);
   assert.is(kind, 'event: error');
   await rest.json(path, { headers: { 'last-event-id': id!.slice('id: '.length) } }, 413);
   const grpc = grpcTransport(etcd);

@@ -187,9 +187,9 @@ export class WatchHub {
   }
 
   /**
-   * Dispatches one revision's events to the matching watchers.
+   * Dispatches one revision's events to the matching watchers. If the events lack previous versions, the
+   * watchers that want them read this revision from history.
    * REQUIRES: called once for each revision that has events, in ascending order.
-   * @param lacksPrevious Some previous versions were not copied. Watchers that want them read the history.
    */
   publish(revision: number, events: readonly KvEvent[], lacksPrevious = false): void {
     this.publishingRevision = revision;
