@@ -19,9 +19,9 @@ import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_range.ts';
 import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
-import { SeenRevisions } from './requests/seen_revisions.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { Channel } from './types/channel.ts';
+import { SeenRevisions } from './types/seen_revisions.ts';
 import type { CallOptions } from './types/store_types.ts';
 
 /** The largest encode buffer that is reused for the next command. */

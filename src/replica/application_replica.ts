@@ -7,7 +7,7 @@
  * - Every read sees the writes that `sawWrite` has reported.
  */
 import type { ClusterClient } from '../client/cluster/cluster_client.ts';
-import { SeenRevisions } from '../client/requests/seen_revisions.ts';
+import { SeenRevisions } from '../client/types/seen_revisions.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import { type MaybePromise, ownedRecord } from '../foundation/record.ts';

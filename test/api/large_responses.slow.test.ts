@@ -1,4 +1,4 @@
-/** Tests that a node with a small heap serves the largest responses that its limits allow, on every protocol. */
+/** Tests that a node with a small heap serves large responses on every protocol. */
 import { get, type IncomingMessage } from 'node:http';
 import { connect as connectHttp2 } from 'node:http2';
 import { join } from 'node:path';

@@ -10,6 +10,7 @@ import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/comma
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
+import type { SeenRevisions } from '../types/seen_revisions.ts';
 import type {
   AnyKey,
   KeyEntry,
@@ -23,7 +24,6 @@ import type {
 import { type KeyScope, keysOf, type SelectedKeys, type StoredRange, selectedRange } from './key_range.ts';
 import type { KnownOptions } from './known_options.ts';
 import { checkRevision, type EntryCodec, entryOf, keyOnlyEntryOf } from './operations.ts';
-import type { SeenRevisions } from './seen_revisions.ts';
 import { isTuple } from './tuples.ts';
 
 const SORT_TARGETS: readonly SortTarget[] = ['key', 'version', 'createRevision', 'modRevision', 'value'];

@@ -18,8 +18,8 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../../wire/messages/messages.ts';
-import type { SeenRevisions } from '../requests/seen_revisions.ts';
 import type { StoreSnapshot } from './maintenance_types.ts';
+import type { SeenRevisions } from './seen_revisions.ts';
 
 export interface ChannelOptions {
   readonly timeoutMs?: number | undefined;

@@ -11,7 +11,6 @@
  * - The first revision is included even if it exceeds the budget, unless its previous versions exceed their
  *   limit. Nothing else bounds those: one revision can delete gigabytes.
  */
-import { KvError } from '../../foundation/errors.ts';
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
 import { equalKeys } from '../model/keyspace.ts';
@@ -152,12 +151,4 @@ function endOfRevision(events: readonly CollectedEvent[], start: number): number
   let end = start + 1;
   while (events[end]?.record.modRevision === revision) end++;
   return end;
-}
-
-/** Ends a watch. Not retryable, because every node would refuse the same revision. */
-export function previousTooLarge(revision: number): KvError {
-  const message =
-    `the previous values of revision ${revision} exceed node.maxRangeBytes: ` +
-    `watch that revision without previous values, or start at revision ${revision + 1}`;
-  return new KvError('REQUEST_TOO_LARGE', message, { details: { revision } });
 }

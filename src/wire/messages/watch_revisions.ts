@@ -1,4 +1,5 @@
-/** Finds the revisions in a batch of watch events. */
+/** Finds the revisions in a batch of watch events, and reports one that is too large. */
+import { KvError } from '../../foundation/errors.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import type { WatchBatch } from './messages.ts';
 
@@ -12,4 +13,12 @@ export function splitByRevision(batch: WatchBatch): readonly WatchBatch[] {
     else revisions.push({ revision, events: [event] });
   }
   return revisions.length === 0 ? [batch] : revisions;
+}
+
+/** Ends a watch. Not retryable, because every node would refuse the same revision. */
+export function previousTooLarge(revision: number): KvError {
+  const message =
+    `the previous values of revision ${revision} exceed node.maxRangeBytes: ` +
+    `watch that revision without previous values, or start at revision ${revision + 1}`;
+  return new KvError('REQUEST_TOO_LARGE', message, { details: { revision } });
 }

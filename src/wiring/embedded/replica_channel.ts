@@ -7,10 +7,10 @@
  */
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
-import type { SeenRevisions } from '../../client/requests/seen_revisions.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
 import type { CallByName, Channel, ChannelOptions } from '../../client/types/channel.ts';
 import type { StoreSnapshot } from '../../client/types/maintenance_types.ts';
+import type { SeenRevisions } from '../../client/types/seen_revisions.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { ApplicationReplica } from '../../replica/application_replica.ts';

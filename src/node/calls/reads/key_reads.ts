@@ -277,7 +277,7 @@ export class KeyReads {
     return this.#expire(key).then(() => this.#afterInstall(read));
   }
 
-  /** Deletes the expired keys of the whole range first, because later pages are read at this one's revision. */
+  /** Deletes the expired keys of the whole range first, because later pages use this one's revision. */
   #scan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     const isDue =
       this.#hidesExpired(request) &&

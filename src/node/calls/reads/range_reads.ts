@@ -9,7 +9,6 @@
  * - An oversized response without a limit is rejected, never truncated.
  * - A response with `more` holds a record after which to continue.
  */
-import { getHeapStatistics } from 'node:v8';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../../foundation/record.ts';
@@ -24,6 +23,7 @@ import {
 } from '../../../kv/ranges/range_collector.ts';
 import type { Bounds, RangeCounts } from '../../../kv/ranges/range_counts.ts';
 import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
+import { heapLimitBytes } from '../../../storage/process_memory.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type {
   RangePageRequest,
@@ -43,7 +43,7 @@ const MAX_ATTEMPTS = 3;
 /** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
 const RECORD_HEAP_BYTES = 320;
 /** The records of one response to a remote client. More would exhaust the heap while they are encoded. */
-const MAX_REMOTE_RECORDS = Math.floor(getHeapStatistics().heap_size_limit / 1024);
+const MAX_REMOTE_RECORDS = Math.floor(heapLimitBytes() / 1024);
 
 interface RangeLimits {
   readonly requestTimeoutMs: number;
