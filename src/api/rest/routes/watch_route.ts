@@ -54,7 +54,7 @@ export const WATCH_ROUTE: Route = route({
 
 /** @throws KvError INVALID_ARGUMENT */
 export function watchRequestOf(query: ParsedParams<typeof WATCH_QUERY>): WatchRequest {
-  const key = singleKeyOf(query, Object.keys(RANGE_QUERY));
+  const key = singleKeyOf(query);
   const { start, end } = key === undefined ? rangeOf(query) : { start: storedKey(key), end: undefined };
   return { start, end, fromRevision: query.from ?? 0, prevKv: query.previous ?? false };
 }
@@ -72,7 +72,7 @@ async function sendChanges({
   const request = watchRequestOf(query);
   const fromRevision = headers['last-event-id'] ?? request.fromRevision;
   let stream: BodyWriter | undefined;
-  const begin = (from: number): BodyWriter => beginEventStream(answer, options, from);
+  const begin = (from: number, hasId = true): BodyWriter => beginEventStream(answer, options, from, hasId);
   let handle: WatchHandle | undefined;
   let closed = false;
   const finish = (): void => {
@@ -113,8 +113,10 @@ async function sendChanges({
     },
     options,
   );
+  // An id that the store has not reached would be refused after a reconnect. The URL keeps the start.
+  const isAhead = !headers['last-event-id'] && fromRevision > api.service.summary().revision + 1;
   if (closed) handle.cancel();
-  else stream ??= begin(handle.fromRevision);
+  else stream ??= begin(handle.fromRevision, !isAhead);
 }
 
 /**
@@ -149,9 +151,11 @@ function beginEventStream(
   answer: HttpResponse,
   { responseMemory }: CallOptions,
   fromRevision: number,
+  hasId: boolean,
 ): BodyWriter {
   const stream = answer.begin(200, STREAM_TYPE, { 'cache-control': 'no-store' });
-  if (fromRevision > 0) stream.chunk(`: from revision ${fromRevision}\nid: ${fromRevision - 1}\n\n`);
+  const id = hasId ? `id: ${fromRevision - 1}\n` : '';
+  if (fromRevision > 0) stream.chunk(`: from revision ${fromRevision}\n${id}\n`);
   return new BodyWriter(stream, responseMemory);
 }
 
