@@ -1,7 +1,13 @@
 /** The leader's proposals that delete expired keys and leases. */
 import { isCorruptionError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
-import type { MaybePromise, ScanPage } from '../../foundation/record.ts';
+import {
+  compareKeys,
+  type KeyRange,
+  type MaybePromise,
+  type ScanPage,
+  type StoredRecord,
+} from '../../foundation/record.ts';
 import { dueKeysRange, parseExpiryRow } from '../../kv/expiry.ts';
 import type { Lease } from '../../kv/lease_table.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
@@ -12,6 +18,9 @@ import type { StoreClock } from '../replication/store_clock.ts';
 
 const MAX_EXPIRED_PER_COMMAND = 1_000;
 const SCAN_BYTES = 1024 * 1024;
+/** With more expired keys than this, a scan deletes them instead of searching them for its own. */
+const MAX_EXAMINED_ROWS = 64;
+const ALL_KEYS: KeyRange = { start: new Uint8Array(0), end: undefined };
 
 export interface KeyExpiryOptions {
   readonly engine: Engine;
@@ -49,6 +58,8 @@ export class KeyExpiry implements ExpiryBacklog {
   #round: Promise<void> | undefined;
   /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
   #expiredBeforeMs = 0;
+  /** Saves a burst of scans the lookup in the expiry index. */
+  #noneDue = { upToMs: 0, revision: 0 };
 
   constructor(options: KeyExpiryOptions) {
     this.#options = options;
@@ -71,6 +82,26 @@ export class KeyExpiry implements ExpiryBacklog {
     await this.run();
   }
 
+  /** Whether a key of the range may expire by `nowMs`, and is not yet deleted. */
+  hasDue(nowMs: number, { start, end }: KeyRange = ALL_KEYS): MaybePromise<boolean> {
+    const { revision } = this.#options.stateMachine;
+    if (Math.floor(nowMs) <= this.#noneDue.upToMs && revision === this.#noneDue.revision) return false;
+    const answer = ({ records, more }: ScanPage): boolean => {
+      if (records.length === 0) this.#noneDue = { upToMs: Math.floor(nowMs), revision };
+      const isInRange = ({ key }: StoredRecord): boolean => {
+        const due = parseExpiryRow(key)?.key;
+        return due !== undefined && compareKeys(due, start) >= 0 && (!end || compareKeys(due, end) < 0);
+      };
+      return more || records.some(isInRange);
+    };
+    try {
+      const page = this.#dueRows(nowMs, MAX_EXAMINED_ROWS);
+      return page instanceof Promise ? page.then(answer, mayBeDue) : answer(page);
+    } catch {
+      return mayBeDue();
+    }
+  }
+
   /** Like `expireAllDue`, but resolves after the first batch. The rest becomes the `backlog`. */
   expireFirstBatch(): Promise<void> {
     return new Promise((resolve) => {
@@ -84,30 +115,6 @@ export class KeyExpiry implements ExpiryBacklog {
 
   expireIfDue(keys: readonly Uint8Array[]): Promise<void> {
     return this.#expireKeys(keys).catch(this.#warn);
-  }
-
-  /** Whether a key expires by `timeMs`. An unreadable index counts as one, and the next round reports it. */
-  hasDue(timeMs: number): MaybePromise<boolean> {
-    const hasRows = ({ records, more }: ScanPage): boolean => more || records.length > 0;
-    try {
-      const page = this.#scanIndex(timeMs, 1);
-      return page instanceof Promise ? page.then(hasRows, () => true) : hasRows(page);
-    } catch {
-      return true;
-    }
-  }
-
-  #scanIndex(untilMs: number, limit: number): MaybePromise<ScanPage> {
-    const { engine, stateMachine } = this.#options;
-    return engine.scan({
-      start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
-      end: dueKeysRange(untilMs).end,
-      revision: stateMachine.revision,
-      reverse: false,
-      limit,
-      maxBytes: SCAN_BYTES,
-      keysOnly: true,
-    });
   }
 
   readonly #warn = (error: unknown): void =>
@@ -147,12 +154,25 @@ export class KeyExpiry implements ExpiryBacklog {
     return readable;
   }
 
+  #dueRows(nowMs: number, limit: number): MaybePromise<ScanPage> {
+    const { engine, stateMachine } = this.#options;
+    return engine.scan({
+      start: dueKeysRange(this.#expiredBeforeMs).end ?? dueKeysRange(0).start,
+      end: dueKeysRange(nowMs).end,
+      revision: stateMachine.revision,
+      reverse: false,
+      limit,
+      maxBytes: SCAN_BYTES,
+      keysOnly: true,
+    });
+  }
+
   /** Deletes one batch of keys that have expired by `nowMs`. Returns true if there may be more. */
   async #expireBatch(nowMs: number): Promise<boolean> {
     const { stateMachine, propose, isSingleNode } = this.#options;
     // Future writes expire after the store's current time, so no new expiry can precede this.
     const watermarkMs = Math.min(nowMs, stateMachine.timeMs);
-    const page = await this.#scanIndex(nowMs, MAX_EXPIRED_PER_COMMAND);
+    const page = await this.#dueRows(nowMs, MAX_EXPIRED_PER_COMMAND);
     const due = page.records.flatMap((record) => parseExpiryRow(record.key)?.key ?? []);
     const keys = isSingleNode() ? await this.#readableKeys(due) : due;
     if (keys.length > 0) {
@@ -165,6 +185,9 @@ export class KeyExpiry implements ExpiryBacklog {
     return false;
   }
 }
+
+/** An unreadable expiry index must not fail the scans of intact keys. The round that follows reports it. */
+const mayBeDue = (): true => true;
 
 const MAX_LEASES_PER_ROUND = 1_000;
 /** Soft limit on keys deleted per round. The last lease may exceed it. */

@@ -6,6 +6,7 @@
  * - While the timers run, a check costs one reading of the wall clock.
  * - No call is delayed if nothing is known to be due.
  */
+import type { KeyRange, MaybePromise } from '../../foundation/record.ts';
 import type { ExpiryBacklog, KeyExpiry, LeaseExpiry, LeaseExpiryOptions } from './expiry.ts';
 
 /** Several intervals of the leader's duties. */
@@ -43,8 +44,13 @@ export class OverdueExpiry implements ExpiryBacklog {
     await this.#keys.expireIfDue(copies);
   }
 
-  expireAllDue(): Promise<void> {
-    return this.#keys.expireAllDue();
+  /** As `KeyExpiry.hasDue`. During a round it is true, because any key may belong to an expired lease. */
+  hasDue(nowMs: number, range: KeyRange): MaybePromise<boolean> {
+    return (this.backlog !== undefined && this.#round !== undefined) || this.#keys.hasDue(nowMs, range);
+  }
+
+  async expireAllDue(): Promise<void> {
+    await Promise.all([this.#round?.leases, this.#keys.expireAllDue()]);
   }
 
   /** Called several times a second on the leader. */
