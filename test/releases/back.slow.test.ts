@@ -90,9 +90,9 @@ test('release 0.1.0 applies, copies and restores the feature level record withou
   assert.is(await storedLevel(restored), SUPPORTED_LEVEL);
 });
 
-test('increment works against a node of the previous release, which rejects new operations', async () => {
+test('increment works against a node of release 0.2.0, which rejects new operations', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
-  const { main } = unpackProgram(KEPT_RELEASES.at(-1)!);
+  const { main } = unpackProgram('0.2.0');
   const node = await serve({ data: join(temporaryDirectory(), 'data'), clientPort, peerPort, main });
   await using store = await connect({ endpoints: [node.endpoint] });
   assert.equal([await store.increment('n'), await store.increment('n', { by: 4 })], [1, 5]);

@@ -14,7 +14,7 @@ export interface ReleaseFixture {
 }
 
 /** Fixtures omit these files because every start recreates them. */
-const EXCLUDED_FILES = /(^|\/)(LOCK|reserve)$/;
+const EXCLUDED_FILES = /(^|\/)(LOCK|reserve|OPTIONS-\d+)$/;
 
 export function filesOf(directory: string): Record<string, string> {
   const files: Record<string, string> = {};

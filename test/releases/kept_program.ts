@@ -15,6 +15,14 @@ import { temporaryDirectory } from '../end_to_end/processes.ts';
 const FILE = 'program.json.br';
 export const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
 export const KEPT_RELEASES = readdirSync(FIXTURES_DIR);
+/** The highest feature level of each kept release. */
+const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1, '0.3.0': 2 };
+
+export function levelOf(release: string): number {
+  const level = LEVELS[release];
+  if (level === undefined) throw new Error(`LEVELS has no row for ${release}`);
+  return level;
+}
 
 export interface ProgramArchive {
   readonly texts: Readonly<Record<string, string>>;

@@ -4,22 +4,20 @@
  *
  *     node build/test/releases/make_program.js CHECKOUT test/releases/kept/VERSION
  */
-import { mkdirSync, readFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { mkdirSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { build } from 'esbuild';
 import { writeProgram } from './kept_program.ts';
 
 const [checkout, out] = process.argv.slice(2);
 if (checkout === undefined || out === undefined) throw new Error('usage: make_program.js CHECKOUT OUT');
 
-/** The bundled modules load this file from `../../wasm/`. */
-const WASM = 'kvorum.wasm';
+// The WebAssembly module and the worker threads are strings inside the compiled modules.
 const { outputFiles } = await build({
   absWorkingDir: resolve(checkout),
   entryPoints: {
     main: 'build/src/cli/main.js',
     index: 'build/src/index.js',
-    job_worker: 'build/src/storage/tables/jobs/job_worker.js',
   },
   bundle: true,
   splitting: true,
@@ -43,6 +41,6 @@ const texts = Object.fromEntries(
 mkdirSync(out, { recursive: true });
 const sizeBytes = writeProgram(out, {
   texts: { ...texts, 'package.json': '{ "type": "module" }\n' },
-  binaries: { [`wasm/${WASM}`]: readFileSync(join(checkout, `build/wasm/${WASM}`)).toString('base64') },
+  binaries: {},
 });
-console.log(`${outputFiles.length + 2} files, ${sizeBytes} bytes`);
+console.log(`${outputFiles.length + 1} files, ${sizeBytes} bytes`);

@@ -28,8 +28,13 @@ const node = await serve({ data, clientPort, peerPort, config: { storage: STORES
 const endpoints = [node.endpoint];
 const store = await library.connect({ endpoints });
 await fill(store);
-// Raises the feature level. Release 0.1.0 has no actions.
-if (release !== '0.1.0') await store.auth.grantAction('reading', 'backup');
+// These calls raise the feature level, and leave its commands in the log.
+await store.auth.grantAction('reading', 'backup');
+await store.auth.grantAction('reading', 'replica');
+await store.put('time/long', 'y', { keepTtl: true });
+await store.put('appended/', 'x', { appendRevision: true });
+await store.transaction(async (tx) => tx.put('counted', String(await tx.count('churn/'))));
+await store.txn({ then: [{ type: 'increment', key: 'counted' }] });
 await store.auth.enable();
 const root = await library.connect({ endpoints, user: 'root', password: ROOT_PASSWORD });
 await root.put('of a session', 'that stays open');

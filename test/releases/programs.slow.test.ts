@@ -64,6 +64,27 @@ const COMMANDS: Readonly<
     ['del app/ --prefix', 0, /revision \d+\n$/],
     ['rm app/colour', 2, /^no such key\n$/],
   ],
+  '0.3.0': [
+    ['incr stock/milk 10', 0, /^10\n$/],
+    ['incr stock/milk -3 --ttl 1h --keep-ttl', 0, /^7\n$/],
+    ['put --tuple ["people",42] Ada', 0, /^OK revision \d+\n$/],
+    ['get --tuple ["people",42]', 0, /^Ada$/],
+    ['ls --tuple ["people"]', 0, /^\["people", ?42\]\n$/],
+    [
+      'export --prefix stock/milk',
+      0,
+      /^\{"kvorum":"export","format":1,.*\n\{"key":"stock\/milk","value":"7"\}\n\{"kvorum":"end","records":1\}\n$/,
+    ],
+    [
+      'export --prefix stock/milk --format csv',
+      0,
+      /^\ufeffkey,value,expiresAtMs\r\n"stock\/milk","'7",\r\n$/,
+    ],
+    ['role add copies', 0, /./],
+    ['role grant copies --action replica', 0, /./],
+    ['upgrade status --json', 0, /^\{"level":[2-9]/],
+    ['del stock/ --prefix --yes', 0, /revision \d+\n$/],
+  ],
 };
 
 for (const release of readdirSync(PROGRAMS)) {

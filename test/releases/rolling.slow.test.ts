@@ -20,17 +20,14 @@ import { SeededRandom } from '../raft/random.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { EarlierClient } from './earlier_client.ts';
-import { KEPT_RELEASES, unpackProgram } from './kept_program.ts';
+import { KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 
 const CURRENT_BUILD = undefined;
-/** The highest feature level of each kept release. */
-const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1 };
 
 async function upgradeFrom(release: string): Promise<void> {
   const { main, index } = unpackProgram(release);
-  const level = LEVELS[release];
-  assert.ok(level !== undefined, `LEVELS has no row for ${release}`);
+  const level = levelOf(release);
   const needsFinish = level < SUPPORTED_LEVEL;
   const cluster = await RollingCluster.start(3, main);
   const run = (...words: string[]) => kvorum([...words, '--endpoints', cluster.endpoints.join()]);
