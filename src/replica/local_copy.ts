@@ -14,7 +14,7 @@ import { Watches } from '../node/calls/reads/watches.ts';
 import { decodeNodeState } from '../node/node_state.ts';
 import { Applier } from '../node/replication/applier.ts';
 import { asStorageError } from '../node/stop_reason.ts';
-import { maySetLevel, readLevel, SUPPORTED_LEVEL } from '../node/upgrade/features.ts';
+import { levelSetBy, readLevel, SUPPORTED_LEVEL } from '../node/upgrade/features.ts';
 import { Waiters } from '../node/waiters.ts';
 import type { Entry } from '../raft/types.ts';
 import { StorageEngine } from '../storage/engine/engine.ts';
@@ -105,12 +105,12 @@ export class LocalCopy {
    */
   async apply(entries: readonly Entry[]): Promise<void> {
     for (let start = 0, end = 1; end <= entries.length && !this.blocked; end++) {
-      const { index, data } = entries[end - 1]!;
-      const setsLevel = maySetLevel(data);
+      const entry = entries[end - 1]!;
+      const setsLevel = levelSetBy([entry]) > 0;
       if (!setsLevel && end < entries.length) continue;
       this.#applier.enqueue(entries.slice(start, end));
       start = end;
-      await this.#until(() => this.index >= index || this.blocked);
+      await this.#until(() => this.index >= entry.index || this.blocked);
       if (setsLevel) await this.checkLevel();
     }
   }

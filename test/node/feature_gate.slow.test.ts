@@ -55,7 +55,7 @@ test('enables new features in a new cluster on first use and writes nothing earl
     assert.is((await node.features.status()).waitingFor, '');
     await grant(node);
     const { level, knownLevel, heldBack, members } = await node.features.status();
-    assert.equal([level, knownLevel, heldBack], [FEATURES.actionRights.since, SUPPORTED_LEVEL, []]);
+    assert.equal([level, knownLevel, heldBack], [SUPPORTED_LEVEL, SUPPORTED_LEVEL, []]);
     assert.equal(
       members.map(({ id, release }) => [id, release]),
       [1, 2, 3].map((id) => [id, 'test']),

@@ -1,23 +1,22 @@
 /**
- * Tests a downgrade. An earlier release opens this release's data and preserves the records it does not
- * recognize.
+ * Tests a downgrade. An earlier release opens this release's data at every feature level that it supports.
  */
 // waits: for nodes that start and stop
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { connect, open } from '../../src/index.ts';
+import { connect, open, type Store } from '../../src/index.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
-import { readLevel, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { readLevel } from '../../src/node/upgrade/features.ts';
 import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { killAll, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { contentOf, fill } from './content.ts';
-import { KEPT_RELEASES, unpackProgram } from './kept_program.ts';
+import { contentOf, fill, stateOf } from './content.ts';
+import { KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
 
 const importLibrary = (index: string): Promise<{ open: typeof open; connect: typeof connect }> =>
   import(pathToFileURL(index).href);
@@ -51,44 +50,36 @@ test('a store that uses no new feature opens in each earlier release, and again 
   assert.is(await storedLevel(path), 0);
 });
 
-test('release 0.1.0 applies, copies and restores the feature level record without exposing it', async () => {
-  const old = unpackProgram('0.1.0');
-  const oldLibrary = await importLibrary(old.index);
-  const directory = temporaryDirectory();
-  const path = join(directory, 'node');
-  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
-  const own = (release: typeof connect) => release({ endpoints: [`127.0.0.1:${clientPort}`] });
-  const content = async (release: typeof connect) => {
-    const store = await own(release);
-    const found = await contentOf(store);
-    await store.close();
-    return found;
-  };
-  const endpoints = ['--endpoints', `127.0.0.1:${clientPort}`];
-  let node = await serve({ data: path, clientPort, peerPort });
-  const store = await own(connect);
-  await fill(store);
-  const finished = await kvorum(['upgrade', 'finish', ...endpoints]);
-  assert.is(finished.status, 0, finished.stderr);
-  await store.put('after it', 'x');
-  const expected = await contentOf(store);
-  await store.close();
-  // After the kill the entry exists only in the log, so the earlier release applies it.
-  node.command.child.kill('SIGKILL');
-  await node.command.ended;
-
-  node = await serve({ data: path, clientPort, peerPort, main: old.main });
-  assert.equal(await content(oldLibrary.connect), expected);
-  const snapshot = join(directory, 'snapshot');
-  const saved = await kvorum(['snapshot', 'save', snapshot, ...endpoints], { main: old.main });
-  assert.is(saved.status, 0, saved.stderr);
-  await node.command.stop();
-  const restored = join(directory, 'restored');
-  const restore = await kvorum(['restore', snapshot, '--data', restored], { main: old.main });
-  assert.is(restore.status, 0, restore.stderr);
-  assert.is(await storedLevel(path), SUPPORTED_LEVEL);
-  assert.is(await storedLevel(restored), SUPPORTED_LEVEL);
-});
+for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
+  const level = levelOf(release);
+  for (const [raiser, isOwnRaise] of [
+    [release, true],
+    ['this release', false],
+  ] as const)
+    test(`release ${release} reopens its store when ${raiser} has raised it to level ${level}`, async () => {
+      const earlier = await importLibrary(unpackProgram(release).index);
+      const path = temporaryDirectory();
+      const raise = async ({ auth }: Store): Promise<void> => {
+        await auth.addRole('keepers');
+        await auth.grantAction('keepers', level === 1 ? 'backup' : 'replica');
+      };
+      let store = await earlier.open({ path });
+      await fill(store);
+      if (isOwnRaise) await raise(store);
+      await store.close();
+      store = await open({ path });
+      if (!isOwnRaise) await raise(store);
+      // Neither needs a higher level: `increment` has a fallback.
+      await store.increment('n');
+      await store.put('of this release', 'x');
+      const state = await stateOf(store);
+      await store.close();
+      assert.is(await storedLevel(path), level);
+      store = await earlier.open({ path });
+      assert.equal(await stateOf(store), state);
+      await store.close();
+    });
+}
 
 test('increment works against a node of release 0.2.0, which rejects new operations', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];

@@ -227,7 +227,7 @@ export class FeatureGate {
   }
 
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, readyLoop, deadline, logger } = this.#replica;
+    const { raft, readyLoop, deadline, logger, storage } = this.#replica;
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = await this.#releases.queryAll();
@@ -237,11 +237,13 @@ export class FeatureGate {
         'UNSUPPORTED',
         `${firstUse} requires a finished cluster upgrade: ${FINISH_HINT}, after which older releases cannot join the cluster`,
       );
-    const result = await readyLoop.propose(this.#replica.encodeAsCluster(levelCommand(level)), deadline());
+    const target = members.every((member) => givesUpEarlierReleases(member, level)) ? SUPPORTED_LEVEL : level;
+    await storage.levelMark.raise(target);
+    const result = await readyLoop.propose(this.#replica.encodeAsCluster(levelCommand(target)), deadline());
     if (result.type === 'failed') throw new KvError(result.code, result.message);
-    this.#level = Math.max(this.#level, level);
+    this.#level = Math.max(this.#level, target);
     logger.info('raised the feature level of the cluster; older releases can no longer join', {
-      level,
+      level: target,
     });
     return this.#level;
   }
@@ -268,6 +270,16 @@ export class FeatureGate {
       ? ''
       : `every member supports feature level ${SUPPORTED_LEVEL}: ${FINISH_HINT}`;
   }
+}
+
+/**
+ * Returns whether a member that needs `level` may go to `SUPPORTED_LEVEL` at once, where every earlier
+ * release refuses its directory (level_mark.ts). It may not if an earlier release with that level created
+ * it, because the member can still return to that release.
+ */
+function givesUpEarlierReleases({ releaseInfo }: MemberRelease, level: number): boolean {
+  if (releaseInfo === undefined || releaseInfo.level < SUPPORTED_LEVEL) return false;
+  return releaseInfo.firstLevel < level || releaseInfo.firstLevel >= SUPPORTED_LEVEL;
 }
 
 /**

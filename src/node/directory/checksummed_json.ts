@@ -59,18 +59,23 @@ export function rejectNewerFormat(file: string, parsed: unknown, known: number):
  * REQUIRES: the document has no `checksum` field.
  * @throws DiskError
  */
-export async function writeChecksummedJson(
+export function writeChecksummedJson(
   disk: Disk,
   path: string,
   name: string,
   document: object,
 ): Promise<void> {
+  const text = JSON.stringify({ ...document, checksum: checksumOf(document) }, undefined, 2);
+  return replaceFile(disk, path, name, new TextEncoder().encode(`${text}\n`));
+}
+
+/** Atomically writes `bytes` to `path`/`name`. @throws DiskError */
+export async function replaceFile(disk: Disk, path: string, name: string, bytes: Uint8Array): Promise<void> {
   const temporary = `${path}/${name}.new`;
   if (await disk.exists(temporary)) await disk.remove(temporary);
   const file = await disk.open(temporary, 'create');
   try {
-    const checksummed = { ...document, checksum: checksumOf(document) };
-    await file.write([new TextEncoder().encode(`${JSON.stringify(checksummed, undefined, 2)}\n`)], 0);
+    await file.write([bytes], 0);
     await file.sync();
   } finally {
     await file.close();

@@ -6,6 +6,7 @@
  *     release.json     the newest release that has opened the directory (last_release.ts)
  *     lineage.json     the identity of the history (lineage_record.ts)
  *     log/             the Raft log (docs/internals/formats/log.md)
+ *                      and the mark of the feature level (level_mark.ts)
  *     log.durable      the log's last known durable position (docs/internals/formats/log.md)
  *     tree/            the LSM tree's files
  *     tree.damaged-N/  trees that failed to open and were set aside (damaged_storage.ts)
@@ -40,6 +41,7 @@ import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { asStorageError } from '../stop_reason.ts';
+import { readLevel } from '../upgrade/features.ts';
 import {
   findRecoveryState,
   type KnownState,
@@ -51,6 +53,7 @@ import {
 import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { recordRelease, withReleaseHint } from './last_release.ts';
+import { LevelMark } from './level_mark.ts';
 import { LineageRecord } from './lineage_record.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
@@ -62,6 +65,7 @@ export interface NodeStorage {
   readonly identity: Identity;
   /** Feature level of the release that created the directory (upgrade/features.ts). */
   readonly firstLevel: number;
+  readonly levelMark: LevelMark;
   readonly lineage: LineageRecord;
   readonly log: SegmentedLog;
   readonly engine: StorageEngine;
@@ -123,6 +127,8 @@ async function openLocked(
   opened: { close(): Promise<void> }[],
 ): Promise<NodeStorage> {
   const { disk, path, config, ports, logger } = options;
+  const levelMark = await LevelMark.read(disk, `${path}/log`);
+  opened.push(levelMark);
   await refuseInterruptedRecovery(disk, path);
   await refuseInterruptedRestore(disk, path);
   // A synced file is still lost if its directory is.
@@ -167,11 +173,14 @@ async function openLocked(
   const { known, lost } = await startupState(context, engine.durable, damage);
   if (known.state !== undefined) stateMachine.restore(known.state.kv);
   await alignLog(log, known);
+  if (lost === undefined)
+    await levelMark.align(() => readLevel(engine, stateMachine.revision), known.index, log);
   const { clusterId } = identity;
   const lineage = await LineageRecord.open({ disk, path, clusterId, log, clock: ports.clock, logger });
   opened.push(lineage);
   return {
     identity,
+    levelMark,
     lineage,
     // A directory that is still empty after an interrupted initialization also counts as new.
     firstLevel: await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),

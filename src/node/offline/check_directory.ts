@@ -17,6 +17,7 @@ import { DAMAGED_LOG_PATTERN, isDamagedTreeName, logRecoveryAdvice } from '../di
 import { EpochRecord } from '../directory/epoch_record.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { withReleaseHint } from '../directory/last_release.ts';
+import { LevelMark } from '../directory/level_mark.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { lockDirectory, nodeNotFoundError } from './locked_directory.ts';
@@ -58,6 +59,7 @@ export async function checkDirectory(
   if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
   const lock = await lockDirectory(disk, path);
   try {
+    await LevelMark.read(disk, `${path}/log`);
     const identity = await readIdentity(disk, path);
     if (identity === undefined) throw new KvError('NOT_FOUND', `${path} is not a Kvorum data directory`);
     const { nodeId, clusterId, tree } = identity;

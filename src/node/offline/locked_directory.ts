@@ -1,6 +1,8 @@
 /** Locks a stopped node's data directory for an offline command. */
 import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { withReleaseHint } from '../directory/last_release.ts';
+import { LevelMark } from '../directory/level_mark.ts';
 import { asStorageError } from '../stop_reason.ts';
 
 /** The entries of a data directory that offline commands create, with their temporary and set-aside forms. */
@@ -13,14 +15,15 @@ export const nodeNotFoundError = (path: string): KvError =>
 /**
  * Runs `use` while the directory is locked, and converts its disk errors. What root creates goes to the
  * directory's owner, whose node could not open it otherwise.
- * @throws KvError LOCKED, NO_SPACE, STORAGE_FAILED
+ * @throws KvError LOCKED, UNSUPPORTED_VERSION, NO_SPACE, STORAGE_FAILED
  */
 export async function withLockedDirectory<T>(disk: Disk, path: string, use: () => Promise<T>): Promise<T> {
   const lock = await lockDirectory(disk, path);
   try {
+    await LevelMark.read(disk, `${path}/log`);
     return await use().finally(() => disk.giveToOwner?.(path, STORE_ENTRY));
   } catch (error) {
-    throw asStorageError(error);
+    throw asStorageError(await withReleaseHint(error, disk, path));
   } finally {
     await lock.release();
   }

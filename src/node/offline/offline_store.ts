@@ -28,6 +28,7 @@ import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { dependsOnLimits, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { readsOf } from '../replication/applier.ts';
+import { levelSetBy, readLevel, refuseNewerLevel } from '../upgrade/features.ts';
 
 const SPACE_CHECK_MS = 200;
 
@@ -118,10 +119,18 @@ export class OfflineStore {
     return this.#stateMachine.timeMs;
   }
 
-  /** Replaces the store's contents with a snapshot. */
+  /** Reads the feature level. @throws KvError CORRUPT; UNSUPPORTED_VERSION if this release lacks it */
+  async level(): Promise<number> {
+    const level = await readLevel(this.#engine, this.revision);
+    refuseNewerLevel(level, 'the data');
+    return level;
+  }
+
+  /** Replaces the store's contents with a snapshot. @throws KvError UNSUPPORTED_VERSION */
   async install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
     await this.#engine.install(applied, records);
     this.#restoreState(applied);
+    await this.level();
   }
 
   /**
@@ -135,6 +144,8 @@ export class OfflineStore {
       throw new KvError('CORRUPT', `log entries are missing: entry ${index} follows entry ${this.#index}`);
     if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
     if (kind === ENTRY_COMMAND) {
+      const level = levelSetBy([entry]);
+      if (level > 0) refuseNewerLevel(level, `log entry ${index}`);
       const loading = this.#load(entry);
       if (loading !== undefined) await loading;
       this.#applyCommands(entry, lastRevision);

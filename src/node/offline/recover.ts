@@ -16,7 +16,7 @@
  *   directory (node_storage.ts).
  * - The cluster gets a new id, so the lost nodes cannot rejoin it.
  */
-import { KvError } from '../../foundation/errors.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
@@ -28,6 +28,7 @@ import { recoveredIdentity } from '../directory/bootstrap.ts';
 import { writeChecksummedJson } from '../directory/checksummed_json.ts';
 import { hasPeers } from '../directory/damaged_storage.ts';
 import { readIdentity, writeIdentity } from '../directory/identity.ts';
+import { LevelMark, markNewLog } from '../directory/level_mark.ts';
 import { beginLineage, LINEAGE_FILE, parentAt, readLineageFile } from '../directory/lineage_record.ts';
 import { RECOVERY_DIRECTORY } from '../directory/node_storage.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
@@ -124,10 +125,15 @@ export async function buildRecoveredFiles(
     const { clusterId } = identity;
     const { lineage } = await readLineageFile(disk, path, clusterId);
     const parent = parentAt({ clusterId, lineage }, store);
+    const level = await store.level().catch(async (error: unknown) => {
+      if (!isCorruptionError(error)) throw error;
+      return (await LevelMark.read(disk, `${path}/log`)).level;
+    });
     const start = await store.finish(newIdentity.configuration, term, (state) =>
       withRaisedRevision(state, bumpRevision),
     );
     await createLogAt({ disk, path: log, ports, config: config.storage }, start.index, start.term);
+    await markNewLog(disk, log, level);
     // The next startup writes a new durable mark at the log's final path.
     await removeFile(disk, markPath(log));
     await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);

@@ -26,10 +26,12 @@ import type { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
 import type { LineageParent } from '../../wire/messages/lineage.ts';
 import { restoredIdentity } from '../directory/bootstrap.ts';
 import { writeIdentity } from '../directory/identity.ts';
+import { recordRelease } from '../directory/last_release.ts';
+import { markNewLog } from '../directory/level_mark.ts';
 import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
-import { FEATURES, levelCommand } from '../upgrade/features.ts';
+import { levelCommand, refuseNewerLevel, SUPPORTED_LEVEL } from '../upgrade/features.ts';
 import { buildDirectoryAtomically, createLogAt } from './new_directory.ts';
 import { OfflineStore } from './offline_store.ts';
 import { EMPTY_CONFIGURATION, openAtPointInTime, type PointInTimeSource } from './past_store.ts';
@@ -92,7 +94,8 @@ async function buildDataDirectory(
   const storage = await openStorage({ disk, path, config, ports, create: async () => identity });
   try {
     const applied = { index, term, state: encodeNodeState({ configuration, kv }) };
-    await storage.engine.install(applied, reader.records());
+    await storage.engine.install(applied, storage.levelMark.raisingFor(reader.records()));
+    refuseNewerLevel(storage.levelMark.level, options.file);
     await storage.log.reset(index, term);
     // Persist the snapshot's term, so that no node takes part in an earlier one.
     await storage.log.append({ term, vote: 0, commit: index }, [], true);
@@ -177,7 +180,7 @@ export function restoreImported(
     const store = await OfflineStore.open({ disk, path, ports, config, configuration: EMPTY_CONFIGURATION });
     try {
       const term = 1;
-      await store.execute(levelCommand(FEATURES.etcdImport.since), term);
+      await store.execute(levelCommand(SUPPORTED_LEVEL), term);
       for await (const step of steps) await store.execute({ type: 'import', ...step }, term);
       const clusterId = createHash('sha256').update('etcd').update(digest).digest('hex').slice(0, 16);
       const parent = { clusterId, index: store.index, term, mark: '', revision: store.revision };
@@ -201,8 +204,11 @@ async function finishDirectory(
 ): Promise<Omit<RestoreResult, 'records'>> {
   const { disk, ports, config, nodeId, members } = options;
   const identity = restoredIdentity(nodeId, members, config.storage.tree, clusterIdSeed(options, parent));
+  const level = await store.level();
   const { index, term, revision } = await store.finish(identity.configuration, parent.term, change);
   await createLogAt({ disk, path: `${path}/log`, ports, config: config.storage }, index, term);
+  await markNewLog(disk, `${path}/log`, level);
+  await recordRelease(disk, path, false);
   await beginLineage(disk, path, identity.clusterId, parent);
   await writeIdentity(disk, path, identity);
   return { clusterId: identity.clusterId, revision };

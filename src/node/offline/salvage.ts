@@ -33,6 +33,7 @@ import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { decodeEntry } from '../../wire/commands/entry_codec.ts';
 import { DAMAGED_LOG_PATTERN, hasPeers, memberAdvice } from '../directory/damaged_storage.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
+import { LevelMark, markNewLog } from '../directory/level_mark.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
 import { openSyncedLog } from './new_directory.ts';
 import { type OfflineConfig, OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
@@ -203,6 +204,7 @@ async function buildSalvagedLog(options: SalvageLogOptions): Promise<void> {
   } finally {
     await log.close();
   }
+  await markNewLog(disk, tempPath, (await LevelMark.read(disk, `${path}/log`)).level);
   // The next startup writes a new durable mark at the log's final path.
   await removeMark(disk, tempPath);
   await disk.rename(tempPath, `${path}/log.salvaged`);

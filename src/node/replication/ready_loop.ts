@@ -214,11 +214,11 @@ export class ReadyLoop {
    */
   #mustDrop(message: Message): boolean {
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
-    const { snapshots, log } = this.#options;
+    const { snapshots, log, storage } = this.#options;
     if (snapshots.installing || this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
-    return !log.hasSpace(bytes);
+    return !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);
   }
 
   /** Schedules a turn only if there is work. Most ticks and many peer responses produce none. */

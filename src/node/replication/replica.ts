@@ -97,10 +97,16 @@ export class Replica {
     };
     log.onFailure = this.fail;
     storage.lineage.onFailure = this.fail;
+    const markWarnings = new BoundedWarnings(logger, clock);
+    storage.levelMark.onFailure = (error) =>
+      error instanceof KvError && error.code === 'NO_SPACE'
+        ? markWarnings.warn('no disk space to record the feature level; replication waits', { error })
+        : this.fail(error);
 
     this.transport = new GuardedTransport(options.transport(identity), timers);
     this.snapshots = new Snapshots({
       store: storage.snapshots,
+      levelMark: storage.levelMark,
       engine,
       log,
       timers,

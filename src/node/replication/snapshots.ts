@@ -24,6 +24,7 @@ import type { RaftCore, SnapshotChunk, SnapshotMeta, SnapshotSource } from '../.
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import type { SnapshotClaim, SnapshotFile, SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
+import type { LevelMark } from '../directory/level_mark.ts';
 import { decodeNodeState, type NodeState } from '../node_state.ts';
 import type { Applier } from './applier.ts';
 
@@ -32,6 +33,7 @@ const RETRY_MS = 1_000;
 
 export interface SnapshotsOptions {
   readonly store: SnapshotStore;
+  readonly levelMark: LevelMark;
   readonly engine: Engine;
   readonly log: SegmentedLog;
   readonly timers: Timers;
@@ -346,11 +348,11 @@ export class Snapshots implements SnapshotSource {
     restore: (state: NodeState) => void,
     moveLog: () => Promise<() => void>,
   ): Promise<void> {
-    const { store, engine } = this.#options;
+    const { store, engine, levelMark } = this.#options;
     const state = decodeNodeState(file.state);
     const reader = await store.open(file.index);
     const applied = { index: file.index, term: file.term, state: file.state };
-    await engine.install(applied, this.#withSwitchoverAtEnd(reader.records()));
+    await engine.install(applied, this.#withSwitchoverAtEnd(levelMark.raisingFor(reader.records())));
     let notifyRaft: () => void;
     try {
       notifyRaft = await moveLog();

@@ -6,14 +6,19 @@
  *
  * Invariant: a feature is never removed from the table, and its level never changes.
  */
+import { KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
 import type { Command, Operation } from '../../kv/model/command.ts';
 import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
+import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
+import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 
 /** The highest feature level that this release supports. */
-export const SUPPORTED_LEVEL = 2;
+export const SUPPORTED_LEVEL = 3;
 
 interface FeatureSpec {
   /** The first level that supports the feature. */
@@ -83,9 +88,49 @@ export function levelCommand(level: number): Command & { readonly type: 'write' 
   return { type: 'write', id: NO_WRITE_ID, operation: { type: 'put', key: LEVEL_KEY, value, ...noOptions } };
 }
 
-/** True for every log entry that holds a `levelCommand`, and for few others. Decodes nothing. */
-export function maySetLevel(data: Uint8Array): boolean {
-  return Buffer.from(data.buffer, data.byteOffset, data.length).indexOf(LEVEL_KEY) >= 0;
+/** No `levelCommand` is longer, even under the cluster's identity. */
+const MAX_LEVEL_COMMAND_BYTES = 32;
+
+/**
+ * Returns the highest level that a `levelCommand` in these entries sets, or 0. Decodes few other commands.
+ * @throws KvError PROTOCOL, UNSUPPORTED_VERSION for a malformed entry
+ */
+export function levelSetBy(entries: readonly Entry[]): number {
+  let level = 0;
+  for (const { kind, data } of entries) {
+    if (kind !== ENTRY_COMMAND) continue;
+    for (const reader = new EntryReader(data); reader.next(); ) {
+      const { start, end } = reader;
+      if (end - start > MAX_LEVEL_COMMAND_BYTES || !holdsLevelKey(data, start, end)) continue;
+      const outer = decodeCommand(data, start, end);
+      const command = outer.type === 'asUser' ? outer.command : outer;
+      if (command.type === 'write' && command.operation.type === 'put')
+        level = Math.max(level, levelOfRecord(command.operation));
+    }
+  }
+  return level;
+}
+
+function holdsLevelKey(data: Uint8Array, start: number, end: number): boolean {
+  for (let at = start + 1; at < end; at++)
+    if (data[at] === LEVEL_KEY[1] && data[at - 1] === LEVEL_KEY[0]) return true;
+  return false;
+}
+
+/** Returns the level that a record holds, or 0 if it has another key. */
+export function levelOfRecord({ key, value }: Pick<StoredRecord, 'key' | 'value'>): number {
+  const isLevel = key.length === LEVEL_KEY.length && holdsLevelKey(key, 0, key.length);
+  return isLevel ? new ByteReader(value).varint() : 0;
+}
+
+/** @throws KvError UNSUPPORTED_VERSION if this release does not support the level of the data in `source` */
+export function refuseNewerLevel(level: number, source: string): void {
+  if (level <= SUPPORTED_LEVEL) return;
+  throw new KvError(
+    'UNSUPPORTED_VERSION',
+    `${source} has feature level ${level}, but this release supports up to ${SUPPORTED_LEVEL}: a newer release wrote it`,
+    { details: { level, knownLevel: SUPPORTED_LEVEL } },
+  );
 }
 
 /**
@@ -94,5 +139,5 @@ export function maySetLevel(data: Uint8Array): boolean {
  */
 export async function readLevel(engine: Pick<Engine, 'get'>, revision: number): Promise<number> {
   const record = await engine.get(LEVEL_KEY, revision);
-  return record === undefined ? 0 : new ByteReader(record.value).varint();
+  return record === undefined ? 0 : levelOfRecord(record);
 }

@@ -8,6 +8,7 @@ import * as z from 'zod';
 import type { Damage } from '../../node/offline/check_directory.ts';
 import { DiskError } from '../../storage/disk/disk.ts';
 import type { MemoryDisk } from '../../storage/disk/memory_disk.ts';
+import { parseSegmentName } from '../../storage/log/segments/format.ts';
 import { describeDamages, findDamage } from '../invariants/directory_check.ts';
 import type { DamageArea, FaultStep } from './fault_plan.ts';
 
@@ -217,7 +218,7 @@ export async function shortenLog(
   { whole, place }: { readonly whole: boolean; readonly place: number },
 ): Promise<string | undefined> {
   const log = `${path}/log`;
-  for (const name of (await disk.list(log)).reverse()) {
+  for (const name of (await disk.list(log)).filter(parseSegmentName).reverse()) {
     const file = `${log}/${name}`;
     // Ignore preallocated zeros at the end, and skip segments that contain only zeros.
     const written = (await disk.readFile(file)).findLastIndex((byte) => byte !== 0) + 1;

@@ -47,6 +47,8 @@ export const KIND_CLOSE = 7;
 const MAGIC = new TextEncoder().encode('KVORLOG\n');
 const TWO_32 = 0x1_0000_0000;
 const MAX_HIGH = 0x1f_ffff;
+/** The highest sequence number that releases up to 0.3.0 accept. No segment has it. */
+const LEVEL_MARK_SEQUENCE = Number.MAX_SAFE_INTEGER;
 const ZEROS = new Uint8Array(8);
 
 export interface SegmentHeader {
@@ -96,8 +98,27 @@ export function segmentName(sequence: number, salt: number): SegmentName {
 export function parseSegmentName(name: string): SegmentName | undefined {
   if (!/^[0-9a-f]{16}-[0-9a-f]{8}\.log$/.test(name)) return undefined;
   const sequence = Number.parseInt(name.slice(0, 16), 16);
-  if (sequence < 1 || !Number.isSafeInteger(sequence)) return undefined;
+  if (sequence < 1 || sequence >= LEVEL_MARK_SEQUENCE) return undefined;
   return { name, sequence, seed: crc32(name) };
+}
+
+/** The mark of a feature level (node/directory/level_mark.ts) has the level as its salt. */
+export const levelMarkName = (level: number): SegmentName => segmentName(LEVEL_MARK_SEQUENCE, level);
+
+/** Returns the level, or undefined if the name is not that of a level mark. */
+export function parseLevelMarkName(name: string): number | undefined {
+  const level = Number.parseInt(name.slice(17, 25), 16);
+  return name === levelMarkName(level).name ? level : undefined;
+}
+
+/** A level mark is an otherwise empty segment header with the level as its format version. */
+export function encodeLevelMark(level: number): Uint8Array {
+  const bytes = new Uint8Array(HEADER_BYTES);
+  const view = new DataView(bytes.buffer);
+  bytes.set(MAGIC);
+  view.setUint32(8, level, true);
+  view.setUint32(12, crc32(bytes, levelMarkName(level).seed), true);
+  return bytes;
 }
 
 export function writeU64(view: DataView, offset: number, value: number): void {

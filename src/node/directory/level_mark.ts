@@ -1,0 +1,158 @@
+/**
+ * Marks a data directory with its feature level (upgrade/features.ts), so that a release that does not
+ * support the level refuses the directory before it writes. See docs/internals/formats/log.md.
+ *
+ * The mark is a file in `log/` that has the level in its name. Releases up to 0.3.0 take it for a segment in
+ * a newer format. That is the only check on which all of them fail with UNSUPPORTED_VERSION, and it does not
+ * tell them apart, so the levels that one of them supports have no mark.
+ *
+ * Invariants:
+ * - The mark is durable before the log or the tree holds its level.
+ * - Only startup lowers it, after a raise that has reached neither.
+ */
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
+import type { Entry } from '../../raft/types.ts';
+import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
+import { encodeLevelMark, levelMarkName, parseLevelMarkName } from '../../storage/log/segments/format.ts';
+import { asStorageError } from '../stop_reason.ts';
+import { levelOfRecord, levelSetBy, refuseNewerLevel, SUPPORTED_LEVEL } from '../upgrade/features.ts';
+import { replaceFile } from './checksummed_json.ts';
+
+/** The first level that no release up to 0.3.0 supports. */
+const FIRST_MARKED_LEVEL = 3;
+const READ_BYTES = 1024 * 1024;
+
+/** Returns the levels of the marks in a log directory. A crash during a raise leaves two. */
+async function marksIn(disk: Disk, logPath: string): Promise<number[]> {
+  const names = (await disk.exists(logPath)) ? await disk.list(logPath) : [];
+  return names.flatMap((name) => parseLevelMarkName(name) ?? []);
+}
+
+export class LevelMark {
+  readonly #disk: Disk;
+  readonly #logPath: string;
+  #level: number;
+  #lastRaise: Promise<unknown> = Promise.resolve();
+  #isRaisingForEntries = false;
+  /** Called when the mark for a leader's entries cannot be written. */
+  onFailure: (error: unknown) => void = () => undefined;
+
+  private constructor(disk: Disk, logPath: string, level: number) {
+    this.#disk = disk;
+    this.#logPath = logPath;
+    this.#level = level;
+  }
+
+  /**
+   * Reads the mark of a log directory, and writes nothing.
+   * @throws KvError UNSUPPORTED_VERSION if this release does not support its level; DiskError
+   */
+  static async read(disk: Disk, logPath: string): Promise<LevelMark> {
+    const level = Math.max(0, ...(await marksIn(disk, logPath)));
+    refuseNewerLevel(level, logPath);
+    return new LevelMark(disk, logPath, level);
+  }
+
+  /** The marked level, or 0 without a mark. */
+  get level(): number {
+    return this.#level;
+  }
+
+  /** Resolves when the directory may hold `level`. @throws KvError NO_SPACE, STORAGE_FAILED */
+  raise(level: number): Promise<void> {
+    const raised = this.#lastRaise.then(() => (this.#covers(level) ? undefined : this.#set(level)));
+    // The caller receives the error through the returned promise.
+    this.#lastRaise = Promise.allSettled([raised]);
+    return raised;
+  }
+
+  /**
+   * Returns whether the log may take a leader's entries now. If not, it raises the mark for the next attempt.
+   * @throws KvError PROTOCOL
+   */
+  admits(entries: readonly Entry[]): boolean {
+    if (this.#level >= SUPPORTED_LEVEL) return true;
+    const level = levelSetBy(entries);
+    if (this.#covers(level)) return true;
+    if (this.#isRaisingForEntries) return false;
+    this.#isRaisingForEntries = true;
+    void this.raise(level)
+      .catch((error: unknown) => this.onFailure(error))
+      .finally(() => {
+        this.#isRaisingForEntries = false;
+      });
+    return false;
+  }
+
+  /** Passes on a snapshot's records, and raises the mark before the one that holds the level. */
+  async *raisingFor(records: AsyncIterable<StoredRecord[]>): AsyncGenerator<StoredRecord[]> {
+    for await (const page of records) {
+      const level = page.reduce((highest, record) => Math.max(highest, levelOfRecord(record)), 0);
+      if (!this.#covers(level)) await this.raise(level);
+      yield page;
+    }
+  }
+
+  /**
+   * At startup, restores a lost or damaged mark, and takes back that of a failed raise.
+   * @param flushedLevel Reads the level in the tree, which holds the entries up to `flushedIndex`.
+   * @throws KvError UNSUPPORTED_VERSION, STORAGE_FAILED
+   */
+  async align(flushedLevel: () => Promise<number>, flushedIndex: number, log: SegmentedLog): Promise<void> {
+    try {
+      let level = await flushedLevel();
+      refuseNewerLevel(level, this.#logPath);
+      for (let next = flushedIndex + 1; level < this.#level && next <= log.lastIndex(); ) {
+        const entries = log.entries(next, log.lastIndex() + 1, READ_BYTES);
+        level = Math.max(level, levelSetBy(entries));
+        next += entries.length;
+      }
+      if (level >= FIRST_MARKED_LEVEL || this.#level > 0) await this.#set(level);
+    } catch (error) {
+      // Neither may prevent startup. The mark stays as it is, and whatever needs the damaged data reports it.
+      const isFull = error instanceof KvError && error.code === 'NO_SPACE';
+      if (!isFull && !isCorruptionError(error)) throw error;
+    }
+  }
+
+  /** Resolves when no raise is in progress. */
+  async close(): Promise<void> {
+    await this.#lastRaise;
+  }
+
+  #covers(level: number): boolean {
+    return level < FIRST_MARKED_LEVEL || level <= this.#level;
+  }
+
+  async #set(level: number): Promise<void> {
+    const [disk, path] = [this.#disk, this.#logPath];
+    const isMarked = level >= FIRST_MARKED_LEVEL;
+    try {
+      if (isMarked && !(await this.#isIntact(level)))
+        await replaceFile(disk, path, levelMarkName(level).name, encodeLevelMark(level));
+      for (const other of await marksIn(disk, path))
+        if (other !== level) await disk.remove(`${path}/${levelMarkName(other).name}`);
+      await disk.syncDirectory(path);
+    } catch (error) {
+      throw asStorageError(error);
+    }
+    this.#level = isMarked ? level : 0;
+  }
+
+  async #isIntact(level: number): Promise<boolean> {
+    try {
+      const bytes = await this.#disk.readFile(`${this.#logPath}/${levelMarkName(level).name}`);
+      return Buffer.compare(bytes, encodeLevelMark(level)) === 0;
+    } catch (error) {
+      if (error instanceof DiskError && (error.code === 'NOT_FOUND' || error.code === 'IO')) return false;
+      throw error;
+    }
+  }
+}
+
+/** Marks a log that an offline command has built. @throws KvError NO_SPACE, STORAGE_FAILED */
+export async function markNewLog(disk: Disk, logPath: string, level: number): Promise<void> {
+  await (await LevelMark.read(disk, logPath)).raise(level);
+}

@@ -1,0 +1,388 @@
+/**
+ * Tests that a release refuses a directory whose feature level it does not support, by name and without
+ * changing a byte, however the directory got that level. The earlier releases are the kept programs.
+ */
+// waits: for nodes that start and stop
+import { createHash } from 'node:crypto';
+import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import * as assert from 'uvu/assert';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
+import { VERSION } from '../../src/foundation/version.ts';
+import { connect, open } from '../../src/index.ts';
+import { writeChecksummedJson } from '../../src/node/directory/checksummed_json.ts';
+import { checkDirectory } from '../../src/node/offline/check_directory.ts';
+import { recoverDirectory } from '../../src/node/offline/recover.ts';
+import { restoreDirectory, restoreImported, restoreToPointInTime } from '../../src/node/offline/restore.ts';
+import { salvage } from '../../src/node/offline/salvage.ts';
+import { levelCommand, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { realPorts } from '../../src/real_ports.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { levelMarkName } from '../../src/storage/log/segments/format.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePorts } from '../free_ports.ts';
+import { ClusterLab, LAB_CONFIG, type LabNode, putWithRetry, withLab } from '../node/cluster_lab.ts';
+import { codeOf, rejects, thrownBy } from '../outcomes.ts';
+import { loadOrSkip } from '../storage/rocksdb_lab.ts';
+import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
+import { extractFiles, readFixture } from './kept_files.ts';
+import { FIXTURES_DIR, KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
+import { filesOfDisk, STORES } from './kinds.ts';
+
+const EARLIER = await Promise.all(
+  KEPT_RELEASES.filter((release) => levelOf(release) < SUPPORTED_LEVEL).map(async (release) => {
+    const { main, index } = unpackProgram(release);
+    const library: { open: typeof open } = await import(pathToFileURL(index).href);
+    return { release, main, open: library.open };
+  }),
+);
+assert.ok(EARLIER.length >= 3, 'releases 0.1.0 to 0.3.0 are below the supported level');
+const MARK = `log/${levelMarkName(SUPPORTED_LEVEL).name}`;
+const offline = { disk: new NodeDisk(), ports: realPorts(), config: parseConfig(LAB_CONFIG) };
+const ALONE = { nodeId: 1, members: [{ id: 1, peerAddress: 'a:1', clientAddress: 'a:2' }], bumpRevision: 0 };
+const QUIET = { onLogSalvaged: () => undefined, onKeyRestarted: () => undefined };
+const RECOVER = { bumpRevision: 0, confirm: async () => true };
+
+/** Lists every entry with the hash of its bytes. Taking the lock replaces a killed holder's LOCK. */
+const bytesOf = (path: string): string[] =>
+  readdirSync(path, { withFileTypes: true, recursive: true })
+    .filter(({ name }) => name !== 'LOCK')
+    .map((entry) => {
+      const file = join(entry.parentPath, entry.name);
+      return entry.isFile() ? `${file} ${createHash('sha1').update(readFileSync(file)).digest('hex')}` : file;
+    })
+    .sort();
+
+async function assertRefused(path: string, config: ConfigInput = {}): Promise<void> {
+  const before = bytesOf(path);
+  for (const earlier of EARLIER) {
+    const opening = earlier.open({ path, config }).then((store) => store.close());
+    const { code, message } = (await thrownBy(opening)) as KvError;
+    assert.is(code, 'UNSUPPORTED_VERSION', `${earlier.release}: ${message}`);
+    // Release 0.1.0 does not read release.json.
+    if (earlier.release !== '0.1.0') assert.match(message, `Kvorum ${VERSION}`);
+    assert.equal(bytesOf(path), before, earlier.release);
+  }
+}
+
+/** Copies a lab node's directory to the real disk. */
+async function directoryOf(lab: ClusterLab, id: number): Promise<string> {
+  const parent = temporaryDirectory();
+  extractFiles(await filesOfDisk(lab.disks.get(id)!.fork({ instant: true }), `node-${id}`), parent);
+  const path = join(parent, `node-${id}`);
+  for (const name of ['snapshots', 'tree/tables']) await offline.disk.makeDirectory(join(path, name));
+  return path;
+}
+
+async function raisedStore(config: ConfigInput = {}): Promise<string> {
+  const path = temporaryDirectory();
+  await using store = await open({ path, config });
+  await store.put('a', '1');
+  await store.transaction(async (tx) => tx.put('count', String(await tx.count())));
+  return path;
+}
+
+async function assertOpens(path: string): Promise<void> {
+  await using store = await open({ path });
+  assert.ok(await store.get('a'));
+}
+
+const levelAt = async ({ node }: LabNode): Promise<number> => (await node.features.status()).level;
+
+/** Commits a level, as a leader of any release can. */
+async function proposeLevel({ node }: LabNode, level: number): Promise<void> {
+  const { readyLoop, deadline } = node.parts.replication;
+  await readyLoop.propose(node.parts.replication.encodeAsCluster(levelCommand(level)), deadline());
+}
+
+test('earlier releases refuse a store that has used a transaction', async () => {
+  const path = await raisedStore();
+  await assertRefused(path);
+  await assertOpens(path);
+  await assertRefused(path);
+  assert.equal((await checkDirectory(offline.disk, path, () => undefined)).damages, []);
+});
+
+if ((await loadOrSkip()) !== undefined)
+  test('earlier releases refuse a RocksDB store that has used a transaction', async () => {
+    const config = { storage: { tree: 'rocksdb' } } as const;
+    await assertRefused(await raisedStore(config), config);
+  });
+
+test('earlier releases refuse a store of 0.1.0 or 0.2.0 when this release has used a transaction', async () => {
+  for (const release of ['0.1.0', '0.2.0']) {
+    const path = temporaryDirectory();
+    extractFiles(readFixture(join(FIXTURES_DIR, release, 'closed.json.gz')).files, path);
+    const store = await open({ path, config: { storage: STORES.closed } });
+    await store.transaction(async (tx) => tx.put('count', String(await tx.count())));
+    await store.close();
+    await assertRefused(path);
+  }
+});
+
+test('the commands of earlier releases change nothing when a killed node had finished the upgrade', async () => {
+  const data = join(temporaryDirectory(), 'node');
+  extractFiles(readFixture(join(FIXTURES_DIR, '0.3.0', 'closed.json.gz')).files, data);
+  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
+  const node = await serve({ data, clientPort, peerPort });
+  assert.is((await kvorum(['upgrade', 'finish', '--endpoints', node.endpoint])).status, 0);
+  await node.command.stop('SIGKILL');
+  await assertRefused(data);
+  const before = bytesOf(data);
+  const listen = ['--listen', node.endpoint, '--peer-listen', `127.0.0.1:${peerPort}`];
+  for (const { release, main } of EARLIER) {
+    const commands = [['serve', '--data', data, ...listen]];
+    if (release !== '0.1.0') commands.push(['check', data, '--salvage'], ['recover', data, '--yes']);
+    for (const words of commands) {
+      const { status, stdout, stderr } = await kvorum(words, { main });
+      const what = `${release} ${words[0]}: ${stdout}${stderr}`;
+      assert.is(status, 1, what);
+      assert.match(stderr, 'newer log format', what);
+      assert.equal(bytesOf(data), before, what);
+    }
+  }
+});
+
+test('earlier releases refuse or open a store according to its level when a raise is cut short', async () => {
+  const outcomes = new Set<string>();
+  for (let at = 1; !outcomes.has('finished'); at++)
+    await withLab(1, async (lab) => {
+      const { node, store } = await lab.leader();
+      await store.put('a', '1');
+      lab.disks.get(1)!.crashAt(at);
+      if ((await codeOf(node.features.finish())) === 'fine') outcomes.add('finished');
+      lab.crash(1, 'none');
+      const killed = await directoryOf(lab, 1);
+      await lab.startNode(1);
+      const restarted = await lab.leader();
+      await restarted.store.get('a');
+      if ((await levelAt(restarted)) === SUPPORTED_LEVEL) {
+        outcomes.add('raised');
+        return assertRefused(killed);
+      }
+      outcomes.add(readdirSync(join(killed, 'log')).includes(MARK.slice(4)) ? 'only marked' : 'untouched');
+      // A start of this release takes back the mark of a failed raise.
+      await lab.stopNode(1);
+      await (await EARLIER.at(-1)!.open({ path: await directoryOf(lab, 1) })).close();
+    });
+  assert.equal([...outcomes].sort(), ['finished', 'only marked', 'raised', 'untouched']);
+});
+
+test('raises no level when the disk has no space for the mark', () =>
+  withLab(1, async (lab) => {
+    const leader = await lab.leader();
+    await leader.store.put('a', '1');
+    lab.disks.get(1)!.takeSpace();
+    await rejects(leader.node.features.finish(), 'NO_SPACE');
+    assert.is(await levelAt(leader), 0);
+    await (await EARLIER[0]!.open({ path: await directoryOf(lab, 1) })).close();
+    lab.disks.get(1)!.makeSpace();
+    assert.is(await leader.node.features.finish(), SUPPORTED_LEVEL);
+    await assertRefused(await directoryOf(lab, 1));
+  }));
+
+test('earlier releases refuse a follower that has only logged the raise', async () => {
+  const lab = await ClusterLab.start(3);
+  try {
+    const leader = await lab.leader();
+    await leader.store.auth.addRole('root');
+    await leader.store.auth.addUser('root', 'secret');
+    await leader.store.auth.grantRole('root', 'root');
+    // The command then has the cluster's identity around it.
+    await leader.store.auth.enable();
+    const { id, node } = lab.follower(leader);
+    const { applier, log } = node.parts.replication;
+    await applier.pause();
+    await leader.node.features.finish();
+    await until(() => log.lastIndex() === leader.node.parts.storage.log.lastIndex(), 'the entry');
+    await log.sync();
+    lab.crash(id);
+    await assertRefused(await directoryOf(lab, id));
+  } finally {
+    await lab.stop();
+  }
+});
+
+test('a follower logs the raise only when its disk has space for the mark', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    const follower = lab.follower(leader);
+    const { log, levelMark } = follower.node.parts.storage;
+    await leader.store.put('a', '1');
+    await follower.store.get('a');
+    const [lastIndex, warn] = [log.lastIndex(), levelMark.onFailure];
+    let failures = 0;
+    levelMark.onFailure = (error) => {
+      failures++;
+      warn(error);
+    };
+    lab.disks.get(follower.id)!.takeSpace();
+    await leader.node.features.finish();
+    await until(() => failures >= 2, 'the leader to send the entry again');
+    assert.equal([log.lastIndex(), follower.ended.is], [lastIndex, false]);
+    lab.disks.get(follower.id)!.makeSpace();
+    await until(async () => (await levelAt(follower)) === SUPPORTED_LEVEL, 'the level');
+    await assertRefused(await directoryOf(lab, follower.id));
+  }));
+
+test('earlier releases refuse a follower that got the level in a snapshot, and its recovery', async () => {
+  const storage = { checkpointLogBytes: 1 << 20, logRetainBytes: 0, segmentSizeBytes: 128 << 10 };
+  const lab = await ClusterLab.start(3, { storage });
+  try {
+    const leader = await lab.leader();
+    const { id } = lab.follower(leader);
+    await lab.stopNode(id);
+    await leader.store.put('a', '1');
+    const { log, levelMark } = leader.node.parts.storage;
+    await levelMark.raise(SUPPORTED_LEVEL);
+    await proposeLevel(leader, SUPPORTED_LEVEL);
+    const raisedAt = log.lastIndex();
+    await until(async () => {
+      await putWithRetry(lab, 'large', 'x'.repeat(100_000));
+      return [...lab.nodes.values()].every(({ node }) => node.parts.storage.log.firstIndex() > raisedAt + 1);
+    }, 'the log to be truncated');
+    const { node } = await lab.startNode(id);
+    await until(() => node.parts.replication.snapshots.installedCount > 0, 'the snapshot');
+    lab.crash(id);
+    const path = await directoryOf(lab, id);
+    await assertRefused(path);
+    await recoverDirectory({ ...offline, ...RECOVER, path });
+    await assertRefused(path);
+    await assertOpens(path);
+  } finally {
+    await lab.stop();
+  }
+});
+
+/** Returns a snapshot of a store at level 0, one at `level`, and the entries between them. */
+async function backupAt(level: number) {
+  const lab = await ClusterLab.start(1);
+  try {
+    const leader = await lab.leader();
+    const { snapshots, applier, log } = leader.node.parts.replication;
+    const save = async () => lab.disks.get(1)!.readFile((await snapshots.create(applier)).path);
+    await leader.store.put('a', '1');
+    const before = await save();
+    const from = log.lastIndex() + 1;
+    await proposeLevel(leader, level);
+    return { before, entries: log.entries(from, log.lastIndex() + 1, 1 << 20), after: await save() };
+  } finally {
+    await lab.stop();
+  }
+}
+
+async function* once<T>(...items: T[]): AsyncGenerator<T> {
+  yield* items;
+}
+
+/** Returns each way to restore a store at `level` into a directory. */
+async function restoresAt(level: number): Promise<((path: string) => Promise<unknown>)[]> {
+  const { before, entries, after } = await backupAt(level);
+  const file = join(temporaryDirectory(), 'snapshot');
+  writeFileSync(file, after);
+  const replay = (bytes: Uint8Array) => (path: string) =>
+    restoreToPointInTime(
+      { ...offline, ...ALONE, path },
+      { snapshot: { sizeBytes: bytes.length, chunks: once(bytes) }, entries: once(entries), moment: {} },
+    );
+  return [(path) => restoreDirectory({ ...offline, ...ALONE, path, file }), replay(before), replay(after)];
+}
+
+test('earlier releases refuse a directory that was restored from a snapshot, an archive or etcd', async () => {
+  for (const restore of await restoresAt(SUPPORTED_LEVEL)) {
+    const path = temporaryDirectory();
+    await restore(path);
+    await offline.disk.makeDirectory(join(path, 'snapshots'));
+    await assertRefused(path);
+    await assertOpens(path);
+  }
+  const path = temporaryDirectory();
+  await restoreImported({ ...offline, ...ALONE, path }, new Uint8Array(1), once());
+  await offline.disk.makeDirectory(join(path, 'snapshots'));
+  await assertRefused(path);
+});
+
+test('earlier releases refuse a store whose log was salvaged', async () => {
+  const flushedStore = async (): Promise<string> => {
+    const path = await raisedStore();
+    await using store = await open({ path });
+    await store.maintenance.compact((await store.put('b', '2')).revision, { physical: true });
+    return path;
+  };
+  const damageFirstRecord = (path: string): void => {
+    const file = join(path, 'log', readdirSync(join(path, 'log')).sort()[0]!);
+    const bytes = readFileSync(file);
+    bytes[128]! ^= 1;
+    writeFileSync(file, bytes);
+  };
+  const removeLog = (path: string): void => rmSync(join(path, 'log'), { recursive: true });
+  for (const damage of [damageFirstRecord, removeLog]) {
+    const path = await flushedStore();
+    damage(path);
+    await salvage({ ...offline, ...QUIET, path });
+    await offline.disk.makeDirectory(join(path, 'snapshots'));
+    await assertRefused(path);
+    await assertOpens(path);
+  }
+});
+
+test('writes the mark again when it is lost or damaged', async () => {
+  const path = await raisedStore();
+  for (const damage of [rmSync, (file: string) => writeFileSync(file, 'damaged')]) {
+    damage(join(path, MARK));
+    await assertOpens(path);
+    await assertRefused(path);
+  }
+});
+
+test("a replica of an earlier release refuses this release's copy when the cluster's level is higher", async () => {
+  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
+  const node = await serve({ data: join(temporaryDirectory(), 'node'), clientPort, peerPort });
+  await using direct = await connect({ endpoints: [node.endpoint] });
+  const options = { path: temporaryDirectory(), join: node.endpoint };
+  const replica = await open(options);
+  await direct.transaction(async (tx) => tx.put('a', String(await tx.count())));
+  await replica.get('a');
+  await replica.close();
+  const before = bytesOf(options.path);
+  // Replicas exist since level 2.
+  for (const earlier of EARLIER.filter(({ release }) => levelOf(release) >= 2)) {
+    const { code, message } = (await thrownBy(earlier.open(options))) as KvError;
+    assert.is(code, 'UNSUPPORTED_VERSION', message);
+    assert.equal(bytesOf(options.path), before);
+  }
+  await node.command.stop();
+});
+
+test('this release refuses a directory at a higher level, and names the release that wrote it', async () => {
+  const path = await raisedStore();
+  renameSync(join(path, MARK), join(path, 'log', levelMarkName(SUPPORTED_LEVEL + 1).name));
+  await writeChecksummedJson(offline.disk, path, 'release.json', { release: '12.3.4' });
+  const before = bytesOf(path);
+  for (const use of [
+    () => open({ path }),
+    () => checkDirectory(offline.disk, path, () => undefined),
+    () => salvage({ ...offline, ...QUIET, path }),
+    () => recoverDirectory({ ...offline, ...RECOVER, path }),
+  ]) {
+    const { message } = await rejects(use, 'UNSUPPORTED_VERSION');
+    assert.match(message, new RegExp(`feature level ${SUPPORTED_LEVEL + 1}.*Open it with Kvorum 12\\.3\\.4`));
+    assert.equal(bytesOf(path), before);
+  }
+});
+
+test('this release restores no backup of a higher level', async () => {
+  for (const restore of await restoresAt(SUPPORTED_LEVEL + 1)) {
+    const path = temporaryDirectory();
+    const { message } = await rejects(restore(path), 'UNSUPPORTED_VERSION');
+    assert.match(message, `feature level ${SUPPORTED_LEVEL + 1}`);
+    assert.equal(readdirSync(path), []);
+  }
+});
+
+test.after(killAll);
+
+test.run();
