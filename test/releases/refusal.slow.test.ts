@@ -46,14 +46,12 @@ const ALONE = { nodeId: 1, members: [{ id: 1, peerAddress: 'a:1', clientAddress:
 const QUIET = { onLogSalvaged: () => undefined, onKeyRestarted: () => undefined };
 const RECOVER = { bumpRevision: 0, confirm: async () => true };
 
-/** Lists every entry with the hash of its bytes. Taking the lock replaces a killed holder's LOCK. */
+/** Lists every file with the hash of its bytes. Taking the lock replaces a killed holder's LOCK. */
 const bytesOf = (path: string): string[] =>
   readdirSync(path, { withFileTypes: true, recursive: true })
-    .filter(({ name }) => name !== 'LOCK')
-    .map((entry) => {
-      const file = join(entry.parentPath, entry.name);
-      return entry.isFile() ? `${file} ${createHash('sha1').update(readFileSync(file)).digest('hex')}` : file;
-    })
+    .filter((entry) => entry.isFile() && entry.name !== 'LOCK')
+    .map(({ parentPath, name }) => join(parentPath, name))
+    .map((file) => `${file} ${createHash('sha1').update(readFileSync(file)).digest('hex')}`)
     .sort();
 
 async function assertRefused(path: string, config: ConfigInput = {}): Promise<void> {
@@ -73,7 +71,7 @@ async function directoryOf(lab: ClusterLab, id: number): Promise<string> {
   const parent = temporaryDirectory();
   extractFiles(await filesOfDisk(lab.disks.get(id)!.fork({ instant: true }), `node-${id}`), parent);
   const path = join(parent, `node-${id}`);
-  for (const name of ['snapshots', 'tree/tables']) await offline.disk.makeDirectory(join(path, name));
+  await offline.disk.makeDirectory(join(path, 'tree/tables'));
   return path;
 }
 
@@ -135,7 +133,8 @@ test('the commands of earlier releases change nothing when a killed node had fin
   const listen = ['--listen', node.endpoint, '--peer-listen', `127.0.0.1:${peerPort}`];
   for (const { release, main } of EARLIER) {
     const commands = [['serve', '--data', data, ...listen]];
-    if (release !== '0.1.0') commands.push(['check', data, '--salvage'], ['recover', data, '--yes']);
+    // Before 0.3.0 these commands are missing, or treat a newer log as damaged (docs/operations/upgrading.md).
+    if (levelOf(release) >= 2) commands.push(['check', data, '--salvage'], ['recover', data, '--yes']);
     for (const words of commands) {
       const { status, stdout, stderr } = await kvorum(words, { main });
       const what = `${release} ${words[0]}: ${stdout}${stderr}`;
@@ -236,8 +235,8 @@ test('earlier releases refuse a follower that got the level in a snapshot, and i
     const { id } = lab.follower(leader);
     await lab.stopNode(id);
     await leader.store.put('a', '1');
-    const { log, levelMark } = leader.node.parts.storage;
-    await levelMark.raise(SUPPORTED_LEVEL);
+    const { log } = leader.node.parts.storage;
+    // `finish` would wait for the stopped member.
     await proposeLevel(leader, SUPPORTED_LEVEL);
     const raisedAt = log.lastIndex();
     await until(async () => {
@@ -295,13 +294,11 @@ test('earlier releases refuse a directory that was restored from a snapshot, an 
   for (const restore of await restoresAt(SUPPORTED_LEVEL)) {
     const path = temporaryDirectory();
     await restore(path);
-    await offline.disk.makeDirectory(join(path, 'snapshots'));
     await assertRefused(path);
     await assertOpens(path);
   }
   const path = temporaryDirectory();
   await restoreImported({ ...offline, ...ALONE, path }, new Uint8Array(1), once());
-  await offline.disk.makeDirectory(join(path, 'snapshots'));
   await assertRefused(path);
 });
 
@@ -323,7 +320,6 @@ test('earlier releases refuse a store whose log was salvaged', async () => {
     const path = await flushedStore();
     damage(path);
     await salvage({ ...offline, ...QUIET, path });
-    await offline.disk.makeDirectory(join(path, 'snapshots'));
     await assertRefused(path);
     await assertOpens(path);
   }

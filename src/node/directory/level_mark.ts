@@ -36,7 +36,7 @@ export class LevelMark {
   #level: number;
   #lastRaise: Promise<unknown> = Promise.resolve();
   #isRaisingForEntries = false;
-  /** Called when the mark for a leader's entries cannot be written. */
+  /** Called when `admits` fails to raise the mark. */
   onFailure: (error: unknown) => void = () => undefined;
 
   private constructor(disk: Disk, logPath: string, level: number) {
@@ -69,7 +69,7 @@ export class LevelMark {
   }
 
   /**
-   * Returns whether the log may take a leader's entries now. If not, it raises the mark for the next attempt.
+   * Returns whether the mark covers these entries. If not, it begins to raise the mark.
    * @throws KvError PROTOCOL
    */
   admits(entries: readonly Entry[]): boolean {

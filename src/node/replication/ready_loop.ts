@@ -112,6 +112,7 @@ export class ReadyLoop {
   /** Peers that have introduced themselves but are not yet in the local configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
   #lastTickMs: number;
+  readonly #lastIndexAtStart: number;
 
   constructor(options: ReadyLoopOptions) {
     this.#options = options;
@@ -119,6 +120,7 @@ export class ReadyLoop {
     this.applier = new Applier(options, this);
     this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);
     this.#lastTickMs = options.clock.monotonicMs();
+    this.#lastIndexAtStart = options.log.lastIndex();
     this.syncPeers(this.#raft.status().configuration);
   }
 
@@ -291,7 +293,7 @@ export class ReadyLoop {
   }
 
   #process(ready: Ready): void {
-    const { snapshots, reads, proposals } = this.#options;
+    const { snapshots, reads, proposals, storage } = this.#options;
     const { applier } = this;
     this.outbox.sendReady(ready);
     // Send before appending, so that followers write the entries in parallel with the leader.
@@ -302,6 +304,8 @@ export class ReadyLoop {
       snapshots.receive(ready.snapshotChunks, this.#raft, applier, this.restore);
     }
     if (ready.committed.length > 0) {
+      // The mark of a replayed raise may have been lost.
+      if (ready.committed[0]!.index <= this.#lastIndexAtStart) storage.levelMark.admits(ready.committed);
       proposals.noteCommitted(ready.committed);
       applier.enqueue(ready.committed);
     }

@@ -100,7 +100,7 @@ export class Replica {
     const markWarnings = new BoundedWarnings(logger, clock);
     storage.levelMark.onFailure = (error) =>
       error instanceof KvError && error.code === 'NO_SPACE'
-        ? markWarnings.warn('no disk space to record the feature level; replication waits', { error })
+        ? markWarnings.warn('no disk space to record the feature level', { error })
         : this.fail(error);
 
     this.transport = new GuardedTransport(options.transport(identity), timers);
