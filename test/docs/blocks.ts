@@ -25,8 +25,9 @@ export const PAGES: readonly string[] = [
 
 export const textOf = (page: string): string => readFileSync(join(ROOT, page), 'utf8');
 
-export function blocksOf(page: string): Block[] {
-  const text = textOf(page);
+export const blocksOf = (page: string): Block[] => blocksIn(page, textOf(page));
+
+export function blocksIn(page: string, text: string): Block[] {
   return [...text.matchAll(/^```(\w*)\n([\s\S]*?)^```$/gm)].map((match) => ({
     page,
     language: match[1]!,

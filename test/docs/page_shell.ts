@@ -26,11 +26,15 @@ in_background() {
   "$@" > "$name.out" 2>&1 < /dev/null &
   echo "$!" > "$name.pid"
   for _ in $(seq 400); do
-    if [ -s "$name.out" ]; then return 0; fi
+    if [ -s "$name.out" ]; then
+      # The first output may be the refusal of a flag.
+      if grep -qE '^(kvorum|error): ' "$name.out"; then break; fi
+      return 0
+    fi
     kill -0 "$(cat "$name.pid")" || break
     sleep 0.05
   done
-  echo "ended, or printed nothing: $*"; cat "$name.out"; return 1
+  echo "failed, or printed nothing: $*"; cat "$name.out"; return 1
 }
 stop() { kill "$(cat "$1.pid")"; while kill -0 "$(cat "$1.pid")" 2> /dev/null; do sleep 0.05; done; }
 kvorum() {

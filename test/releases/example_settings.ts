@@ -1,0 +1,145 @@
+/** What the kept examples of each release (make_examples.ts) need in order to run, or why they cannot. */
+import type { PageSetting } from '../docs/page_shell.ts';
+
+export interface ReleaseExamples {
+  /** The number of blocks that must run. */
+  readonly programs: number;
+  readonly commands: number;
+  /** The reasons for the other blocks, by page or by `PAGE:LINE`. */
+  readonly notRun: Readonly<Record<string, string>>;
+  readonly settings: Readonly<Record<string, PageSetting>>;
+}
+
+const EXCERPT = 'an excerpt of test/sim/your_app/, without its imports and its caller';
+const SCRIPTS = "runs the repository's own test and benchmark scripts, which are not part of the package";
+const KUBERNETES = 'needs a Kubernetes cluster';
+
+const ONE_NODE: PageSetting = { before: ['kvorum serve --data ./one'] };
+const ETCD_PORT = 'export KVORUM_DOOR_ETCD_LISTEN=127.0.0.1:2379';
+const README: PageSetting = {
+  before: [ETCD_PORT],
+  replace: { './kvorum ': 'kvorum ', 'npm ci && npm test': 'true' },
+};
+const BACKUP: PageSetting = {
+  before: [
+    'kvorum serve --data ./one; openssl rand -hex 32 > backup.key; chmod 600 backup.key; mkdir backup bucket',
+  ],
+  replace: { '/mnt/backup': './backup', 's3://my-bucket': './bucket' },
+};
+const CONFIGURATION: PageSetting = { before: ['printf "node:\\n  historyHours: 24\\n" > kvorum.yaml'] };
+const LEASES: PageSetting = {
+  before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
+};
+const MEMBERS: PageSetting = {
+  before: [
+    'kvorum serve --data ./one --listen 10.0.0.1:7400 --peer-listen 10.0.0.1:7401; export KVORUM_ENDPOINTS=10.0.0.1:7400',
+    'kvorum serve --data ./node-3 --listen 10.0.0.3:7400 --peer-listen 10.0.0.3:7401 --join 10.0.0.1:7400; stop node-3',
+  ],
+};
+const NATS: PageSetting = { before: ['', 'stop one', 'export KVORUM_ENDPOINTS=10.0.0.1:7400'] };
+const DEPLOY: PageSetting = {
+  before: [
+    'founders 2 3',
+    '',
+    'kvorum put a b; kvorum snapshot save backup.snap; stop one; stop two; stop kvorum; rm -r /var/lib/kvorum; kvorum serve --data /var/lib/kvorum; kvorum put a 1; kvorum put b 2; stop kvorum; damage /var/lib/kvorum/log/*',
+  ],
+};
+const TRACING: PageSetting = {
+  before: [
+    `in_background collector "$NODE" -e 'http.createServer((_, response) => response.end()).listen(4318, "127.0.0.1", () => console.log("ready"))'`,
+  ],
+};
+const DISASTERS: PageSetting = {
+  before: [
+    // The cluster records time with a resolution of one second.
+    `kvorum serve --data ./one; kvorum put app/a 1
+    kvorum backup start --to ./backup/kvorum --log-every 100ms
+    moment=$(date +%s%3N); while [ "$(date +%s)" = "\${moment%???}" ]; do sleep 0.05; done
+    kvorum delete --prefix app/`,
+    `until kvorum backup status --to ./backup/kvorum | grep -q "(revision 4)"; do :; done
+    stop "$(basename kept-*.pid .pid)"; stop one
+    founders 1 2 3; export KVORUM_ENDPOINTS=10.0.0.1:7400; kvorum put order paid --timeout 20s; stop 2`,
+    'stop empty; stop 1; stop 3',
+    '',
+    'stop new; stop data-2; export KVORUM_ENDPOINTS=127.0.0.1:7400',
+    '[ "$(kvorum get app/a --timeout 20s)" = 1 ]; kvorum snapshot save backup.snap',
+  ],
+  replace: { '10 min ago': '$moment', '/mnt/backup': './backup' },
+};
+
+export const EXAMPLES: Readonly<Record<string, ReleaseExamples>> = {
+  '0.2.0': {
+    programs: 13,
+    commands: 39,
+    notRun: {
+      'docs/testing_your_app.md:50': EXCERPT,
+      'docs/testing_your_app.md:85': EXCERPT,
+      'docs/testing_your_app.md:134': EXCERPT,
+      'docs/chaos.md': SCRIPTS,
+      'docs/correctness.md': SCRIPTS,
+      'docs/performance.md': SCRIPTS,
+      'docs/kubernetes.md': KUBERNETES,
+    },
+    settings: {
+      'README.md': README,
+      'docs/backup.md': BACKUP,
+      'docs/configuration.md': CONFIGURATION,
+      'docs/data_model.md': ONE_NODE,
+      'docs/disasters.md': DISASTERS,
+      'docs/etcd_compatibility.md': { before: [ETCD_PORT] },
+      'docs/leases.md': LEASES,
+      'docs/members.md': MEMBERS,
+      'docs/nats.md': NATS,
+      'docs/operations.md': DEPLOY,
+      'docs/rest.md': ONE_NODE,
+      'docs/security.md': ONE_NODE,
+      'docs/tls_between_nodes.md': {
+        replace: { '--cluster ...': '--cluster 1=10.0.0.1:7401/10.0.0.1:7400' },
+      },
+      'docs/top.md': ONE_NODE,
+      'docs/tracing.md': TRACING,
+    },
+  },
+  '0.3.0': {
+    programs: 77,
+    commands: 54,
+    notRun: {
+      'docs/guide/testing_your_app.md:47': EXCERPT,
+      'docs/guide/testing_your_app.md:82': EXCERPT,
+      'docs/guide/testing_your_app.md:131': EXCERPT,
+      'docs/internals/benchmarking.md': SCRIPTS,
+      'docs/internals/testing.md': SCRIPTS,
+      'docs/operations/coming_from_etcd.md': 'needs an etcd with the data of Kubernetes',
+      'docs/operations/kubernetes.md': KUBERNETES,
+      'docs/security/authentication.md:5': '`kvorum local` takes fixed ports of the machine',
+    },
+    settings: {
+      'README.md': README,
+      'docs/getting_started.md': README,
+      'docs/guide/from_redis.md': {
+        before: [
+          'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
+        ],
+      },
+      'docs/guide/import_and_export.md': ONE_NODE,
+      'docs/guide/leases_and_locks.md': LEASES,
+      'docs/guide/transactions.md': ONE_NODE,
+      'docs/operations/backup_and_restore.md': BACKUP,
+      'docs/operations/deploy.md': DEPLOY,
+      'docs/operations/disaster_recovery.md': DISASTERS,
+      'docs/operations/growing.md': {
+        before: [
+          'kvorum --data ./shop put order/1 paid',
+          '',
+          'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" -ge 2 ]; do sleep 0.2; done',
+        ],
+      },
+      'docs/operations/membership.md': MEMBERS,
+      'docs/operations/monitoring.md': ONE_NODE,
+      'docs/operations/nats.md': NATS,
+      'docs/operations/tracing.md': TRACING,
+      'docs/reference/configuration.md': CONFIGURATION,
+      'docs/reference/rest.md': ONE_NODE,
+    },
+  },
+};

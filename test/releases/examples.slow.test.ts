@@ -1,0 +1,85 @@
+/**
+ * Runs the programs and command lines from the manuals of earlier releases against this build. Never edit
+ * the kept examples to suit a later release.
+ *
+ * Commands are expensive. Without `--full`, a page's commands are left to test/docs/ for as long as one page
+ * of today's manual has them all, in their order.
+ */
+// needs: etcdctl, nats-server, curl, openssl, redis-server
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { requireBinaries } from '../binaries.ts';
+import { type Block, blocksOf, PAGES } from '../docs/blocks.ts';
+import { isProgram, PagePrograms } from '../docs/page_programs.ts';
+import { runPage, skipUnlessPagesRun } from '../docs/page_shell.ts';
+import { killAll } from '../end_to_end/processes.ts';
+import { test } from '../suite.ts';
+import { EXAMPLES } from './example_settings.ts';
+import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
+
+const IS_FULL = process.env['KVORUM_FULL'] === '1';
+const binaries = requireBinaries(['etcdctl', 'nats-server', 'curl', 'openssl', 'redis-server']);
+
+/** Returns the lines of the shell blocks, without comments. */
+const commandsIn = (blocks: readonly Block[]): string[] =>
+  blocks
+    .filter(({ language }) => language === 'sh')
+    .flatMap(({ text }) => text.split('\n').map((line) => line.replace(/\s+# .*/, '')))
+    .filter((line) => line !== '');
+
+const TODAY = PAGES.map((page) => commandsIn(blocksOf(page)));
+
+function isInTodaysManual(blocks: readonly Block[]): boolean {
+  const wanted = commandsIn(blocks);
+  const matched = (lines: readonly string[]): number =>
+    lines.reduce((count, line) => (line === wanted[count] ? count + 1 : count), 0);
+  return TODAY.some((lines) => matched(lines) === wanted.length);
+}
+
+function byPage(blocks: readonly Block[]): [string, Block[]][] {
+  const pages = new Set(blocks.map(({ page }) => page));
+  return [...pages].map((page) => [page, blocks.filter((block) => block.page === page)]);
+}
+
+// The manual of 0.1.0 is not kept.
+for (const release of KEPT_RELEASES.filter((one) => one !== '0.1.0')) {
+  const examples = EXAMPLES[release];
+  assert.ok(examples, `EXAMPLES has no row for ${release}`);
+  const all: Block[] = JSON.parse(readFileSync(join(FIXTURES_DIR, release, 'examples.json'), 'utf8'));
+  const namesOf = ({ page, line }: Block): string[] => [page, `${page}:${line}`];
+  const runnable = all.filter((block) => !namesOf(block).some((name) => name in examples.notRun));
+  const passed = { programs: 0, commands: 0 };
+  let programs: Promise<PagePrograms> | undefined;
+
+  for (const [page, blocks] of byPage(runnable.filter(isProgram)))
+    test(`runs the programs of ${page} of release ${release}`, async () => {
+      programs ??= PagePrograms.start(binaries?.['nats-server']);
+      await (await programs).run(blocks);
+      passed.programs += blocks.length;
+    });
+  test.after(async () => (await programs)?.stop());
+
+  for (const [page, blocks] of byPage(runnable.filter((block) => !isProgram(block)))) {
+    if (!IS_FULL && isInTodaysManual(blocks)) passed.commands += blocks.length;
+    else
+      test(`runs the commands of ${page} of release ${release}`, async () => {
+        await runPage(page, blocks, examples.settings[page]);
+        passed.commands += blocks.length;
+      });
+  }
+
+  test(`has run every example of release ${release} that has no reason not to`, () => {
+    assert.equal(passed, { programs: examples.programs, commands: examples.commands });
+    const names = new Set(all.flatMap(namesOf));
+    const listed = Object.keys({ ...examples.notRun, ...examples.settings });
+    assert.equal(
+      listed.filter((name) => !names.has(name)),
+      [],
+    );
+  });
+}
+
+test.after(killAll);
+
+if (binaries !== undefined && !(await skipUnlessPagesRun())) test.run();
