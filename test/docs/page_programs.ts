@@ -98,7 +98,9 @@ export class PagePrograms {
     const shortened = code.replace(/AbortSignal\.timeout\(\w+\)/g, 'AbortSignal.timeout(1_000)');
     const addressed = shortened.replaceAll('127.0.0.1:7400', this.#node.endpoint);
     writeFileSync(file, addressed.replaceAll('127.0.0.1:4222', this.#nats?.address ?? ''));
-    const options = { cwd: this.#directory, timeout: LIMIT_MS };
+    // Both slow down every start, and the bundles are not measured.
+    const env = { ...process.env, NODE_V8_COVERAGE: undefined, NODE_EXTRA_CA_CERTS: undefined };
+    const options = { cwd: this.#directory, env, timeout: LIMIT_MS };
     const { stderr } = await promisify(execFile)(process.execPath, [file], options);
     assert.is(stderr, '', `${page}:${line}`);
   }

@@ -5,12 +5,12 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
+import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect, open, type Store } from '../../src/index.ts';
-import { openStorage } from '../../src/node/directory/node_storage.ts';
-import { readLevel } from '../../src/node/upgrade/features.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { keepProcessAlive } from '../../src/wiring/embedded/close_on_exit.ts';
+import { startEmbeddedNode } from '../../src/wiring/embedded/embedded_node.ts';
 import { killAll, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { codeOf } from '../outcomes.ts';
@@ -22,13 +22,10 @@ const importLibrary = (index: string): Promise<{ open: typeof open; connect: typ
   import(pathToFileURL(index).href);
 
 async function storedLevel(path: string): Promise<number> {
-  const create = async () => {
-    throw new Error('the directory holds a node');
-  };
-  const options = { disk: new NodeDisk(), path, config: parseConfig({}), ports: realPorts(), create };
-  const { engine, stateMachine, close } = await openStorage(options);
-  const level = await readLevel(engine, stateMachine.revision);
-  await close();
+  const options = { path, disk: new NodeDisk(), config: parseConfig({}), logger: silentLogger };
+  const node = await keepProcessAlive(() => startEmbeddedNode(options));
+  const { level } = await node.features.status();
+  await keepProcessAlive(() => node.stop());
   return level;
 }
 
@@ -64,12 +61,12 @@ for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
         await auth.grantAction('keepers', level === 1 ? 'backup' : 'replica');
       };
       let store = await earlier.open({ path });
-      await fill(store);
+      await store.put('a', '1');
       if (isOwnRaise) await raise(store);
       await store.close();
       store = await open({ path });
       if (!isOwnRaise) await raise(store);
-      // Neither needs a higher level: `increment` has a fallback.
+      // Neither write needs a higher level.
       await store.increment('n');
       await store.put('of this release', 'x');
       const state = await stateOf(store);
