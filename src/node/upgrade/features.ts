@@ -48,6 +48,7 @@ export const FEATURES = {
     what: 'an atomic increment, keepTtl, appendRevision, or a transaction that reads a range',
     isStored: true,
   },
+  levelMark: { since: 3, what: 'refusal of the data directory by earlier releases', isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
 export type Feature = keyof typeof FEATURES;
