@@ -133,7 +133,7 @@ test('the commands of earlier releases change nothing when a killed node had fin
   const listen = ['--listen', node.endpoint, '--peer-listen', `127.0.0.1:${peerPort}`];
   for (const { release, main } of EARLIER) {
     const commands = [['serve', '--data', data, ...listen]];
-    // Before 0.3.0 these commands are missing, or treat a newer log as damaged (docs/operations/upgrading.md).
+    // Before 0.3.0 these commands are missing, or treat a newer log as damaged.
     if (levelOf(release) >= 2) commands.push(['check', data, '--salvage'], ['recover', data, '--yes']);
     for (const words of commands) {
       const { status, stdout, stderr } = await kvorum(words, { main });

@@ -108,18 +108,20 @@ async function upgradeFrom(release: string): Promise<void> {
   await Promise.all([workload.close(), watchers.close()]);
 
   if (!needsFinish) return cluster.close();
-  // A node that restarts or joins with the earlier release is rejected and logs the reason.
+  // The earlier release refuses a member's directory. If it joins, it is rejected and logs the reason.
   await cluster.stop(third!);
-  await cluster.startMember(third!, main);
+  const listen = ['--listen', third!.endpoint, '--peer-listen', `127.0.0.1:${third!.peerPort}`];
+  const restart = await kvorum(['serve', '--data', third!.data, ...listen], { main });
+  assert.is(restart.status, 1, restart.stderr);
+  assert.match(restart.stderr, 'newer log format');
   const stranger = await cluster.place();
   stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main });
-  for (const { command } of [third!.node!, stranger.node])
-    await eventually('the refusal', () =>
-      /does not support the cluster's feature level/.test(command.stderr) ? true : undefined,
-    );
+  const { command } = stranger.node;
+  await eventually('the refusal', () =>
+    /does not support the cluster's feature level/.test(command.stderr) ? true : undefined,
+  );
   await cluster.admin.memberRemove(stranger.node.id);
   await cluster.stop(stranger);
-  await cluster.stop(third!);
   await cluster.startMember(third!, CURRENT_BUILD);
   await cluster.waitForCatchUp();
   await cluster.close();
