@@ -20,17 +20,14 @@ import { SeededRandom } from '../raft/random.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { EarlierClient } from './earlier_client.ts';
-import { KEPT_RELEASES, unpackProgram } from './kept_program.ts';
+import { KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
 import { RollingCluster } from './rolling_cluster.ts';
 
 const CURRENT_BUILD = undefined;
-/** The highest feature level of each kept release. */
-const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1 };
 
 async function upgradeFrom(release: string): Promise<void> {
   const { main, index } = unpackProgram(release);
-  const level = LEVELS[release];
-  assert.ok(level !== undefined, `LEVELS has no row for ${release}`);
+  const level = levelOf(release);
   const needsFinish = level < SUPPORTED_LEVEL;
   const cluster = await RollingCluster.start(3, main);
   const run = (...words: string[]) => kvorum([...words, '--endpoints', cluster.endpoints.join()]);
@@ -111,18 +108,20 @@ async function upgradeFrom(release: string): Promise<void> {
   await Promise.all([workload.close(), watchers.close()]);
 
   if (!needsFinish) return cluster.close();
-  // A node that restarts or joins with the earlier release is rejected and logs the reason.
+  // The earlier release refuses a member's directory. If it joins, it is rejected and logs the reason.
   await cluster.stop(third!);
-  await cluster.startMember(third!, main);
+  const listen = ['--listen', third!.endpoint, '--peer-listen', `127.0.0.1:${third!.peerPort}`];
+  const restart = await kvorum(['serve', '--data', third!.data, ...listen], { main });
+  assert.is(restart.status, 1, restart.stderr);
+  assert.match(restart.stderr, 'newer log format');
   const stranger = await cluster.place();
   stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main });
-  for (const { command } of [third!.node!, stranger.node])
-    await eventually('the refusal', () =>
-      /does not support the cluster's feature level/.test(command.stderr) ? true : undefined,
-    );
+  const { command } = stranger.node;
+  await eventually('the refusal', () =>
+    /does not support the cluster's feature level/.test(command.stderr) ? true : undefined,
+  );
   await cluster.admin.memberRemove(stranger.node.id);
   await cluster.stop(stranger);
-  await cluster.stop(third!);
   await cluster.startMember(third!, CURRENT_BUILD);
   await cluster.waitForCatchUp();
   await cluster.close();

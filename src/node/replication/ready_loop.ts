@@ -115,6 +115,7 @@ export class ReadyLoop {
   /** Peers that have introduced themselves but are not yet in the local configuration. */
   readonly #unlistedPeers = new Set<NodeId>();
   #lastTick: Moment;
+  readonly #lastIndexAtStart: number;
 
   constructor(options: ReadyLoopOptions) {
     this.#options = options;
@@ -122,6 +123,7 @@ export class ReadyLoop {
     this.applier = new Applier(options, this);
     this.outbox = new RaftOutbox((message) => this.#transmit(message), options.clock, options.timers);
     this.#lastTick = momentOf(options.clock);
+    this.#lastIndexAtStart = options.log.lastIndex();
     this.syncPeers(this.#raft.status().configuration);
   }
 
@@ -222,11 +224,11 @@ export class ReadyLoop {
    */
   #mustDrop(message: Message): boolean {
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
-    const { snapshots, log } = this.#options;
+    const { snapshots, log, storage } = this.#options;
     if (snapshots.installing || this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
-    return !log.hasSpace(bytes);
+    return !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);
   }
 
   /** Schedules a turn only if there is work. Most ticks and many peer responses produce none. */
@@ -299,7 +301,7 @@ export class ReadyLoop {
   }
 
   #process(ready: Ready): void {
-    const { snapshots, reads, proposals } = this.#options;
+    const { snapshots, reads, proposals, storage } = this.#options;
     const { applier } = this;
     this.outbox.sendReady(ready);
     // Send before appending, so that followers write the entries in parallel with the leader.
@@ -310,6 +312,8 @@ export class ReadyLoop {
       snapshots.receive(ready.snapshotChunks, this.#raft, applier, this.restore);
     }
     if (ready.committed.length > 0) {
+      // The mark of a replayed raise may have been lost.
+      if (ready.committed[0]!.index <= this.#lastIndexAtStart) storage.levelMark.admits(ready.committed);
       proposals.noteCommitted(ready.committed);
       applier.enqueue(ready.committed);
     }
