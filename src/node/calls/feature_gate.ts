@@ -227,7 +227,13 @@ export class FeatureGate {
   }
 
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, readyLoop, deadline, logger, storage } = this.#replica;
+    const { raft, readyLoop, applier, waiters, deadline, logger, storage } = this.#replica;
+    // An earlier leader may have logged a higher level, which this raise would lower.
+    await waiters.until(
+      () => raft.role !== 'leader' || applier.appliedTerm === raft.term,
+      deadline(),
+      () => new KvError('TIMEOUT', 'the new leader has not applied its log yet; try again'),
+    );
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
     const members = await this.#releases.queryAll();
