@@ -160,24 +160,27 @@ export class EtcdApiClient implements ApiClient {
     if (TTL === 0) throw new ConformanceError('LEASE_NOT_FOUND', 'the keep-alive found no lease');
   }
 
-  async watch({ keys, fromRevision, prevKv, events }: ApiWatch): Promise<readonly ApiEvent[]> {
+  async watch(request: ApiWatch): Promise<readonly ApiEvent[]> {
+    const taken: ApiEvent[] = [];
+    for await (const event of this.events(request)) if (taken.push(event) === request.events) break;
+    return taken;
+  }
+
+  async *events({ keys, fromRevision, prevKv }: Omit<ApiWatch, 'events'>): AsyncGenerator<ApiEvent> {
     const create_request = WatchCreateRequest.create({
       ...bounds(keys),
       start_revision: fromRevision,
       prev_kv: prevKv,
     });
-    const taken: ApiEvent[] = [];
     for await (const response of this.#streamCall(WATCH, WatchRequest.create({ create_request }))) {
       if (response.compact_revision > 0) throw new ConformanceError('COMPACTED', 'the watch was cancelled');
       if (response.canceled) throw new ConformanceError('INTERNAL', response.cancel_reason);
       for (const { type, kv, prev_kv } of response.events) {
         if (kv === undefined) throw new Error('an event without a key');
         const { lease: _lease, ...entry } = entryOf(kv);
-        taken.push({ type: type === 0 ? 'put' : 'delete', entry, previous: prev_kv && entryOf(prev_kv) });
+        yield { type: type === 0 ? 'put' : 'delete', entry, previous: prev_kv && entryOf(prev_kv) };
       }
-      if (taken.length >= events) break;
     }
-    return taken.slice(0, events);
   }
 
   close(): Promise<void> {

@@ -34,7 +34,8 @@ export interface EtcdTransport {
 
 /** @param token The token from Authenticate. Required if authentication is enabled. */
 export function grpcTransport(address: string, token?: string): EtcdTransport {
-  const session = connect(`http://${address}`);
+  // The streams of a broken session report its error.
+  const session = connect(`http://${address}`).on('error', () => undefined);
   return {
     name: 'grpc',
     async *call(method, request) {
@@ -55,9 +56,15 @@ export function grpcTransport(address: string, token?: string): EtcdTransport {
       stream.write(encodeFrame(method.request, request));
       if (!method.path.endsWith('/Watch')) stream.end();
       let rest: Buffer = Buffer.alloc(0);
+      let [chunks, bytes] = [[] as Buffer[], 0];
       try {
         for await (const chunk of stream) {
-          rest = Buffer.concat([rest, chunk]);
+          chunks.push(chunk);
+          bytes += chunk.length;
+          // Joining after every chunk takes quadratic time for a large message.
+          if (rest.length >= 5 && rest.length + bytes < 5 + rest.readUInt32BE(1)) continue;
+          rest = Buffer.concat([rest, ...chunks]);
+          [chunks, bytes] = [[], 0];
           for (;;) {
             if (rest.length < 5 || rest.length < 5 + rest.readUInt32BE(1)) break;
             const end = 5 + rest.readUInt32BE(1);
@@ -73,7 +80,8 @@ export function grpcTransport(address: string, token?: string): EtcdTransport {
       if (status !== 0)
         throw new EtcdStatusError(status, decodeURIComponent(String(trailers['grpc-message'])));
     },
-    close: () => new Promise((resolve) => session.close(() => resolve())),
+    close: () =>
+      new Promise((resolve) => (session.closed || session.destroyed ? resolve() : session.close(resolve))),
   };
 }
 
@@ -99,6 +107,7 @@ export function jsonTransport(address: string, token?: string): EtcdTransport {
         let text = '';
         for await (const chunk of response) {
           text += String(chunk);
+          if (!chunk.includes('\n')) continue;
           for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n')) {
             const line = text.slice(0, end);
             text = text.slice(end + 1);

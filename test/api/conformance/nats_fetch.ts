@@ -15,7 +15,7 @@ export type Fetch = (
 const ROUTE_TABLE = new RouteTable([...ROUTE_BY_CALL.values()]);
 const CALL_BY_ROUTE = new Map([...ROUTE_BY_CALL].map(([name, route]) => [route, name]));
 
-export function natsFetch(connection: NatsConnection): Fetch {
+export function natsFetch(connection: NatsConnection, timeout = 10_000): Fetch {
   const { call } = subjectsOf('main');
   const json = headers();
   json.set('Content-Type', 'application/json');
@@ -33,7 +33,7 @@ export function natsFetch(connection: NatsConnection): Fetch {
     const fields = { ...query, ...Object.fromEntries(path), ...(route.bytes && { value: body }) };
     const payload = route.body === undefined ? JSON.stringify(fields) : body;
     return responseOf(
-      await connection.request(call(CALL_BY_ROUTE.get(route)!), payload, { timeout: 10_000, headers: json }),
+      await connection.request(call(CALL_BY_ROUTE.get(route)!), payload, { timeout, headers: json }),
     );
   };
 }
@@ -53,7 +53,8 @@ function eventStream(first: Msg, rest: AsyncIterator<Msg>): ReadableStream {
   return new ReadableStream({
     async pull(controller) {
       message.respond();
-      controller.enqueue(Buffer.from(`data: ${message.string()}\n\n`));
+      const text = message.data.length === 0 ? ': heartbeat' : `data: ${message.string()}`;
+      controller.enqueue(Buffer.from(`${text}\n\n`));
       message = (await rest.next()).value;
     },
     cancel: async () => void (await rest.return?.()),
