@@ -241,7 +241,8 @@ export class Requests extends SeededRandom {
   /** The largest count leaves space for what `#wrap` adds. */
   #count({ keyBytes }: Region): number {
     const most = Math.min(MAX_OPERATIONS - MAX_DEPTH, Math.floor(MAX_PAYLOAD_BYTES / (2 * keyBytes)));
-    return Math.min(most, this.pick([1, 2, 3, 10, 60, 1_000, most, most, most]));
+    // The costliest requests are those that just fit their account, at any count.
+    return this.chance(0.4) ? most : Math.floor(most ** this.next());
   }
 
   /** Repeats up to four distinct items. */
