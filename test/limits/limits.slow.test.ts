@@ -35,6 +35,7 @@ if (binaries !== undefined) {
     );
     const watchers = [...round.events.values()].filter((count) => count > 0).length;
     assert.ok(watchers >= 3, `only ${watchers} watchers had events`);
+    assert.ok(samples.some(({ submissions }) => submissions > 0), 'the meter misses commands');
     for (const measure of ['checkVisits', 'applyVisits', 'applyCopiedBytes'] as const)
       assert.ok(
         samples.some((sample) => sample[measure] >= 1_000),

@@ -10,12 +10,15 @@ import { createServer } from 'node:http';
 import { isMainThread } from 'node:worker_threads';
 import { SPACE_SYSTEM } from '../../src/kv/model/keyspace.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
+import { CommandSubmitter } from '../../src/node/calls/command_submitter.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 
 /** The work since the last reading. */
 export interface Work {
+  /** The commands that arrived. The store's client resends a write whose answer is late. */
+  submissions: number;
   /** Visits before the command was applied, or of the whole request if it never was. */
   checkVisits: number;
   applyVisits: number;
@@ -24,7 +27,7 @@ export interface Work {
   systemWrites: number;
 }
 
-const NO_WORK: Work = { checkVisits: 0, applyVisits: 0, applyCopiedBytes: 0, systemWrites: 0 };
+const NO_WORK: Work = { submissions: 0, checkVisits: 0, applyVisits: 0, applyCopiedBytes: 0, systemWrites: 0 };
 const work = { ...NO_WORK };
 let isApplying = false;
 /** Later reads are those of watchers. */
@@ -72,6 +75,7 @@ function install(): void {
       else wasApplied ||= ['txn', 'write', 'leaseRevoke'].includes(command.type);
     }
   };
+  after(CommandSubmitter.prototype, 'submit', () => work.submissions++);
   after(StorageEngine.prototype, 'at', () => visit(1));
   after(TablesTree.prototype, 'get', () => visit(1));
   for (const name of ['scan', 'versions'] as const) after(Memtable.prototype, name, visitPage);

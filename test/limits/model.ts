@@ -250,7 +250,7 @@ export function withCuts(operation: Request | Operation, expected: Result, actua
   const overflows = (result: Result): boolean => {
     if (result?.type === 'txn') return result.results.some(overflows);
     if (result?.type !== 'range') return false;
-    for (const { key, value } of result.entries) bytesLeft -= key.length + value.length + RECORD_BYTES;
+    for (const entry of result.entries) bytesLeft -= recordBytes(entry);
     return bytesLeft < 0;
   };
   const cut = (one: Request | Operation, whole: Result, given: Result): Result => {
@@ -267,6 +267,10 @@ export function withCuts(operation: Request | Operation, expected: Result, actua
     return { type: 'range', entries, more: true, count: one.withTotal ? whole.count : entries.length };
   };
   return overflows(expected) ? cut(operation, expected, actual) : expected;
+}
+
+export function recordBytes(entry: ApiEntry | undefined): number {
+  return entry === undefined ? 0 : entry.key.length + entry.value.length + RECORD_BYTES;
 }
 
 /** Describes the first place where `actual` lacks what `expected` has, without printing large values. */

@@ -11,6 +11,7 @@
  */
 import { rmSync } from 'node:fs';
 import { connect } from '../../src/connect.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import type { Work } from './meter.ts';
 import { MeteredNode, type NodeOptions } from './metered_node.ts';
@@ -35,7 +36,9 @@ export type Kind = (typeof KINDS)[number];
 const NOT_IN_ETCD: readonly Kind[] = ['touches', 'increments'];
 const PROTOCOL_NAMES = Object.keys(PROTOCOLS) as Protocol[];
 
-const ALLOWED = { checkVisits: 1e6, applyVisits: 1e6, applyCopiedBytes: 1e9 };
+const { maxVisitedKeys, maxReadBytes, maxDeleteRangeKeys } = parseConfig({}).limits;
+/** A scan is charged after each page, so it may pass the account by one page of each source. */
+const PAGE_VISITS = 10_000;
 /** The steps after this one meet empty caches and sessions that were restored. */
 const RESTART_STEP = 4 * KINDS.length;
 const REFUSAL = 'REQUEST_TOO_LARGE';
@@ -181,11 +184,20 @@ export class Round {
     const times = { busyMs: answeredMs - sentMs, deliveryMs: node.busyMs - answeredMs };
     this.samples.push({ name, kind, protocol, outcome: isRefused ? answer : 'answered', ...times, ...work });
     await this.#checkRevision();
-    // Reads outside a transaction are no commands.
-    if (request.type !== 'range' && request.type !== 'get')
-      for (const [measure, allowed] of Object.entries(ALLOWED) as [keyof Work, number][])
-        if (work[measure] > allowed) this.#fault(`${measure} is ${work[measure]}, allowed: ${allowed}`);
+    // Reads outside a transaction have no account.
+    if (work.submissions > 0) this.#checkAccount(work);
     return isRefused ? undefined : answer;
+  }
+
+  #checkAccount(work: Work): void {
+    const allowances = [
+      // A single node also counts the keys of a range delete.
+      ['checkVisits', work.submissions * (maxVisitedKeys + maxDeleteRangeKeys + PAGE_VISITS)],
+      ['applyVisits', maxVisitedKeys + PAGE_VISITS],
+      ['applyCopiedBytes', maxReadBytes],
+    ] as const;
+    for (const [measure, allowed] of allowances)
+      if (work[measure] > allowed) this.#fault(`${measure} is ${work[measure]}, allowed: ${allowed}`);
   }
 
   /** Every write raises the revision, so this finds a refused request that has changed the store. */

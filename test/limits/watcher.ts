@@ -1,7 +1,11 @@
 /** A watch with `prevKv` whose events are compared with the model's after each request. */
 import type { ApiEvent } from '../api/conformance/api_client.ts';
-import { difference, type Span } from './model.ts';
+import { difference, recordBytes, type Span } from './model.ts';
 import type { Client } from './protocols.ts';
+
+/** A revision with more previous values than this may end the watch. */
+const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
+const REFUSAL = /previous values of revision|request is too large/;
 
 export class Watcher {
   readonly #client: Client;
@@ -13,11 +17,10 @@ export class Watcher {
   constructor(client: Client, keys: Span, fromRevision: number) {
     this.#client = client;
     this.#keys = keys;
-    this.open(fromRevision);
+    this.#open(fromRevision);
   }
 
-  /** REQUIRES: an earlier watch has ended. */
-  open(fromRevision: number): void {
+  #open(fromRevision: number): void {
     this.#received = [];
     this.#end = undefined;
     const read = async (): Promise<never> => {
@@ -34,7 +37,8 @@ export class Watcher {
   }
 
   /**
-   * Waits for the events of one revision that concern this watcher, and returns their number.
+   * Waits for the events of one revision that concern this watcher, and returns their number. Returns 0
+   * and watches on after that revision if the node may refuse it, and does.
    * @throws the error that ended the watch, or one that names a wrong event
    */
   async expect(events: readonly ApiEvent[]): Promise<number> {
@@ -43,7 +47,13 @@ export class Watcher {
       .filter(({ entry }) => entry.key >= start && entry.key < end)
       .map(({ entry: { lease: _, ...entry }, ...event }) => ({ ...event, entry }));
     while (this.#received.length < expected.length) {
-      if (this.#end !== undefined) throw this.#end.error;
+      if (this.#end !== undefined) {
+        const { error } = this.#end;
+        const previousBytes = expected.reduce((sum, { previous }) => sum + recordBytes(previous), 0);
+        if (previousBytes <= MAX_PREVIOUS_BYTES || !REFUSAL.test(String(error))) throw error;
+        this.#open(expected[0]!.entry.modRevision + 1);
+        return 0;
+      }
       await new Promise<void>((resolve) => (this.#wake = resolve));
     }
     const wrong = difference(this.#received.splice(0), expected);
