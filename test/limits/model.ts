@@ -286,14 +286,17 @@ export function difference(actual: unknown, expected: unknown): string | undefin
   return undefined;
 }
 
-/** Shortens long strings and lists. */
+/** Shortens long strings and lists, and transactions without a comparison. */
 export function shown(value: unknown): string {
   const shorten = (_name: string, one: unknown): unknown => {
     if (typeof one === 'string' && one.length > 30) return `${one.slice(0, 20)}... (${one.length} bytes)`;
     if (Array.isArray(one) && one.length > 3) return [...one.slice(0, 2), `${one.length - 2} more`];
     return typeof one === 'bigint' ? String(one) : one;
   };
-  return String(JSON.stringify(value, shorten)).slice(0, 700);
+  return String(JSON.stringify(value, shorten))
+    .replaceAll('{"type":"txn","compare":[],"then":', 'txn')
+    .replaceAll(',"else":[]}', '')
+    .slice(0, 700);
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {

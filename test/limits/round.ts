@@ -182,7 +182,8 @@ export class Round {
       await this.#checkEvents();
     }
     const times = { busyMs: answeredMs - sentMs, deliveryMs: node.busyMs - answeredMs };
-    this.samples.push({ name, kind, protocol, outcome: isRefused ? answer : 'answered', ...times, ...work });
+    const tries = work.submissions > 1 ? `, sent ${work.submissions} times` : '';
+    this.samples.push({ name: name + tries, kind, protocol, outcome: isRefused ? answer : 'answered', ...times, ...work });
     await this.#checkRevision();
     // Reads outside a transaction have no account.
     if (work.submissions > 0) this.#checkAccount(work);
