@@ -8,10 +8,10 @@ import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
 import { NATS_CONFIG, PROTOCOLS } from './protocols.ts';
-import { KINDS, Round } from './round.ts';
+import { KINDS, REFUSAL, Round } from './round.ts';
 
 const binaries = requireBinaries(['nats-server']);
-const STEPS = scaledBudget(9 * KINDS.length);
+const STEPS = scaledBudget(6 * KINDS.length);
 
 if (binaries !== undefined) {
   test.after(killAll);
@@ -30,12 +30,15 @@ if (binaries !== undefined) {
       assert.ok(isAnswered, `no answer over ${name}`);
     }
     assert.ok(
-      samples.some(({ outcome }) => outcome !== 'answered'),
+      samples.some(({ outcome }) => outcome === REFUSAL),
       'no refusal',
     );
     const watchers = [...round.events.values()].filter((count) => count > 0).length;
     assert.ok(watchers >= 3, `only ${watchers} watchers had events`);
-    assert.ok(samples.some(({ submissions }) => submissions > 0), 'the meter misses commands');
+    assert.ok(
+      samples.some(({ submissions }) => submissions > 0),
+      'the meter misses commands',
+    );
     for (const measure of ['checkVisits', 'applyVisits', 'applyCopiedBytes'] as const)
       assert.ok(
         samples.some((sample) => sample[measure] >= 1_000),

@@ -9,7 +9,7 @@ import { killAll } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { NATS_CONFIG } from './protocols.ts';
-import { KINDS, Round, type Sample } from './round.ts';
+import { KINDS, REFUSAL, Round, type Sample } from './round.ts';
 
 const MAX_BUSY_MS = 1_000;
 const STEPS_PER_ROUND = 6 * KINDS.length;
@@ -73,7 +73,7 @@ printLargest('checkVisits', 2, 'Records visited outside apply');
 printLargest('applyVisits', 2, 'Records visited in apply');
 printLargest('applyCopiedBytes', 2, 'Bytes copied in apply');
 const tooSlow = samples.filter(({ busyMs }) => busyMs > MAX_BUSY_MS).length;
-const refused = samples.filter(({ outcome }) => outcome !== 'answered').length;
+const refused = samples.filter(({ outcome }) => outcome === REFUSAL).length;
 console.log(
   `${samples.length} requests, ${refused} refused, ${tooSlow} above ${MAX_BUSY_MS} ms, ${faults} faults`,
 );

@@ -27,7 +27,13 @@ export interface Work {
   systemWrites: number;
 }
 
-const NO_WORK: Work = { submissions: 0, checkVisits: 0, applyVisits: 0, applyCopiedBytes: 0, systemWrites: 0 };
+const NO_WORK: Work = {
+  submissions: 0,
+  checkVisits: 0,
+  applyVisits: 0,
+  applyCopiedBytes: 0,
+  systemWrites: 0,
+};
 const work = { ...NO_WORK };
 let isApplying = false;
 /** Later reads are those of watchers. */

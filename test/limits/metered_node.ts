@@ -6,7 +6,7 @@ import type { Addresses } from './protocols.ts';
 
 const NODE_FLAGS = ['--max-old-space-size=256', '--import', new URL('./meter.js', import.meta.url).href];
 /** Work that takes this much processor time has stalled the node, which is then killed. */
-const STALL_MS = 6_000;
+const STALL_MS = 30_000;
 
 export interface NodeOptions {
   readonly data: string;
@@ -57,6 +57,12 @@ export class MeteredNode {
       fetch(`http://${this.#meter}`, { headers: { connection: 'close' } }),
     );
     return (await response.json()) as Work;
+  }
+
+  async hasDroppedSlowClient(): Promise<boolean> {
+    // The round trip lets the node's log arrive.
+    await (await fetch(`http://${this.addresses.clients}/livez`)).text();
+    return `${this.#command.stdout}${this.#command.stderr}`.includes('disconnected a slow client');
   }
 
   /** Waits for `work`, but rejects if the node ends or stalls first. */

@@ -20,7 +20,7 @@ export type Delete = { type: 'delete'; key: string; prevKv?: boolean };
 export type DeleteRange = { type: 'deleteRange'; prevKv?: boolean } & Span;
 export type Get = { type: 'get'; key: string; revision?: number };
 export type Range = { type: 'range'; revision?: number } & Span & RangeView;
-export type Compare = Exclude<ApiCompare, { lease: bigint }> & { key: string };
+export type Compare = Exclude<ApiCompare, { lease: bigint }> & { key: string; prefix?: never };
 export type Txn = { type: 'txn'; compare: Compare[]; then: Operation[]; else: Operation[] };
 export type Operation =
   | Put

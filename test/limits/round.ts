@@ -41,7 +41,7 @@ const { maxVisitedKeys, maxReadBytes, maxDeleteRangeKeys } = parseConfig({}).lim
 const PAGE_VISITS = 10_000;
 /** The steps after this one meet empty caches and sessions that were restored. */
 const RESTART_STEP = 4 * KINDS.length;
-const REFUSAL = 'REQUEST_TOO_LARGE';
+export const REFUSAL = 'REQUEST_TOO_LARGE';
 
 export interface RoundOptions extends Pick<NodeOptions, 'nats' | 'ports'> {
   readonly seed: number;
@@ -59,7 +59,7 @@ export interface Sample extends Work {
   readonly name: string;
   readonly protocol: Protocol;
   readonly kind: Kind | 'fill' | 'compaction';
-  /** `answered`, or the code of the refusal. */
+  /** `answered`, or the code of the error. */
   readonly outcome: string;
   /** The node's processor time until the answer, and from then until all watchers had their events. */
   readonly busyMs: number;
@@ -173,7 +173,11 @@ export class Round {
     const work = await node.takeWork();
     model.revision += work.systemWrites;
     const isRefused = typeof answer === 'string';
-    if (isRefused) {
+    if (answer === 'SESSION_EXPIRED' && work.submissions > 1) {
+      // The client resent a slow write, whose result was too large for its session to keep.
+      model.apply(request);
+      await this.#checkEvents();
+    } else if (isRefused) {
       if (answer !== REFUSAL) throw new Error(`refused with ${answer}`);
       if (model.isOrdinary(request)) this.#fault('an ordinary request was refused');
     } else {
@@ -183,7 +187,14 @@ export class Round {
     }
     const times = { busyMs: answeredMs - sentMs, deliveryMs: node.busyMs - answeredMs };
     const tries = work.submissions > 1 ? `, sent ${work.submissions} times` : '';
-    this.samples.push({ name: name + tries, kind, protocol, outcome: isRefused ? answer : 'answered', ...times, ...work });
+    this.samples.push({
+      name: name + tries,
+      kind,
+      protocol,
+      outcome: isRefused ? answer : 'answered',
+      ...times,
+      ...work,
+    });
     await this.#checkRevision();
     // Reads outside a transaction have no account.
     if (work.submissions > 0) this.#checkAccount(work);
@@ -210,9 +221,11 @@ export class Round {
 
   async #checkEvents(): Promise<void> {
     for (const [protocol, watcher] of this.#watchers) {
-      const count = await this.#node.watchOver(watcher.expect(this.#model.events)).catch((error: Error) => {
-        throw new Error(`the watcher over ${protocol}: ${error.message}`);
-      });
+      const count = await this.#node
+        .watchOver(watcher.expect(this.#model.events, this.#node))
+        .catch((error: Error) => {
+          throw new Error(`the watcher over ${protocol}: ${error.message}`);
+        });
       this.events.set(protocol, (this.events.get(protocol) ?? 0) + count);
     }
   }
@@ -282,7 +295,7 @@ function check(name: string, actual: unknown, expected: unknown): void {
   if (wrong !== undefined) throw new Error(`${name}${wrong}`);
 }
 
-/** Resolves to the code of a refusal. */
+/** Resolves to the code of an error. */
 function orCode(answer: Promise<Answer>): Promise<Answer | string> {
   return answer.catch((error: unknown) => {
     if (error instanceof Error && 'code' in error && typeof error.code === 'string') return error.code;

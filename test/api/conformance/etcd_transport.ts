@@ -85,7 +85,7 @@ export function grpcTransport(address: string, token?: string): EtcdTransport {
   };
 }
 
-function encodeFrame<Q extends object>(type: MessageType<Q>, message: Q): Buffer {
+export function encodeFrame<Q extends object>(type: MessageType<Q>, message: Q): Buffer {
   const out = new ByteOutput();
   type.encode(out, message);
   const frame = Buffer.alloc(5 + out.length);
