@@ -3,10 +3,19 @@ import * as assert from 'uvu/assert';
 import { collection } from '../../src/application/collections.ts';
 import { mirror } from '../../src/application/mirror.ts';
 import { queue } from '../../src/application/queue.ts';
+import { internalsOf } from '../../src/client/internals.ts';
 import { codeOf, codeOfSync, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { pending, until } from '../waiting.ts';
 import { READER, SEQUENTIAL, scenario } from './site.ts';
+
+async function whileWallClockIsAhead(byMs: number, run: () => Promise<unknown>): Promise<void> {
+  const { now } = Date;
+  Date.now = () => now() + byMs;
+  await run().finally(() => {
+    Date.now = now;
+  });
+}
 
 const READS = ['get', 'scan', 'range', 'rangePage', 'watch'];
 
@@ -24,6 +33,25 @@ scenario('shows an own write at every level and in reader threads once it has re
     assert.equal(await replica.getMany(['k', 'none'], SEQUENTIAL), [`thread ${i}`, undefined]);
   }
 });
+
+scenario(
+  'holds back every sequential read until the copy has a revision that the store has seen',
+  async (site) => {
+    const replica = await site.replica({ readers: 1 });
+    await replica.readers[0]!.run(READER, ['get', 'k']);
+    site.proxy.freeze();
+    // As a call that the nodes answer does, such as `leases.timeToLive`.
+    internalsOf(replica).core.observeRevision((await site.direct.put('k', 'new')).revision);
+    const reads = Promise.all([
+      replica.get('k', SEQUENTIAL),
+      replica.getEntry('k', SEQUENTIAL).then((entry) => entry?.value),
+      replica.getMany(['k'], SEQUENTIAL).then(([value]) => value),
+    ]);
+    assert.is(await replica.get('k', { level: 'eventual' }), undefined);
+    site.proxy.thaw();
+    assert.equal(await reads, ['new', 'new', 'new']);
+  },
+);
 
 scenario('serves reads, scans, watches and threads without a read on the node', async (site) => {
   await site.direct.put('a/1', 'one');
@@ -106,6 +134,16 @@ scenario('fails with STALE when cut off, in threads and mirrors too, and then re
   await until(async () => (await codeOf(thread.run(READER, ['get', 'k']))) === 'fine');
   assert.is(await replica.get('k'), 'new');
   await until(() => flags.staleMs < 200 && flags.get('k') === 'new');
+});
+
+scenario('rejects weak reads when the machine has slept for longer than maxStaleMs', async (site) => {
+  await site.direct.put('k', 'old');
+  const replica = await site.replica({ maxStaleMs: 3_600_000 });
+  site.proxy.freeze();
+  await site.direct.put('k', 'new');
+  await whileWallClockIsAhead(2 * 3_600_000, () =>
+    rejects(replica.get('k', { ...SEQUENTIAL, timeoutMs: 100 }), 'STALE'),
+  );
 });
 
 scenario('runs transactions, locks, collections, queues and mirrors across two replicas', async (site) => {

@@ -65,6 +65,8 @@ export interface HttpResponse {
 
 export interface HttpBodyStream {
   readonly hasSpace: boolean;
+  /** True once the client is gone, which may have happened before the response began. */
+  readonly isClosed: boolean;
   /** Writes a chunk. The caller must not modify the bytes until they are sent. */
   chunk(chunk: string | Uint8Array): void;
   end(): void;
@@ -81,6 +83,8 @@ export interface Http1 {
   accept(stream: ByteStream): void;
   /** Ends a connection's streaming responses, and closes it after its next response. */
   closeAfterResponse(stream: ByteStream): void;
+  /** Called periodically. Ends the requests whose bodies arrive too slowly. */
+  checkUploads(nowMs: number): void;
   /** Closes idle connections and ends streaming responses. Other requests complete first. */
   goAway(): void;
   destroy(): void;

@@ -10,6 +10,7 @@ import type { RangeSelection, SortOrder, SortTarget } from '../../kv/model/comma
 import { USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest, ReadOptions } from '../../wire/messages/messages.ts';
+import type { SeenRevisions } from '../types/seen_revisions.ts';
 import type {
   AnyKey,
   KeyEntry,
@@ -46,7 +47,7 @@ export function readArguments<O extends KeySelection>(
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-export function readOptionsOf(options: ReadCallOptions, seenRevision: number): ReadOptions {
+export function readOptionsOf(options: ReadCallOptions, seen?: SeenRevisions): ReadOptions {
   const level = options.level ?? 'linearizable';
   const revision = checkRevision(options.revision, 'revision');
   const { atTimeMs } = options;
@@ -58,13 +59,17 @@ export function readOptionsOf(options: ReadCallOptions, seenRevision: number): R
     if (options.revision !== undefined)
       throw invalidArgument('a read takes either a revision or a time, not both');
   }
-  return { level, minRevision: level === 'sequential' ? seenRevision : 0, revision, atTimeMs };
+  return { level, minRevision: seen?.minRevision(level) ?? 0, revision, atTimeMs };
 }
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
-export function rangeRequest(options: RangeOptions, scope: KeyScope, seenRevision: number): RangeRequest {
+export function rangeRequest(
+  options: RangeOptions,
+  scope: KeyScope,
+  seen: SeenRevisions | undefined,
+): RangeRequest {
   const { key, end } = selectedKeys(options, scope);
-  return rangeRequestOf(key, end, selectionOf(options), readOptionsOf(options, seenRevision), 0);
+  return rangeRequestOf(key, end, selectionOf(options), readOptionsOf(options, seen), 0);
 }
 
 /**

@@ -74,6 +74,11 @@ export class CommandSubmitter {
     this.#eviction = new SessionEviction(replica);
   }
 
+  /** Whether a write waits for its preflight. */
+  get isPreflighting(): boolean {
+    return this.#lastPreflight !== undefined;
+  }
+
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
   submit(bytes: Uint8Array, call?: CallOptions, decoded?: Command): MaybePromise<CommandResult> {
     try {
