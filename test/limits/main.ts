@@ -1,6 +1,6 @@
 /**
- * `npm run limits -- [--seconds 600] [--seed N] [--kind NAME]...`: runs rounds (round.ts) with the seeds from N
- * on, and reports the outcomes and the costliest requests.
+ * `npm run limits -- [--seconds 600] [--seed N] [--kind NAME]...`: runs rounds (round.ts) with the seeds
+ * from N on, and reports the outcomes and the costliest requests.
  */
 import { parseArgs } from 'node:util';
 import { findBinary } from '../binaries.ts';

@@ -87,7 +87,7 @@ export class Round {
   constructor(options: RoundOptions) {
     this.#options = options;
     this.#requests = new Requests(options.seed, this.#model, options.scale);
-    // With the small memtable most data is in tables, and with the large one a restart replays most of the log.
+    // A small memtable moves most data into tables. A large one leaves a long log for the restart.
     const memtableSize = this.#requests.pick(['4MiB', '64MiB']);
     this.#nodeOptions = {
       data: temporaryDirectory(),
