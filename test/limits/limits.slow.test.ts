@@ -18,7 +18,7 @@ if (binaries !== undefined) {
   test('answers like the model or refuses, within its account, when requests are at the limits', async () => {
     const nats = await NatsServer.start(binaries['nats-server'], NATS_CONFIG);
     const round = new Round({
-      ...{ nats: nats.address, ports: await freePorts(3), seed: firstSeed(), scale: 0.3 },
+      ...{ nats: nats.address, ports: await freePorts(3), seed: firstSeed(), scale: 0.2 },
       ...{ kinds: KINDS, stepsUnwatched: KINDS.length / 3, goesOn: (step) => step < STEPS },
     });
     await round.run().finally(() => nats.stop());
