@@ -8,6 +8,7 @@
  * - Every read checks the clock, except within a burst (see `#checkClock`).
  * - After it has opened, only `close` ends the mirror. It retries after every error, and reads report it.
  */
+
 import { internalsOf, type StoreInternals } from '../client/internals.ts';
 import { MAX_TIMER_MS, pause } from '../client/recipes/retry_backoff.ts';
 import { storedKeyOf } from '../client/requests/key_range.ts';
@@ -17,6 +18,7 @@ import { decodeTuple, encodeTuple, isTuple, tupleText } from '../client/requests
 import { streamSignal } from '../client/store_streams.ts';
 import type { CallOptions, Codec, Store, Tuple } from '../client/types/store_types.ts';
 import { asError, invalidArgument, KvError, messageOf } from '../foundation/errors.ts';
+import { elapsedMs, type Moment, momentOf } from '../foundation/moment.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { type CopyWrite, MirrorCopy } from './mirror_copy.ts';
 
@@ -122,12 +124,6 @@ const TUPLE_KEYS: KeyIds<Tuple> = {
   keyOf: (id) => decodeTuple(Buffer.from(id, 'latin1'))!,
   encoding: 'latin1',
 };
-
-/** On both clocks, because the monotonic one stands still while the machine is suspended. */
-interface Moment {
-  readonly monotonicMs: number;
-  readonly wallMs: number;
-}
 
 class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   readonly #source: Store<Uint8Array, Uint8Array, K>;
@@ -236,9 +232,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   }
 
   get staleMs(): number {
-    const { clock } = this.#ports;
-    const { monotonicMs, wallMs } = this.#confirmed;
-    return Math.max(clock.monotonicMs() - monotonicMs, clock.wallMs() - wallMs);
+    return elapsedMs(this.#ports.clock, this.#confirmed);
   }
 
   onChange(listener: (change: MirrorChange<V, K>) => unknown): () => void {
@@ -340,7 +334,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   async #follow(): Promise<void> {
     this.#watch = new AbortController();
     const signal = AbortSignal.any([this.#signal, this.#watch.signal]);
-    const sent = this.#now();
+    const sent = momentOf(this.#ports.clock);
     const loading = this.#emptyCopy();
     const start = this.#needsLoad ? { withState: true } : { fromRevision: this.#revision + 1 };
     const progressMs = Math.min(Math.floor(this.#maxStaleMs / 8), MAX_PROGRESS_MS);
@@ -425,7 +419,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
 
   /** Reads the store's revision through the prefix, which may be all that this user can read. */
   async #probe(): Promise<boolean> {
-    const sent = this.#now();
+    const sent = momentOf(this.#ports.clock);
     const call = { signal: this.#signal, timeoutMs: Math.min(this.#maxStaleMs, WAIT_MS) };
     try {
       const { revision } = await this.#source.range(this.#prefix, { limit: 1, keysOnly: true, ...call });
@@ -448,11 +442,6 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   #confirm(moment: Moment): void {
     if (moment.monotonicMs >= this.#confirmed.monotonicMs) this.#confirmed = moment;
     this.#lastError = undefined;
-  }
-
-  #now(): Moment {
-    const { clock } = this.#ports;
-    return { monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() };
   }
 
   #fail(error: Error): void {

@@ -86,6 +86,7 @@ export class KeyWriter {
   /**
    * Writes a version at the current revision. Returns the previous version if `prevKv` is set.
    * REQUIRES: the lease exists or is 0n.
+   * @param ownsValue The value is a copy that an event may keep.
    */
   put(
     key: Uint8Array,
@@ -95,6 +96,7 @@ export class KeyWriter {
     prevKv: boolean,
     sub: number,
     keepTtl = false,
+    ownsValue = false,
   ): StoredRecord | undefined {
     const revision = this.revision;
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
@@ -131,9 +133,9 @@ export class KeyWriter {
     if (expiresAtMs !== oldExpiresAtMs) this.moveExpiryRow(key, oldExpiresAtMs, expiresAtMs, sub);
     if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
     if (isWatched) {
-      const record = copyRecord({
-        key,
-        value,
+      const record = {
+        key: new Uint8Array(key),
+        value: ownsValue ? value : new Uint8Array(value),
         modRevision: revision,
         createRevision,
         version,
@@ -141,7 +143,7 @@ export class KeyWriter {
         flags: 0,
         lease,
         expiresAtMs,
-      });
+      };
       this.events.push({ type: 'put', record, previous: replaced });
     }
     return previous;
@@ -178,7 +180,7 @@ export class KeyWriter {
     if (old === undefined) return false;
     // Copy the value: it is a view of memory that the put is about to modify.
     const value = new Uint8Array(old.value);
-    this.put(operation.key, value, operation.ttlMs, this.leaseOf(old), false, sub);
+    this.put(operation.key, value, operation.ttlMs, this.leaseOf(old), false, sub, false, true);
     return true;
   }
 

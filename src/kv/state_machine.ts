@@ -504,6 +504,7 @@ class LoadPlanner {
 
   private addOperations(operations: readonly Operation[], request: MutableLoadRequest): void {
     for (const operation of operations) {
+      if (operation.type !== 'range' && operation.type !== 'txn') request.writes = true;
       switch (operation.type) {
         case 'txn':
           this.addTxn(operation, request);
@@ -544,7 +545,9 @@ class LoadPlanner {
           (revision === 0 ? deletedIn(request.deletes, key, end) : 0);
       const keysOnly = needsNoValues(operation);
       const reverse = scansReverse(operation);
-      request.ranges.push({ start: key, end, revision, reverse, keysOnly, limit: keyLimit });
+      // The planner reads every range (txn_plan.ts), and execution reads some again.
+      const isReadTwice = limit > 0 || (revision === 0 && request.writes === true);
+      request.ranges.push({ start: key, end, revision, reverse, keysOnly, limit: keyLimit, isReadTwice });
       return;
     }
     request.keys.push(key);
@@ -602,6 +605,8 @@ interface MutableLoadRequest {
   readonly keys: Uint8Array[];
   readonly ranges: LoadRange[];
   readonly older: KeyVersion[];
+  /** Whether an operation so far may write. */
+  writes?: true;
   deletes?: Deletes;
 }
 

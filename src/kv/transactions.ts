@@ -269,7 +269,7 @@ class Execution {
       if (ignoreValue) value = new Uint8Array(old.value);
       if (ignoreLease) lease = writer.leaseOf(old);
     }
-    const previous = writer.put(key, value, ttlMs, lease, prevKv, this.sub++, operation.keepTtl);
+    const previous = writer.put(key, value, ttlMs, lease, prevKv, this.sub++, operation.keepTtl, ignoreValue);
     return { type: 'put', revision: writer.revision, previous };
   }
 

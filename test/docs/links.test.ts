@@ -72,9 +72,11 @@ test('resolves every link in the Markdown files', () => {
 
 test('resolves every page that code, alerts and messages name', () => {
   const mentionsOf = (file: string): string[] => textOf(file).match(/\bdocs\/[\w/]+\.md(#[\w-]+)?/g) ?? [];
+  // This file names the pages of earlier manuals.
+  const current = FILES.filter((path) => path !== 'test/releases/example_settings.ts');
   assert.equal(
     brokenIn(
-      FILES.filter((path) => /\.(ts|ya?ml|json|md|txt|service|tpl)$/.test(path)),
+      current.filter((path) => /\.(ts|ya?ml|json|md|txt|service|tpl)$/.test(path)),
       mentionsOf,
     ),
     [],

@@ -12,6 +12,7 @@
 import { rmSync } from 'node:fs';
 import { connect } from '../../src/connect.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { MAX_WRITE_AMPLIFICATION_BYTES } from '../../src/kv/model/limits.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import type { Work } from './meter.ts';
 import { MeteredNode, type NodeOptions } from './metered_node.ts';
@@ -36,7 +37,7 @@ export type Kind = (typeof KINDS)[number];
 const NOT_IN_ETCD: readonly Kind[] = ['touches', 'increments'];
 const PROTOCOL_NAMES = Object.keys(PROTOCOLS) as Protocol[];
 
-const { maxVisitedKeys, maxReadBytes, maxDeleteRangeKeys } = parseConfig({}).limits;
+const { maxVisitedKeys, maxReadBytes } = parseConfig({}).limits;
 /** A scan is charged after each page, so it may pass the account by one page of each source. */
 const PAGE_VISITS = 10_000;
 /** The steps after this one meet empty caches and sessions that were restored. */
@@ -197,16 +198,16 @@ export class Round {
     });
     await this.#checkRevision();
     // Reads outside a transaction have no account.
-    if (work.submissions > 0) this.#checkAccount(work);
+    if (work.submissions > 0) this.#checkAccount(work, kind === 'touches' || kind === 'rewrites');
     return isRefused ? undefined : answer;
   }
 
-  #checkAccount(work: Work): void {
+  #checkAccount(work: Work, rewrites: boolean): void {
     const allowances = [
-      // A single node also counts the keys of a range delete.
-      ['checkVisits', work.submissions * (maxVisitedKeys + maxDeleteRangeKeys + PAGE_VISITS)],
+      ['checkVisits', work.submissions * (maxVisitedKeys + PAGE_VISITS)],
       ['applyVisits', maxVisitedKeys + PAGE_VISITS],
-      ['applyCopiedBytes', maxReadBytes],
+      // A value that is written again is copied out of the store and into it.
+      ['applyCopiedBytes', rewrites ? 2 * MAX_WRITE_AMPLIFICATION_BYTES : maxReadBytes],
     ] as const;
     for (const [measure, allowed] of allowances)
       if (work[measure] > allowed) this.#fault(`${measure} is ${work[measure]}, allowed: ${allowed}`);

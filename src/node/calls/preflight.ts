@@ -116,7 +116,7 @@ export class Preflight<W extends PendingWrite> {
     const onError = (error: unknown): Promise<void> | undefined => {
       if (deletesLeft < 0) return onRefusal(error, isBusy);
       // The next read skips the runs of deleted keys that this one has found.
-      if (account.isExceeded) return onRefusal(error, engine.knownDeadKeys - knownDead > account.keys / 4);
+      if (account.isExceeded) return onRefusal(error, engine.knownDeadKeys - knownDead > account.keys / 8);
       replica.checkOpen();
       // The engine has reported the damage, and a member with peers repairs it before it applies the write.
       if (isCorruptionError(error) && !replica.isSingleNode()) return undefined;

@@ -85,6 +85,8 @@ export interface LoadRange extends KeyRange {
   readonly keysOnly: boolean;
   /** Maximum number of live keys that will be read. */
   readonly limit: number;
+  /** Doubles the charge of `checkReadable`. */
+  readonly isReadTwice?: boolean;
   /** The operation that deletes the range, if any. The engine ignores it. */
   readonly deletedBy?: object;
   /** Returns true for a live record after which nothing is read. */

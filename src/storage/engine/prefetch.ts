@@ -236,8 +236,10 @@ export class Prefetch {
   }
 
   /** Reads a range's live keys up to its limit, and skips the ranges that are known to be dead. */
-  #checkRange(range: LoadRange, meter: ReadMeter | undefined): Reading {
-    const { endsAt } = range;
+  #checkRange(range: LoadRange, once: ReadMeter | undefined): Reading {
+    const { endsAt, isReadTwice } = range;
+    const meter: ReadMeter | undefined =
+      once && isReadTwice ? { charge: (keys, bytes) => once.charge(2 * keys, 2 * bytes) } : once;
     const keysOnly = range.keysOnly || endsAt === undefined;
     let left = range.limit;
     const pages = yielding(this.#engine, this.#timers);
