@@ -5,18 +5,17 @@
  * the command (node/calls/preflight.ts). Apply charges nothing. Every member therefore gives a logged entry
  * the same outcome, whatever its release, its caches or its compactions.
  *
- * What a command keeps is bounded where it is kept: by `MAX_EVENT_PREVIOUS_BYTES` for watchers, and in
- * sessions.ts for retries.
+ * What a command keeps is bounded where it is kept: in key_writer.ts for watchers, and in sessions.ts for
+ * retries.
  */
+
 import { KvError } from '../foundation/errors.ts';
 import type { ReadMeter } from '../foundation/record.ts';
 import type { Command, Operation, PlainCommand, RangeOp, TxnBody } from './model/command.ts';
 import { EMPTY_BYTES } from './model/limits.ts';
 import { needsFullScan, needsNoValues } from './ranges/range_collector.ts';
 import { type KeyValue, PutSizeIndex } from './ranges/txn_ranges.ts';
-
-/** Watchers read the previous versions of a command that replaces more than this from history. */
-export const MAX_EVENT_PREVIOUS_BYTES = 16 * 1024 * 1024;
+import { findWriteConflict } from './transactions.ts';
 
 export interface AccountLimits {
   readonly maxVisitedKeys: number;
@@ -30,11 +29,12 @@ export class Account implements ReadMeter {
   readonly maxKeys: number;
   readonly maxBytes: number;
 
-  constructor(limits: AccountLimits, shape: CommandShape) {
+  /** @param isExempt See `onlyReplaces`. */
+  constructor(limits: AccountLimits, isExempt: boolean) {
     // A command may read and delete `maxDeleteRangeKeys` each, and a key may be in a memtable and a table.
-    this.maxKeys = Math.max(limits.maxVisitedKeys, 4 * limits.maxDeleteRangeKeys);
-    // Such a delete reads each value once in its life, and may be the only way to free disk space.
-    this.maxBytes = shape.isRangeDelete ? Number.POSITIVE_INFINITY : limits.maxReadBytes;
+    const maxKeys = Math.max(limits.maxVisitedKeys, 4 * limits.maxDeleteRangeKeys);
+    this.maxKeys = isExempt ? Number.POSITIVE_INFINITY : maxKeys;
+    this.maxBytes = isExempt ? Number.POSITIVE_INFINITY : limits.maxReadBytes;
   }
 
   get isExceeded(): boolean {
@@ -49,7 +49,11 @@ export class Account implements ReadMeter {
     const [what, setting, limit] =
       this.keys > this.maxKeys
         ? [`visit more than ${this.maxKeys} keys, including deleted ones`, 'maxVisitedKeys', this.maxKeys]
-        : [`read more than ${this.maxBytes} bytes, including old versions`, 'maxReadBytes', this.maxBytes];
+        : [
+            `read more than ${this.maxBytes} bytes, including old versions and skipped values`,
+            'maxReadBytes',
+            this.maxBytes,
+          ];
     const message = `the write would ${what}: split it, narrow its ranges, or raise limits.${setting}`;
     throw new KvError('REQUEST_TOO_LARGE', message, { details: { limit } });
   }
@@ -66,8 +70,6 @@ export interface CommandShape {
   hasLimitedGet: boolean;
   /** Whether a key is read at an old revision. */
   hasPastGet: boolean;
-  /** Whether the command is one range delete and nothing else. */
-  isRangeDelete: boolean;
 }
 
 /** Returns undefined for a command that reads at most one key or one lease's keys. */
@@ -80,11 +82,24 @@ export function shapeOf(command: Command): CommandShape | undefined {
     hasLimitedRange: false,
     hasLimitedGet: false,
     hasPastGet: false,
-    isRangeDelete: false,
   };
   addTxn(txn, shape);
-  shape.isRangeDelete = shape.ranges === 1 && shape.keys === 0 && txn.success[0]?.type === 'delete';
   return shape;
+}
+
+/**
+ * Whether a command only overwrites and deletes, unconditionally, distinct keys and at most one range. It is
+ * exempt from the account: it reads each record once in that record's life, and may be the only way to free
+ * disk space.
+ */
+export function onlyReplaces(command: Command, shape: CommandShape): boolean {
+  const txn = txnOf(command);
+  if (txn === undefined || shape.ranges > 1 || txn.compares.length + txn.failure.length > 0) return false;
+  // A put that can fail would let the command be repeated without deleting anything.
+  const replaces = (one: Operation): boolean =>
+    one.type === 'put' ? !one.ignoreValue && !one.ignoreLease && one.lease === 0n : one.type === 'delete';
+  const all = txn.success.every((one) => replaces(one) && 'prevKv' in one && !one.prevKv);
+  return all && findWriteConflict(txn.success) === 'disjoint';
 }
 
 /** Returns a range delete as a transaction, too. */

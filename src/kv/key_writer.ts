@@ -10,7 +10,6 @@
 import { isCorruptionError } from '../foundation/errors.ts';
 import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
-import { MAX_EVENT_PREVIOUS_BYTES } from './account.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
 import type { IncrementOp, KvEvent, TouchOp } from './model/command.ts';
@@ -24,6 +23,9 @@ import { RangeCounts } from './ranges/range_counts.ts';
 
 /** The revision of a new, empty store, as in etcd. */
 export const FIRST_REVISION = 1;
+
+/** Watchers read the previous versions of a command that replaces more than this from history. */
+const MAX_EVENT_PREVIOUS_BYTES = 16 * 1024 * 1024;
 
 export class KeyWriter {
   /**

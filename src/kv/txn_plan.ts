@@ -340,7 +340,7 @@ const KEY_NOT_FOUND: Refusal = {
 function resultTooLarge(limits: StateMachineLimits): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
-    message: `the records of the result exceed ${limits.maxCommandBytes} bytes`,
+    message: `the result exceeds ${limits.maxCommandBytes} bytes: read less in one write, or raise limits.maxCommandBytes`,
   };
 }
 

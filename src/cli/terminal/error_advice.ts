@@ -168,7 +168,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   },
   REQUEST_TOO_LARGE: {
     means:
-      'A batch or transaction is larger than `limits.maxCommandBytes`, or a response is larger than `node.maxRangeBytes`.',
+      'A write or its result exceeds `limits.maxCommandBytes`, its reads exceed `limits.maxVisitedKeys` or `limits.maxReadBytes`, or a range or the previous values in a watch exceed `node.maxRangeBytes`.',
     help: 'Use several calls, or `scan`, which has no size limit.',
   },
   CONDITION_FAILED: { means: 'The `ifAbsent` or `ifRevision` of a write did not hold. Nothing was written.' },

@@ -101,7 +101,7 @@ const limits = z.strictObject({
     MIB,
     1024 * 1024 * MIB,
     256 * MIB,
-    'Maximum amount of stored data that one write may read, including old versions. A range delete on its own is exempt.',
+    'Maximum amount of stored data that one write may read, including old versions. A batch and a plain range delete are exempt.',
   ),
   maxSessions: number(
     1,

@@ -8,7 +8,7 @@
  * - The retry of a write that was applied is never refused.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
-import { Account, type CommandShape, chargeOwnWrites, txnOf } from '../../kv/account.ts';
+import { Account, type CommandShape, chargeOwnWrites, onlyReplaces, txnOf } from '../../kv/account.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { tooManyDeletes } from '../../kv/txn_plan.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
@@ -54,7 +54,7 @@ export class Preflight<W extends PendingWrite> {
     const { decoded, shape } = write;
     const isSingle = replica.isSingleNode();
     if (isSingle && this.#expiry.backlog !== undefined) return this.#checkInTurn(write, earlier);
-    if (shape === undefined || this.#isCheap(shape))
+    if (shape === undefined || this.#isCheap(decoded, shape))
       return isSingle ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
     const isBusy = earlier !== undefined || replica.proposals.pending;
     const mustWait = isSingle
@@ -68,9 +68,10 @@ export class Preflight<W extends PendingWrite> {
   }
 
   /** Whether the command cannot exceed its account, whichever keys it names. */
-  #isCheap({ keys, ranges, hasPastGet }: CommandShape): boolean {
+  #isCheap(command: Command, shape: CommandShape): boolean {
     const { engine, config } = this.#replica;
-    return ranges === 0 && !hasPastGet && keys * engine.largestReadBytes <= config.limits.maxReadBytes;
+    if (shape.ranges > 0 || shape.hasPastGet) return false;
+    return shape.keys * engine.largestReadBytes <= config.limits.maxReadBytes || onlyReplaces(command, shape);
   }
 
   async #checkInTurn(write: W, earlier: Promise<unknown> | undefined): Promise<void> {
@@ -85,7 +86,8 @@ export class Preflight<W extends PendingWrite> {
       await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys]));
       replica.checkOpen();
     }
-    if (shape === undefined || this.#isCheap(shape)) return engine.checkReadable(stateMachine.reads(command));
+    if (shape === undefined || this.#isCheap(command, shape))
+      return engine.checkReadable(stateMachine.reads(command));
     const deadlineMs = this.#deadlineOf(write);
     await this.#awaitEarlierWrites(deadlineMs);
     this.#checkDeadline(deadlineMs);
@@ -104,7 +106,7 @@ export class Preflight<W extends PendingWrite> {
   ): Promise<void> | undefined {
     const replica = this.#replica;
     const { engine, stateMachine, config } = replica;
-    const account = new Account(config.limits, shape);
+    const account = new Account(config.limits, onlyReplaces(command, shape));
     const knownDead = engine.knownDeadKeys;
     let deletesLeft = config.limits.maxDeleteRangeKeys;
     // Apply would hold the event loop while it finds the same.

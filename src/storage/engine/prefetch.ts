@@ -252,7 +252,7 @@ export class Prefetch {
     };
     return readPages(source, { ...scanOf(range), keysOnly, meter }, (records) => {
       left -= records.length;
-      return left > 0 && !(endsAt !== undefined && records.some(endsAt));
+      return !(endsAt !== undefined && records.some(endsAt)) && left > 0;
     });
   }
 
