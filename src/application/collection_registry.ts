@@ -119,12 +119,19 @@ export class Registry {
     const { revision } = await store.range({ key: this.#entries.key('indexes') });
     // A conflict means that a record or another program has made progress.
     const options = { maxAttempts: Number.MAX_SAFE_INTEGER };
-    for (let more = true; more; )
-      more = await store.transaction((tx) => this.#fillBatch(tx, index, revision), options);
+    for (let more = true, records = BATCH_RECORDS; more; ) {
+      try {
+        more = await store.transaction((tx) => this.#fillBatch(tx, index, revision, records), options);
+      } catch (error) {
+        // The commit reads each record again, and large ones can exceed `limits.maxReadBytes`.
+        if (records === 1 || !(error instanceof KvError && error.code === 'REQUEST_TOO_LARGE')) throw error;
+        records = Math.ceil(records / 2);
+      }
+    }
   }
 
   /** Returns whether work remains. */
-  async #fillBatch(tx: Tx, index: Index, startRevision: number): Promise<boolean> {
+  async #fillBatch(tx: Tx, index: Index, startRevision: number, records: number): Promise<boolean> {
     const entries = this.#entries;
     const all = await this.#read(tx);
     const registered = all.find(({ name }) => name === index.name);
@@ -139,7 +146,7 @@ export class Registry {
     const batch = await entries.store.range({
       prefix: entries.key('record'),
       gt: lastId === undefined ? undefined : entries.key('record', checkedId(lastId)),
-      limit: BATCH_RECORDS,
+      limit: records,
       keysOnly: true,
     });
     let room = this.#batchKeys();

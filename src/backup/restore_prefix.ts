@@ -129,7 +129,8 @@ class ChangeWriter {
   }
 
   async add(change: KeyChange): Promise<void> {
-    const bytes = change.key.length + (change.past?.value.length ?? 0);
+    // The comparison reads the present value.
+    const bytes = change.key.length + (change.past?.value.length ?? 0) + (change.present?.value.length ?? 0);
     if (this.#pending.length >= MAX_OPERATIONS || this.#bytes + bytes > MAX_BYTES) await this.flush();
     this.#pending.push(change);
     this.#bytes += bytes;

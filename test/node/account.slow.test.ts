@@ -1,5 +1,7 @@
 /** Tests that the leader refuses a costly write before it logs it, and accepts a cheap one. */
 import * as assert from 'uvu/assert';
+import { collection } from '../../src/application/collections.ts';
+import { restorePrefix } from '../../src/backup/restore_prefix.ts';
 import type { Store, TxnOperation } from '../../src/client/types/store_types.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
@@ -8,6 +10,7 @@ import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { put, range, txn } from '../kv/commands.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { testPorts } from '../virtual_time.ts';
 import { ClusterLab } from './cluster_lab.ts';
 import { startSingleNode } from './single_node.ts';
 
@@ -117,7 +120,6 @@ everywhere('accepts transactions that read little of much data', async ({ store,
   await bury(store, 'd/', 9);
   await store.put('d/z', 'head');
   await store.batch(puts('near/', 3));
-  for (let n = 0; n < 20; n++) await store.put(`values/${n}`, LARGE);
   await store.put('near0large', LARGE);
   await settle();
   const entriesOf = async (operation: TxnOperation, count = 1): Promise<number[]> =>
@@ -129,7 +131,21 @@ everywhere('accepts transactions that read little of much data', async ({ store,
   assert.equal(await entriesOf({ type: 'range', prefix: 'near/' }, 50), new Array(50).fill(3));
   const compare = times(6, () => ({ prefix: 'k/', createRevision: 0 }));
   assert.is((await store.txn({ compare, then: [] })).succeeded, false);
-  assert.is((await store.deleteRange({ prefix: 'values/' })).deleted, 20);
+});
+
+everywhere('accepts writes that only replace, however much they replace', async ({ store, settle }) => {
+  for (const prefix of ['batch/', 'range/'])
+    for (let n = 0; n < 20; n++) await store.put(keyOf(prefix, n), LARGE);
+  // Runs of nine deleted keys are too short to be remembered.
+  const sparse = puts('sparse/', 9_000);
+  await store.batch(sparse);
+  await store.batch(sparse.filter((_, n) => n % 10 > 0).map(({ key }) => ({ type: 'delete', key })));
+  await settle();
+  await rejects(store.txn({ then: [{ type: 'range', prefix: 'sparse/' }] }), 'REQUEST_TOO_LARGE');
+  await store.batch(puts('batch/', 20));
+  const { results } = await store.txn({ then: [{ type: 'deleteRange', prefix: 'range/' }, MARK] });
+  assert.equal(results[0], { type: 'delete', deleted: 20 });
+  assert.is((await store.deleteRange({ prefix: 'sparse/' })).deleted, 900);
 });
 
 everywhere(
@@ -202,6 +218,35 @@ test('reads a large value from its table once, however often a transaction names
   assert.is((await readyLoop.propose(encodeCommand(txn(gets)), deadline())).type, 'txn');
   assert.is(blockReads() - before, 1);
   await store.close();
+});
+
+everywhere('backfills an index of large records within the account', async ({ store, settle }) => {
+  const padding = Buffer.from(LARGE.subarray(0, 150 * KIB)).toString('base64');
+  const plain = collection(store, 'files');
+  for (let id = 0; id < 40; id++) await plain.put(id, { owner: `o${id}`, padding });
+  await settle();
+  await store.put('a', 'the newest flushed memtable still serves reads');
+  await settle();
+  const indexed = collection(store, 'files', { indexes: { owner: {} } });
+  await indexed.ready();
+  assert.is((await indexed.findOne('owner', 'o39'))?.id, 39);
+});
+
+everywhere('restores a prefix over large values within the account', async ({ store, settle }) => {
+  const { revision } = await store.batch(puts('app/', 40));
+  for (let n = 0; n < 40; n++) await store.put(keyOf('app/', n), LARGE);
+  await settle();
+  await store.put('a', 'the newest flushed memtable still serves reads');
+  await settle();
+  const past = () => store.scan({ prefix: 'app/', revision });
+  const result = await restorePrefix({
+    store,
+    clock: testPorts.clock,
+    prefix: 'app/',
+    mode: 'replace',
+    past,
+  });
+  assert.is(result.restored, 40);
 });
 
 test.run();
