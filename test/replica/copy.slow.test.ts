@@ -184,7 +184,7 @@ scenario('refuses wrong options before it creates anything', async (site) => {
     [{ joinAs: { pasword: 'x' } }, 'password'],
     [{ maxStalMs: 500, strict: false }, 'maxStaleMs'],
     [{ join: undefined, joins: site.address, strict: false }, 'join'],
-    [{ join: undefined, endpoints: [site.address], strict: false }, 'endpoints'],
+    [{ join: undefined, endpoints: [site.address], strict: true }, 'endpoints'],
   ];
   for (const [options, message] of cases)
     assert.match((await rejects(site.replica(options), 'INVALID_ARGUMENT')).message, message);

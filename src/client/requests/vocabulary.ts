@@ -155,7 +155,7 @@ const SINGLE_WORDS: readonly Row[] = [
   ],
   ['listen', 'host port server peerTls auth audit rates membership', SETTINGS],
   ['listen', 'middleware'],
-  ['membership', 'founders join joinAs learner'],
+  ['membership', 'founders join joinAs learner maxStaleMs'],
   [undefined, 'probes node upgrade log tree compression sync fsync flush noSync', SETTINGS],
   [
     'security',
@@ -169,7 +169,7 @@ const SINGLE_WORDS: readonly Row[] = [
      entry entries more succeeded results events leases quotas sizeBytes chunks remainingMs readers logger
      tracer tracerProvider nats cluster inValues shared everyMs keepMs logEveryMs compress encryptKeyFile
      etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex prefixEncoding
-     startEncoding endEncoding gteEncoding gtEncoding ltEncoding lteEncoding maxStaleMs onProgress fragment
+     startEncoding endEncoding gteEncoding gtEncoding ltEncoding lteEncoding onProgress fragment
      watchId target separator metadata flags acquire release force cacheTtl fillCache batchSize session
      sessionId duration seconds milliseconds time timestamp index`,
   ],

@@ -54,7 +54,7 @@ test('reports invalid input to an unauthenticated caller only on public REST rou
       const url = path.replace('/v1/', '').replace(/\{\w+\}/, '1');
       // The service decides on a valid request, so this compares the declaration with the rights.
       await rest.json(url, {}, isOpen ? 200 : 401);
-      await rest.json(`${url}?strict=maybe`, {}, isOpen ? 400 : 401);
+      await rest.json(`${url}?strict=undefined`, {}, isOpen ? 400 : 401);
     }
   } finally {
     await store.close();
