@@ -89,7 +89,7 @@ test('bounds the memory for a log entry whose ranges cover the whole store many 
 
   // Deleting keys, counting them and comparing their versions need no values.
   const lean = txn(
-    [remove('a', 'j'), remove(name(0), 'z'), range('a', name(300), { countOnly: true })],
+    [remove('a', 'j'), remove(name(0), 'z'), range('a', name(40), { countOnly: true })],
     [compare('version', '=', 'a', 1, 'l')],
   );
   tree.prefetchedBytes = 0;

@@ -12,6 +12,8 @@ import {
 } from '../../src/foundation/record.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../../src/storage/tree.ts';
 
+const PAGE_RECORDS = 7;
+
 export class AsyncTree implements Tree {
   readonly kind = 'tables';
   readonly synchronous = false;
@@ -119,7 +121,8 @@ export class ColdTree extends AsyncTree {
   }
 
   override async scan(request: ScanRequest): Promise<ScanPage> {
-    const page = await super.scan(request);
+    // The meter must not be charged for records that the small page drops.
+    const page = await super.scan({ ...request, limit: Math.min(request.limit, PAGE_RECORDS) });
     this.prefetchedBytes += bytesOf(page);
     return page;
   }
@@ -137,6 +140,6 @@ async function inNextTurn<T>(ask: () => Promise<T>): Promise<T> {
 
 function smallPage(page: ScanPage): ScanPage {
   // Small pages, so that one request takes several rounds.
-  const records = page.records.slice(0, 7).map(copyRecord);
-  return { records, more: page.more || page.records.length > 7 };
+  const records = page.records.slice(0, PAGE_RECORDS).map(copyRecord);
+  return { records, more: page.more || page.records.length > PAGE_RECORDS };
 }
