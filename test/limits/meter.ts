@@ -11,6 +11,7 @@ import { isMainThread } from 'node:worker_threads';
 import { SPACE_SYSTEM } from '../../src/kv/model/keyspace.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
 import { CommandSubmitter } from '../../src/node/calls/command_submitter.ts';
+import { DeadRanges } from '../../src/storage/engine/dead_ranges.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { Memtable } from '../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
@@ -21,6 +22,8 @@ export interface Work {
   submissions: number;
   /** Visits before the command was applied, or of the whole request if it never was. */
   checkVisits: number;
+  /** The deleted keys that the node has passed for the first time, and will skip from now on. */
+  newDeadKeys: number;
   applyVisits: number;
   applyCopiedBytes: number;
   /** The node's own writes, such as that of the feature level on its first use. Each takes a revision. */
@@ -30,6 +33,7 @@ export interface Work {
 const NO_WORK: Work = {
   submissions: 0,
   checkVisits: 0,
+  newDeadKeys: 0,
   applyVisits: 0,
   applyCopiedBytes: 0,
   systemWrites: 0,
@@ -54,12 +58,12 @@ type Method = (this: unknown, ...args: unknown[]) => unknown;
 function after<T extends object>(
   owner: T,
   name: keyof T & string,
-  observe: (result: unknown, first: unknown) => void,
+  observe: (result: unknown, ...args: unknown[]) => void,
 ): void {
   const original = owner[name] as Method;
   Reflect.set(owner, name, function (this: unknown, ...args: unknown[]) {
     const result = original.apply(this, args);
-    observe(result, args[0]);
+    observe(result, ...args);
     return result;
   });
 }
@@ -82,6 +86,9 @@ function install(): void {
     }
   };
   after(CommandSubmitter.prototype, 'submit', () => work.submissions++);
+  after(DeadRanges.prototype, 'add', (_, _start, _end, count) => {
+    work.newDeadKeys += count as number;
+  });
   after(StorageEngine.prototype, 'at', () => visit(1));
   after(TablesTree.prototype, 'get', () => visit(1));
   for (const name of ['scan', 'versions'] as const) after(Memtable.prototype, name, visitPage);

@@ -204,7 +204,8 @@ export class Round {
 
   #checkAccount(work: Work, rewrites: boolean): void {
     const allowances = [
-      ['checkVisits', work.submissions * (maxVisitedKeys + PAGE_VISITS)],
+      // The first pass over deleted keys is free. It may meet a key in a memtable and in the tree.
+      ['checkVisits', work.submissions * (maxVisitedKeys + PAGE_VISITS) + 2 * work.newDeadKeys],
       ['applyVisits', maxVisitedKeys + PAGE_VISITS],
       // A value that is written again is copied out of the store and into it.
       ['applyCopiedBytes', rewrites ? 2 * MAX_WRITE_AMPLIFICATION_BYTES : maxReadBytes],

@@ -118,7 +118,8 @@ export class Preflight<W extends PendingWrite> {
     const onError = (error: unknown): Promise<void> | undefined => {
       if (deletesLeft < 0) return onRefusal(error, isBusy);
       // The next read skips the runs of deleted keys that this one has found.
-      if (account.isExceeded) return onRefusal(error, engine.knownDeadKeys - knownDead > account.keys / 8);
+      const hasLearned = engine.knownDeadKeys - knownDead > account.keys / 8;
+      if (account.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
       replica.checkOpen();
       // The engine has reported the damage, and a member with peers repairs it before it applies the write.
       if (isCorruptionError(error) && !replica.isSingleNode()) return undefined;

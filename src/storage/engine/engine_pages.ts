@@ -35,7 +35,7 @@ const ROUND_EXTRA_BYTES = 4 * 1024;
 /** A scan that may wait yields to the event loop after this many tombstones. */
 const TOMBSTONES_PER_TURN = 2048;
 /** The seeks of a round take about as long as passing this many keys. */
-const ROUND_COST_KEYS = 8;
+const ROUND_COST_KEYS = 32;
 
 type MergedPage = { -readonly [Field in keyof ScanPage]: ScanPage[Field] };
 
