@@ -67,6 +67,7 @@ npm() {
     'run sim'*) shift 3; "$NODE" "$ROOT/build/src/sim/main.js" "$@" --seeds 1 --ops 50 ;;
     'run chaos'*) shift 3; "$NODE" "$ROOT/build/test/chaos/main.js" "$@" --plan ;;
     'run mutants'*) "$NODE" "$ROOT/build/test/mutants/main.js" --help ;;
+    'run limits'*) shift 3; "$NODE" "$ROOT/build/test/limits/main.js" "$@" --help ;;
     'run operator'*) shift 3; "$NODE" "$ROOT/build/test/operator/main.js" "$@" --seeds 1 ;;
     'run bench'*) shift 2; "$NODE" "$ROOT/build/bench/main.js" "$@" --help ;;
     *) echo "no such command in the pages: npm $*"; return 1 ;;

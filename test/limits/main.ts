@@ -17,7 +17,12 @@ const SCALES = [0.3, 1, 2, 5];
 
 const text = (byDefault: number) => ({ type: 'string', default: String(byDefault) }) as const;
 const { values } = parseArgs({
-  options: { seconds: text(600), seed: text(firstSeed()), kind: { type: 'string', multiple: true } },
+  options: {
+    seconds: text(600),
+    seed: text(firstSeed()),
+    kind: { type: 'string', multiple: true },
+    help: { type: 'boolean' },
+  },
 });
 const [seconds, first] = (['seconds', 'seed'] as const).map((name) => {
   if (!/^\d+$/.test(values[name])) throw new Error(`--${name} is ${values[name]}, allowed: a whole number`);
@@ -28,6 +33,10 @@ const kinds = (values.kind ?? KINDS).map((name) => {
   if (kind === undefined) throw new Error(`--kind is ${name}, allowed: ${KINDS.join(', ')}`);
   return kind;
 });
+if (values.help) {
+  console.log(`usage: npm run limits -- [--seconds 600] [--seed N] [--kind ${KINDS.join('|')}]...`);
+  process.exit(0);
+}
 const natsBinary = findBinary('nats-server');
 if (natsBinary === undefined) throw new Error('this test needs nats-server: apt-get install nats-server');
 
