@@ -11,6 +11,8 @@ import { asError, invalidArgument } from '../foundation/errors.ts';
 import { adapterView, bufferCodec } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
+const TEXT = exactCodec(stringCodec);
+
 export interface DriverOptions {
   /** Receives the error that ends a watch. By default it becomes a process warning. */
   readonly onError?: ((error: Error) => void) | undefined;
@@ -63,7 +65,7 @@ export function kvorumDriver(store: AnyStore, options: DriverOptions = {}): Kvor
   const watches = new Set<AbortController>();
 
   async function put(key: string, value: Uint8Array | string, item?: ItemOptions): Promise<void> {
-    const encoded = typeof value === 'string' ? exactCodec(stringCodec).encode(value) : value;
+    const encoded = typeof value === 'string' ? TEXT.encode(value) : value;
     await bytes.put(keyOf(key), encoded, { ttlMs: ttlMsOf(item) });
   }
 

@@ -97,9 +97,10 @@ export function onlyReplaces(command: Command, shape: CommandShape): boolean {
   if (txn === undefined || shape.ranges > 1 || txn.compares.length + txn.failure.length > 0) return false;
   // A put that can fail would let the command be repeated without deleting anything.
   const replaces = (one: Operation): boolean =>
-    one.type === 'put' ? !one.ignoreValue && !one.ignoreLease && one.lease === 0n : one.type === 'delete';
-  const all = txn.success.every((one) => replaces(one) && 'prevKv' in one && !one.prevKv);
-  return all && findWriteConflict(txn.success) === 'disjoint';
+    one.type === 'put'
+      ? !one.prevKv && !one.ignoreValue && !one.ignoreLease && one.lease === 0n
+      : one.type === 'delete' && !one.prevKv;
+  return txn.success.every(replaces) && findWriteConflict(txn.success) === 'disjoint';
 }
 
 /** Returns a range delete as a transaction, too. */

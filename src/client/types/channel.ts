@@ -56,7 +56,7 @@ export interface Channel {
    * @throws KvError
    */
   getValue?(storedKey: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined>;
-  /** True if `getValue` serves every level, and follows `seen`. Otherwise it gets only `linearizable`. */
+  /** True if `getValue` serves every level and respects `seen`. Otherwise it serves only `linearizable`. */
   readonly getsValueAtAnyLevel?: boolean;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;

@@ -132,7 +132,7 @@ export class ReadyLoop {
     return this.#options.clock.monotonicMs() - this.#lastTick.monotonicMs;
   }
 
-  /** Whether the last tick is more than `ms` ago, also because the machine slept. */
+  /** Whether more than `ms` have passed since the last tick. Time in which the machine slept counts. */
   hasStalledFor(ms: number): boolean {
     return elapsedMs(this.#options.clock, this.#lastTick) > ms;
   }

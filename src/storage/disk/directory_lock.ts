@@ -115,7 +115,7 @@ async function acquireAll(
   }
   // Windows cannot open a directory, but it does not let anybody remove LOCK either.
   let directory = process.platform === 'win32' ? undefined : await openLocked(path, fs.constants.O_RDONLY);
-  // The socket shows that no other store of this process is the holder.
+  // This store has bound the socket, so no other store in this process holds the lock.
   if (directory?.state === 'held' && socketName !== undefined && hasInheritedLock(path))
     directory = { state: 'unlocked', fd: fs.openSync(path, 'r'), why: 'the parent process has locked it' };
   if (directory?.state === 'held') return false;

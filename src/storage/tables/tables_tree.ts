@@ -16,11 +16,11 @@
 
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { ReadMeter } from '../../foundation/record.ts';
 import {
   type AppliedState,
   copyRecord,
   type MaybePromise,
+  type ReadMeter,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,

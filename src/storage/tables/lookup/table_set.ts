@@ -10,18 +10,17 @@
 
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
-import type { ReadMeter } from '../../../foundation/record.ts';
 import {
   compareKeys,
   type MaybePromise,
+  type ReadMeter,
   type ScanRequest,
   type StoredRecord,
 } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
-import type { IndexView } from '../format/index_section.ts';
-import { INDEX_ENTRY } from '../format/index_section.ts';
+import { INDEX_ENTRY, type IndexView } from '../format/index_section.ts';
 import { runsOf } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
 import { BlockCache, ENTRY_BYTES } from './block_cache.ts';
