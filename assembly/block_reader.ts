@@ -1,4 +1,4 @@
-// Reads table blocks: decodes a whole block into descriptors, or looks up one key.
+// Reads table blocks: decodes a block or a part of it into descriptors, or looks up one key.
 //
 // Invariants:
 // - The payload is untrusted. Corruption returns MALFORMED and never causes an access outside the payload,
@@ -25,12 +25,51 @@ export const FOUND: i32 = 1;
 /** Every record in the block sorts before the search target. */
 export const PAST_BLOCK_END: i32 = 2;
 
-/** Returns the end address of a payload's entries, or 0 if the payload is malformed. */
-function entriesEnd(payload: u32, length: u32): u32 {
+/** Returns the number of restart points, or 0 if the payload is malformed. */
+export function restartCount(payload: u32, length: u32): u32 {
   if (length < 16) return 0;
   const restarts = load<u32>(payload + length - 4);
-  if (restarts == 0 || restarts > MAX_BLOCK_ENTRIES || (restarts << 2) + 4 > length) return 0;
-  return payload + length - 4 - (restarts << 2);
+  return restarts > MAX_BLOCK_ENTRIES || (restarts << 2) + 4 > length ? 0 : restarts;
+}
+
+/**
+ * Returns the address of a restart point, or the end of the entries for the index after the last. Returns 0
+ * if the point lies outside the entries.
+ * REQUIRES: `restarts` is the payload's `restartCount`.
+ */
+export function restartAt(payload: u32, length: u32, restarts: u32, index: u32): u32 {
+  const end = payload + length - 4 - (restarts << 2);
+  if (index == restarts) return end;
+  // A branch, so that the processor can fetch the start of the block while it waits for the end.
+  if (index == 0) return payload;
+  const offset = load<u32>(end + (index << 2));
+  return offset < end - payload ? payload + offset : 0;
+}
+
+/**
+ * Returns the index of the last restart point before (`key`, `revision`), 0 if there is none, or MALFORMED.
+ * REQUIRES: `restarts` is the payload's `restartCount`.
+ */
+export function findRestart(
+  payload: u32,
+  length: u32,
+  restarts: u32,
+  key: u32,
+  keyLength: u32,
+  revision: f64,
+): i32 {
+  const end = restartAt(payload, length, restarts, restarts);
+  let low: u32 = 0;
+  let high = restarts;
+  while (low + 1 < high) {
+    const middle = (low + high) >> 1;
+    const place = restartAt(payload, length, restarts, middle);
+    if (place == 0 || skim(place, end, 0) == 0) return MALFORMED;
+    const order = compareBytes(skimSuffix, skimUnshared, key, keyLength);
+    if (order < 0 || (order == 0 && revisionOfSkimmed() > revision)) low = middle;
+    else high = middle;
+  }
+  return low;
 }
 
 /**
@@ -38,10 +77,15 @@ function entriesEnd(payload: u32, length: u32): u32 {
  * Returns the entry count, or MALFORMED.
  */
 export function decodeBlock(payload: u32, length: u32, descriptors: u32, keys: u32, keysBytes: u32): i32 {
-  const end = entriesEnd(payload, length);
-  if (end == 0) return MALFORMED;
+  const restarts = restartCount(payload, length);
+  if (restarts == 0) return MALFORMED;
+  return decodeEntries(payload, restartAt(payload, length, restarts, restarts), descriptors, keys, keysBytes);
+}
+
+/** Like `decodeBlock`, for the entries between two results of `restartAt`. */
+export function decodeEntries(at: u32, end: u32, descriptors: u32, keys: u32, keysBytes: u32): i32 {
+  if (at == 0) return MALFORMED;
   const keysEnd = keys + keysBytes - 8;
-  let at = payload;
   let count: u32 = 0;
   let key: u32 = 0;
   let keyLength: u32 = 0;
@@ -181,26 +225,12 @@ export function seekInBlock(
   descriptor: u32,
   keyBuffer: u32,
 ): i32 {
-  const end = entriesEnd(payload, length);
-  if (end == 0) return MALFORMED;
-  let low: u32 = 0;
-  let high: u32 = load<u32>(payload + length - 4);
-  // Binary search for the last restart point before the target.
-  while (low + 1 < high) {
-    const middle = (low + high) >> 1;
-    const place = payload + load<u32>(end + (middle << 2));
-    if (place < payload || place >= end || skim(place, end, 0) == 0) return MALFORMED;
-    const order = compareBytes(skimSuffix, skimUnshared, key, keyLength);
-    if (order < 0 || (order == 0 && revisionOfSkimmed() > revision)) low = middle;
-    else high = middle;
-  }
-  let at = payload;
-  const restart = load<u32>(end + (low << 2));
-  // A branch, so that the processor can fetch the start of the block while it waits for the end.
-  if (restart != 0) {
-    at += restart;
-    if (at < payload) return MALFORMED;
-  }
+  const restarts = restartCount(payload, length);
+  const restart =
+    restarts == 0 ? MALFORMED : findRestart(payload, length, restarts, key, keyLength, revision);
+  if (restart < 0) return MALFORMED;
+  const end = restartAt(payload, length, restarts, restarts);
+  let at = restartAt(payload, length, restarts, restart);
   if (at >= end) return MALFORMED;
   let previousLength: u32 = 0;
   /** Length of the common prefix of the search key and the previous entry, which sorts before the target. */

@@ -138,25 +138,34 @@ export function writeEntry(at: u32, descriptor: u32, shared: u32): u32 {
   return at + valueLength;
 }
 
-// Address at which the last `readVarint` call on this thread stopped, or 0 after malformed input.
-let cursor: u32 = 0;
+/** Returns a varint's value * 16 + its length, or 0 if it is malformed. May read three bytes past `end`. */
+function varintAt(at: u32, end: u32): u64 {
+  if (at >= end) return 0;
+  const word = load<u32>(at);
+  if ((word & 0x80) == 0) return (((word & 0x7f) << 4) | 1) as u64;
+  const two = (word & 0x7f) | ((word >> 1) & 0x3f80);
+  if ((word & 0x8000) == 0) return ((two << 4) | 2) as u64;
+  if ((word & 0x800000) == 0) return (((two | ((word >> 2) & 0x1fc000)) << 4) | 3) as u64;
+  return longVarintAt(at, end);
+}
 
-function readVarint(end: u32): u64 {
+function longVarintAt(start: u32, end: u32): u64 {
   let value: u64 = 0;
-  let shift: u64 = 0;
-  let at = cursor;
-  if (at == 0) return 0;
-  while (at < end && shift <= 49) {
+  for (let at = start, shift: u64 = 0; at < end && shift <= 49; shift += 7) {
     const byte = load<u8>(at++) as u64;
     value |= (byte & 0x7f) << shift;
-    if (byte < 0x80) {
-      cursor = value <= MAX_SAFE ? at : 0;
-      return value;
-    }
-    shift += 7;
+    if (byte < 0x80) return value <= MAX_SAFE ? (value << 4) | ((at - start) as u64) : 0;
   }
-  cursor = 0;
   return 0;
+}
+
+function lengthOf(varint: u64): u32 {
+  return (varint as u32) & 15;
+}
+
+/** Converting a signed number takes one instruction. */
+function numberOf(varint: u64): f64 {
+  return (varint >> 4) as i64 as f64;
 }
 
 /** Key lengths decoded by the last `readEntry` call in this instance. */
@@ -171,42 +180,56 @@ export let entrySuffix: u32 = 0;
  * address, or 0 if it is malformed.
  */
 export function readEntry(at: u32, end: u32, previousKeyLength: u32, descriptor: u32): u32 {
-  cursor = at;
-  const shared = readVarint(end);
-  const unshared = readVarint(end);
-  const valueLength = readVarint(end);
-  if (cursor == 0 || cursor >= end) return 0;
-  const shape = load<u8>(cursor++) as u32;
-  const modRevision = readVarint(end);
-  const createRevision = readVarint(end);
-  const version = readVarint(end);
-  const subRevision = readVarint(end);
-  if (cursor == 0) return 0;
+  // A malformed varint has no length, so the next one is malformed too.
+  const sharedField = inline.always(varintAt(at, end));
+  at += lengthOf(sharedField);
+  const unsharedField = inline.always(varintAt(at, end));
+  at += lengthOf(unsharedField);
+  const valueField = inline.always(varintAt(at, end));
+  at += lengthOf(valueField);
+  if (valueField == 0 || at >= end) return 0;
+  const shape = load<u8>(at++) as u32;
+  const modRevision = inline.always(varintAt(at, end));
+  at += lengthOf(modRevision);
+  const createRevision = inline.always(varintAt(at, end));
+  at += lengthOf(createRevision);
+  const version = inline.always(varintAt(at, end));
+  at += lengthOf(version);
+  const subRevision = inline.always(varintAt(at, end));
+  at += lengthOf(subRevision);
+  if (subRevision == 0 || at > end) return 0;
   let lease: i64 = 0;
   if ((shape & LEASE) != 0) {
-    if (end - cursor < 8) return 0;
-    lease = load<i64>(cursor);
-    cursor += 8;
+    if (end - at < 8) return 0;
+    lease = load<i64>(at);
+    at += 8;
   }
-  const expiresAtMs = (shape & EXPIRES) != 0 ? readVarint(end) : 0;
-  if (cursor == 0) return 0;
+  let expiresAtMs: u64 = 0;
+  if ((shape & EXPIRES) != 0) {
+    expiresAtMs = longVarintAt(at, end);
+    if (expiresAtMs == 0) return 0;
+    at += lengthOf(expiresAtMs);
+  }
+  const shared = sharedField >> 4;
+  const unshared = unsharedField >> 4;
+  const valueLength = valueField >> 4;
   const keyLength = shared + unshared;
   if (shared > (previousKeyLength as u64) || keyLength == 0 || keyLength > (MAX_ENTRY_KEY as u64)) return 0;
-  if (valueLength > (MAX_ENTRY_VALUE as u64) || subRevision > 0xffffffff) return 0;
-  if (unshared + valueLength > ((end - cursor) as u64)) return 0;
+  if (valueLength > (MAX_ENTRY_VALUE as u64) || subRevision >> 4 > 0xffffffff) return 0;
+  if (unshared + valueLength > ((end - at) as u64)) return 0;
   entryShared = shared as u32;
   entryUnshared = unshared as u32;
-  entrySuffix = cursor;
-  const value = cursor + (unshared as u32);
+  entrySuffix = at;
+  const value = at + (unshared as u32);
   store<u32>(descriptor, keyLength as u32, 4);
   store<u32>(descriptor, value, 8);
   store<u32>(descriptor, valueLength as u32, 12);
-  store<f64>(descriptor, modRevision as f64, 16);
-  store<f64>(descriptor, createRevision as f64, 24);
-  store<f64>(descriptor, version as f64, 32);
+  store<f64>(descriptor, numberOf(modRevision), 16);
+  store<f64>(descriptor, numberOf(createRevision), 24);
+  store<f64>(descriptor, numberOf(version), 32);
   store<i64>(descriptor, lease, 40);
-  store<f64>(descriptor, expiresAtMs as f64, 48);
-  store<u32>(descriptor, subRevision as u32, 56);
+  store<f64>(descriptor, numberOf(expiresAtMs), 48);
+  store<u32>(descriptor, (subRevision >> 4) as u32, 56);
   store<u32>(descriptor, shape & FLAG_MASK, 60);
   return value + (valueLength as u32);
 }

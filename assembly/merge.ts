@@ -1,6 +1,6 @@
 // Merges the blocks of several inputs (sorted runs of tables) into one stream, in record order or in reverse.
 //
-//   input   +0  u32 descriptors   the decoded current block; capacity MAX_BLOCK_ENTRIES
+//   input   +0  u32 descriptors   the decoded part of the current block; capacity MAX_BLOCK_ENTRIES
 //           +4  u32 keys          buffer for the keys of a block
 //           +8  u32 keysBytes
 //           +12 u32 raw           buffer for a decompressed payload
@@ -9,8 +9,9 @@
 //           +24 u32 blockCount
 //           +28 u32 nextBlock     the next block to decode
 //           +32 u32 at            descriptor of the current record
-//           +36 u32 last          descriptor of the block's last record in merge direction
-//           +40 u32 flags         LAST_WINDOW: no more blocks follow. SEEKING: seek point not reached
+//           +36 u32 last          descriptor of the part's last record in merge direction
+//           +40 u32 flags         LAST_WINDOW: no more blocks follow. SEEKING: seek point not reached.
+//                                 From bit 16: the restart point at which the block goes on, or 0
 //           +44 u32 rank          a lower rank is newer and wins between equal records
 //           +48                   for table_range.ts, which supplies windows from the block cache
 //   block   +0 u32 payload  +4 u32 payloadLength (as stored)  +8 u32 rawLength  +12 u32 compression
@@ -25,8 +26,7 @@
 // - An input that exhausts its window leaves `order`, and the merge pauses until that input is refilled.
 // - Out-of-order records are reported as corruption and never emitted.
 
-import { MAX_BLOCK_ENTRIES } from './block_builder';
-import { decodeBlock } from './block_reader';
+import { decodeEntries, findRestart, restartAt, restartCount } from './block_reader';
 import { compareBytes } from './compare';
 import { copyShort, DESCRIPTOR_BYTES, keyLengthOf, keyOf, modRevisionOf } from './entry';
 import { lz4Decompress } from './lz4';
@@ -35,6 +35,10 @@ export const INPUT_BYTES: u32 = 64;
 export const BLOCK_BYTES: u32 = 16;
 export const LAST_WINDOW: u32 = 1;
 export const SEEKING: u32 = 2;
+const RESUME_SHIFT: u32 = 16;
+const FLAG_MASK: u32 = (1 << RESUME_SHIFT) - 1;
+/** After a seek, a block is decoded in parts: one restart interval first, then this many at a time. */
+const PART_RESTARTS: u32 = 3;
 
 /**
  * Status codes of the consumers. NEED_WINDOW, DAMAGED and DISORDERED also carry the input's rank: code | rank
@@ -131,7 +135,7 @@ export function currentOf(input: u32): u32 {
   return load<u32>(input, 32);
 }
 
-/** Returns the last record of the input's current block, in merge direction. */
+/** Returns the last decoded record of the input's current block, in merge direction. */
 export function lastRecordOfBlock(input: u32): u32 {
   return load<u32>(input, 36);
 }
@@ -164,33 +168,64 @@ function decompress(source: u32, length: u32, target: u32, capacity: u32, rawLen
 }
 
 /**
- * Decodes the input's next block that has records within the bounds. Returns DONE, NEED_WINDOW or DAMAGED.
- * Leaves `at` 0 if the input is exhausted.
+ * Decodes the input's next block, or part of a block, that has records within the bounds. Returns DONE,
+ * NEED_WINDOW or DAMAGED. Leaves `at` 0 if the input is exhausted.
  */
 function loadBlock(input: u32): u32 {
   store<u32>(input, 0, 32);
   while (true) {
-    const next = load<u32>(input, 28);
-    if (next >= load<u32>(input, 24))
-      return (load<u32>(input, 40) & LAST_WINDOW) != 0 ? DONE : NEED_WINDOW | (rankOf(input) << 8);
-    const block = load<u32>(input, 20) + next * BLOCK_BYTES;
-    store<u32>(input, next + 1, 28);
+    const isNew = load<u32>(input, 40) >> RESUME_SHIFT == 0;
+    if (isNew) {
+      if (load<u32>(input, 28) >= load<u32>(input, 24))
+        return (load<u32>(input, 40) & LAST_WINDOW) != 0 ? DONE : NEED_WINDOW | (rankOf(input) << 8);
+      store<u32>(input, load<u32>(input, 28) + 1, 28);
+    }
+    const block = load<u32>(input, 20) + (load<u32>(input, 28) - 1) * BLOCK_BYTES;
     let payload = load<u32>(block);
-    let payloadLength = load<u32>(block, 4);
+    let length = load<u32>(block, 4);
     if (load<u32>(block, 12) != 0) {
       const rawLength = load<u32>(block, 8);
-      if (!decompress(payload, payloadLength, load<u32>(input, 12), load<u32>(input, 16), rawLength))
+      if (isNew && !decompress(payload, length, load<u32>(input, 12), load<u32>(input, 16), rawLength))
         return DAMAGED | (rankOf(input) << 8);
       payload = load<u32>(input, 12);
-      payloadLength = rawLength;
+      length = rawLength;
     }
+    const count = decodePart(input, payload, length);
+    if (count <= 0) return DAMAGED | (rankOf(input) << 8);
+    decodedBytes += ((isNew ? length : 0) + (count as u32) * RECORD_COST_BYTES) as f64;
     const descriptors = load<u32>(input);
-    const count = decodeBlock(payload, payloadLength, descriptors, load<u32>(input, 4), load<u32>(input, 8));
-    if (count <= 0 || (count as u32) > MAX_BLOCK_ENTRIES) return DAMAGED | (rankOf(input) << 8);
-    decodedBytes += (payloadLength + (count as u32) * RECORD_COST_BYTES) as f64;
     if (reverse ? boundReverse(input, descriptors, count) : boundForward(input, descriptors, count))
       return DONE;
   }
+}
+
+/** Decodes the next part of a block and notes where the block goes on. Returns the count, or less than 1. */
+function decodePart(input: u32, payload: u32, length: u32): i32 {
+  const restarts = restartCount(payload, length);
+  if (restarts == 0) return 0;
+  const flags = load<u32>(input, 40);
+  const resume = flags >> RESUME_SHIFT;
+  let from: u32 = 0;
+  let to = restarts;
+  if (resume != 0) {
+    from = reverse ? resume - min(resume, PART_RESTARTS) : resume;
+    to = reverse ? resume : min(resume + PART_RESTARTS, restarts);
+  } else if ((flags & SEEKING) != 0) {
+    const found = findRestart(payload, length, restarts, seekKey, seekLength, seekRevision);
+    if (found < 0) return found;
+    from = found;
+    to = from + 1;
+  }
+  const next = reverse ? from : to == restarts ? 0 : to;
+  store<u32>(input, (flags & FLAG_MASK) | (next << RESUME_SHIFT), 40);
+  const start = restartAt(payload, length, restarts, from);
+  const end = restartAt(payload, length, restarts, to);
+  return decodeEntries(start, end, load<u32>(input), load<u32>(input, 4), load<u32>(input, 8));
+}
+
+function endInput(input: u32): void {
+  store<u32>(input, (load<u32>(input, 40) & FLAG_MASK) | LAST_WINDOW, 40);
+  store<u32>(input, load<u32>(input, 28), 24);
 }
 
 /**
@@ -208,8 +243,7 @@ function boundForward(input: u32, descriptors: u32, count: u32): bool {
   const last = descriptors + (count - 1) * DESCRIPTOR_BYTES;
   if (stopKey != 0 && compareBytes(keyOf(last), keyLengthOf(last), stopKey, stopLength) >= 0) {
     count = countBefore(descriptors, count, stopKey, stopLength, Infinity);
-    store<u32>(input, load<u32>(input, 24), 28);
-    store<u32>(input, load<u32>(input, 40) | LAST_WINDOW, 40);
+    endInput(input);
     if (from >= count) return false;
   }
   store<u32>(input, descriptors + from * DESCRIPTOR_BYTES, 32);
@@ -227,8 +261,7 @@ function boundReverse(input: u32, descriptors: u32, count: u32): bool {
   let from: u32 = 0;
   if (stopKey != 0 && compareBytes(keyOf(descriptors), keyLengthOf(descriptors), stopKey, stopLength) < 0) {
     from = countBefore(descriptors, count, stopKey, stopLength, Infinity);
-    store<u32>(input, load<u32>(input, 24), 28);
-    store<u32>(input, load<u32>(input, 40) | LAST_WINDOW, 40);
+    endInput(input);
     if (from >= count) return false;
   }
   store<u32>(input, descriptors + (count - 1) * DESCRIPTOR_BYTES, 32);

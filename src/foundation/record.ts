@@ -65,7 +65,7 @@ export interface ScanPage {
   readonly owned?: boolean | undefined;
 }
 
-/** All versions of keys in a range, in record order. Used by watch catch-up, flushes and snapshots. */
+/** All versions of keys in a range, in record order. The caller must not change the records' bytes. */
 export interface VersionsRequest extends KeyRange {
   /** Continue after this record (same key and lower modRevision, or a greater key). */
   readonly after: { readonly key: Uint8Array; readonly modRevision: number } | undefined;
@@ -86,9 +86,13 @@ export interface AppliedState {
 
 export type MaybePromise<T> = T | Promise<T>;
 
+/** A call of `Buffer.compare` costs as much as a loop over this many bytes. */
+const LOOP_COMPARE_BYTES = 64;
+
 /** Compares keys lexicographically as unsigned bytes. Returns a negative number, 0 or a positive number. */
 export function compareKeys(a: Uint8Array, b: Uint8Array): number {
   const length = Math.min(a.length, b.length);
+  if (length > LOOP_COMPARE_BYTES) return Buffer.compare(a, b);
   for (let i = 0; i < length; i++) {
     const difference = a[i]! - b[i]!;
     if (difference !== 0) return difference;

@@ -495,8 +495,9 @@ class LoadPlanner {
         continue;
       }
       const range = this.latestRange(key, end ?? keyAfter(key), target !== 'value');
-      request.ranges.push({ ...range, endsAt: compareEnd(compare) });
+      request.ranges.push(range);
       if (target === 'unchangedSince') request.ranges.push({ ...range, revision: number });
+      range.endsAt = compareEnd(compare);
     }
     this.addOperations(success, request);
     this.addOperations(failure, request);
@@ -564,11 +565,12 @@ class LoadPlanner {
     if (end === undefined) request.keys.push(key);
     else {
       const range = this.latestRange(key, end, !prevKv && !this.needsDeletedValues());
-      request.ranges.push({ ...range, deletedBy: operation });
+      range.deletedBy = operation;
+      request.ranges.push(range);
     }
   }
 
-  private latestRange(start: Uint8Array, end: Uint8Array | undefined, keysOnly: boolean): LoadRange {
+  private latestRange(start: Uint8Array, end: Uint8Array | undefined, keysOnly: boolean): MutableLoadRange {
     return { start, end, revision: 0, reverse: false, keysOnly, limit: this.rangeKeyLimit };
   }
 }
@@ -600,6 +602,8 @@ function rowsOfLease(lease: bigint): LoadRange {
   const limit = Number.POSITIVE_INFINITY;
   return { ...leaseRows(lease), revision: 0, reverse: false, keysOnly: true, limit };
 }
+
+type MutableLoadRange = { -readonly [Field in keyof LoadRange]: LoadRange[Field] };
 
 interface MutableLoadRequest {
   readonly keys: Uint8Array[];

@@ -133,6 +133,17 @@ everywhere('accepts transactions that read little of much data', async ({ store,
   assert.is((await store.txn({ compare, then: [] })).succeeded, false);
 });
 
+everywhere('accepts ranges between a large value and a smaller one', async ({ store, settle }) => {
+  await store.put('a', LARGE);
+  await store.put('c', LARGE.subarray(0, 40 * KIB));
+  await store.put('e', LARGE);
+  await settle();
+  for (const prefix of ['b/', 'd/']) {
+    const { results } = await store.txn({ then: times(40, () => ({ type: 'range' as const, prefix })) });
+    assert.is(results.length, 40);
+  }
+});
+
 everywhere('accepts writes that only replace, however much they replace', async ({ store, settle }) => {
   for (const prefix of ['batch/', 'range/'])
     for (let n = 0; n < 20; n++) await store.put(keyOf(prefix, n), LARGE);

@@ -7,6 +7,7 @@
  * - The byte 0xff occurs nowhere in UTF-8, so it needs no escape itself.
  * - The pieces add up to exactly the text of `JSON.stringify`.
  */
+import { viewOf } from '../../foundation/byte_views.ts';
 import { ByteOutput } from '../http2/byte_output.ts';
 
 /** Smaller values go through `JSON.stringify` whole. */
@@ -20,11 +21,17 @@ const MARK = 0xff;
 const QUOTE = 0x22;
 const MAX_ESCAPE_BYTES = 6;
 
-/** What each byte of an unescaped string becomes. */
-const ESCAPES = Array.from({ length: 256 }, (_, byte) =>
-  byte < 0x80 ? Buffer.from(JSON.stringify(String.fromCharCode(byte)).slice(1, -1)) : Buffer.of(byte),
-);
-const ESCAPE_BYTES = Uint8Array.from(ESCAPES, ({ length }) => length);
+/** What each byte of an unescaped string becomes: its length, its first four bytes and its last two. */
+const ESCAPE_BYTES = new Uint8Array(256);
+const ESCAPE_HEADS = new Int32Array(256);
+const ESCAPE_TAILS = new Uint16Array(256);
+for (let byte = 0; byte < 256; byte++) {
+  const char = String.fromCharCode(byte);
+  const escaped = Buffer.alloc(MAX_ESCAPE_BYTES);
+  ESCAPE_BYTES[byte] = escaped.write(JSON.stringify(char).slice(1, -1), 'latin1');
+  ESCAPE_HEADS[byte] = escaped.readInt32LE(0);
+  ESCAPE_TAILS[byte] = escaped.readUInt16LE(4);
+}
 
 /** Estimates the size of a value's JSON without escapes. Stops counting above `limit`. */
 function weightOf(value: unknown, limit: number): number {
@@ -153,18 +160,20 @@ export class PackedText {
 /** Unpacks until the source ends or the piece is full. */
 function unpack(source: Buffer, piece: Buffer, startsInString: boolean) {
   let isInString = startsInString;
+  const out = viewOf(piece);
+  const { length } = source;
   let read = 0;
   let written = 0;
-  while (read < source.length && written < PIECE_BYTES) {
+  while (read < length && written < PIECE_BYTES) {
     const byte = source[read++]!;
     if (byte === MARK) {
-      piece[written++] = QUOTE;
+      out.setUint8(written++, QUOTE);
       isInString = !isInString;
-    } else if (!isInString || ESCAPE_BYTES[byte] === 1) piece[written++] = byte;
-    else {
-      const escaped = ESCAPES[byte]!;
-      for (let at = 0; at < escaped.length; at++) piece[written++] = escaped[at]!;
-    }
+    } else if (isInString) {
+      out.setInt32(written, ESCAPE_HEADS[byte]!, true);
+      out.setUint16(written + 4, ESCAPE_TAILS[byte]!, true);
+      written += ESCAPE_BYTES[byte]!;
+    } else out.setUint8(written++, byte);
   }
   return { read, written, isInString };
 }

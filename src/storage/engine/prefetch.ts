@@ -189,7 +189,7 @@ export class Prefetch {
         ? eachRange(allRanges, (range) => this.#checkRange(range, meter))
         : eachRange(deduplicateRanges(allRanges), (range) => this.#loadRange(range, into)),
       eachRange(into === undefined && this.#loadsAll ? deduplicateRanges(allRanges) : [], (range) =>
-        readPages(this.#tree, { ...scanOf(range), keysOnly: true, tombstones: true, meter }, () => true),
+        readPages(this.#tree, scanOf(range, PAGE.limit, true, true, meter), () => true),
       ),
       () => readEach(naming ?? [], 1, (rows) => this.#readIndexedKeys(rows, into)),
     ]);
@@ -242,15 +242,9 @@ export class Prefetch {
       once && isReadTwice ? { charge: (keys, bytes) => once.charge(2 * keys, 2 * bytes) } : once;
     const keysOnly = range.keysOnly || endsAt === undefined;
     let left = range.limit;
-    const pages = yielding(this.#engine, this.#timers);
-    const source: Scanner = {
-      scan: (request) =>
-        pages.scan({
-          ...request,
-          limit: Math.min(left, left === range.limit ? FIRST_PAGE_KEYS : PAGE.limit),
-        }),
-    };
-    return readPages(source, { ...scanOf(range), keysOnly, meter }, (records) => {
+    const request = scanOf(range, Math.min(left, FIRST_PAGE_KEYS), keysOnly, false, meter);
+    const source = yielding(this.#engine, this.#timers, () => Math.min(left, PAGE.limit));
+    return readPages(source, request, (records) => {
       left -= records.length;
       return !(endsAt !== undefined && records.some(endsAt)) && left > 0;
     });
@@ -262,7 +256,7 @@ export class Prefetch {
     const loadsAll = this.#loadsAll;
     const keysOnly = range.keysOnly && !loadsAll;
     const limit = loadsAll ? PAGE.limit : Math.min(PAGE.limit, Math.max(range.limit, FIRST_PAGE_KEYS));
-    const request = { ...scanOf(range), limit, keysOnly, tombstones: true, meter: into };
+    const request = scanOf(range, limit, keysOnly, true, into);
     const { revision } = request;
     const records: StoredRecord[] = [];
     let live = 0;
@@ -317,8 +311,15 @@ function readsOnlyKeys({ ranges, older, naming }: LoadRequest): boolean {
   return ranges.length === 0 && !older?.length && !naming?.length;
 }
 
-function scanOf({ start, end, reverse, revision }: LoadRange): Omit<ScanRequest, 'keysOnly'> {
-  return { ...PAGE, start, end, reverse, revision: revision === 0 ? NEWEST : revision };
+function scanOf(
+  { start, end, reverse, revision: at }: LoadRange,
+  limit: number,
+  keysOnly: boolean,
+  tombstones: boolean,
+  meter: ReadMeter | undefined,
+): ScanRequest {
+  const revision = at === 0 ? NEWEST : at;
+  return { start, end, revision, reverse, limit, maxBytes: PAGE.maxBytes, keysOnly, tombstones, meter };
 }
 
 /** Reads the items in order, at most `width` at a time. Stays synchronous as long as the reads do. */
@@ -373,13 +374,15 @@ function readPages(
 }
 
 /** Reads the first page within the call, and each further one in its own turn of the event loop. */
-function yielding(source: Scanner, timers: Timers): Scanner {
+function yielding(source: Scanner, timers: Timers, nextLimit: () => number): Scanner {
   let pages = 0;
   return {
     scan: (request) =>
       pages++ === 0
         ? source.scan(request)
-        : new Promise<void>((resolve) => timers.afterIo(resolve)).then(() => source.scan(request)),
+        : new Promise<void>((resolve) => timers.afterIo(resolve)).then(() =>
+            source.scan({ ...request, limit: nextLimit() }),
+          ),
   };
 }
 
@@ -488,9 +491,11 @@ function mapKey(key: Uint8Array): string {
   return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 }
 
+/** Ranges have one shape from here on, and spreading them would cost more than reading a short one. */
 function copyRange(range: LoadRange): LoadRange {
-  const { start, end } = range;
-  return { ...range, start: new Uint8Array(start), end: end && new Uint8Array(end) };
+  const { revision, reverse, keysOnly, limit, isReadTwice = false, endsAt } = range;
+  const [start, end] = [new Uint8Array(range.start), range.end && new Uint8Array(range.end)];
+  return { start, end, revision, reverse, keysOnly, limit, isReadTwice, endsAt };
 }
 
 /** Of ranges that differ only in their limit, keeps the one with the largest. */

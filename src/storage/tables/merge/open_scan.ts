@@ -5,7 +5,7 @@
  * Invariants:
  * - The scan retains the last records of its page, so the next page can start anywhere within them. The
  *   engine may consume only part of a page when it merges it with memtables.
- * - Retained records are copies, because callers own the records of a page and may change their bytes.
+ * - A range scan retains copies, because callers own the records of a page and may change their bytes.
  * - `more` is exact: it is true only if another visible record follows.
  */
 import {
@@ -77,7 +77,7 @@ export class OpenScan {
   isSync = false;
   /** The meter of the current page. */
   meter: ReadMeter | undefined = undefined;
-  /** Copies of the last records returned. They end at the cursor's position. */
+  /** The last records returned. They end at the cursor's position. */
   #retained: StoredRecord[] = [];
   /** The record that precedes the current page. */
   #beforePage: StoredRecord | undefined;
@@ -159,7 +159,7 @@ export class OpenScan {
     this.#beforePage = this.#retained[skipped];
     for (const record of this.#retained.slice(skipped + 1)) {
       if (this.#limitLeft <= 0 || this.#bytesLeft <= 0) return this.#finishPage(true);
-      this.#records.push(copyRecord(record));
+      this.#records.push(this.#share(record));
       this.#limitLeft--;
       this.#bytesLeft -= record.key.length + record.value.length;
     }
@@ -180,6 +180,11 @@ export class OpenScan {
     this.#pinned.release();
     this.#retained = [];
     this.#records = [];
+  }
+
+  /** Returns a record for a second holder. Nobody changes the records of a version scan. */
+  #share(record: StoredRecord): StoredRecord {
+    return this.params.kind === 'versions' ? record : copyRecord(record);
   }
 
   #isAtOrPast(record: StoredRecord, from: ScanPosition): boolean {
@@ -218,12 +223,12 @@ export class OpenScan {
       const retained: StoredRecord[] = [];
       let at = records.length - 1;
       for (let bytes = 0; at >= 0 && bytes < RETAINED_BYTES && retained.length < MAX_RETAINED_RECORDS; at--) {
-        retained.push(copyRecord(records[at]!));
+        retained.push(this.#share(records[at]!));
         bytes += records[at]!.key.length + records[at]!.value.length;
       }
       // The engine reads one record ahead, so its next page may start between this record and the kept ones.
       const before = records[at] ?? this.#beforePage;
-      if (before !== undefined) retained.push(copyRecord(before));
+      if (before !== undefined) retained.push(this.#share(before));
       this.#retained = retained.reverse();
     }
     return { records, more };

@@ -233,15 +233,13 @@ export class TableWriter {
   #recordBlock(builder: BlockBuilder, block: number, offset: number, length: number, blockCrc: number): void {
     const firstKey = builder.firstKey(block);
     const pending = this.#pending;
+    const rawLength = builder.blockU32(block, BLOCK.payloadLength);
     if (pending === undefined) this.#smallestKey = new Uint8Array(firstKey);
-    // The separators enclose a large block closely, so that reads of its neighbours skip it.
-    else if (builder.blockF64(block, BLOCK.dataBytes) >= LARGE_BLOCK_BYTES)
-      this.#indexPending(pending, lateSeparator(pending.lastKey, firstKey));
-    else
-      this.#indexPending(
-        pending,
-        pending.rawLength >= LARGE_BLOCK_BYTES ? pending.lastKey : shortSeparator(pending.lastKey, firstKey),
-      );
+    else if (Math.max(pending.rawLength, rawLength) < LARGE_BLOCK_BYTES)
+      this.#indexPending(pending, shortSeparator(pending.lastKey, firstKey));
+    // A read of the keys between two blocks loads one of them, which should be the smaller.
+    else if (pending.rawLength >= rawLength) this.#indexPending(pending, pending.lastKey);
+    else this.#indexPending(pending, lateSeparator(pending.lastKey, firstKey));
     const largestRevision = builder.blockF64(block, BLOCK.largestRevision);
     const smallestRevision = builder.blockF64(block, BLOCK.smallestRevision);
     this.#pending = {
@@ -252,7 +250,7 @@ export class TableWriter {
       length,
       largestRevision,
       blockCrc,
-      rawLength: builder.blockU32(block, BLOCK.payloadLength),
+      rawLength,
     };
     this.#recordCount += builder.blockU32(block, BLOCK.entries);
     this.#keyCount += builder.blockU32(block, BLOCK.distinctKeys);
