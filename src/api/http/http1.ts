@@ -212,6 +212,7 @@ class Http1Server implements Http1 {
   }
 
   #wrapResponse(response: ServerResponse, output: Http1Output, requestId: string): HttpResponse {
+    const { timers } = this.#options.ports;
     return {
       requestId,
       send(status, contentType, body, headers) {
@@ -252,7 +253,8 @@ class Http1Server implements Http1 {
         };
       },
       onAborted: (run) => void response.on('close', run),
-      onDrain: (run) => void response.on('drain', run),
+      // A socket that accepts everything drains within the turn, so a fast reader would hold the event loop.
+      onDrain: (run) => void response.on('drain', () => timers.afterIo(run)),
       onGoingAway: (run) => {
         this.#shutdownCallbacks.set(run, response.req.socket);
         response.on('close', () => this.#shutdownCallbacks.delete(run));

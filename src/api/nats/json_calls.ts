@@ -9,6 +9,7 @@ import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
 import { decodeBase64 } from '../base64.ts';
 import type { HttpHead, HttpHeaders, HttpResponse } from '../http/exchange.ts';
+import { ByteOutput } from '../http2/byte_output.ts';
 import { parseInTurn } from '../parse_queue.ts';
 import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
@@ -119,7 +120,7 @@ export class JsonCalls {
     const respond: HttpResponse = {
       send(status, _type, body, headers) {
         const all = { ...JSON_FORMAT.headers, ...headers, ...statusHeaders(status) };
-        response = { data: Buffer.from(body), headers: all, maybeApplied };
+        response = { data: typeof body === 'string' ? Buffer.from(body) : body, headers: all, maybeApplied };
       },
       begin: (status, type, { 'content-length': length, ...headers } = {}) => {
         if (length === undefined)
@@ -127,12 +128,12 @@ export class JsonCalls {
             `${route.path} streams its response, which JSON calls over NATS do not support`,
           );
         this.#deps.output.checkSize(Number(length), maybeApplied);
-        const pieces: Uint8Array[] = [];
+        const body = new ByteOutput(Number(length));
         return {
           hasSpace: true,
           isClosed: false,
-          chunk: (piece) => void pieces.push(typeof piece === 'string' ? Buffer.from(piece) : piece),
-          end: () => respond.send(status, type, Buffer.concat(pieces), headers),
+          chunk: (piece) => (typeof piece === 'string' ? body.utf8(piece) : body.bytes(piece)),
+          end: () => respond.send(status, type, body.view(), headers),
           abort: () => undefined,
         };
       },
