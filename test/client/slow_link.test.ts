@@ -4,6 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { withSlowLink } from './slow_link.ts';
 
@@ -11,6 +12,8 @@ const MIB = 1024 * 1024;
 /** Link speeds in bytes per millisecond: 16 Mbit/s and 1 Mbit/s. */
 const SLOW = 2_000;
 const VERY_SLOW = 125;
+/** Longer than the default timeout of a maintenance call. */
+const SLOW_CALL_MS = 150_000;
 const value = new Uint8Array(8 * MIB).fill(118);
 
 test('sends a large value only once over a slow link', () =>
@@ -96,5 +99,29 @@ test('completes a read that takes the node longer than a first attempt may', () 
     };
     assert.is(await store.get('none', { timeoutMs: 30_000 }), undefined);
   }));
+
+test('waits for a snapshot that takes the node minutes to create', () =>
+  withSlowLink(1e9, async ({ store, service, sleep }) => {
+    service.before = (name) => (name === 'snapshot' ? sleep(SLOW_CALL_MS) : undefined);
+    const { chunks, sizeBytes } = await store.snapshot();
+    let receivedBytes = 0;
+    for await (const chunk of chunks) receivedBytes += chunk.length;
+    assert.is(receivedBytes, sizeBytes);
+    await rejects(store.snapshot({ timeoutMs: 1_000 }), 'TIMEOUT');
+  }));
+
+for (const whose of ['call', 'client'])
+  test(`computes a hash in one attempt when it takes minutes and the ${whose}'s timeoutMs allows that`, () => {
+    const enough = { timeoutMs: SLOW_CALL_MS + 10_000 };
+    return withSlowLink(
+      1e9,
+      async ({ store, service, sleep }) => {
+        service.before = (name) => (name === 'clusterHash' ? sleep(SLOW_CALL_MS) : undefined);
+        assert.is((await store.maintenance.hash(whose === 'call' ? enough : {})).revision, 7);
+        assert.is(service.calls.filter((name) => name === 'clusterHash').length, 1);
+      },
+      whose === 'client' ? enough : {},
+    );
+  });
 
 test.run();

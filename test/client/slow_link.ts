@@ -18,7 +18,7 @@ import { FakeService, FakeStore } from '../api/fake_service.ts';
 
 const ADDRESS = 'node-1:7400';
 const CHUNK_BYTES = 16 * 1024;
-const DEADLINE_MS = 600_000;
+const DEADLINE_MS = 1_200_000;
 
 export interface SlowLink {
   /** Bandwidth in bytes per millisecond. 0 blocks all traffic. */

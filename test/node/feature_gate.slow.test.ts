@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
-import { FEATURES, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { FEATURES, levelSetBy, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
@@ -12,7 +12,7 @@ import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
-import { until } from '../waiting.ts';
+import { pending, until } from '../waiting.ts';
 import { ClusterLab, type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();
@@ -114,5 +114,24 @@ test('rejects a member on an old release after the cluster upgrade is finished',
     await lab.stop();
   }
 });
+
+test('raises the level only once when a new leader has not yet applied the raise of an earlier one', () =>
+  withLab(3, async (lab) => {
+    const old = await lab.leader();
+    const next = lab.follower(old);
+    const { applier, log, raft } = next.node.parts.replication;
+    await next.store.get('a');
+    await applier.pause();
+    await old.node.features.finish();
+    await until(() => log.lastIndex() === old.node.parts.storage.log.lastIndex(), 'the raise');
+    const raisedAt = log.lastIndex();
+    await old.node.service.moveLeader(next.id);
+    await until(() => raft.role === 'leader', 'the new leader');
+    const required = next.node.features.require('actionRights');
+    assert.ok(await pending(required));
+    applier.resume();
+    await required;
+    assert.is(levelSetBy(log.entries(raisedAt + 1, log.lastIndex() + 1, 1 << 20)), 0, 'a second raise');
+  }));
 
 test.run();
