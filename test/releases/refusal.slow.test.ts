@@ -11,7 +11,7 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { VERSION } from '../../src/foundation/version.ts';
-import { connect, open } from '../../src/index.ts';
+import { connect, type OpenOptions, open } from '../../src/index.ts';
 import { writeChecksummedJson } from '../../src/node/directory/checksummed_json.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { recoverDirectory } from '../../src/node/offline/recover.ts';
@@ -23,7 +23,7 @@ import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { levelMarkName } from '../../src/storage/log/segments/format.ts';
 import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
-import { ClusterLab, LAB_CONFIG, type LabNode, putWithRetry, withLab } from '../node/cluster_lab.ts';
+import { ClusterLab, LAB_CONFIG, type LabNode, putWithRetry, WAIT_MS, withLab } from '../node/cluster_lab.ts';
 import { codeOf, rejects, thrownBy } from '../outcomes.ts';
 import { loadOrSkip } from '../storage/rocksdb_lab.ts';
 import { test } from '../suite.ts';
@@ -54,11 +54,21 @@ const bytesOf = (path: string): string[] =>
     .map((file) => `${file} ${createHash('sha1').update(readFileSync(file)).digest('hex')}`)
     .sort();
 
+/** Polls, because a release that misreads its log may never settle and not keep the process alive either. */
+async function refusalBy(earlier: (typeof EARLIER)[number], options: OpenOptions): Promise<KvError> {
+  let isSettled = false;
+  const thrown = thrownBy(earlier.open(options).then((store) => store.close())).finally(() => {
+    isSettled = true;
+  });
+  await until(() => isSettled, `${earlier.release} to refuse the directory`, WAIT_MS);
+  assert.ok(await thrown, `${earlier.release} opened the directory`);
+  return (await thrown) as KvError;
+}
+
 async function assertRefused(path: string, config: ConfigInput = {}): Promise<void> {
   const before = bytesOf(path);
   for (const earlier of EARLIER) {
-    const opening = earlier.open({ path, config }).then((store) => store.close());
-    const { code, message } = (await thrownBy(opening)) as KvError;
+    const { code, message } = await refusalBy(earlier, { path, config });
     assert.is(code, 'UNSUPPORTED_VERSION', `${earlier.release}: ${message}`);
     // Release 0.1.0 does not read release.json.
     if (earlier.release !== '0.1.0') assert.match(message, `Kvorum ${VERSION}`);
@@ -346,7 +356,7 @@ test("a replica of an earlier release refuses this release's copy when the clust
   const before = bytesOf(options.path);
   // Replicas exist since level 2.
   for (const earlier of EARLIER.filter(({ release }) => levelOf(release) >= 2)) {
-    const { code, message } = (await thrownBy(earlier.open(options))) as KvError;
+    const { code, message } = await refusalBy(earlier, options);
     assert.is(code, 'UNSUPPORTED_VERSION', message);
     assert.equal(bytesOf(options.path), before);
   }
