@@ -187,7 +187,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
       this.#loops = this.#followForever();
       await this.#wait(() => this.#isLoaded, 'load', { timeoutMs: Number.POSITIVE_INFINITY });
       this.#loops = Promise.all([this.#loops, this.#probeForever()]);
-      await this.#wait(() => this.staleMs <= this.#maxStaleMs, 'catch up with the store', {});
+      await this.#catchUp();
       return this;
     } catch (error) {
       await this.close();
@@ -261,6 +261,20 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /** Waits for as long as the copy gains on the store. @throws KvError as `#wait` */
+  async #catchUp(): Promise<void> {
+    for (let lagBefore = Number.POSITIVE_INFINITY; ; ) {
+      const before = this.#revision;
+      try {
+        return await this.#wait(() => this.staleMs <= this.#maxStaleMs, 'catch up with the store', {});
+      } catch (error) {
+        const lag = (this.#probes.at(-1)?.revision ?? Number.POSITIVE_INFINITY) - this.#revision;
+        if (this.#failure !== undefined || this.#revision === before || lag >= lagBefore) throw error;
+        lagBefore = lag;
+      }
+    }
   }
 
   /** A key outside the prefix may well exist, so "missing" would be a wrong answer. */

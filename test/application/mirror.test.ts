@@ -1,6 +1,6 @@
 /** Tests `mirror` against real nodes in virtual time. */
 import * as assert from 'uvu/assert';
-import { mirror } from '../../src/application/mirror.ts';
+import { type Mirror, mirror } from '../../src/application/mirror.ts';
 import { jsonCodec, stringCodec } from '../../src/client/codecs.ts';
 import { internalsOf } from '../../src/client/internals.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
@@ -87,6 +87,39 @@ test('rejects a tuple whose part only begins like the last part of the prefix', 
     assert.is(copy.has(['f', 1]), false);
     assert.is((await mirror(store, 'f')).has('f\xff'), true);
   }));
+
+/**
+ * Opens a mirror whose load is stale and 25 writes behind, and whose watch takes a second for each write.
+ * The store meanwhile gets `writesPerSecond` more.
+ */
+async function openBehind(store: Store<string, string>, writesPerSecond: number): Promise<Mirror<string>> {
+  const prototype: typeof store = Object.getPrototypeOf(store);
+  const { watchRevisions } = prototype;
+  let written = 0;
+  async function* slowly(updates: AsyncIterable<{ type: string }>): AsyncGenerator<unknown> {
+    for await (const update of updates) {
+      const writes = update.type === 'state' ? 25 : writesPerSecond;
+      for (let i = 0; i < writes && written < 200; i++) await store.put('f/a', String(++written));
+      blockFor(1_000);
+      await sleep(5);
+      yield update;
+    }
+  }
+  Reflect.set(prototype, 'watchRevisions', function (this: unknown, ...call: unknown[]) {
+    return slowly(Reflect.apply(watchRevisions, this, call));
+  });
+  try {
+    return await mirror(store, 'f/', { maxStaleMs });
+  } finally {
+    prototype.watchRevisions = watchRevisions;
+  }
+}
+
+test('opens when it needs more than ten seconds to catch up', () =>
+  withNodes(1, async (store) => assert.is((await openBehind(store, 0)).get('f/a'), '25')));
+
+test('fails to open when the store is written faster than it can follow', () =>
+  withNodes(1, async (store) => void (await rejects(openBehind(store, 2), 'TIMEOUT'))));
 
 test('stays fresh while nothing is written', () =>
   withNodes(3, async (store) => {
