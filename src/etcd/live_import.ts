@@ -40,7 +40,6 @@ const ALL_KEYS = { key: LOWEST_KEY, range_end: LOWEST_KEY };
 const STEP_TIMEOUT_MS = 30_000;
 const RUN_BYTES = 6;
 const STEP_ATTEMPTS = 4;
-const COUNT_TIMEOUT_MS = 600_000;
 const READS_IN_FLIGHT = 256;
 const PAUSE_MS = 1_000;
 /** Leases go on expiring after the writers have stopped, so one change does not prove that any is left. */
@@ -142,7 +141,7 @@ export class LiveImport {
     for (let at = 0; at < ids.length; at += READS_IN_FLIGHT)
       await Promise.all(ids.slice(at, at + READS_IN_FLIGHT).map(ask));
     for (const step of leaseSteps(this.#run, ttlsMs)) await this.#send(step);
-    const keys = await store.count({ prefix: '', signal, timeoutMs: COUNT_TIMEOUT_MS });
+    const keys = await countKeys(store, signal);
     const { count, header } = await etcd.call(RANGE, { ...ALL_KEYS, revision, count_only: true }, signal);
     if (count !== keys)
       throw failure(
@@ -196,7 +195,7 @@ export class LiveImport {
    */
   async #checkCopied(snapshot: EtcdSnapshot, storeRevision: number): Promise<void> {
     const { store, signal } = this.#options;
-    let unmatched = await store.count({ prefix: '', signal, timeoutMs: COUNT_TIMEOUT_MS });
+    let unmatched = await countKeys(store, signal);
     const compare = async ({ key, value, revision, version, lease }: ImportedChange): Promise<void> => {
       const entry = await store.getEntry(userKey(key), { timeoutMs: STEP_TIMEOUT_MS });
       if (entry === undefined || entry.modRevision > revision) return;
@@ -297,6 +296,14 @@ export class LiveImport {
  */
 export const finishImport = (store: Store, run = 0): Promise<number> =>
   sendStep(store, { step: 'finish', run, secret: drawBytes(store, SECRET_BYTES) });
+
+/** Scans, because the timeout of a scan applies to each page, and that of `count` to the whole store. */
+export async function countKeys(store: Store, signal: AbortSignal): Promise<number> {
+  let count = 0;
+  for await (const _ of store.scan({ prefix: '', keysOnly: true, signal, timeoutMs: STEP_TIMEOUT_MS }))
+    count++;
+  return count;
+}
 
 /** Returns the store's revision. Steps have no session, because a repeated one has no effect. */
 async function sendStep(store: Store, step: ImportStep, signal?: AbortSignal): Promise<number> {
