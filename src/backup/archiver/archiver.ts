@@ -270,10 +270,6 @@ export class Archiver {
     if (this.#failure !== '')
       logger.warn('archiving ended with a failure', { ...progress, problem: this.#failure });
     else if (isRestorable) logger.info('archived everything that was fetched', { ...progress });
-    else if (progress !== undefined)
-      logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', {
-        ...progress,
-      });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
   }
 
