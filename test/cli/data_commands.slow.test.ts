@@ -208,6 +208,11 @@ test('kvorum txn runs the success branch when its compares hold, else the failur
   assert.is(results[0]!.entry.value, 'base64:/wA=');
 });
 
+test('kvorum txn says that a range has more entries when it was not counted', async () => {
+  for (const key of ['cut/a', 'cut/b']) await succeeds(['put', key, '1']);
+  assert.match(await succeeds(['txn', '--then', 'get-prefix cut/ limit=1']), 'cut/a\t1\n(and more)');
+});
+
 test('kvorum txn prints the results of nested transactions and ranges', async () => {
   await succeeds(['put', 'nest/a', '1']);
   await succeeds(['put', 'nest/b', '2']);

@@ -123,7 +123,7 @@ function resultLines(result: TxnOperationResult): string[] {
       return [result.entry === undefined ? '(no such key)' : entryLine(result.entry)];
     case 'range': {
       const { entries, more, count } = result;
-      const rest = more || count > entries.length ? [`(of ${count})`] : [];
+      const rest = count > entries.length ? [`(of ${count})`] : more ? ['(and more)'] : [];
       return [...entries.map((entry) => entryLine(entry)), ...rest];
     }
     case 'txn': {
