@@ -32,6 +32,8 @@ const MAX_PAGE_BYTES = 1024 * 1024;
 /** The previous values of one revision may always take this much, even if `maxRangeBytes` is lower. */
 const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapLimitBytes() / 8);
 const PAGE_RECORDS = 1_000;
+/** After a pass over history that has not filled its budget, the next covers this many times the revisions. */
+const PASS_GROWTH = 16;
 const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
 export const TOTAL_QUEUE_FACTOR = 16;
@@ -51,7 +53,7 @@ interface WatchesOptions {
 export class Watches {
   readonly #options: WatchesOptions;
   readonly #hub: WatchHub;
-  readonly #open = new Map<number, OpenWatch>();
+  readonly #open = new Map<number, OpenWatch & CatchUpPace>();
   readonly #progressTimer: TimerHandle;
   #reading = false;
   #closed = false;
@@ -178,6 +180,7 @@ export class Watches {
       end: end && new Uint8Array(end),
       sink,
       handle,
+      passRevisions: Number.POSITIVE_INFINITY,
     });
     return handle;
   }
@@ -269,12 +272,14 @@ export class Watches {
   async #catchUp(watcher: LaggingWatcher): Promise<void> {
     // A tree that awaits repair is incomplete, so reading it would silently skip events.
     await this.#awaitInstall();
-    if (this.#open.get(watcher.id)?.sink.pauseIfFull?.()) return this.#hub.pause(watcher.id);
+    const open = this.#open.get(watcher.id);
+    if (open === undefined) return;
+    if (open.sink.pauseIfFull?.()) return this.#hub.pause(watcher.id);
     const restores = this.#restores;
     const { engine, stateMachine, config } = this.#options;
-    const { id, start, fromRevision, prevKv } = watcher;
-    const end = watcher.end ?? keyAfter(start);
-    const toRevision = stateMachine.revision;
+    const { id, fromRevision, prevKv } = watcher;
+    const end = watcher.end ?? keyAfter(watcher.start);
+    const toRevision = Math.min(stateMachine.revision, fromRevision + open.passRevisions - 1);
     const collector = new WatchHistoryCollector({
       fromRevision,
       toRevision,
@@ -282,6 +287,7 @@ export class Watches {
       prevKv,
       maxPreviousBytes: Math.max(MIN_PREVIOUS_BYTES, config.maxRangeBytes),
     });
+    let { start } = watcher;
     let after: { key: Uint8Array; modRevision: number } | undefined;
     for (;;) {
       const page: ScanPage = await engine.versions({
@@ -296,7 +302,10 @@ export class Watches {
       collector.feed(page.records);
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;
-      after = { key: new Uint8Array(last.key), modRevision: last.modRevision };
+      // Below `fromRevision`, only the first version of a key is of use.
+      const isKeyDone = last.modRevision < fromRevision;
+      if (isKeyDone) start = keyAfter(last.key);
+      after = isKeyDone ? undefined : { key: new Uint8Array(last.key), modRevision: last.modRevision };
       await this.#yieldToIo();
       if (this.#closed) return;
     }
@@ -305,6 +314,8 @@ export class Watches {
     // them again.
     if (this.#closed || restores !== this.#restores) return;
     const { events, completeUpTo, isNextTooLarge } = collector.finish();
+    if (completeUpTo < toRevision) open.passRevisions = 2 * Math.max(1, completeUpTo + 1 - fromRevision);
+    else open.passRevisions *= PASS_GROWTH;
     const state = this.#hub.catchUp(id, completeUpTo, events);
     // Earlier events go first, so that the error cannot overtake them in a listener's queue.
     if (isNextTooLarge && state === 'lagging' && events.length === 0)
@@ -328,6 +339,14 @@ interface OpenWatch {
   readonly end: Uint8Array | undefined;
   readonly sink: WatchSink;
   readonly handle: WatchHandle;
+}
+
+interface CatchUpPace {
+  /**
+   * How many revisions the next pass over history asks for. A key's versions come newest first, so a pass
+   * without a bound would read all of them to keep the oldest few.
+   */
+  passRevisions: number;
 }
 
 /**

@@ -295,15 +295,17 @@ export class MergeInput {
   }
 
   #isUnwanted(index: BlockIndex, block: number): boolean {
-    const { smallestRevision, largestRevision, isNewestOnly } = this.#bounds;
+    const { smallestRevision, largestRevision, isNewestOnly, seek } = this.#bounds;
     if (index.largestRevision(block) < smallestRevision) return true;
-    // A block with the separator of the one before it holds only older versions of that key.
-    return (
-      isNewestOnly === true &&
-      block > 0 &&
-      index.largestRevision(block - 1) <= largestRevision &&
-      compareKeys(index.separator(block - 1), index.separator(block)) === 0
-    );
+    if (isNewestOnly === true)
+      return block > 0 && index.largestRevision(block - 1) <= largestRevision && continuesKey(index, block);
+    if (block === 0 || block + 1 === index.count) return false;
+    // If one key fills this block and the next, all versions here are newer than those there.
+    const older = index.largestRevision(block + 1);
+    const isBeforeSeek = seek !== undefined && older >= seek.revision;
+    if (older < largestRevision && !isBeforeSeek) return false;
+    if (!continuesKey(index, block) || !continuesKey(index, block + 1)) return false;
+    return older >= largestRevision || compareKeys(index.separator(block), seek!.key) === 0;
   }
 
   #checkedLength(index: BlockIndex, block: number): number {
@@ -379,6 +381,11 @@ export class MergeInput {
     const offset = table.index.offset(block);
     return table.damage?.(offset, problem) ?? corruptFile(table.file.path, offset, problem);
   }
+}
+
+/** A block with the separator of the one before it holds only older versions of that key. */
+function continuesKey(index: BlockIndex, block: number): boolean {
+  return compareKeys(index.separator(block - 1), index.separator(block)) === 0;
 }
 
 /** Returns the first block whose separator is >= `key`, or `count` if there is none. */
