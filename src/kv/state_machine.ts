@@ -48,7 +48,7 @@ import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimi
 import { keyWithRevision } from './model/revision_keys.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
 import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_collector.ts';
-import { compareEnd } from './ranges/txn_ranges.ts';
+import { compareEnd, FIRST_COMPARED_KEYS } from './ranges/txn_ranges.ts';
 import { failed, type ResultCodec, type SessionState, SessionTable } from './sessions.ts';
 import { TimeIndex, type TimeRows } from './time_index.ts';
 import { Transactions } from './transactions.ts';
@@ -495,6 +495,7 @@ class LoadPlanner {
         continue;
       }
       const range = this.latestRange(key, end ?? keyAfter(key), target !== 'value');
+      range.firstPageKeys = FIRST_COMPARED_KEYS;
       request.ranges.push(range);
       if (target === 'unchangedSince') request.ranges.push({ ...range, revision: number });
       range.endsAt = compareEnd(compare);

@@ -359,7 +359,7 @@ export function tooManyDeletes(limits: Pick<StateMachineLimits, 'maxDeleteRangeK
 function tooManyKeys(limits: StateMachineLimits): Refusal {
   return {
     code: 'REQUEST_TOO_LARGE',
-    message: `comparisons and range reads exceed the limit of ${limits.maxDeleteRangeKeys} scanned keys per command`,
+    message: `comparisons and range reads exceed the limit of ${limits.maxDeleteRangeKeys} scanned keys per command: read less, or raise limits.maxDeleteRangeKeys`,
   };
 }
 

@@ -133,6 +133,13 @@ everywhere('accepts transactions that read little of much data', async ({ store,
   assert.is((await store.txn({ compare, then: [] })).succeeded, false);
 });
 
+everywhere('accepts a comparison that fails at the first of many large values', async ({ store, settle }) => {
+  for (let n = 0; n < 20; n++) await store.put(keyOf('large/', n), LARGE);
+  await settle();
+  const { succeeded } = await store.txn({ compare: [{ prefix: 'large/', exists: false }], then: [MARK] });
+  assert.is(succeeded, false);
+});
+
 everywhere('accepts ranges between a large value and a smaller one', async ({ store, settle }) => {
   await store.put('a', LARGE);
   await store.put('c', LARGE.subarray(0, 40 * KIB));

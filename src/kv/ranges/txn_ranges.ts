@@ -119,12 +119,15 @@ const PAGE_BYTES = 1024 * 1024;
 const PAGE_KEYS = 1024;
 /** The first page is small, because most scans that stop early stop near the start. */
 const FIRST_PAGE_KEYS = 256;
+/** A comparison often fails at the first key, and the keys after it may have large values. */
+export const FIRST_COMPARED_KEYS = 1;
 
 interface WalkOptions extends KeyRange {
   readonly revision: number;
   readonly reverse: boolean;
   /** Maximum number of keys to visit. */
   readonly maxKeys: number;
+  readonly firstPageKeys?: number;
   /** Called before each page to decide whether to load values. */
   readonly withValues: () => boolean;
 }
@@ -141,11 +144,11 @@ export function walkRange(
   walk: WalkOptions,
   visit: (record: StoredRecord) => boolean,
 ): number {
-  const { revision, reverse, maxKeys, withValues } = walk;
+  const { revision, reverse, maxKeys, firstPageKeys = FIRST_PAGE_KEYS, withValues } = walk;
   let { start, end } = walk;
   let seen = 0;
   while (seen < maxKeys) {
-    const limit = Math.min(maxKeys - seen, seen === 0 ? FIRST_PAGE_KEYS : PAGE_KEYS);
+    const limit = Math.min(maxKeys - seen, seen === 0 ? firstPageKeys : PAGE_KEYS);
     const keysOnly = !withValues();
     const page = engine.page({ start, end, revision, reverse, limit, maxBytes: PAGE_BYTES, keysOnly });
     for (const record of page.records) {
@@ -190,6 +193,7 @@ export function compareHolds(
     revision,
     reverse: false,
     maxKeys: budget.keys + 1,
+    firstPageKeys: FIRST_COMPARED_KEYS,
     withValues: () => compare.target === 'value',
   };
   const seen = walkRange(engine, walk, (record) => {
@@ -211,7 +215,13 @@ function isUnchanged(
   budget: ScanBudget,
 ): boolean | undefined {
   if (since === revision) return true;
-  const walk = { start: key, end, reverse: false, withValues: () => false };
+  const walk = {
+    start: key,
+    end,
+    reverse: false,
+    firstPageKeys: FIRST_COMPARED_KEYS,
+    withValues: () => false,
+  };
   let holds = true;
   const count = walkRange(engine, { ...walk, revision, maxKeys: budget.keys + 1 }, (record) => {
     holds = --budget.keys >= 0 && record.modRevision <= since;

@@ -85,6 +85,8 @@ export interface LoadRange extends KeyRange {
   readonly keysOnly: boolean;
   /** Maximum number of live keys that will be read. */
   readonly limit: number;
+  /** How many keys are read at first, if not the usual page. */
+  readonly firstPageKeys?: number | undefined;
   /** Doubles the charge of `checkReadable`. */
   readonly isReadTwice?: boolean;
   /** The operation that deletes the range, if any. The engine ignores it. */

@@ -237,12 +237,12 @@ export class Prefetch {
 
   /** Reads a range's live keys up to its limit, and skips the ranges that are known to be dead. */
   #checkRange(range: LoadRange, once: ReadMeter | undefined): Reading {
-    const { endsAt, isReadTwice } = range;
+    const { endsAt, isReadTwice, firstPageKeys = FIRST_PAGE_KEYS } = range;
     const meter: ReadMeter | undefined =
       once && isReadTwice ? { charge: (keys, bytes) => once.charge(2 * keys, 2 * bytes) } : once;
     const keysOnly = range.keysOnly || endsAt === undefined;
     let left = range.limit;
-    const request = scanOf(range, Math.min(left, FIRST_PAGE_KEYS), keysOnly, false, meter);
+    const request = scanOf(range, Math.min(left, firstPageKeys), keysOnly, false, meter);
     const source = yielding(this.#engine, this.#timers, () => Math.min(left, PAGE.limit));
     return readPages(source, request, (records) => {
       left -= records.length;
@@ -493,9 +493,9 @@ function mapKey(key: Uint8Array): string {
 
 /** Ranges have one shape from here on, and spreading them would cost more than reading a short one. */
 function copyRange(range: LoadRange): LoadRange {
-  const { revision, reverse, keysOnly, limit, isReadTwice = false, endsAt } = range;
+  const { revision, reverse, keysOnly, limit, firstPageKeys, isReadTwice = false, endsAt } = range;
   const [start, end] = [new Uint8Array(range.start), range.end && new Uint8Array(range.end)];
-  return { start, end, revision, reverse, keysOnly, limit, isReadTwice, endsAt };
+  return { start, end, revision, reverse, keysOnly, limit, firstPageKeys, isReadTwice, endsAt };
 }
 
 /** Of ranges that differ only in their limit, keeps the one with the largest. */
