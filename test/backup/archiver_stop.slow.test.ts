@@ -104,15 +104,16 @@ test('succeeds when it stops with everything archived and the cluster is unreach
   });
 });
 
-test('fails when it stops during its first snapshot', async () => {
+test('warns instead of reporting success when it stops during its first snapshot', async () => {
   await withLab(1, async (lab) => {
     const target = new MemoryTarget();
     const running = startArchiver(target, new LabSource(lab));
-    const stopped = new Promise((resolve) => {
+    await new Promise((resolve) => {
       target.beforePut = (name) => name.startsWith(PARTS) && resolve(running.stop());
     });
-    assert.match((await failureOf(stopped)).message, 'cannot be restored');
     assert.not.ok(claimsSuccess(running));
+    assert.match(running.logger.messagesAt('warn').join(), 'cannot be restored');
+    assert.ok(running.archiver.lacksSnapshot);
     assert.equal(uploadsIn(target), []);
   });
 });

@@ -2,9 +2,10 @@
 // waits: for processes to start and end
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, constants, existsSync, openSync, writeSync } from 'node:fs';
+import { closeSync, constants, existsSync, openSync, readdirSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { parseSnapshot } from '../../src/backup/archive/archive_format.ts';
 import {
   Command,
   killAll,
@@ -115,10 +116,24 @@ for (const [what, output] of [
     await leaderPid(endpoint);
     const place = backupPlace(endpoint);
     const backup = new Command(place.args, redirectedTo(output()));
-    await until(() => existsSync(join(place.archive, 'generations')), 'the backup runs', WAIT_MS);
+    const names = () => readdirSync(place.archive, { recursive: true, encoding: 'utf8' });
+    const hasSnapshot = () => existsSync(place.archive) && names().some((name) => parseSnapshot(name));
+    await until(hasSnapshot, 'a snapshot', WAIT_MS);
     assert.is((await backup.stop()).status, 0);
     assert.is((await node.stop()).status, 0);
   });
+
+test('exits with status 1 when `backup start` is stopped before its first snapshot', async () => {
+  const { args, endpoint } = await nodePlace();
+  const node = new Command(args);
+  await leaderPid(endpoint);
+  const backup = new Command(backupPlace(endpoint).args);
+  await until(() => backup.stderr.includes('generation'), 'the backup runs', WAIT_MS);
+  const { status, stderr } = await backup.stop();
+  // The snapshot follows seconds later, unless the machine has stalled this process.
+  assert.is(status, stderr.includes('archived a snapshot') ? 0 : 1, stderr);
+  await node.stop();
+});
 
 test('shuts down gracefully when SIGTERM arrives twice under a parent such as kvorum local', async () => {
   const probes = `127.0.0.1:${(await freePorts(1))[0]}`;

@@ -99,9 +99,7 @@ export class ArchiveSession implements LogCopier {
 
   /** The failure that keeps fetched entries from being restored, or empty. REQUIRES: `run` has ended. */
   get failure(): string {
-    if (this.#targetProblem !== '' || this.isRestorable) return this.#targetProblem;
-    const unfinished = 'the newest writes cannot be restored until an archiver completes a snapshot';
-    return this.#maintenance.snapshotProblem || (this.#open === undefined ? '' : unfinished);
+    return this.#targetProblem || (this.isRestorable ? '' : this.#maintenance.snapshotProblem);
   }
 
   readonly probe = (from: number): Promise<LogPage> => this.#fetch(from, 1, 0);

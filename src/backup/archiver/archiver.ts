@@ -72,6 +72,8 @@ export class Archiver {
   #lastProblem = '';
   /** Why stopping now would leave the backup incomplete, or empty. */
   #failure = '';
+  /** True if the last session ended before its newest writes had a snapshot. */
+  lacksSnapshot = false;
   #damageCount = 0;
   /** The generation that this archiver last compared with its own cluster while standing by. */
   #compared: { readonly generation: string; readonly isOther: boolean } | undefined;
@@ -176,6 +178,7 @@ export class Archiver {
             term: other.term,
           });
         this.#state = 'standby';
+        this.lacksSnapshot = false;
         this.#failure = '';
         await this.#checkArchivedCluster(other, signal);
         await pause(ports, leaseTtlMs / 4, signal);
@@ -267,9 +270,14 @@ export class Archiver {
       });
     }
     const { isRestorable, progress } = session;
+    this.lacksSnapshot = !isRestorable && progress !== undefined;
     if (this.#failure !== '')
       logger.warn('archiving ended with a failure', { ...progress, problem: this.#failure });
     else if (isRestorable) logger.info('archived everything that was fetched', { ...progress });
+    else if (this.lacksSnapshot)
+      logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', {
+        ...progress,
+      });
     if (!signal.aborted) await pause(ports, RETRY_MS, signal);
   }
 

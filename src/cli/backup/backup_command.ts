@@ -147,6 +147,8 @@ async function startBackup(globals: GlobalOptions, flags: StartFlags): Promise<v
       : await (await import('./backup_metrics.ts')).serveBackupMetrics(flags.metricsListen, archiver);
   try {
     await archiver.run(stopping.signal);
+    // The archiver has logged what cannot be restored.
+    if (archiver.lacksSnapshot) process.exitCode = EXIT_FAILED;
   } finally {
     metrics?.close();
     source.close();
