@@ -124,6 +124,25 @@ test('neither reads nor delivers watch history while the store is incomplete', a
   lab.watches.close();
 });
 
+test('delivers a large revision to one remote watcher in each turn, after the write has returned', async () => {
+  const lab = new Lab();
+  const delivered: string[] = [];
+  const hold = { grow: () => undefined, charge: () => undefined, release: () => undefined };
+  for (const name of ['a', 'b']) {
+    const request = { start: key('k'), end: undefined, fromRevision: 0, prevKv: false, filters: undefined };
+    const deliver = ({ revision }: { revision: number }) => delivered.push(`${name}${revision}`) > 0;
+    lab.watches.start(request, { deliver, end: () => undefined }, undefined, { begin: () => hold });
+  }
+  lab.store.run(write(put('k', 'x'.repeat(1024 * 1024))));
+  const { revision } = lab.store.machine;
+  assert.equal(delivered, []);
+  for (let turn = 0; turn < 10 && delivered.length === 0; turn++) await turns(1);
+  assert.equal(delivered, [`a${revision}`]);
+  await turns(3);
+  lab.store.run(write(put('k', 'small')));
+  assert.equal(delivered, [`a${revision}`, `b${revision}`, `a${revision + 1}`, `b${revision + 1}`]);
+});
+
 test('ends only the affected watch, and still applies the write, when a watch consumer throws', () => {
   const lab = new Lab();
   const ends: unknown[] = [];

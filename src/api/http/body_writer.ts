@@ -83,6 +83,11 @@ export function sendBody(
   headers?: HttpHeaders,
 ): void {
   if (!(body instanceof PackedText)) return response.send(200, contentType, body, headers);
+  if (response.checkWholeSize !== undefined) {
+    response.checkWholeSize(body.byteLength);
+    const [whole = ''] = body.pieces(body.byteLength);
+    return response.send(200, contentType, whole, headers);
+  }
   const stream = response.begin(200, contentType, { ...headers, 'content-length': String(body.byteLength) });
   const writer = new BodyWriter(stream, memory);
   response.onDrain(() => writer.flush());

@@ -51,6 +51,11 @@ export type HttpHeaders = Readonly<Record<string, string>>;
 export interface HttpResponse {
   /** The request id sent in the response headers. */
   readonly requestId?: string | undefined;
+  /**
+   * Present if a response must be one message, and so is never written in pieces.
+   * @throws KvError FRAME_TOO_LARGE
+   */
+  checkWholeSize?(sizeBytes: number): void;
   /** Sends a complete response. Only the first call has an effect. */
   send(status: number, contentType: string, body: string | Buffer, headers?: HttpHeaders): void;
   /** Starts a streaming response, as an alternative to `send`. */

@@ -19,18 +19,16 @@ const PIECE_BYTES = 256 * 1024;
 const GROUP_ITEMS = 64;
 const MARK = 0xff;
 const QUOTE = 0x22;
-const MAX_ESCAPE_BYTES = 6;
+const WORD_BYTES = 8;
 
-/** What each byte of an unescaped string becomes: its length, its first four bytes and its last two. */
+/** What each byte of an unescaped string becomes: its length, and its bytes as a little-endian word. */
 const ESCAPE_BYTES = new Uint8Array(256);
-const ESCAPE_HEADS = new Int32Array(256);
-const ESCAPE_TAILS = new Uint16Array(256);
+const ESCAPE_WORDS = new Float64Array(256);
 for (let byte = 0; byte < 256; byte++) {
-  const char = String.fromCharCode(byte);
-  const escaped = Buffer.alloc(MAX_ESCAPE_BYTES);
-  ESCAPE_BYTES[byte] = escaped.write(JSON.stringify(char).slice(1, -1), 'latin1');
-  ESCAPE_HEADS[byte] = escaped.readInt32LE(0);
-  ESCAPE_TAILS[byte] = escaped.readUInt16LE(4);
+  // The last two bytes stay zero, so the word is never a NaN, whose bits a copy may change.
+  const word = Buffer.alloc(WORD_BYTES);
+  ESCAPE_BYTES[byte] = word.write(JSON.stringify(String.fromCharCode(byte)).slice(1, -1), 'latin1');
+  ESCAPE_WORDS[byte] = word.readDoubleLE(0);
 }
 
 /** Estimates the size of a value's JSON without escapes. Stops counting above `limit`. */
@@ -130,26 +128,28 @@ export class PackedText {
     out.utf8(text);
     out.u8(MARK);
     const { buffer, length } = out;
-    let growth = 0;
-    for (let at = start; at < length; at++) growth += ESCAPE_BYTES[buffer[at]!]! - 1;
+    const growth = escapedLength(buffer.subarray(start, length), ESCAPE_BYTES) - (length - start);
     if (growth === 0) buffer[start] = buffer[length - 1] = QUOTE;
     this.#growth += growth;
     return this;
   }
 
-  /** Yields the text with its escapes. REQUIRES: nothing more is written. */
-  *pieces(): Generator<Buffer, void, undefined> {
+  /**
+   * Yields the text with its escapes. A piece of `byteLength` holds all of it.
+   * REQUIRES: nothing more is written.
+   */
+  *pieces(pieceBytes = PIECE_BYTES): Generator<Buffer, void, undefined> {
     const packed = this.#out.view();
     let isInString = false;
     for (let at = 0; at < packed.length; ) {
-      const next = packed.subarray(at, at + PIECE_BYTES);
+      const next = packed.subarray(at, at + pieceBytes);
       if (!isInString && !next.includes(MARK)) {
         at += next.length;
         yield next;
         continue;
       }
-      const piece = Buffer.allocUnsafe(PIECE_BYTES + MAX_ESCAPE_BYTES);
-      const done = unpack(next, piece, isInString);
+      const piece = Buffer.allocUnsafe(pieceBytes + 2 * WORD_BYTES);
+      const done = unpack(next, piece, pieceBytes, isInString);
       at += done.read;
       isInString = done.isInString;
       yield piece.subarray(0, done.written);
@@ -157,23 +157,50 @@ export class PackedText {
   }
 }
 
-/** Unpacks until the source ends or the piece is full. */
-function unpack(source: Buffer, piece: Buffer, startsInString: boolean) {
-  let isInString = startsInString;
+/** Unpacks until the source ends or `pieceBytes` are written. */
+function unpack(source: Buffer, piece: Buffer, pieceBytes: number, startsInString: boolean) {
   const out = viewOf(piece);
-  const { length } = source;
+  let isInString = startsInString;
   let read = 0;
   let written = 0;
-  while (read < length && written < PIECE_BYTES) {
-    const byte = source[read++]!;
-    if (byte === MARK) {
-      out.setUint8(written++, QUOTE);
+  while (read < source.length && written < pieceBytes) {
+    if (source[read] === MARK) {
+      piece[written++] = QUOTE;
+      read++;
       isInString = !isInString;
-    } else if (isInString) {
-      out.setInt32(written, ESCAPE_HEADS[byte]!, true);
-      out.setUint16(written + 4, ESCAPE_TAILS[byte]!, true);
-      written += ESCAPE_BYTES[byte]!;
-    } else out.setUint8(written++, byte);
+      continue;
+    }
+    // The piece has space for this many bytes, even if all are escaped.
+    const next = source.subarray(read, read + Math.ceil((pieceBytes - written) / WORD_BYTES));
+    const mark = next.indexOf(MARK);
+    const run = mark < 0 ? next : next.subarray(0, mark);
+    read += run.length;
+    if (isInString) written = writeEscaped(run, out, written, ESCAPE_BYTES, ESCAPE_WORDS);
+    else written += run.copy(piece, written);
   }
   return { read, written, isInString };
+}
+
+// These two loops take a third less time with the tables as parameters, and with 32-bit sums.
+
+function escapedLength(bytes: Uint8Array, lengths: Uint8Array): number {
+  let sum = 0;
+  for (let at = 0, end = bytes.length; at < end; at++) sum = (sum + lengths[bytes[at]!]!) | 0;
+  return sum;
+}
+
+function writeEscaped(
+  bytes: Uint8Array,
+  out: DataView,
+  from: number,
+  lengths: Uint8Array,
+  words: Float64Array,
+) {
+  let written = from;
+  for (let at = 0, end = bytes.length; at < end; at++) {
+    const byte = bytes[at]!;
+    out.setFloat64(written, words[byte]!, true);
+    written = (written + lengths[byte]!) | 0;
+  }
+  return written;
 }

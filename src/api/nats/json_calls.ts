@@ -9,7 +9,6 @@ import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { writeWatch } from '../../wire/client/client_codec.ts';
 import { decodeBase64 } from '../base64.ts';
 import type { HttpHead, HttpHeaders, HttpResponse } from '../http/exchange.ts';
-import { ByteOutput } from '../http2/byte_output.ts';
 import { parseInTurn } from '../parse_queue.ts';
 import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
@@ -122,20 +121,9 @@ export class JsonCalls {
         const all = { ...JSON_FORMAT.headers, ...headers, ...statusHeaders(status) };
         response = { data: typeof body === 'string' ? Buffer.from(body) : body, headers: all, maybeApplied };
       },
-      begin: (status, type, { 'content-length': length, ...headers } = {}) => {
-        if (length === undefined)
-          throw new TypeError(
-            `${route.path} streams its response, which JSON calls over NATS do not support`,
-          );
-        this.#deps.output.checkSize(Number(length), maybeApplied);
-        const body = new ByteOutput(Number(length));
-        return {
-          hasSpace: true,
-          isClosed: false,
-          chunk: (piece) => (typeof piece === 'string' ? body.utf8(piece) : body.bytes(piece)),
-          end: () => respond.send(status, type, body.view(), headers),
-          abort: () => undefined,
-        };
+      checkWholeSize: (sizeBytes) => this.#deps.output.checkSize(sizeBytes, maybeApplied),
+      begin: () => {
+        throw new TypeError(`${route.path} streams its response, which JSON calls over NATS do not support`);
       },
       onAborted: () => undefined,
       onDrain: () => undefined,

@@ -71,6 +71,8 @@ interface WatchHubOptions {
   readonly maxTotalQueueBytes: number;
   /** Called when the first watcher is added or the last is removed, and likewise for `prevKv` watchers. */
   readonly onInterest?: (watching: boolean, previousWanted: boolean) => void;
+  /** Called for a watcher that was paused with a large revision in its queue. The owner must `resume` it. */
+  readonly onDeferred?: (id: number) => void;
   /** Called when a watcher starts waiting for history. */
   readonly onLagging?: () => void;
 }
@@ -287,7 +289,7 @@ export class WatchHub {
       return modRevision >= from && modRevision <= upTo && !isFilteredOut(excludedType, event);
     });
     const wanted = watcher.prevKv ? fresh : withoutPrevious(fresh);
-    if (!this.admits(watcher, wanted)) return 'paused';
+    if (!this.admits(watcher, eventBytes(wanted))) return 'paused';
     watcher.nextRevision = upTo + 1;
     if (upTo === revision) {
       watcher.synced = true;
@@ -339,13 +341,19 @@ export class WatchHub {
   }
 
   private deliverOrQueue(watcher: Watcher, revision: number, events: readonly KvEvent[]): void {
-    if (!watcher.paused) {
-      if (!this.admits(watcher, events)) return this.fallBehind(watcher, revision);
-      watcher.nextRevision = revision + 1;
-      this.deliver(watcher, revision, events);
-      return;
-    }
     const size = eventBytes(events);
+    if (!watcher.paused) {
+      if (!this.admits(watcher, size)) return this.fallBehind(watcher, revision);
+      watcher.nextRevision = revision + 1;
+      const { onDeferred } = this.options;
+      const isRemote = watcher.sink.admit !== undefined;
+      if (size < DEFERRED_BYTES || !isRemote || onDeferred === undefined)
+        return this.deliver(watcher, revision, events);
+      watcher.queue.push(revision, events, size);
+      this.queuedBytes += size;
+      this.pause(watcher.id);
+      return onDeferred(watcher.id);
+    }
     const { maxTotalQueueBytes } = this.options;
     if (watcher.queue.bytes + size > watcher.maxQueueBytes || this.queuedBytes + size > maxTotalQueueBytes)
       return this.fallBehind(watcher, revision);
@@ -362,8 +370,8 @@ export class WatchHub {
   }
 
   /** Pauses the watcher if its sink has no memory for the events. */
-  private admits(watcher: Watcher, events: readonly KvEvent[]): boolean {
-    if (watcher.sink.admit?.(eventBytes(events)) !== false) return true;
+  private admits(watcher: Watcher, bytes: number): boolean {
+    if (watcher.sink.admit?.(bytes) !== false) return true;
     this.pause(watcher.id);
     return false;
   }
@@ -409,6 +417,8 @@ export class WatchHub {
   }
 }
 
+/** Encoding a larger revision for each remote watcher would hold up the write's own answer. */
+const DEFERRED_BYTES = 1024 * 1024;
 /** Target batch size when draining a resumed watcher's queue. */
 const DRAIN_BYTES = 256 * 1024;
 

@@ -30,6 +30,13 @@ test('yields the text of JSON.stringify for random values', () => {
   }
 });
 
+test('yields all text in one piece of its own length', () => {
+  for (const value of [['\x01'.repeat(70_000), 'é"'], { a: 'plain'.repeat(20_000) }, ['\n'.repeat(70_001)]]) {
+    const text = new PackedText().json(value);
+    assert.equal([...text.pieces(text.byteLength)].map(String), [JSON.stringify(value)]);
+  }
+});
+
 test('holds no escapes for many small strings of control bytes', () => {
   const packed = new PackedText().json(Array(1_000).fill({ value: '\0'.repeat(1_000) }));
   assert.ok(packed.byteLength > 6e6 && packed.heldBytes < 1.1e6);

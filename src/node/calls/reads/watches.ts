@@ -55,6 +55,8 @@ export class Watches {
   readonly #hub: WatchHub;
   readonly #open = new Map<number, OpenWatch & CatchUpPace>();
   readonly #progressTimer: TimerHandle;
+  /** Settles when the last watcher with a deferred revision has been resumed. */
+  #lastDeferred: Promise<void> = Promise.resolve();
   #reading = false;
   #closed = false;
   /** Number of snapshot restores so far. */
@@ -75,6 +77,7 @@ export class Watches {
         stateMachine.writer.eventsWithPrevious = previousWanted;
         stateMachine.writer.watches = watching ? (key) => this.#hub.watches(key) : undefined;
       },
+      onDeferred: (id) => this.#resumeLater(id),
       onLagging: () => this.#wake(),
     });
     this.#progressTimer = timers.every(PROGRESS_INTERVAL_MS, () => this.#sendProgress());
@@ -218,6 +221,11 @@ export class Watches {
   #sendProgress(): void {
     this.#progressRevision = this.#options.stateMachine.revision;
     for (const id of this.#open.keys()) this.#hub.progress(id);
+  }
+
+  /** Resumes one watcher in each turn of the event loop. */
+  #resumeLater(id: number): void {
+    this.#lastDeferred = this.#lastDeferred.then(() => this.#yieldToIo()).then(() => this.#hub.resume(id));
   }
 
   #wake(): void {
