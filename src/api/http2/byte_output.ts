@@ -67,6 +67,14 @@ export class ByteOutput {
     this.length = length + bytes.length;
   }
 
+  /** Like `latin1`, but faster for a few characters. */
+  ascii(text: string): void {
+    this.ensure(text.length);
+    const { buffer, length } = this;
+    for (let at = 0; at < text.length; at++) buffer[length + at] = text.charCodeAt(at);
+    this.length = length + text.length;
+  }
+
   /** REQUIRES: no character above 255. */
   latin1(text: string): void {
     this.ensure(text.length);

@@ -9,9 +9,9 @@
  *
  * Invariants: nesting is bounded. A value of the wrong type is rejected with a KvError that names the field.
  */
+import { bufferOf } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { decodeBase64 } from '../../base64.ts';
-import { isLargeJson } from '../../http/packed_text.ts';
 import type { ByteOutput } from '../../http2/byte_output.ts';
 import {
   type AnyMessageType,
@@ -41,60 +41,82 @@ export function toJson(type: AnyMessageType, message: object): Record<string, un
   const generic = asGeneric(message);
   const json: Record<string, unknown> = {};
   for (const field of type.fields) {
-    const value = fieldToJson(field, generic[field.name]);
-    if (value !== undefined) json[field.name] = value;
+    const value = generic[field.name];
+    if (isOmitted(field, value)) continue;
+    const convert = (item: unknown): unknown => valueToJson(field, item);
+    json[field.name] = field.repeated && Array.isArray(value) ? value.map(convert) : convert(value);
   }
   return json;
 }
 
-/** Writes a message as JSON text without building the whole intermediate object. */
+/** Writes the text of `toJson`, without its objects and strings, which would take several times as long. */
 export function writeJson(out: ByteOutput, type: AnyMessageType, message: object): void {
   const generic = asGeneric(message);
-  let separator = '{';
+  const start = out.length;
   for (const field of type.fields) {
     const value = generic[field.name];
-    if (field.repeated && field.message !== undefined && Array.isArray(value) && value.length > 0) {
-      out.utf8(`${separator}"${field.name}":`);
-      for (const [index, item] of value.entries()) {
-        out.utf8(index === 0 ? '[' : ',');
-        if (isLargeJson(item)) writeJson(out, field.message(), item);
-        else out.utf8(JSON.stringify(valueToJson(field, item)));
+    if (isOmitted(field, value)) continue;
+    out.ascii(out.length === start ? '{"' : ',"');
+    out.ascii(field.name);
+    out.ascii('":');
+    if (field.repeated && Array.isArray(value)) {
+      for (let at = 0; at < value.length; at++) {
+        out.ascii(at === 0 ? '[' : ',');
+        writeValue(out, field, value[at]);
       }
-      out.utf8(']');
-    } else if (!field.repeated && field.message !== undefined && isLargeJson(value)) {
-      out.utf8(`${separator}"${field.name}":`);
-      writeJson(out, field.message(), value as object);
-    } else {
-      const json = fieldToJson(field, value);
-      if (json === undefined) continue;
-      out.utf8(`${separator}"${field.name}":${JSON.stringify(json)}`);
-    }
-    separator = ',';
+      out.ascii(']');
+    } else writeValue(out, field, value);
   }
-  out.utf8(separator === '{' ? '{}' : '}');
+  out.ascii(out.length === start ? '{}' : '}');
 }
 
-/** Returns undefined if the field is omitted from the JSON. */
-function fieldToJson(field: NamedField, value: unknown): unknown {
-  if (value === undefined) return undefined;
-  if (field.repeated) {
-    return Array.isArray(value) && value.length > 0
-      ? value.map((item) => valueToJson(field, item))
-      : undefined;
+function writeValue(out: ByteOutput, field: NamedField, value: unknown): void {
+  if (field.message !== undefined && typeof value === 'object' && value !== null)
+    writeJson(out, field.message(), value);
+  else if (value instanceof Uint8Array || isQuotedInteger(field, value)) {
+    out.ascii('"');
+    if (value instanceof Uint8Array) writeBase64(out, value);
+    else out.ascii(String(value));
+    out.ascii('"');
+  } else out.utf8(JSON.stringify(valueToJson(field, value)));
+}
+
+const BASE64_DIGITS = Buffer.from('ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/');
+const PADDING = 0x3d;
+/** Up to this length, a loop is faster than a native call and its string. */
+const MAX_LOOP_BYTES = 128;
+
+function writeBase64(out: ByteOutput, bytes: Uint8Array): void {
+  const { length } = bytes;
+  if (length > MAX_LOOP_BYTES) return out.latin1(bufferOf(bytes).toString('base64'));
+  out.ensure(2 * length + 4);
+  const { buffer } = out;
+  for (let at = 0; at < length; at += 3, out.length += 4) {
+    const [hasSecond, hasThird] = [at + 1 < length, at + 2 < length];
+    const bits = (bytes[at]! << 16) | (hasSecond ? bytes[at + 1]! << 8 : 0) | (hasThird ? bytes[at + 2]! : 0);
+    buffer[out.length] = BASE64_DIGITS[bits >> 18]!;
+    buffer[out.length + 1] = BASE64_DIGITS[(bits >> 12) & 63]!;
+    buffer[out.length + 2] = hasSecond ? BASE64_DIGITS[(bits >> 6) & 63]! : PADDING;
+    buffer[out.length + 3] = hasThird ? BASE64_DIGITS[bits & 63]! : PADDING;
   }
-  const isIncluded = field.oneof !== undefined || field.message !== undefined || !isZero(value);
-  return isIncluded ? valueToJson(field, value) : undefined;
+}
+
+function isOmitted(field: NamedField, value: unknown): boolean {
+  if (value === undefined) return true;
+  if (field.repeated) return !Array.isArray(value) || value.length === 0;
+  return field.oneof === undefined && field.message === undefined && isZero(value);
+}
+
+function isQuotedInteger({ kind }: NamedField, value: unknown): boolean {
+  return typeof value === 'bigint' || kind === 'int64' || kind === 'uint64';
 }
 
 function valueToJson(field: NamedField, value: unknown): unknown {
   if (field.message !== undefined) {
     return typeof value === 'object' && value !== null ? toJson(field.message(), value) : {};
   }
-  if (value instanceof Uint8Array) {
-    return Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64');
-  }
-  if (typeof value === 'bigint') return String(value);
-  if (field.kind === 'int64' || field.kind === 'uint64') return String(value);
+  if (value instanceof Uint8Array) return bufferOf(value).toString('base64');
+  if (isQuotedInteger(field, value)) return String(value);
   if (field.enumType !== undefined) {
     const name = Object.entries(field.enumType.values).find(([, number]) => number === value)?.[0];
     return name ?? value;
