@@ -26,6 +26,8 @@ export const FIRST_REVISION = 1;
 
 /** Watchers read the previous versions of a command that replaces more than this from history. */
 const MAX_EVENT_PREVIOUS_BYTES = 16 * 1024 * 1024;
+/** What the objects of a copied record take on the heap, which dwarfs a small key and value. */
+const COPY_HEAP_BYTES = 640;
 
 export class KeyWriter {
   /**
@@ -215,7 +217,7 @@ export class KeyWriter {
     if (!isWatched) return;
     const record: StoredRecord = {
       // The event shares no bytes with `victim`, which may become a caller's result.
-      key: new Uint8Array(victim.key),
+      key: previous?.key ?? new Uint8Array(victim.key),
       value: EMPTY_BYTES,
       modRevision: revision,
       createRevision: 0,
@@ -256,7 +258,7 @@ export class KeyWriter {
 
   /** An event shares no bytes with a result, which an embedded caller may change. */
   private copyForEvent(previous: StoredRecord): StoredRecord | undefined {
-    this.previousBytes += recordBytes(previous);
+    this.previousBytes += recordBytes(previous) + COPY_HEAP_BYTES;
     return this.wantsPrevious ? copyRecord(previous) : undefined;
   }
 

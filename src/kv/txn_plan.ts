@@ -6,7 +6,13 @@
  * on local state such as watchers or caches.
  */
 
-import { copyRecord, copyWithoutValue, liveRecord, type StoredRecord } from '../foundation/record.ts';
+import {
+  copyRecord,
+  copyWithoutValue,
+  isBorrowed,
+  liveRecord,
+  type StoredRecord,
+} from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type {
   DeleteOp,
@@ -226,7 +232,7 @@ class Planner {
       const range = { start: key, end, revision, reverse: false, maxKeys, withValues: () => readValues };
       walkRange(engine, range, (record) => {
         if (--this.deletesLeft < 0) this.firstRefusal = tooManyDeletes(this.context.limits);
-        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, victims);
+        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, victims, true);
         return this.firstRefusal === undefined;
       });
     }
@@ -235,13 +241,20 @@ class Planner {
   }
 
   /** Adds a record to the planned deletions. */
-  private planRemoval(record: StoredRecord, prevKv: boolean, victims: StoredRecord[]): void {
+  private planRemoval(
+    record: StoredRecord,
+    prevKv: boolean,
+    victims: StoredRecord[],
+    isScanned = false,
+  ): void {
     if (this.growth !== undefined) this.releaseQuota(this.growth, record);
     if (prevKv && !this.chargeResult(recordBytes(record))) {
       this.firstRefusal = resultTooLarge(this.context.limits);
       return;
     }
-    victims.push((prevKv ? copyRecord : copyWithoutValue)(record));
+    // A range reads keys without values, and those from the tree are copies already.
+    const isCopy = !prevKv && isScanned && record.value.length === 0 && !isBorrowed(record.key);
+    victims.push(isCopy ? record : (prevKv ? copyRecord : copyWithoutValue)(record));
   }
 
   private releaseQuota(growth: QuotaGrowth, record: StoredRecord): void {

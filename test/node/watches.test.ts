@@ -124,7 +124,7 @@ test('neither reads nor delivers watch history while the store is incomplete', a
   lab.watches.close();
 });
 
-test('delivers a large revision to one remote watcher in each turn, after the write has returned', async () => {
+test('delivers a large revision to one remote watcher at a time, after the write has returned', async () => {
   const lab = new Lab();
   const delivered: string[] = [];
   const hold = { grow: () => undefined, charge: () => undefined, release: () => undefined };

@@ -223,9 +223,13 @@ export class Watches {
     for (const id of this.#open.keys()) this.#hub.progress(id);
   }
 
-  /** Resumes one watcher in each turn of the event loop. */
+  /** Resumes one watcher at a time. Two turns pass before each, because answers leave in the first. */
   #resumeLater(id: number): void {
-    this.#lastDeferred = this.#lastDeferred.then(() => this.#yieldToIo()).then(() => this.#hub.resume(id));
+    this.#lastDeferred = this.#lastDeferred.then(async () => {
+      await this.#yieldToIo();
+      await this.#yieldToIo();
+      this.#hub.resume(id);
+    });
   }
 
   #wake(): void {
