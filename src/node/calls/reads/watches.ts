@@ -32,7 +32,7 @@ const MAX_PAGE_BYTES = 1024 * 1024;
 /** The previous values of one revision may always take this much, even if `maxRangeBytes` is lower. */
 const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapLimitBytes() / 8);
 const PAGE_RECORDS = 1_000;
-/** After a pass over history that has not filled its budget, the next covers this many times the revisions. */
+/** After a pass over history that has not filled its budget, the next is this many times as long. */
 const PASS_GROWTH = 16;
 const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
