@@ -65,4 +65,23 @@ test('sends commit notices at once to a peer that forwards calls, and none after
   assert.equal(sent, [append(2, 1)]);
 });
 
+test('sends only the last notice, within 2 ms, when writes follow each other closely', async () => {
+  const { time, sent, outbox, commit } = setUp();
+  const write = (index: number): void => {
+    outbox.sendReady({ messages: [append(2, index - 1, [entry(10)])], committed: [] });
+    commit(10, append(2, index));
+  };
+  const notices = () =>
+    sent.flatMap((message) =>
+      message.type === 'appendRequest' && message.entries.length === 0 ? message.commit : [],
+    );
+  for (let index = 1; index <= 100; index++) write(index);
+  assert.equal(notices(), [1, 2, 3, 4, 5, 6, 7, 8]);
+  sent.length = 0;
+  await time.advance(2);
+  assert.equal(notices(), [100]);
+  write(101);
+  assert.equal(notices(), [100, 101], 'the pause has ended the streak');
+});
+
 test.run();

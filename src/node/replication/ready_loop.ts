@@ -329,8 +329,9 @@ export class ReadyLoop {
       return;
     }
     let done = this.#options.log.append(hardState, entries, ready.mustSync);
-    // A node without peers gains no lag.
-    const saving = this.#knownPeers.size > 0 ? this.#options.clockCheck.whenSaved() : undefined;
+    // A node without peers gains no lag, and only entries grant TTLs.
+    const saving =
+      this.#knownPeers.size > 0 && entries.length > 0 ? this.#options.clockCheck.whenSaved() : undefined;
     if (saving !== undefined) done = Promise.all([done, saving]).then(() => undefined);
     if (entries.some((entry) => entry.kind === ENTRY_CONFIGURATION))
       this.syncPeers(this.#raft.status().configuration);
@@ -484,12 +485,20 @@ export class ReadyLoop {
 
 const LARGE_COMMIT_BYTES = 64 * 1024;
 const LARGE_COMMIT_DELAY_MS = 5;
+/** An append within this time of a commit extends a streak. */
+const STREAK_GAP_MS = 1;
+/** Longer than the gap, because a timer can fire up to a millisecond early. */
+const STREAK_DELAY_MS = 2;
+/** A writer that waits for a follower between writes meets a delay at most once in this many writes. */
+const MIN_STREAK = 8;
 /** How long after its last request a peer counts as forwarding. */
 const FORWARDING_MS = 1_000;
 
 /**
- * Sends Raft messages. After a large batch it delays the commit notice, which the next append is likely to
- * carry: a follower then applies one batch while its disk syncs the next.
+ * Sends Raft messages, and delays a commit notice if the next append is likely to carry it.
+ *
+ * - After a large batch: a follower then applies one batch while its disk syncs the next.
+ * - While writes follow each other closely: this saves a quarter of the system calls of a lone writer.
  *
  * Invariants: to Raft this is a network that delays or loses an empty append. Messages to a peer keep their
  * order. A peer that forwards calls gets its notices at once, because its callers wait for them.
@@ -500,6 +509,9 @@ export class RaftOutbox {
   readonly #timers: Timers;
   readonly #delayed = new Map<NodeId, { readonly notice: Message; readonly timer: TimerHandle }>();
   readonly #lastRequestMs = new Map<NodeId, number>();
+  /** The time of the last commit, until an append follows it. */
+  #committedMs: number | undefined;
+  #streak = 0;
 
   constructor(transmit: (message: Message) => void, clock: Clock, timers: Timers) {
     this.#transmit = transmit;
@@ -510,11 +522,22 @@ export class RaftOutbox {
   sendReady({ messages, committed }: Pick<Ready, 'messages' | 'committed'>): void {
     let committedBytes = 0;
     for (const entry of committed) committedBytes += entry.data.length;
-    const delays = committedBytes >= LARGE_COMMIT_BYTES;
+    this.#trackStreak(messages, committedBytes > 0);
+    const isLarge = committedBytes >= LARGE_COMMIT_BYTES;
+    const delays = isLarge || (committedBytes > 0 && this.#streak >= MIN_STREAK);
     for (const message of messages) {
-      if (delays && this.#mayDelay(message)) this.#delay(message);
+      if (delays && this.#mayDelay(message))
+        this.#delay(message, isLarge ? LARGE_COMMIT_DELAY_MS : STREAK_DELAY_MS);
       else this.send(message);
     }
+  }
+
+  #trackStreak(messages: readonly Message[], commits: boolean): void {
+    if (this.#committedMs !== undefined && messages.some(carriesEntries)) {
+      this.#streak = this.#clock.monotonicMs() - this.#committedMs < STREAK_GAP_MS ? this.#streak + 1 : 0;
+      this.#committedMs = undefined;
+    }
+    if (commits && messages.length > 0) this.#committedMs = this.#clock.monotonicMs();
   }
 
   send(message: Message): void {
@@ -535,10 +558,10 @@ export class RaftOutbox {
   }
 
   /** A newer notice replaces an older one and keeps its timer. */
-  #delay(notice: Message): void {
+  #delay(notice: Message, delayMs: number): void {
     const timer =
       this.#delayed.get(notice.to)?.timer ??
-      this.#timers.after(LARGE_COMMIT_DELAY_MS, () => {
+      this.#timers.after(delayMs, () => {
         const newest = this.#takeDelayed(notice.to);
         if (newest !== undefined) this.#transmit(newest);
       });
@@ -557,4 +580,8 @@ export class RaftOutbox {
   close(): void {
     for (const peer of this.#delayed.keys()) this.#takeDelayed(peer);
   }
+}
+
+function carriesEntries(message: Message): boolean {
+  return message.type === 'appendRequest' && message.entries.length > 0;
 }
