@@ -10,7 +10,15 @@ import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter } from '../../foundation/record.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { AnyKey, Key, KeyBounds, KeySelection, Store, Value } from '../types/store_types.ts';
-import { decodeTuple, encodeTuple, isTuple, type Tuple, tupleText } from './tuples.ts';
+import {
+  borrowEncodedTuple,
+  decodeTuple,
+  decodeTupleFrom,
+  encodeTuple,
+  isTuple,
+  type Tuple,
+  tupleText,
+} from './tuples.ts';
 
 export interface StoredRange {
   readonly start: Uint8Array;
@@ -34,7 +42,7 @@ export interface KeyScope {
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
  */
 export function storedKeyOf(input: AnyKey, scope: KeyScope): Uint8Array {
-  const key = flatKey(input);
+  const key = borrowFlatKey(input);
   checkKey(key, scope.maxKeyBytes);
   if (scope.below === undefined) return withSpaceByte(key);
   const stored = boundAt(key, scope);
@@ -52,6 +60,9 @@ export function storedPrefixOf(prefix: AnyKey): Uint8Array {
 
 /** Encodes a tuple, and returns any other key unchanged. */
 export const flatKey = (key: AnyKey): Key => (isTuple(key) ? encodeTuple(key) : key);
+
+/** Like `flatKey`, for a caller that copies the result at once. */
+const borrowFlatKey = (key: AnyKey): Key => (isTuple(key) ? borrowEncodedTuple(key) : key);
 
 /**
  * Returns the stored prefix, and the end of the keys that have it.
@@ -117,7 +128,7 @@ function writeAscii(text: string, target: Uint8Array): boolean {
 
 function withSpaceByte(key: Key): Uint8Array {
   if (typeof key !== 'string') {
-    const stored = new Uint8Array(key.length + 1);
+    const stored = Buffer.allocUnsafe(key.length + 1);
     stored[0] = SPACE_USER;
     stored.set(key, 1);
     return stored;
@@ -143,7 +154,7 @@ export function hasSelection(selection: KeySelection): boolean {
 
 /** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
 function boundAt(input: AnyKey, { maxKeyBytes, below }: KeyScope): Uint8Array {
-  const bound = flatKey(input);
+  const bound = borrowFlatKey(input);
   checkBound(bound, maxKeyBytes);
   if (below === undefined) return withSpaceByte(bound);
   const stored = Buffer.concat([below.start, typeof bound === 'string' ? Buffer.from(bound) : bound]);
@@ -223,7 +234,7 @@ export class KeyBuffer {
 
   /** Like `storedKeyOf`, but the next call overwrites the result, unless `detach` comes first. */
   storedKey(input: AnyKey, maxKeyBytes: number): Uint8Array {
-    const key = flatKey(input);
+    const key = borrowFlatKey(input);
     checkKey(key, maxKeyBytes);
     let { length } = key;
     if (length > MAX_KEY_UNITS) return withSpaceByte(key);
@@ -259,7 +270,7 @@ export function keyFormOf({ keys }: KeyForm): (store: Store) => Store<Value, Uin
 
 /** @throws KvError UNSUPPORTED if the key is not a tuple */
 export function tupleKey(stored: Uint8Array): Tuple {
-  const tuple = decodeTuple(userKey(stored));
+  const tuple = decodeTupleFrom(stored, 1);
   if (tuple !== undefined) return tuple;
   const message = `the key ${keyText(stored)} is not a tuple: read it through a store with text or byte keys`;
   throw new KvError('UNSUPPORTED', message);

@@ -98,6 +98,33 @@ test('decodes nothing when the bytes are cut, unknown or not canonical', () => {
     assert.is(decodeTuple(Buffer.from(hex, 'hex')), undefined, hex);
 });
 
+test('decodes changed bytes only if they are the encoding of the result', () => {
+  const change = fc.tuple(fc.nat(), fc.constantFrom(0, 1, 2, 0x0b, 0x13, 0x15, 0x1d, 0x21, 0x7f, 0x80, 0xff));
+  let decodedCount = 0;
+  fc.assert(
+    fc.property(tuple, change, fc.nat(2), (parts, [at, byte], cut) => {
+      const changed = Buffer.from(encodeTuple(parts));
+      changed[at % Math.max(1, changed.length)] = byte;
+      const input = changed.subarray(0, Math.max(0, changed.length - cut));
+      const decoded = decodeTuple(input);
+      if (decoded === undefined) return;
+      decodedCount++;
+      assert.is(hexOf(decoded), input.toString('hex'));
+    }),
+    { ...RUNS, numRuns: 10_000 },
+  );
+  assert.ok(decodedCount > 1_000);
+});
+
+test('encodes a tuple that outgrows the scratch buffer, and a short one after it', () => {
+  for (let length = 0; length < 700; length += 7) {
+    const parts = ['a'.repeat(length), 1, new Uint8Array(length), -(256n ** 254n), 'é'.repeat(length), true];
+    const [long, short] = [encodeTuple(parts), encodeTuple(['b'])];
+    assert.equal(decodeTuple(long), parts);
+    assert.equal(decodeTuple(short), ['b']);
+  }
+});
+
 test('names the part when it cannot be encoded', () => {
   for (const part of [null, undefined, [], {}, new Date(), '\ud800', 256n ** 255n])
     assert.match(failureOfSync(() => encodeTuple(['a', part as never])).message, 'part 1 of the key');
