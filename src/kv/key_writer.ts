@@ -54,6 +54,11 @@ export class KeyWriter {
   timeMs = 0;
   /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget of the log entry being applied. */
   writeBudgetBytes = MAX_WRITE_AMPLIFICATION_BYTES;
+  /**
+   * No key expires before this time. It is a cache for reads, which raise it (node/background/expiry.ts).
+   * Commands never use it.
+   */
+  nextExpiryMs = 0;
   /** Created by the first count of a range. */
   private counts: RangeCounts | undefined = undefined;
 
@@ -245,6 +250,7 @@ export class KeyWriter {
     this.events = [];
     this.previousBytes = 0;
     this.counts = undefined;
+    this.nextExpiryMs = 0;
   }
 
   /** Returns a live record's lease ID, or 0n. Stores that predate leases may hold IDs that match no lease. */
@@ -299,6 +305,7 @@ export class KeyWriter {
       this.engine.put(expiryRowKey(fromMs, key), EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
     }
     if (toMs !== 0) {
+      if (toMs < this.nextExpiryMs) this.nextExpiryMs = toMs;
       this.engine.put(expiryRowKey(toMs, key), EMPTY_BYTES, revision, revision, 1, sub, 0, 0n, 0);
     }
   }

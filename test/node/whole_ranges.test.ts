@@ -44,6 +44,22 @@ test('leaves out an expired key that lies beyond the first page', async () => {
   assert.equal(wrong, []);
 });
 
+test('leaves out a key whose TTL began and ended after a range had found none due', async () => {
+  await using store = await open({ memory: true, keys: 'utf8' });
+  await store.put('k/later', 'v', { ttlMs: 60_000 });
+  for (let round = 0; round < 3; round++) {
+    assert.is((await store.range('k/', { limit: 5 })).entries.length, 1);
+    await putExpired(store, 'k/soon');
+  }
+});
+
+test('fills a short range whose entries are too large for one page', async () => {
+  await using store = await open({ memory: true, keys: 'utf8' });
+  for (let n = 0; n < 6; n++) await store.put(`k/${n}`, new Uint8Array(200_000));
+  const { entries, more } = await store.range('k/', { limit: 5, reverse: true });
+  assert.equal([entries.map(({ key }) => key), more], [['k/5', 'k/4', 'k/3', 'k/2', 'k/1'], true]);
+});
+
 test('writes nothing for a range when only keys outside it have expired', async () => {
   await using store = await open({ memory: true, keys: 'utf8' });
   const { revision } = await store.put('k/a', 'v');

@@ -20,6 +20,8 @@ const MAX_EXPIRED_PER_COMMAND = 1_000;
 const SCAN_BYTES = 1024 * 1024;
 /** With more expired keys than this, a scan deletes them instead of searching them for its own. */
 const MAX_EXAMINED_ROWS = 64;
+/** Bounds the deleted rows that a search for the next expiry passes. */
+const LOOKAHEAD_MS = 100;
 const ALL_KEYS: KeyRange = { start: new Uint8Array(0), end: undefined };
 
 export interface KeyExpiryOptions {
@@ -58,8 +60,6 @@ export class KeyExpiry implements ExpiryBacklog {
   #round: Promise<void> | undefined;
   /** Expiries before this time are already processed. Scans start here to skip their tombstones. */
   #expiredBeforeMs = 0;
-  /** Saves a burst of scans the lookup in the expiry index. */
-  #noneDue = { upToMs: 0, revision: 0 };
 
   constructor(options: KeyExpiryOptions) {
     this.#options = options;
@@ -83,20 +83,31 @@ export class KeyExpiry implements ExpiryBacklog {
   }
 
   /** Whether a key of the range may expire by `nowMs`, and is not yet deleted. */
-  hasDue(nowMs: number, { start, end }: KeyRange = ALL_KEYS): MaybePromise<boolean> {
-    const { revision } = this.#options.stateMachine;
-    if (Math.floor(nowMs) <= this.#noneDue.upToMs && revision === this.#noneDue.revision) return false;
-    const answer = ({ records, more }: ScanPage): boolean => {
-      if (records.length === 0) this.#noneDue = { upToMs: Math.floor(nowMs), revision };
-      const isInRange = ({ key }: StoredRecord): boolean => {
-        const due = parseExpiryRow(key)?.key;
-        return due !== undefined && compareKeys(due, start) >= 0 && (!end || compareKeys(due, end) < 0);
-      };
-      return more || records.some(isInRange);
+  hasDue(nowMs: number, range: KeyRange = ALL_KEYS): MaybePromise<boolean> {
+    return nowMs >= this.#options.stateMachine.writer.nextExpiryMs && this.#findDue(nowMs, range);
+  }
+
+  /** If no key is due, notes when the next one will be, which saves the scans until then this lookup. */
+  #findDue(nowMs: number, { start, end }: KeyRange): MaybePromise<boolean> {
+    const { writer, revision } = this.#options.stateMachine;
+    const isInRange = ({ key }: StoredRecord): boolean => {
+      const due = parseExpiryRow(key)?.key;
+      return due !== undefined && compareKeys(due, start) >= 0 && (!end || compareKeys(due, end) < 0);
     };
-    try {
+    const answer = ({ records, more }: ScanPage): boolean => more || records.some(isInRange);
+    const examine = ({ records: [first] }: ScanPage): MaybePromise<boolean> => {
+      const nextMs =
+        first === undefined ? nowMs + LOOKAHEAD_MS : (parseExpiryRow(first.key)?.expiresAtMs ?? 0);
+      if (nextMs > nowMs) {
+        if (writer.revision === revision) writer.nextExpiryMs = nextMs;
+        return false;
+      }
       const page = this.#dueRows(nowMs, MAX_EXAMINED_ROWS);
       return page instanceof Promise ? page.then(answer, mayBeDue) : answer(page);
+    };
+    try {
+      const page = this.#dueRows(nowMs + LOOKAHEAD_MS, 1);
+      return page instanceof Promise ? page.then(examine).catch(mayBeDue) : examine(page);
     } catch {
       return mayBeDue();
     }

@@ -38,6 +38,8 @@ const PAGE_RECORDS = 1_000;
 /** Page size when no values are needed. */
 const KEYS_ONLY_PAGE_RECORDS = 4_000;
 const PAGE_BYTES = 256 * 1024;
+/** This many records of up to 2 KiB fit a page. */
+const ONE_PAGE_RECORDS = 128;
 /** Maximum attempts for a read whose revision is compacted during the scan. */
 const MAX_ATTEMPTS = 3;
 /** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
@@ -86,10 +88,46 @@ export class RangeReads {
    * @throws KvError REQUEST_TOO_LARGE (oversized result without a limit), COMPACTED, FUTURE_REVISION, or any
    * general read error
    */
-  async range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse> {
-    const { requestTimeoutMs, maxRangeBytes } = this.#limits;
-    const deadlineMs = this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? requestTimeoutMs);
-    const maxBytes = Math.min(request.maxBytes === 0 ? Infinity : request.maxBytes, maxRangeBytes);
+  range(request: RangeRequest, options?: CallOptions): Promise<RangeResponse> {
+    const isShort = options?.responseMemory === undefined && fitsOnePage(request);
+    return isShort ? this.#readOnePage(request, options) : this.#collect(request, options);
+  }
+
+  /** Saves the short ranges of an embedded store the collector. A page that falls short is read again. */
+  async #readOnePage(request: RangeRequest, options: CallOptions | undefined): Promise<RangeResponse> {
+    const { key: start, end, level, minRevision, limit, keysOnly } = request;
+    const reverse = scansReverse(request);
+    const reading = this.#reads.scan(
+      {
+        level,
+        revision: 0,
+        minRevision,
+        atTimeMs: undefined,
+        start,
+        end,
+        reverse,
+        limit,
+        maxBytes: PAGE_BYTES,
+        keysOnly,
+      },
+      options,
+    );
+    // Avoid awaiting a synchronous result: its records are valid only in this turn.
+    const { revision, records, more, owned } = reading instanceof Promise ? await reading : reading;
+    if ((more && records.length < limit) || totalRecordBytes(records) > this.#maxBytesOf(request))
+      return this.#collect(request, options);
+    const copies = owned === true ? records : records.map((record) => this.#slab.own(record));
+    return { revision, records: copies, more, count: records.length };
+  }
+
+  #maxBytesOf({ maxBytes }: RangeRequest): number {
+    return Math.min(maxBytes === 0 ? Infinity : maxBytes, this.#limits.maxRangeBytes);
+  }
+
+  async #collect(request: RangeRequest, options: CallOptions | undefined): Promise<RangeResponse> {
+    const deadlineMs =
+      this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? this.#limits.requestTimeoutMs);
+    const maxBytes = this.#maxBytesOf(request);
     const hold = options?.responseMemory?.begin();
     try {
       for (let attempts = 1; ; ) {
@@ -273,6 +311,13 @@ class Counting {
   abandon(): void {
     this.#report?.(undefined);
   }
+}
+
+/** Whether the request asks for the first few of the newest entries, in key order. */
+function fitsOnePage(request: RangeRequest): boolean {
+  const { key, end, limit, sortTarget, revision, atTimeMs } = request;
+  if (end === undefined || sortTarget !== 'key' || revision !== 0 || atTimeMs !== undefined) return false;
+  return limit <= ONE_PAGE_RECORDS && !needsFullScan(request) && compareKeys(key, end) < 0;
 }
 
 function totalRecordBytes(records: readonly StoredRecord[]): number {
