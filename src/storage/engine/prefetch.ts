@@ -105,11 +105,7 @@ export class Prefetch {
     const tree = this.#tree;
     // The command pays for its own reads.
     this.#costly = undefined;
-    for (const key of keys) {
-      // The caller may have reused this array for a different key.
-      if (key === this.#firstKey) this.#firstKey = undefined;
-      this.#laterRecords?.delete(key);
-    }
+    if (this.#firstKey !== undefined || this.#laterRecords !== undefined) this.#forgetKeys(keys);
     let asked = 0;
     // While the tree is fast, plain writes need no list of pending reads.
     for (; asked < keys.length && tree.synchronous && tree.getNow; asked++) {
@@ -201,6 +197,14 @@ export class Prefetch {
 
   #isAbsent(key: Uint8Array): boolean {
     return this.#layers.isAboveCeiling(key) || !this.#tree.mayContain(key);
+  }
+
+  /** The caller may have reused these arrays for different keys. */
+  #forgetKeys(keys: readonly Uint8Array[]): void {
+    for (const key of keys) {
+      if (key === this.#firstKey) this.#firstKey = undefined;
+      this.#laterRecords?.delete(key);
+    }
   }
 
   #keepChecked(key: Uint8Array, record: Found): void {

@@ -134,6 +134,7 @@ export class TablesTree implements Tree {
       damaged: this.#damages.fileNumbers,
       onDamage: (_, error) => this.#reportDamage(error),
     });
+    store.set.prefault = (tail) => this.prefault(tail);
     store.onPublished = () => {
       this.#scanner.tablesChanged();
       this.#damages.keepOnly(store.levels);

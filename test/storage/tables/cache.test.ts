@@ -278,4 +278,17 @@ test('keeps the memory overhead of the block cache low for any block size after 
   assert.ok(lastFrame <= 44 * MIB, `in ${lastFrame / MIB} MiB`);
 });
 
+test('has the pages ahead of its frames mapped once it has grown, each of them once', () => {
+  const blocks = new BlockEntries(8_000, 64 * MIB, () => BLOCK_BYTES);
+  const asked: { fromByte: number; toByte?: number }[] = [];
+  blocks.cache.prefault = (tail) => void asked.push(tail);
+  for (let i = 0; i < 2_000; i++) blocks.touch(i);
+  assert.equal(asked, [], 'a small cache starts no thread');
+  for (let i = 2_000; i < 8_000; i++) blocks.touch(i);
+  const lastFrame = blocks.word(7_999, FRAME_OFFSET);
+  assert.ok(asked.length > 2 && asked.length < 20, `${asked.length} requests`);
+  for (const [at, { fromByte }] of asked.slice(1).entries()) assert.ok(fromByte >= asked[at]!.toByte!);
+  assert.ok(asked.at(-1)!.toByte! > lastFrame && asked.at(-1)!.toByte! <= lastFrame + 8 * MIB);
+});
+
 test.run();

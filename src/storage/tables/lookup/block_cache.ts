@@ -18,6 +18,7 @@
  *   counter at the block's last miss (0: never). Reader threads may race on that value, which at worst causes
  *   a needless admission.
  */
+import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import { type TableMemory, UNIT_BYTES } from './table_memory.ts';
 
 const RAW_LENGTH = 28;
@@ -46,7 +47,12 @@ const INITIAL_CAPACITY_BYTES = 64 * 1024 * 1024;
 const GROWTH_STEP_BYTES = 32 * 1024 * 1024;
 const GROWTH_RETRY_MISSES = 8192;
 
+/** A cache that has grown by this much has as much mapped ahead. A page fault costs more than the read. */
+const PREFAULT_BYTES = 8 * 1024 * 1024;
+
 export class BlockCache {
+  /** Has another thread map the pages that the next frames will take. */
+  prefault: ((tail: MemoryTail) => void) | undefined;
   readonly limitBytes: number;
   usedBytes = 0;
   frames = 0;
@@ -64,6 +70,8 @@ export class BlockCache {
   #capacityBytes: number;
   #maxCapacityBytes: number;
   #missesUntilGrowthRetry = 0;
+  /** The end of the memory that was prefaulted. */
+  #mappedEnd = 0;
 
   constructor(memory: TableMemory, limitBytes: number, mayGrow?: () => boolean) {
     this.#memory = memory;
@@ -113,7 +121,18 @@ export class BlockCache {
     this.usedBytes += bytes;
     this.frames++;
     this.admissions++;
+    if (frame + PREFAULT_BYTES / 2 > this.#mappedEnd) this.#mapAhead(frame);
     return frame;
+  }
+
+  #mapAhead(frame: number): void {
+    if (this.usedBytes < PREFAULT_BYTES) return;
+    const { memory, u8 } = this.#memory;
+    const fromByte = Math.max(frame, this.#mappedEnd);
+    const toByte = Math.min(frame + PREFAULT_BYTES, u8.length);
+    if (toByte <= fromByte) return;
+    this.#mappedEnd = toByte;
+    this.prefault?.({ memory, fromByte, toByte });
   }
 
   /** Makes a filled frame visible to readers. */

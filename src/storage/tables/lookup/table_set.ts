@@ -173,6 +173,11 @@ export class TableSet {
     this.#release(old);
   }
 
+  /** As `BlockCache.prefault`. */
+  set prefault(prefault: BlockCache['prefault']) {
+    this.#cache.prefault = prefault;
+  }
+
   get largestBlockBytes(): number {
     return this.#current.largestBlockBytes;
   }
