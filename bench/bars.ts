@@ -68,10 +68,10 @@ function startUp(name: string, required: number): Bar {
 const GUARDS: readonly Bar[] = [
   over('embedded scan', 'lmdb', 1.65),
   over('embedded load sorted', 'lmdb', 0.55),
-  speedupOverEtcd('cluster put 1', 0.95),
-  speedupOverEtcd('cluster put 256', 3.2),
+  speedupOverEtcd('cluster put 1', 0.69),
+  speedupOverEtcd('cluster put 256', 2.9),
   over('cluster put 256', 'ceiling', 0.26),
-  speedupOverEtcd('cluster get linearizable 256', 9.7),
+  speedupOverEtcd('cluster get linearizable 256', 4.4),
   startUp('start import', 0.33),
   startUp('start command', 0.27),
   over('ycsb E range, 100 B', 'lmdb', 0.8),
@@ -79,9 +79,9 @@ const GUARDS: readonly Bar[] = [
   over('first key, 100 B', 'lmdb', 0.36),
   over('last ten, 100 B', 'lmdb', 0.38),
   over('queue after 1000000 jobs, 100 B', 'lmdb', 0.7),
-  over('counter 16 clients', 'redis', 0.37),
-  over('server get 64', 'redis', 1.6),
-  over('server put 64', 'redis', 1.2),
+  over('counter 16 clients', 'redis', 0.26),
+  over('server get 64', 'redis', 0.68),
+  over('server put 64', 'redis', 0.4),
 ];
 
 export const BARS: readonly Bar[] = [

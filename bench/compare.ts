@@ -22,12 +22,10 @@ import { median } from './latency.ts';
 import { type PairedRatio, pairedRatio } from './paired_ratio.ts';
 import type { BenchResult } from './result.ts';
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const COMMIT_LENGTH = 40;
 /** Smaller differences get no verdict, however certain they are. */
 const MIN_CHANGE = 1.05;
-/** A case below this share of its earlier speed fails the comparison. Noise stays far above it. */
-const MIN_RATIO = 0.5;
 
 export interface Comparison extends PairedRatio {
   readonly case: string;
@@ -43,7 +41,7 @@ async function runCommand(cwd: string, command: string, ...args: string[]): Prom
 }
 
 /** Returns the directory that holds the built revision. */
-async function buildRevision(revision: string): Promise<string> {
+export async function buildRevision(revision: string): Promise<string> {
   const commit = await runCommand(
     ROOT,
     'git',
@@ -52,7 +50,10 @@ async function buildRevision(revision: string): Promise<string> {
     '--end-of-options',
     `${revision}^{commit}`,
   ).catch((cause: unknown) => {
-    throw new Error(`--compare is ${revision}, which is no commit of this repository`, { cause });
+    throw new Error(
+      `${revision} is no commit of this repository; a shallow clone needs git fetch --unshallow`,
+      { cause },
+    );
   });
   const directory = join(ROOT, 'build', 'revisions', commit);
   const marker = join(directory, 'built');
@@ -116,11 +117,6 @@ export function compareRounds(before: readonly BenchResult[], now: readonly Benc
 function judge({ ratio, low, high }: PairedRatio): Comparison['verdict'] {
   if (low > 1 && ratio > MIN_CHANGE) return 'faster';
   return high < 1 && ratio < 1 / MIN_CHANGE ? 'slower' : 'within the noise';
-}
-
-/** Returns the cases that fail the comparison. */
-export function casesTooSlow(comparisons: readonly Comparison[]): string[] {
-  return comparisons.filter(({ ratio }) => ratio < MIN_RATIO).map((comparison) => comparison.case);
 }
 
 /** `args` holds the benchmark groups and options that both versions run with. */

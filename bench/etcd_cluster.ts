@@ -5,8 +5,8 @@
 import type { ChildProcess } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { findBinary, skippedLine } from '../test/binaries.ts';
 import { EtcdClient } from './etcd_client.ts';
+import { newestProgram } from './peer_programs.ts';
 import { eventually, freePorts, rejectOnExit, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';
 
@@ -28,11 +28,8 @@ export interface EtcdCluster {
 
 /** Starts the cluster. If etcd is not installed, logs that and returns undefined. */
 export async function startEtcd(options: BenchOptions): Promise<EtcdCluster | undefined> {
-  const binary = findBinary('etcd');
-  if (binary === undefined) {
-    options.log(skippedLine(['etcd']));
-    return undefined;
-  }
+  const binary = newestProgram(['etcd35', 'etcd'], options);
+  if (binary === undefined) return undefined;
   const ports = await freePorts(NODES * 2);
   const nodes = Array.from({ length: NODES }, (_, i) => ({
     name: `etcd-${i + 1}`,

@@ -2,8 +2,7 @@
  * The entry point of `npm run bench`. See USAGE for the options.
  *
  * Prints a table, or JSON lines with `--json`, then the verdicts on the performance targets (bars.ts). Exits
- * with 1 if a measurement fails, or if `--compare` finds a case below half of its earlier speed. A missed
- * target does not fail the run.
+ * with 1 if a measurement fails. A missed target does not fail the run.
  */
 
 import { cpus } from 'node:os';
@@ -12,7 +11,7 @@ import { messageOf } from '../src/foundation/errors.ts';
 import { APPLICATION_SECTIONS, run as applications } from './applications/run.ts';
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
-import { casesTooSlow, compareWith } from './compare.ts';
+import { compareWith } from './compare.ts';
 import { TREE_VARIABLE } from './engine/peers/kvorum.ts';
 import { run as engine, SECTION_NAMES } from './engine/run.ts';
 import { run as failover } from './failover.ts';
@@ -65,7 +64,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
-  --compare REV            this version and a git revision, in alternating rounds; fails below half of its speed
+  --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
   --only SECTION           engine, applications, layers: single sections (may be repeated): SECTIONS
@@ -193,8 +192,6 @@ async function printComparison(revision: string, rounds: number, json: boolean):
       ];
       console.log(json ? JSON.stringify(comparison) : line(comparison.case, ...cells));
     }
-    const slow = casesTooSlow(comparisons);
-    if (slow.length > 0) throw new Error(`below half of the speed of ${revision}: ${slow.join('; ')}`);
   } catch (error) {
     console.error(`bench: ${messageOf(error)}`);
     process.exitCode = 1;

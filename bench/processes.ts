@@ -50,24 +50,26 @@ export function removeDirectory(directory: string): void {
   directories.delete(directory);
 }
 
-/** Spawns a program with its output appended to `logFile`, and tracks it until it exits. */
-export function startChild(command: string, args: readonly string[], logFile: string): ChildProcess {
-  const log = openSync(logFile, 'a');
-  const child = spawn(command, args, { stdio: ['ignore', log, log] });
-  closeSync(log);
+/** Kills the child if this process exits first. */
+export function track(child: ChildProcess): ChildProcess {
   children.add(child);
   child.on('exit', () => children.delete(child));
   child.on('error', () => children.delete(child));
   return child;
 }
 
+/** Spawns a program with its output appended to `logFile`, and tracks it until it exits. */
+export function startChild(command: string, args: readonly string[], logFile: string): ChildProcess {
+  const log = openSync(logFile, 'a');
+  const child = spawn(command, args, { stdio: ['ignore', log, log] });
+  closeSync(log);
+  return track(child);
+}
+
 /** Forks a Node program with an IPC channel. Its output goes to this process's standard error. */
 export function forkChild(program: string, args: readonly string[]): ChildProcess {
   const child = fork(program, args, { stdio: ['ignore', 2, 2, 'ipc'], serialization: 'advanced' });
-  children.add(child);
-  child.on('exit', () => children.delete(child));
-  child.on('error', () => children.delete(child));
-  return child;
+  return track(child);
 }
 
 /** Stops a child with SIGTERM, then with SIGKILL after a timeout. */

@@ -39,6 +39,7 @@ const PACKAGES = {
   'python3-etcd3gw': 'python3-etcd3gw',
   prometheus: 'prometheus',
   promtool: 'prometheus',
+  valgrind: 'valgrind',
 } as const;
 
 /**

@@ -12,6 +12,7 @@ import { measureLists } from './lists.ts';
 import { measurePauses } from './pauses.ts';
 import { measureServer } from './server.ts';
 import { ORDERED_STORES } from './stores.ts';
+import { measureTupleKeys } from './tuple_keys.ts';
 import { takeTurns } from './turns.ts';
 import { Application } from './workloads.ts';
 
@@ -21,6 +22,7 @@ const TIMED_JOBS = 2_000;
 const SECTIONS: Readonly<Record<string, BenchRun>> = {
   ycsb100: (emit, options) => measureEmbedded(emit, options, 100),
   ycsb1024: (emit, options) => measureEmbedded(emit, options, 1024),
+  tuples: measureTupleKeys,
   server: measureServer,
   lists: measureLists,
   pauses: measurePauses,

@@ -1,12 +1,9 @@
 /** One node beside Redis, both syncing every write: a counter, gets, puts and ranges. */
 import { randomBytes } from 'node:crypto';
-import { join } from 'node:path';
-import { Redis } from 'ioredis';
 import { connect } from 'kvorum';
-import { findBinary, skippedLine } from '../../test/binaries.ts';
 import { startKvorum } from '../kvorum_cluster.ts';
 import { loadCount, loadRound, makeValues, type Operation, VALUE_BYTES } from '../load.ts';
-import { eventually, freePorts, startChild, stopChild } from '../processes.ts';
+import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
 import { type Turn, takeTurns } from './turns.ts';
 
@@ -15,7 +12,6 @@ const CALLERS = 64;
 const RANGE_CALLERS = 16;
 const RANGE_ENTRIES = 50;
 const MAX_KEYS = 100_000;
-const START_TIMEOUT_MS = 10_000;
 
 /** Gives each call a client of its own. REQUIRES: no more calls at once than clients. */
 function onIdleClient<Client>(
@@ -56,58 +52,33 @@ export async function measureServer(emit: Emit, options: BenchOptions): Promise<
     cleanUps.push(() => node.stop());
     const stores = await Promise.all(Array.from({ length: COUNTER_CLIENTS }, () => connect(node.options)));
     cleanUps.push(() => Promise.all(stores.map((store) => store.close())));
-    const clients = await startRedis(options, cleanUps);
+    const server = await startRedis(options, 'fsync');
+    cleanUps.push(() => server?.stop());
+    const clients = server && (await Promise.all(stores.map(() => server.connect('tcp'))));
     await measure(`counter ${COUNTER_CLIENTS} clients`, COUNTER_CLIENTS, {
       kvorum: onIdleClient(stores, (store) => store.increment('counter')),
-      redis: clients && onIdleClient(clients, (client) => client.incr('counter')),
+      redis: clients && onIdleClient(clients, (client) => client.increment('counter')),
     });
     const { store } = node;
     const redis = clients?.[0];
     const puts = {
       kvorum: (n: number) => store.put(keyOf(n), valueAt(n)),
-      redis: redis && ((n: number) => redis.set(keyOf(n), valueAt(n))),
+      redis: redis && ((n: number) => redis.put(keyOf(n), valueAt(n))),
     };
     for (const put of Object.values(puts)) if (put !== undefined) await loadCount(CALLERS, keys, put);
-    await measure(`server get ${CALLERS}`, CALLERS, {
-      kvorum: (n) => store.get(keyOf(n)).then(checkValue),
-      redis: redis && ((n) => redis.getBuffer(keyOf(n)).then(checkValue)),
-    });
+    for (const callers of [1, CALLERS])
+      await measure(`server get ${callers}`, callers, {
+        kvorum: (n) => store.get(keyOf(n)).then(checkValue),
+        redis: redis && ((n) => redis.get(keyOf(n)).then(checkValue)),
+      });
     await measure(`server range ${RANGE_CALLERS}`, RANGE_CALLERS, {
       async kvorum(n) {
         const { entries } = await store.range({ start: keyOf(n), end: 'key0', limit: RANGE_ENTRIES });
         checkValue(entries.at(-1)?.value);
       },
     });
-    await measure(`server put ${CALLERS}`, CALLERS, puts);
+    for (const callers of [1, CALLERS]) await measure(`server put ${callers}`, callers, puts);
   } finally {
     for (const cleanUp of cleanUps.reverse()) await cleanUp();
   }
-}
-
-/** Returns connected clients. If Redis is not installed, logs that and returns undefined. */
-export async function startRedis(
-  options: BenchOptions,
-  cleanUps: (() => unknown)[],
-): Promise<Redis[] | undefined> {
-  const binary = findBinary('redis-server');
-  if (binary === undefined) {
-    options.log(skippedLine(['redis-server']));
-    return undefined;
-  }
-  const [port = 0] = await freePorts(1);
-  const place = ['--bind', '127.0.0.1', '--port', String(port), '--dir', options.directory];
-  const durability = ['--appendonly', 'yes', '--appendfsync', 'always', '--save', ''];
-  const server = startChild(binary, [...place, ...durability], join(options.directory, 'redis.log'));
-  cleanUps.push(() => stopChild(server));
-  const connectClient = async (): Promise<Redis> => {
-    const client = new Redis({ host: '127.0.0.1', port, lazyConnect: true, retryStrategy: () => null });
-    // The failed call reports the error, too.
-    client.on('error', () => undefined);
-    await client.connect();
-    cleanUps.push(() => client.disconnect());
-    return client;
-  };
-  return Promise.all(
-    Array.from({ length: COUNTER_CLIENTS }, () => eventually(START_TIMEOUT_MS, connectClient)),
-  );
 }

@@ -7,11 +7,11 @@
 import { Queue as BullQueue, Worker as BullWorker } from 'bullmq';
 import { connect } from 'kvorum';
 import { queue } from 'kvorum/queue';
-import { startRedis } from '../applications/server.ts';
 import { takeTurns } from '../applications/turns.ts';
 import { startKvorum } from '../kvorum_cluster.ts';
 import { LatencyHistogram } from '../latency.ts';
 import { loadCount, type Operation, type Round } from '../load.ts';
+import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
 
 const WORKERS = 8;
@@ -59,9 +59,10 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     const startWorkers = () => stores.map((store) => queue(store, 'mails').work(handler, { onError }));
     const turns: [string, () => Promise<Round>][] = [['kvorum', round(() => mails.enqueue(PAYLOAD))]];
 
-    const redis = (await startRedis(options, cleanUps))?.[0];
+    const redis = await startRedis(options, 'fsync');
     if (redis !== undefined) {
-      const connection = { host: '127.0.0.1', port: redis.options.port! };
+      cleanUps.push(() => redis.stop());
+      const connection = { host: '127.0.0.1', port: redis.port };
       const bull = new BullQueue('mails', { connection, defaultJobOptions: { removeOnComplete: true } });
       const workers = stores.map(() => new BullWorker('mails', handler, { connection }).on('error', onError));
       cleanUps.push(() => Promise.all([bull, ...workers].map((one) => one.close())));

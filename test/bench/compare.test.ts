@@ -1,6 +1,6 @@
 /** Tests that the benchmark comparison tells a difference between two versions from noise. */
 import * as assert from 'uvu/assert';
-import { casesTooSlow, compareRounds } from '../../bench/compare.ts';
+import { compareRounds } from '../../bench/compare.ts';
 import { pairedRatio } from '../../bench/paired_ratio.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
@@ -15,13 +15,6 @@ test('reports a benchmark change only when it is significant and at least 5%', (
   assert.is(verdict([100, 110, 105], [80, 101, 85]), 'within the noise');
   assert.is(verdict([100, 100, 100], [99, 99, 99]), 'within the noise');
   assert.is(verdict([100], [50]), 'within the noise');
-});
-
-test('fails a benchmark when its speed over all rounds drops below half', () => {
-  const tooSlow = (now: number[]) => casesTooSlow(compareRounds(rounds([100, 100, 100, 100]), rounds(now)));
-  assert.equal(tooSlow([45, 49, 52, 45]), ['put']);
-  assert.equal(tooSlow([55, 51, 52, 55]), []);
-  assert.equal(tooSlow([100, 20, 100, 100]), [], 'one stalled round');
 });
 
 test('detects a benchmark regression despite a slowdown that affects both versions', () => {

@@ -1,0 +1,52 @@
+/** Decides whether a version costs more than its reference. */
+import { z } from 'zod';
+import { COUNTS, type Count, type Counts } from './protocol.ts';
+
+/** Repeated runs differ by up to half of this. */
+const TOLERANCE = 1.05;
+/** So that a count near zero, such as the syncs of a get, does not fail by one stray call. */
+const SLACK: Counts = { instructions: 0, heapBytes: 8, writes: 0.02, reads: 0.02, syncs: 0.01, clocks: 0.05 };
+
+/** The content of reference.json. */
+export const referenceSchema = z.strictObject({
+  /** A hash, or a release in test/releases/kept. */
+  commit: z.string().regex(/^([0-9a-f]{8,40}|\d+\.\d+\.\d+)$/),
+  /** Costs beyond the commit's: `ratio` times its count is allowed. */
+  accepted: z.array(
+    z.strictObject({
+      case: z.string(),
+      count: z.enum(COUNTS),
+      ratio: z.number().gt(1),
+      reason: z.string().min(1),
+    }),
+  ),
+});
+export type AcceptedCost = z.infer<typeof referenceSchema>['accepted'][number];
+
+export type Cases = ReadonlyMap<string, Counts>;
+
+export interface Loss {
+  readonly case: string;
+  readonly count: Count;
+  readonly ratio: number;
+}
+
+/** @throws Error if `now` lacks a case */
+export function findLosses(before: Cases, now: Cases, accepted: readonly AcceptedCost[] = []): Loss[] {
+  return [...before].flatMap(([name, old]) => {
+    const counts = now.get(name);
+    if (counts === undefined) throw new Error(`the case "${name}" was not counted`);
+    return COUNTS.flatMap((count): Loss[] => {
+      const allowed = accepted.findLast((cost) => cost.case === name && cost.count === count)?.ratio ?? 1;
+      if (counts[count] <= old[count] * allowed * TOLERANCE + SLACK[count]) return [];
+      return [{ case: name, count, ratio: counts[count] / old[count] }];
+    });
+  });
+}
+
+/** Takes each count from the run in which it is lower. */
+export function lowerOf(a: Counts, b: Counts | undefined): Counts {
+  const lower = { ...a };
+  for (const count of COUNTS) lower[count] = Math.min(a[count], b?.[count] ?? a[count]);
+  return lower;
+}

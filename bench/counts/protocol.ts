@@ -1,0 +1,24 @@
+/** What workload.ts and the process that runs it agree on. */
+
+export const GROUPS = ['embedded', 'cluster'] as const;
+export type Group = (typeof GROUPS)[number];
+
+/** `writes`, `reads` and `syncs` are system calls. A message between processes or threads is one write. */
+export const COUNTS = ['instructions', 'heapBytes', 'writes', 'reads', 'syncs', 'clocks'] as const;
+export type Count = (typeof COUNTS)[number];
+export type Counts = Record<Count, number>;
+
+/** A put with a tenth more work, which the gate must find. */
+export const PLANTED = 'put with a planted loss';
+
+/** Appears in the workload's directory once callgrind counts. */
+export const COUNTING_FILE = 'counting';
+
+export interface Window {
+  readonly name: string;
+  readonly operations: number;
+  /** The bytes allocated on the JavaScript heap. */
+  readonly heapBytes: number;
+  /** The readings of a clock. */
+  readonly clocks: number;
+}

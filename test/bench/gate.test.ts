@@ -1,0 +1,55 @@
+/** Tests how the gate on speed reads callgrind's dumps and judges the counts. */
+import { readFileSync } from 'node:fs';
+import * as assert from 'uvu/assert';
+import { parseDump } from '../../bench/counts/callgrind.ts';
+import { findLosses, referenceSchema } from '../../bench/counts/judge.ts';
+import { test } from '../suite.ts';
+
+const PUT = { instructions: 20_000, heapBytes: 700, writes: 1, reads: 0, syncs: 0, clocks: 2 };
+const lossesOf = (changed: object, accepted: Parameters<typeof findLosses>[2] = []) =>
+  findLosses(new Map([['put', PUT]]), new Map([['put', { ...PUT, ...changed }]]), accepted).map(
+    ({ count }) => count,
+  );
+
+test('fails on a tenth more of any count, and on a system call that is new', () => {
+  for (const count of ['instructions', 'heapBytes', 'writes', 'clocks'] as const)
+    assert.equal(lossesOf({ [count]: PUT[count] * 1.1 }), [count]);
+  assert.equal(lossesOf({ syncs: 0.1 }), ['syncs']);
+});
+
+test('passes a gain, and the differences between two runs', () => {
+  assert.equal(lossesOf({ instructions: 10_000 }), []);
+  assert.equal(lossesOf({ instructions: 20_800, syncs: 0.002 }), []);
+});
+
+test('allows an accepted cost only for its case and count, and up to its ratio', () => {
+  const cost = { case: 'put', count: 'clocks', ratio: 1.5, reason: 'TTLs must survive a sleep' } as const;
+  assert.equal(lossesOf({ clocks: 3, writes: 1.5 }, [cost]), ['writes']);
+  assert.equal(lossesOf({ clocks: 4 }, [cost]), ['clocks']);
+  assert.equal(lossesOf({ clocks: 3 }, [{ ...cost, case: 'get' }]), ['clocks']);
+  assert.not.ok(
+    referenceSchema.safeParse({ commit: '261c3876', accepted: [{ ...cost, reason: '' }] }).success,
+  );
+});
+
+test('fails when a case of the reference was not counted', () => {
+  assert.throws(() => findLosses(new Map([['put', PUT]]), new Map()), /was not counted/);
+});
+
+test("sums a dump's system calls by kind, without those of callees", () => {
+  const dump = [
+    ...['events: Ir sysCount sysTime', 'summary: 5000 19 3'],
+    ...['fn=write', '0 40 7 1', 'cfn=__pthread_enable_asynccancel', 'calls=7 0', '0 90 100 0'],
+    ...['fn=__libc_pwrite64', '0 12 2 0', 'fn=fdatasync', '0 9 1 2', 'fn=epoll_pwait', '0 80 9 0'],
+    ...['fn=node::StreamBase::Write', '0 300', 'cfn=write', 'calls=7 0', '0 130 7 1'],
+  ].join('\n');
+  assert.equal(parseDump(dump), { instructions: 5_000, writes: 9, reads: 0, syncs: 1 });
+  assert.throws(() => parseDump('summary: 0'), /no instructions/);
+});
+
+test('has a well-formed reference', () => {
+  const text = readFileSync(new URL('../../../bench/counts/reference.json', import.meta.url), 'utf8');
+  assert.ok(referenceSchema.safeParse(JSON.parse(text)).success);
+});
+
+test.run();
