@@ -79,7 +79,10 @@ export function findRestart(
 export function decodeBlock(payload: u32, length: u32, descriptors: u32, keys: u32, keysBytes: u32): i32 {
   const restarts = restartCount(payload, length);
   if (restarts == 0) return MALFORMED;
-  return decodeEntries(payload, restartAt(payload, length, restarts, restarts), descriptors, keys, keysBytes);
+  const end = restartAt(payload, length, restarts, restarts);
+  // Lookups assume that the first restart point is at offset 0, so only this check reads it.
+  if (load<u32>(end) != 0) return MALFORMED;
+  return decodeEntries(payload, end, descriptors, keys, keysBytes);
 }
 
 /** Like `decodeBlock`, for the entries between two results of `restartAt`. */
