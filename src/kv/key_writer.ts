@@ -55,8 +55,8 @@ export class KeyWriter {
   /** Remaining `MAX_WRITE_AMPLIFICATION_BYTES` budget of the log entry being applied. */
   writeBudgetBytes = MAX_WRITE_AMPLIFICATION_BYTES;
   /**
-   * No key expires before this time. It is a cache for reads, which raise it (node/background/expiry.ts).
-   * Commands never use it.
+   * No key expires before this time. `KeyExpiry` raises it during reads, and a write with a TTL may lower it.
+   * No command's result depends on it.
    */
   nextExpiryMs = 0;
   /** Created by the first count of a range. */

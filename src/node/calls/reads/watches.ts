@@ -32,7 +32,7 @@ const MAX_PAGE_BYTES = 1024 * 1024;
 /** The previous values of one revision may always take this much, even if `maxRangeBytes` is lower. */
 const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapLimitBytes() / 8);
 const PAGE_RECORDS = 1_000;
-/** After a pass over history that has not filled its budget, the next is this many times as long. */
+/** If a pass over history stays within its budget, the next reads this many times the revisions. */
 const PASS_GROWTH = 16;
 const PROGRESS_INTERVAL_MS = 5_000;
 /** Total queue limit across all watchers, as a multiple of the per-watcher limit. */
@@ -314,7 +314,7 @@ export class Watches {
       collector.feed(page.records);
       const last = page.records.at(-1);
       if (!page.more || last === undefined) break;
-      // Below `fromRevision`, only the first version of a key is of use.
+      // The collector needs only a key's newest version before `fromRevision`.
       const isKeyDone = last.modRevision < fromRevision;
       if (isKeyDone) start = keyAfter(last.key);
       after = isKeyDone ? undefined : { key: new Uint8Array(last.key), modRevision: last.modRevision };

@@ -47,11 +47,11 @@ const INITIAL_CAPACITY_BYTES = 64 * 1024 * 1024;
 const GROWTH_STEP_BYTES = 32 * 1024 * 1024;
 const GROWTH_RETRY_MISSES = 8192;
 
-/** A cache that has grown by this much has as much mapped ahead. A page fault costs more than the read. */
+/** From this size on, the cache prefaults this many bytes, because a page fault costs more than a read. */
 const PREFAULT_BYTES = 8 * 1024 * 1024;
 
 export class BlockCache {
-  /** Has another thread map the pages that the next frames will take. */
+  /** Asks a worker thread to touch the pages of the next frames. */
   prefault: ((tail: MemoryTail) => void) | undefined;
   readonly limitBytes: number;
   usedBytes = 0;
