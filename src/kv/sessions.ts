@@ -16,6 +16,7 @@
  */
 import type { CommandResult, FailedResult, OperationResult, WriteId } from './model/command.ts';
 import { MAX_SESSION_RESULTS, recordBytes, type SessionLimits } from './model/limits.ts';
+import { SequenceMap } from './sequence_map.ts';
 
 export interface SessionState {
   readonly id: number;
@@ -71,8 +72,7 @@ interface Session extends SessionUsage {
   acknowledgedBelow: number;
   lastActiveMs: number;
   heapBytes: number;
-  /** By sequence. */
-  readonly slots: Map<number, Slot>;
+  readonly slots: SequenceMap<Slot>;
 }
 
 export class SessionTable {
@@ -96,7 +96,8 @@ export class SessionTable {
   /** Whether `begin` would answer a write without applying it. REQUIRES: `id.session` is not 0. */
   answers({ session: id, sequence }: WriteId): boolean {
     const session = this.sessions.get(id);
-    return session === undefined || sequence < session.acknowledgedBelow || session.slots.has(sequence);
+    if (session === undefined || sequence < session.acknowledgedBelow) return true;
+    return session.slots.get(sequence) !== undefined;
   }
 
   has(session: number): boolean {
@@ -184,12 +185,11 @@ export class SessionTable {
     const states: SessionState[] = [];
     for (const { id, acknowledgedBelow, lastActiveMs, slots } of this.sessions.values()) {
       const results: SessionResultState[] = [];
-      for (const [sequence, slot] of slots) {
+      for (const [sequence, slot] of slots.entries()) {
         if (typeof slot === 'number') results.push({ sequence, result: slot });
         else if (slot.fingerprint === undefined) results.push({ sequence, result: slot.result });
         else results.push({ sequence, result: slot.result, fingerprint: slot.fingerprint });
       }
-      results.sort((a, b) => a.sequence - b.sequence);
       states.push({ id, acknowledgedBelow, lastActiveMs, results });
     }
     return states;
@@ -228,15 +228,13 @@ export class SessionTable {
     // Count steps instead of sequences, which cannot be incremented past 2^53.
     if (steps <= slots.size)
       for (let step = 0; step < steps; step++) this.drop(session, acknowledgedBelow + step);
-    else for (const sequence of slots.keys()) if (sequence < below) this.drop(session, sequence);
+    else for (const [sequence] of slots.entries()) if (sequence < below) this.drop(session, sequence);
     session.acknowledgedBelow = below;
   }
 
   private drop(session: Session, sequence: number): void {
-    const slot = session.slots.get(sequence);
-    if (slot === undefined) return;
-    session.slots.delete(sequence);
-    this.count(session, slot, -1);
+    const slot = session.slots.take(sequence);
+    if (slot !== undefined) this.count(session, slot, -1);
   }
 
   private count(session: Session, slot: Slot, sign: 1 | -1): void {
@@ -251,7 +249,7 @@ export class SessionTable {
 }
 
 function newSession(id: number, acknowledgedBelow: number, lastActiveMs: number): Session {
-  return { id, acknowledgedBelow, lastActiveMs, heapBytes: 0, slots: new Map() };
+  return { id, acknowledgedBelow, lastActiveMs, heapBytes: 0, slots: new SequenceMap() };
 }
 
 export function failed(code: FailedResult['code'], message: string, revision: number): FailedResult {
