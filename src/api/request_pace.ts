@@ -4,6 +4,9 @@
  * after a fast batch, and reduces it after a slow one.
  *
  * A new client needs several turns of the event loop for its first response, so every turn must be short.
+ *
+ * Invariant: requests of earlier turns hardly count. Otherwise a steady client's batches would be split, and
+ * with them the log's entries.
  */
 import type { Ports } from '../foundation/ports.ts';
 
@@ -17,6 +20,7 @@ export class RequestPace {
   #allowance = MIN_REQUESTS;
   #left = MIN_REQUESTS;
   #refilledMs: number;
+  #isRefillDue = false;
 
   /** @param resume Called after pending I/O, when a spent allowance has been refilled. */
   constructor(ports: Ports, resume: () => void) {
@@ -32,15 +36,19 @@ export class RequestPace {
   /** REQUIRES: not `isSpent`. */
   spend(requests = 1): void {
     this.#left -= requests;
-    if (this.#left <= 0) this.#ports.timers.afterIo(this.#refill);
+    if (this.#isRefillDue || this.#allowance - this.#left < MIN_REQUESTS) return;
+    this.#isRefillDue = true;
+    this.#ports.timers.afterIo(this.#refill);
   }
 
   readonly #refill = (): void => {
     const nowMs = this.#ports.clock.monotonicMs();
-    const factor = Math.min(2, TARGET_MS / (nowMs - this.#refilledMs));
+    const { isSpent } = this;
+    const factor = Math.min(isSpent ? 2 : 1, TARGET_MS / (nowMs - this.#refilledMs));
     this.#allowance = Math.min(MAX_REQUESTS, Math.max(MIN_REQUESTS, Math.floor(this.#allowance * factor)));
     this.#left = this.#allowance;
     this.#refilledMs = nowMs;
-    this.#resume();
+    this.#isRefillDue = false;
+    if (isSpent) this.#resume();
   };
 }

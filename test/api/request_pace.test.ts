@@ -25,4 +25,19 @@ test('starts more requests per event loop turn while they are fast, and fewer on
   assert.equal(await startedInTurns(3, 10), [100, 32, 32]);
 });
 
+test('never splits the batches of a client that sends a part of the allowance in each turn', async () => {
+  const time = new TestTime();
+  const ports = time.ports();
+  const pace = new RequestPace(ports, () => undefined);
+  const counts: number[] = [];
+  while (counts.length < 40) {
+    let count = 0;
+    for (; count < 100 && !pace.isSpent; count++) pace.spend();
+    counts.push(count);
+    time.nowMs += 8;
+    await new Promise<void>((resolve) => ports.timers.afterIo(resolve));
+  }
+  assert.equal(counts, [32, 64, ...Array(38).fill(100)]);
+});
+
 test.run();
