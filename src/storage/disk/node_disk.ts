@@ -11,6 +11,7 @@ import type { StatsFs } from 'node:fs';
 import * as fs from 'node:fs';
 import { constants } from 'node:os';
 import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { isError, messageOf } from '../../foundation/errors.ts';
@@ -147,10 +148,16 @@ class NodeFile implements DiskFile {
     if (bytes > 0 && offset + bytes > this.#sizeBytes) this.#sizeBytes = offset + bytes;
   }
 
+  /** The guard checks while the disk works. */
   sync(): Promise<void> {
     return fromCallback<void>(this.path, (done) => {
-      this.#guard?.check(this.#fd);
-      fs.fdatasync(this.#fd, (error) => done(error, undefined));
+      let lost: Error | undefined;
+      fs.fdatasync(this.#fd, (error) => done(lost ?? error, undefined));
+      try {
+        this.#guard?.checkForSync(this.#fd);
+      } catch (error) {
+        lost = toDiskError(error, this.path);
+      }
     });
   }
 
@@ -431,7 +438,8 @@ const OWN_WRITE_MS = 20;
  * and be lost.
  *
  * Invariants:
- * - Every sync is preceded by a check, and every write by one that is at most `CHECK_INTERVAL_MS` old.
+ * - Every write follows a check that is at most `CHECK_INTERVAL_MS` old.
+ * - A sync succeeds only after such a check, made during or after the last write's call.
  * - A failed check is final.
  */
 class WriteGuard {
@@ -440,6 +448,8 @@ class WriteGuard {
   readonly files = new Map<number, string>();
   readonly #lock: HeldLock;
   readonly #nextCheckMs = new Map<number, number>();
+  /** The file of the last write, if that write made a check. */
+  #checkedWriteFd = -1;
   #heldAtMs = Date.now();
   #failure: DirectoryLostError | undefined;
 
@@ -455,14 +465,22 @@ class WriteGuard {
 
   /** Like `check`, but cheap enough for every write. */
   checkSoon(fd: number): void {
-    const nowMs = performance.now();
-    if (this.#failure === undefined && nowMs < (this.#nextCheckMs.get(fd) ?? 0)) return;
-    this.check(fd);
-    this.#nextCheckMs.set(fd, nowMs + CHECK_INTERVAL_MS);
+    const isDue = this.#isDue(fd);
+    this.#checkedWriteFd = isDue ? fd : -1;
+    if (isDue) this.check(fd);
+  }
+
+  checkForSync(fd: number): void {
+    if (this.#checkedWriteFd !== fd || this.#isDue(fd)) this.check(fd);
+  }
+
+  #isDue(fd: number): boolean {
+    return this.#failure !== undefined || performance.now() >= (this.#nextCheckMs.get(fd) ?? 0);
   }
 
   /** @throws DirectoryLostError if the directory, or the open file `fd`, is no longer in place */
   check(fd?: number): void {
+    if (fd !== undefined) this.#nextCheckMs.set(fd, performance.now() + CHECK_INTERVAL_MS);
     const problem = this.#failure === undefined ? this.#findProblem(fd) : undefined;
     if (problem !== undefined) {
       const remedy =
