@@ -93,6 +93,10 @@ export class RangeReads {
     return isShort ? this.#readOnePage(request, options) : this.#collect(request, options);
   }
 
+  #deadlineOf(options: CallOptions | undefined): number {
+    return this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? this.#limits.requestTimeoutMs);
+  }
+
   /** Saves the short ranges of an embedded store the collector. A page that falls short is read again. */
   async #readOnePage(request: RangeRequest, options: CallOptions | undefined): Promise<RangeResponse> {
     const { key: start, end, level, minRevision, limit, keysOnly } = request;
@@ -112,10 +116,11 @@ export class RangeReads {
       },
       options,
     );
+    const deadlineMs = reading instanceof Promise ? this.#deadlineOf(options) : undefined;
     // Avoid awaiting a synchronous result: its records are valid only in this turn.
     const { revision, records, more, owned } = reading instanceof Promise ? await reading : reading;
     if ((more && records.length < limit) || totalRecordBytes(records) > this.#maxBytesOf(request))
-      return this.#collect(request, options);
+      return this.#collect(request, options, deadlineMs);
     const copies = owned === true ? records : records.map((record) => this.#slab.own(record));
     return { revision, records: copies, more, count: records.length };
   }
@@ -124,9 +129,11 @@ export class RangeReads {
     return Math.min(maxBytes === 0 ? Infinity : maxBytes, this.#limits.maxRangeBytes);
   }
 
-  async #collect(request: RangeRequest, options: CallOptions | undefined): Promise<RangeResponse> {
-    const deadlineMs =
-      this.#ports.clock.monotonicMs() + (options?.timeoutMs ?? this.#limits.requestTimeoutMs);
+  async #collect(
+    request: RangeRequest,
+    options: CallOptions | undefined,
+    deadlineMs = this.#deadlineOf(options),
+  ): Promise<RangeResponse> {
     const maxBytes = this.#maxBytesOf(request);
     const hold = options?.responseMemory?.begin();
     try {
