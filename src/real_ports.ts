@@ -20,8 +20,8 @@ export function realPorts(): Ports {
 export function unrefPorts(): Ports {
   const ports = portsWith((timer) => timer.unref());
   // The fake timers of test frameworks stop `setImmediate` but not this, so an embedded store works in tests.
-  const afterIo = (run: () => void): void =>
-    void process.getBuiltinModule('node:timers/promises').scheduler.yield().then(run);
+  const { scheduler } = process.getBuiltinModule('node:timers/promises');
+  const afterIo = (run: () => void): void => void scheduler.yield().then(run);
   return { ...ports, timers: { ...ports.timers, afterIo }, background: true };
 }
 

@@ -169,7 +169,12 @@ export async function handleAdmin(
   const handler = HANDLERS[opcode];
   if (handler === undefined)
     throw new KvError('UNSUPPORTED', `unknown opcode 0x${opcode.toString(16).padStart(2, '0')}`);
-  return handler(reader, service, { ...callOptionsOf(reader.varint(), client), reachedAt }, client);
+  return handler(
+    reader,
+    service,
+    Object.assign(callOptionsOf(reader.varint(), client), { reachedAt }),
+    client,
+  );
 }
 
 /** Handles a request whose timeout, the first field, has been read. */

@@ -38,12 +38,13 @@ export function readArguments<O extends KeySelection>(
   strict: boolean | undefined,
 ): O {
   const none = {} as O;
+  // `{ ...options, more }` gives each object a hidden class of its own, which makes every field slow to read.
   if (typeof first !== 'string' && !(first instanceof Uint8Array) && !isTuple(first))
-    return known.check(first === undefined ? none : first, strict, second);
+    return Object.assign({}, known.check(first === undefined ? none : first, strict, second));
   const options = known.check(second === undefined ? none : second, strict, third);
   if (options.prefix !== undefined && options.prefix !== first)
     throw invalidArgument('the prefix is given twice: as the first argument and as an option');
-  return { ...options, prefix: first };
+  return Object.assign({}, options, { prefix: first });
 }
 
 /** @throws KvError INVALID_ARGUMENT */

@@ -77,6 +77,8 @@ export const KIND_AS_USER = 13;
 const SHORT_COPY_BYTES = 32;
 const putSlab = new Slab(REQUEST_SLAB_BYTES);
 const { latin1Write, utf8Write } = Buffer.alloc(0);
+/** The global `Buffer` is a getter, which every use would call. */
+const { byteLength } = Buffer;
 
 /** Encodes a command into a new buffer. Throws RangeError if a number is not a safe integer. */
 export function encodeCommand(command: Command): Uint8Array {
@@ -254,7 +256,7 @@ export function encodePut(
 
 /** Returns the length of a key or value in bytes. */
 export function textBytes(text: Uint8Array | string): number {
-  return typeof text === 'string' ? Buffer.byteLength(text) : text.length;
+  return typeof text === 'string' ? byteLength(text) : text.length;
 }
 
 /** Returns the size that `writePlainPut` writes. `keyBytes` includes the key space prefix. */

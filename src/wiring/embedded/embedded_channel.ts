@@ -145,7 +145,7 @@ export class EmbeddedChannel extends LocalReadChannel implements Channel {
     decoded: Command | undefined,
   ): MaybePromise<CommandResult> {
     return withSignalAndTimeout(options, true, this.#timers, () =>
-      this.#service.write(command, { ...call, timeoutMs: options.timeoutMs }, decoded),
+      this.#service.write(command, { timeoutMs: options.timeoutMs, ...call }, decoded),
     );
   }
 
