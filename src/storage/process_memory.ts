@@ -41,6 +41,12 @@ export function automaticCache(memory: ProcessMemory): {
   return { blockCacheBytes, cacheMayGrow: () => memory.availableBytes() > blockCacheBytes };
 }
 
+/** Flushed memtables may take a quarter as much as the automatic block cache, while memory is not short. */
+export function mayRetainMemtables(memory: ProcessMemory, sizeBytes: number): boolean {
+  const { blockCacheBytes, cacheMayGrow } = automaticCache(memory);
+  return sizeBytes <= blockCacheBytes / 4 && cacheMayGrow();
+}
+
 /** The version cache may take an eighth as much as the block cache. */
 export function versionCacheBytes(memory: ProcessMemory, blockCacheBytes: number | undefined): number {
   return Math.floor((blockCacheBytes ?? automaticCache(memory).blockCacheBytes) / 8);

@@ -1,7 +1,8 @@
-/** Tests that the flushed memtable that the engine keeps for point reads never hides a version. */
+/** Tests how many flushed memtables the engine keeps for point reads, and that they never hide a version. */
 import * as assert from 'uvu/assert';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { mayRetainMemtables } from '../../src/storage/process_memory.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
 import { AsyncTree } from './async_tree.ts';
@@ -13,11 +14,11 @@ const MEMTABLE_BYTES = 2 * MIB;
 const KEYS_PER_MEMTABLE = 1_800;
 const NO_STATE = () => new Uint8Array(0);
 
-async function createFixture(retainsFlushed: boolean) {
+async function createFixture(mayRetain: (memtables: number) => boolean) {
   const ports = new SteppedPorts();
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const config = { memtableSizeBytes: MEMTABLE_BYTES, maxFrozenMemtables: 2 };
-  const engine = new StorageEngine({ config, tree, ports, retainsFlushed });
+  const engine = new StorageEngine({ config, tree, ports, retainsFlushed: true, mayRetain });
   const written = new Map<number, number>();
   let revision = 0;
   let random = 1;
@@ -39,19 +40,48 @@ async function createFixture(retainsFlushed: boolean) {
   return { engine, overwrite };
 }
 
-async function settledTreeShare(keys: number, retainsFlushed: boolean): Promise<number> {
-  const { engine, overwrite } = await createFixture(retainsFlushed);
+async function settledTreeShare(keys: number, mayRetain: (memtables: number) => boolean): Promise<number> {
+  const { engine, overwrite } = await createFixture(mayRetain);
   await overwrite(keys, 6);
   const share = await overwrite(keys, 2);
   await engine.close();
   return share;
 }
 
-test('serves the newest versions with fewer table reads when a flushed memtable is retained', async () => {
+test('keeps a working set of a few memtables when there is memory for it', async () => {
   const keys = 1.5 * KEYS_PER_MEMTABLE;
-  const [retaining, plain] = [await settledTreeShare(keys, true), await settledTreeShare(keys, false)];
-  assert.ok(retaining > 0.3, `${retaining} of the reads reach the tree`);
-  assert.ok(retaining < plain - 0.1, `${retaining} of the reads reach the tree, and otherwise ${plain}`);
+  const [plenty, scarce] = [
+    await settledTreeShare(keys, () => true),
+    await settledTreeShare(keys, () => false),
+  ];
+  assert.ok(plenty < 0.15, `${plenty} of the reads reach the tree`);
+  assert.ok(scarce > 0.3, `${scarce} of the reads reach the tree`);
+});
+
+test('asks for no second memtable when the working set is far larger', async () => {
+  const asked: number[] = [];
+  await settledTreeShare(100 * KEYS_PER_MEMTABLE, (memtables) => asked.push(memtables) > 0);
+  assert.equal(asked, []);
+});
+
+test('gives memtables up when memory gets short', async () => {
+  let hasMemory = true;
+  const { engine, overwrite } = await createFixture(() => hasMemory);
+  await overwrite(1.5 * KEYS_PER_MEMTABLE, 6);
+  hasMemory = false;
+  await overwrite(1.5 * KEYS_PER_MEMTABLE, 1);
+  assert.ok((await overwrite(1.5 * KEYS_PER_MEMTABLE, 2)) > 0.3);
+  await engine.close();
+});
+
+test('retains at most a sixteenth of the memory, and none when it is short', () => {
+  const memory = (availableBytes: number) => ({
+    limitBytes: 2048 * MIB,
+    availableBytes: () => availableBytes,
+  });
+  assert.ok(mayRetainMemtables(memory(1024 * MIB), 128 * MIB));
+  assert.not(mayRetainMemtables(memory(1024 * MIB), 192 * MIB));
+  assert.not(mayRetainMemtables(memory(256 * MIB), 128 * MIB));
 });
 
 test.run();

@@ -34,7 +34,7 @@ import { StorageEngine } from '../../storage/engine/engine.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
 import { openTree } from '../../storage/open_tree.ts';
-import { processMemory, versionCacheBytes } from '../../storage/process_memory.ts';
+import { mayRetainMemtables, processMemory, versionCacheBytes } from '../../storage/process_memory.ts';
 import type { SharedReads } from '../../storage/shared/shared_reads.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
@@ -161,6 +161,9 @@ async function openLocked(
     tree,
     ports,
     retainsFlushed,
+    mayRetain: (memtables) =>
+      config.storage.blockCacheBytes === undefined &&
+      mayRetainMemtables(processMemory(), memtables * memtableSizeBytes),
     shared: options.shared,
   });
   opened.push(engine);

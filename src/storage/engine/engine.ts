@@ -35,6 +35,7 @@ import { runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
+import { MemtableRetention } from './memtable_retention.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
 import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts';
 
@@ -52,6 +53,8 @@ interface StorageEngineOptions {
   readonly ports: Ports;
   /** Serves point reads from the newest flushed memtable. REQUIRES: the tree has `getNow`. Default false. */
   readonly retainsFlushed?: boolean;
+  /** Returns whether this many flushed memtables, at least two, may be retained. Default: never. */
+  readonly mayRetain?: (memtables: number) => boolean;
   /** The memtable pool. By default the engine creates its own. */
   readonly pool?: MemtablePool;
   /** State shared with reader threads. */
@@ -106,7 +109,8 @@ export class StorageEngine implements Engine {
         config.maxFrozenMemtables + 1,
         (memtable) => shared?.forget(memtable),
       );
-    this.#layers = new Layers(pool, ports.timers, shared);
+    const retention = new MemtableRetention(options.mayRetain ?? (() => false));
+    this.#layers = new Layers(pool, ports.timers, retention, shared);
     this.#active = this.#layers.active;
     this.#layers.ceiling = tree.largestKey?.();
     this.#dead = new DeadRanges(tree.durable === undefined ? 0 : NEWEST);

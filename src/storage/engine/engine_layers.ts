@@ -1,8 +1,9 @@
 /**
  * An engine's memtables: the active one, which takes writes, and the frozen ones, which await a flush.
  *
- * The newest flushed memtable may be retained for point reads. It holds the most recent writes, which are not
- * in the block cache yet. It must be the newest flushed one, or a read could find a stale version in it.
+ * The newest flushed memtables may be retained for point reads (memtable_retention.ts). They hold the most
+ * recent writes, which are not in the block cache yet. The oldest is dropped first, or a read could find a
+ * stale version in it.
  *
  * For any key, a newer memtable has higher revisions than an older one.
  *
@@ -21,6 +22,7 @@ import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { SharedReads } from '../shared/shared_reads.ts';
 import type { Run, Tree } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
+import type { MemtableRetention } from './memtable_retention.ts';
 
 /** A memtable with its flush state and reader count. */
 export class Layer {
@@ -41,7 +43,7 @@ export class Layer {
 }
 
 export class Layers {
-  /** Counts of frozen memtables, and of this thread's lookups that the retained memtable has answered. */
+  /** Counts of frozen memtables, and of this thread's lookups that a retained memtable has answered. */
   freezes = 0;
   retainedHits = 0;
   /**
@@ -57,12 +59,16 @@ export class Layers {
   #frozen: Layer[] = [];
   /** The active and frozen memtables. The array is replaced, never mutated. */
   #newestFirst: readonly Layer[];
-  #retained: Layer | undefined;
-  /** The search order for point reads: `#newestFirst`, then the retained memtable. */
+  /** Newest first. */
+  readonly #retained: Layer[] = [];
+  readonly #retention: MemtableRetention;
+  #isFreezePrepared = false;
+  /** The search order for point reads: `#newestFirst`, then the retained memtables. */
   #searchOrder: readonly Memtable[] = [];
 
   /** `shared` publishes the memtables to reader threads, if there are any. */
-  constructor(pool: MemtablePool, timers: Timers, shared?: SharedReads) {
+  constructor(pool: MemtablePool, timers: Timers, retention: MemtableRetention, shared?: SharedReads) {
+    this.#retention = retention;
     this.#pool = pool;
     this.#timers = timers;
     this.#shared = shared;
@@ -91,12 +97,16 @@ export class Layers {
   /** The newest version of a key at or below a revision, tombstones included. */
   find(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
     const memtables = this.#searchOrder;
+    const retention = this.#retention;
+    retention.lookups++;
     for (let i = 0; i < memtables.length; i++) {
       const record = memtables[i]!.at(key, revision, copiesValue);
       if (record === undefined) continue;
       if (i >= this.#newestFirst.length) this.retainedHits++;
+      if (i > 0 && i === memtables.length - 1) retention.oldestHits++;
       return record;
     }
+    retention.misses++;
     return undefined;
   }
 
@@ -119,38 +129,40 @@ export class Layers {
     this.#active.compactRevision = compactRevision;
     this.#frozen.push(this.#active);
     this.#active = next;
+    this.#isFreezePrepared = false;
     this.freezes++;
     this.#rebuildList();
   }
 
-  /** Drops the flushed memtables. With `retains`, the newest stays readable unless others await a flush. */
+  /** Drops the frozen memtables that are flushed. With `retains`, the newest of them stay readable. */
   dropFlushed(retains: boolean): void {
-    while (this.#frozen[0]?.flushed) {
-      this.#replaceRetained(this.#frozen.shift());
-      if (!retains || this.#frozen.length > 0) this.#replaceRetained(undefined);
-    }
+    if (this.#frozen[0]?.flushed !== true) return;
+    while (this.#frozen[0]?.flushed) this.#retained.unshift(this.#frozen.shift()!);
+    this.#retainOnly(retains ? Math.max(0, this.#retention.target - this.#frozen.length) : 0);
   }
 
-  /** Call when the active memtable is nearly full. Frees the retained memory for the next one. */
+  /** Call when the active memtable is nearly full. Frees retained memory for the next one. */
   prepareFreeze(): void {
-    if (this.#retained !== undefined) this.#replaceRetained(undefined);
+    if (this.#isFreezePrepared || this.#retained.length === 0) return;
+    this.#isFreezePrepared = true;
+    this.#retention.adjust(this.#retained.length);
+    this.#retainOnly(this.#retention.target - 1);
   }
 
-  /** Drops the retained memtable, unless there are reader threads, whose hits are not counted. */
+  /** Drops the retained memtables, unless there are reader threads, whose hits are not counted. */
   dropRetained(): void {
-    if (this.#shared === undefined) this.prepareFreeze();
+    if (this.#retained.length > 0 && this.#shared === undefined) this.#retainOnly(0);
   }
 
-  #replaceRetained(layer: Layer | undefined): void {
-    const dropped = this.#retained;
-    this.#retained = layer;
+  #retainOnly(count: number): void {
+    const dropped = this.#retained.splice(count);
     this.#rebuildList();
-    if (dropped !== undefined) this.#drop(dropped);
+    for (const layer of dropped) this.#drop(layer);
   }
 
   /** Drops all memtables and starts an empty active one. */
   replaceAll(): void {
-    this.#replaceRetained(undefined);
+    this.#retainOnly(0);
     const dropped = this.#newestFirst;
     this.#active = new Layer(this.#pool.acquire());
     this.#frozen = [];
@@ -178,7 +190,7 @@ export class Layers {
   }
 
   #publish(): void {
-    this.#searchOrder = this.#newestFirst.concat(this.#retained ?? []).map((layer) => layer.memtable);
+    this.#searchOrder = this.#newestFirst.concat(this.#retained).map((layer) => layer.memtable);
     this.#shared?.publishList(this.#searchOrder);
   }
 
@@ -198,7 +210,7 @@ export class Layers {
 export const IDLE_MS = 30_000;
 
 /**
- * Returns the memory that a burst of writes has left behind: pooled memtables, a retained one that no read
+ * Returns the memory that a burst of writes has left behind: pooled memtables, retained ones that no read
  * hits, and the thread that flushes.
  *
  * Invariant: nothing is released until `IDLE_MS` after the last freeze, so a busy store keeps its mapped
