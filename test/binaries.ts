@@ -23,6 +23,7 @@ import { skip } from './skip.ts';
 const PACKAGES = {
   chromium: 'chromium',
   curl: 'curl',
+  jq: 'jq',
   ip: 'iproute2',
   openssl: 'openssl',
   ps: 'procps',

@@ -3,13 +3,15 @@
  *
  * A round enqueues jobs one by one from several callers, while 8 workers, each with its own connection, run
  * one job at a time. It ends when every job has run. Both systems delete finished jobs.
+ * A round of `job pickup` times single jobs, from the call that adds one to the start of an idle handler.
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Queue as BullQueue, Worker as BullWorker } from 'bullmq';
 import { connect } from 'kvorum';
 import { queue } from 'kvorum/queue';
 import { takeTurns } from '../applications/turns.ts';
 import { startKvorum } from '../kvorum_cluster.ts';
-import { LatencyHistogram } from '../latency.ts';
+import { LatencyHistogram, median } from '../latency.ts';
 import { loadCount, type Operation, type Round } from '../load.ts';
 import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
@@ -21,14 +23,19 @@ const JOBS_PER_SECOND = 2_000;
 /** The untimed jobs go through in large batches, which leave the same deleted keys behind. */
 const AGING_BATCH = 1_000;
 const AGING_CONCURRENCY = 256;
+const PICKUPS_PER_SECOND = 100;
+/** Lets the last job's result be written, and its worker wait again. */
+const IDLE_MS = 5;
 const PAYLOAD = { to: 'ann@example.com', text: 'x'.repeat(64) };
 
 /** Counts the jobs that have run. */
 class Progress {
+  lastRunMs = 0;
   #left = 0;
   #end = { resolve: (): void => undefined, reject: (_: unknown): void => undefined };
 
   readonly handler = async (): Promise<void> => {
+    this.lastRunMs = performance.now();
     if (--this.#left === 0) this.#end.resolve();
   };
   readonly onError = (error: unknown): void => this.#end.reject(error);
@@ -50,6 +57,18 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     await progress.run(jobs, () => loadCount(PRODUCERS, jobs, enqueue));
     return { opsPerSecond: (jobs * 1_000) / (performance.now() - startMs), latency: new LatencyHistogram() };
   };
+  const pickups = (enqueue: Operation) => async (): Promise<Round> => {
+    const latency = new LatencyHistogram();
+    const times: number[] = [];
+    while (times.length < PICKUPS_PER_SECOND * options.seconds) {
+      await sleep(IDLE_MS);
+      const startMs = performance.now();
+      await progress.run(1, () => loadCount(1, 1, enqueue));
+      times.push(progress.lastRunMs - startMs);
+      latency.recordMs(times.at(-1)!);
+    }
+    return { opsPerSecond: 1_000 / median(times), latency };
+  };
   try {
     const node = await startKvorum(options, { count: 1 });
     cleanUps.push(() => node.stop());
@@ -57,7 +76,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     const stores = await Promise.all(Array.from({ length: WORKERS }, () => connect(node.options)));
     cleanUps.push(() => Promise.all(stores.map((store) => store.close())));
     const startWorkers = () => stores.map((store) => queue(store, 'mails').work(handler, { onError }));
-    const turns: [string, () => Promise<Round>][] = [['kvorum', round(() => mails.enqueue(PAYLOAD))]];
+    const peers: [string, Operation][] = [['kvorum', () => mails.enqueue(PAYLOAD)]];
 
     const redis = await startRedis(options, 'fsync');
     if (redis !== undefined) {
@@ -66,9 +85,10 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
       const bull = new BullQueue('mails', { connection, defaultJobOptions: { removeOnComplete: true } });
       const workers = stores.map(() => new BullWorker('mails', handler, { connection }).on('error', onError));
       cleanUps.push(() => Promise.all([bull, ...workers].map((one) => one.close())));
-      turns.push(['bullmq', round(() => bull.add('mail', PAYLOAD))]);
+      peers.push(['bullmq', () => bull.add('mail', PAYLOAD)]);
     }
-    const measure = async (name: string, note: string): Promise<void> => {
+    const measure = async (name: string, note: string, roundOf = round): Promise<void> => {
+      const turns = peers.map(([peer, enqueue]) => [peer, roundOf(enqueue)] as const);
       const workers = startWorkers();
       // An unreported round, in which the processes compile their code.
       for (const [, warmUp] of turns) await warmUp();
@@ -76,6 +96,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
       await Promise.all(workers.map((worker) => worker.close()));
     };
     await measure('jobs', '');
+    await measure('job pickup', '; the rate is that of the median job', pickups);
 
     const aging = mails.work(handler, { concurrency: AGING_CONCURRENCY, onError });
     for (let left = options.largeKeys; left > 0; left -= AGING_BATCH) {

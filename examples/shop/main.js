@@ -1,4 +1,4 @@
-/** Starts the web server and the mail worker, and stops them on Ctrl-C. */
+/** Starts the web server and the workers, and stops them on Ctrl-C. */
 import cluster from 'node:cluster';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -9,16 +9,20 @@ import { webApp } from './web.js';
 
 const { env } = process;
 const store = await openStore(env);
-const shop = await openShop(store, { ordersPerMinute: Number(env.SHOP_ORDERS_PER_MINUTE ?? 30) });
+const shop = await openShop(store, { ordersPerMinute: Number(env.SHOP_ORDERS_PER_MINUTE ?? 30), reportCron: env.SHOP_REPORT_CRON ?? '0 18 * * *' });
 
-// A job may run twice. A real mailer would get the order's id as its idempotency key.
-const worker = shop.mails.work(
-  ({ payload }) => console.log(`mail to ${payload.to}: order ${payload.order}`),
-  {
-    concurrency: 4,
-    onError: console.error,
-  },
-);
+// A job may run twice. A real mailer would get the job's id as its idempotency key, and its signal.
+async function sendMail(job) {
+  console.log(`mail to ${job.payload.to}: order ${job.payload.order}`);
+  await shop.countMail(job);
+}
+async function report() {
+  console.log(`report: ${await shop.mailCount()} orders confirmed`);
+}
+const workers = [
+  shop.mails.work(sendMail, { concurrency: 4, timeoutMs: 30_000, onError: console.error }),
+  shop.reports.work(report, { onError: console.error }),
+];
 
 // All processes of the shop sign their cookies with the secret of the first.
 const secret = await store.withCodec(stringCodec).update(['secret'], (known = randomUUID()) => known);
@@ -30,7 +34,7 @@ console.log(`listening on http://127.0.0.1:${server.address().port}`);
 
 await stopped;
 await once(server.close(), 'close');
-await worker.close();
+await Promise.all(workers.map((worker) => worker.close({ timeoutMs: 10_000 })));
 await store.close();
 // Under cluster.js, the channel to the primary process would keep this one alive.
 cluster.worker?.disconnect();

@@ -27,7 +27,7 @@ export class Refusal extends Error {
 
 const receiptOf = ({ email, reference }) => `${email} ${reference}`;
 
-export async function openShop(store, { ordersPerMinute }) {
+export async function openShop(store, { ordersPerMinute, reportCron }) {
   const json = store.withCodec(jsonCodec()).withTupleKeys();
   const orders = collection(store, 'orders', {
     schema: Order,
@@ -35,6 +35,9 @@ export async function openShop(store, { ordersPerMinute }) {
   });
   const mails = queue(store, 'mails', { visibilityMs: 5_000 });
   const flags = await mirror(json, ['flags'], { maxStaleMs: 10_000 });
+  const reports = queue(store, 'reports');
+  // Every process of the shop says this, and one of them gets each run.
+  await reports.schedule('sales', {}, { cron: reportCron, timeZone: 'Europe/Berlin' });
   await orders.ready();
   for (const [product, count] of Object.entries(FIRST_STOCK))
     await json.update(['stock', product], (left = count) => left);
@@ -61,9 +64,22 @@ export async function openShop(store, { ordersPerMinute }) {
       if (left < wish.quantity) throw new Refusal(409, `only ${left} left`);
       tx.put(['stock', wish.product], left - wish.quantity);
       await orders.in(tx).put(id, value);
-      await mails.in(tx).enqueue({ to: email, order: id });
+      await mails.in(tx).enqueue({ to: email, order: id }, { id: `order ${id}` });
       return { id, value };
     });
+  }
+
+  /** A mail may be sent twice, but it is counted once: the count and the end of its job commit together. */
+  const countMail = (job) =>
+    json.transaction(async (tx) => {
+      await tx.update(['mailed', job.payload.to], (count = 0) => count + 1);
+      mails.in(tx).ack(job);
+    });
+
+  async function mailCount() {
+    let total = 0;
+    for await (const { value } of json.scan(['mailed'])) total += value;
+    return total;
   }
 
   async function stock() {
@@ -82,5 +98,8 @@ export async function openShop(store, { ordersPerMinute }) {
     stock,
     setFlag,
     mails,
+    countMail,
+    mailCount,
+    reports,
   };
 }

@@ -1,90 +1,46 @@
 /**
- * `kvorum/queue`: durable job queues with delays, retries and dead letters (docs/guide/queues.md).
+ * `kvorum/queue`: durable job queues with delays, retries, schedules and dead letters (docs/guide/queues.md).
  *
- * This file checks arguments and implements the calls that need no loop. A handle holds no timer and no
- * watch unless a claim is waiting or a worker is open.
+ * This file checks arguments and passes each call on. A handle holds no timer and no call unless a claim is
+ * waiting or a worker is open.
  */
-import { exactCodec, jsonCodec } from '../client/codecs.ts';
 import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/internals.ts';
-import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_options.ts';
-import { SIGNAL, wholeFrom } from '../client/requests/option_names.ts';
-import type { Transaction } from '../client/types/store_types.ts';
-import { invalidArgument, KvError } from '../foundation/errors.ts';
-import { Consumer } from './queue_claims.ts';
-import {
-  type Change,
-  type Claim,
-  type DeadRecord,
-  dueBy,
-  type Entry,
-  idOf,
-  newJob,
-  nowMs,
-  partsOf,
-  put,
-  type QueueContext,
-  remove,
-  timeText,
-  type Write,
-} from './queue_records.ts';
-import type {
-  ClaimOptions,
-  DeadLetterOptions,
-  EnqueueOptions,
-  Job,
-  Queue,
-  QueueOptions,
-  WorkOptions,
-} from './queue_types.ts';
-import { abortWith, WorkLoop } from './queue_worker.ts';
+import type { KnownOptions } from '../client/requests/known_options.ts';
+import { invalidArgument } from '../foundation/errors.ts';
+import { isValidId } from '../wire/queue/job_keys.ts';
+import { DEFAULT_RULES } from '../wire/queue/job_moves.ts';
+import * as admin from './queue_admin.ts';
+import { Claim, claimOne } from './queue_claim.ts';
+import { addInTransaction, additionOf, addJobs } from './queue_enqueue.ts';
+import { QueueLink } from './queue_link.ts';
+import { OPTIONS, shown } from './queue_options.ts';
+import * as reads from './queue_reads.ts';
+import type { EnqueueOptions, Queue, QueueOptions } from './queue_types.ts';
+import { WorkLoop } from './queue_worker.ts';
 
 export type {
   ClaimOptions,
+  ClearOptions,
+  CloseOptions,
   DeadLetter,
   DeadLetterOptions,
   EnqueueOptions,
+  FailOptions,
   Job,
+  JobInfo,
+  JobState,
+  JobToEnqueue,
+  ListOptions,
   Queue,
+  QueueInTransaction,
   QueueLength,
   QueueOptions,
   QueueWorker,
+  Schedule,
+  ScheduleOptions,
   WaitingJob,
   WorkOptions,
 } from './queue_types.ts';
-
-/** About 300 years, which keeps every time within the digits of a key. */
-const MAX_DURATION_MS = 1e13;
-/** A claim reads all slots. */
-const MAX_CONCURRENCY = 1_000;
-const MAX_LISTED_JOBS = 1_000;
-
-const duration = (min: number, max = MAX_DURATION_MS): ValueRule => ({
-  allowed: `milliseconds from ${min} to ${max}`,
-  accepts: (value) => typeof value === 'number' && value >= min && value <= max,
-});
-const countUpTo = (max: number): ValueRule => ({
-  allowed: `whole numbers from 1 to ${max}`,
-  accepts: (value) => wholeFrom(1).accepts(value) && Number(value) <= max,
-});
-const VISIBILITY = duration(1);
-const QUEUE = new KnownOptions<QueueOptions>('queue', {
-  visibilityMs: VISIBILITY,
-  maxAttempts: wholeFrom(1),
-  backoffMs: duration(0),
-  concurrency: countUpTo(MAX_CONCURRENCY),
-});
-const ENQUEUE = new KnownOptions<EnqueueOptions>('enqueue', { delayMs: duration(0) });
-const CLAIM = new KnownOptions<ClaimOptions>('claim', {
-  waitMs: duration(0, Number.POSITIVE_INFINITY),
-  signal: SIGNAL,
-});
-const WORK = new KnownOptions<WorkOptions<unknown>>('work', {
-  concurrency: countUpTo(MAX_CONCURRENCY),
-  onError: { allowed: 'a function', accepts: (value) => typeof value === 'function' },
-});
-const LIMIT = countUpTo(MAX_LISTED_JOBS);
-const PEEK = new KnownOptions('peek', { limit: LIMIT });
-const DEAD_LETTERS = new KnownOptions<DeadLetterOptions>('deadLetters', { limit: LIMIT, cursor: ANY });
 
 /**
  * Returns the named queue, whose keys lie below `['queue', name]`. Payloads are stored as JSON.
@@ -96,148 +52,84 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     throw invalidArgument(`the name of a queue must be a non-empty string; got ${shown(name)}`);
   const checked = <O extends object>(known: KnownOptions, given: O): O =>
     core.checked(known, given, undefined);
-  const { visibilityMs = 30_000, maxAttempts = 5, backoffMs = 1_000, concurrency } = checked(QUEUE, options);
-  const view = store.withPrefix(['queue', name]).withCodec(exactCodec(jsonCodec<unknown>())).withTextKeys();
-  const context: QueueContext = { name, core, view, visibilityMs, maxAttempts, backoffMs, concurrency };
-  const consumer = new Consumer(context);
-  const jobFrom = (payload: T, given: EnqueueOptions) =>
-    newJob(context, payload, checked(ENQUEUE, given).delayMs);
+  const { visibilityMs, maxAttempts, backoffMs, concurrency } = checked(OPTIONS.queue, options);
+  const link = new QueueLink(store, name, {
+    visibilityMs: Math.ceil(visibilityMs ?? DEFAULT_RULES.visibilityMs),
+    maxAttempts: Math.min(Number(maxAttempts ?? DEFAULT_RULES.maxAttempts), Number.MAX_SAFE_INTEGER),
+    backoffMs: Math.ceil(backoffMs ?? DEFAULT_RULES.backoffMs),
+    concurrency: Number(concurrency ?? DEFAULT_RULES.concurrency),
+  });
+  const { view } = link;
+  const addition = (payload: unknown, given: EnqueueOptions) => {
+    const known = checked(OPTIONS.enqueue, given);
+    return additionOf(link, link.encode(payload), known);
+  };
+  /** No job has an id that is not valid. */
+  const mayExist = (id: unknown, subject = 'the id of a job'): boolean => {
+    core.checkOpen();
+    if (typeof id !== 'string') throw invalidArgument(`${subject} must be a string; got ${shown(id)}`);
+    return isValidId(id);
+  };
 
-  async function moveDead(id: string, to: () => Write): Promise<boolean> {
-    if (typeof id !== 'string') throw invalidArgument(`the id of a job must be a string; got ${shown(id)}`);
-    const key = ['dead', id];
-    return (await view.txn({ compare: [{ key, exists: true }], then: [remove(key), to()] })).succeeded;
-  }
-
-  return {
+  const handle: Queue<unknown> = {
     async enqueue(payload, given = {}) {
-      const { id, writes } = jobFrom(payload, given);
-      await view.batch(writes);
-      return id;
+      const one = addition(payload, given);
+      await addJobs(link, [one]);
+      return one.id;
+    },
+    async enqueueMany(jobs) {
+      core.checkOpen();
+      if (!Array.isArray(jobs) || !jobs.every((job) => Object(job).payload !== undefined))
+        throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
+      const additions = jobs.map((job) => {
+        const known = checked(OPTIONS.enqueueMany, job);
+        return additionOf(link, link.encode(known.payload), known);
+      });
+      await addJobs(link, additions);
+      return additions.map(({ id }) => id);
     },
     in(tx) {
-      transactionInternalsOf(tx);
-      const joined = tx.join(view);
+      const attempt = transactionInternalsOf(tx);
+      tx.join(view);
       return {
         enqueue(payload, given = {}) {
-          const { id, writes } = jobFrom(payload, given);
-          joined.batch(writes);
-          return id;
+          attempt.checkOpen();
+          const one = addition(payload, given);
+          addInTransaction(link, attempt, one);
+          return one.id;
+        },
+        ack(job) {
+          attempt.checkOpen();
+          Claim.ackInTransaction(link, attempt, job);
         },
       };
     },
-    async claim(given = {}) {
-      const claim = await claimOne(context, consumer, checked(CLAIM, given));
-      return claim && jobOf<T>(context, claim);
-    },
+    claim: async (given = {}) => claimOne(link, checked(OPTIONS.claim, given)),
     work(handler, given = {}) {
       if (typeof handler !== 'function')
         throw invalidArgument(`work takes a function as its first argument; got ${shown(handler)}`);
-      return new WorkLoop(context, handler, (claim) => jobOf<T>(context, claim), { ...checked(WORK, given) });
+      return new WorkLoop(link, handler, { ...checked(OPTIONS.work, given) });
     },
-    length: () =>
-      view.transaction(async (tx) => {
-        const [due, ready, delayed, active, dead] = await Promise.all([
-          tx.count(dueBy(nowMs(context))),
-          tx.count(['ready']),
-          tx.count(['delayed']),
-          tx.count(['active']),
-          tx.count(['dead']),
-        ]);
-        return { ready: ready + due, delayed: delayed - due, active, dead };
-      }),
-    async peek(given = {}) {
-      const { limit = 10 } = checked(PEEK, given);
-      return view.transaction(async (tx) => {
-        const ready = await tx.range({ prefix: ['ready'], limit });
-        const due = await tx.range({ ...dueBy(nowMs(context)), limit });
-        const placeOf = ({ key }: Entry): string => partsOf(key).slice(1).join();
-        const oldest = [...ready.entries, ...due.entries].sort((a, b) => (placeOf(a) < placeOf(b) ? -1 : 1));
-        return withPayloads(tx, oldest.slice(0, limit), (value) => ({ attempts: Number(value) }));
-      });
-    },
-    async deadLetters(given = {}) {
-      const paging = checked(DEAD_LETTERS, given);
-      return view.transaction(async (tx) => {
-        const { entries, cursor } = await tx.page({ prefix: ['dead'], ...paging });
-        return { entries: await withPayloads(tx, entries, (value) => value as DeadRecord), cursor };
-      });
-    },
-    retryDead: (id) => moveDead(id, () => put(['ready', timeText(nowMs(context)), id], 0)),
-    deleteDead: (id) => moveDead(id, () => remove(['value', id])),
+    length: () => reads.lengthOf(link),
+    lagMs: () => reads.lagOf(link),
+    peek: async (given = {}) => reads.peek(link, Number(checked(OPTIONS.peek, given).limit ?? 10)),
+    get: async (id) => (mayExist(id) ? reads.get(link, id) : undefined),
+    list: async (given) => reads.list(link, checked(OPTIONS.list, given ?? {})),
+    cancel: async (id) => mayExist(id) && admin.cancel(link, id),
+    clear: async (given = {}) => admin.clear(link, checked(OPTIONS.clear, given)),
+    pause: async () => void (await view.put(['paused'], true)),
+    resume: async () => void (await view.delete(['paused'])),
+    isPaused: async () => (await view.getEntry(['paused'])) !== undefined,
+    deadLetters: async (given = {}) => reads.deadLetters(link, checked(OPTIONS.deadLetters, given)),
+    retryDead: async (id) => mayExist(id) && admin.retryDead(link, id),
+    retryAllDead: () => admin.retryAllDead(link),
+    deleteDead: async (id) => mayExist(id) && admin.deleteDead(link, id),
+    schedule: async (name, payload, given) =>
+      admin.schedule(link, name, payload, checked(OPTIONS.schedule, given ?? {})),
+    unschedule: async (name) =>
+      mayExist(name, 'the name of a schedule') && (await view.delete(['schedule', name])).deleted,
+    schedules: () => admin.schedules(link),
   };
-
-  async function withPayloads<Fields>(
-    tx: Transaction<unknown, unknown, string>,
-    entries: readonly Entry[],
-    fieldsOf: (value: unknown) => Fields,
-  ): Promise<({ id: string; payload: T } & Fields)[]> {
-    const payloads = await tx.getMany(entries.map((entry) => ['value', idOf(entry)]));
-    return entries.map((entry, at) => ({
-      id: idOf(entry),
-      payload: payloads[at] as T,
-      ...fieldsOf(entry.value),
-    }));
-  }
-}
-
-const shown = (value: unknown): string =>
-  typeof value === 'number' ? String(value) : value === '' ? "''" : `a value of type ${typeof value}`;
-
-/** The signal does not cancel a write, which would leave a job claimed by nobody. */
-async function claimOne(
-  { core }: QueueContext,
-  consumer: Consumer,
-  { waitMs = 0, signal }: ClaimOptions,
-): Promise<Claim | undefined> {
-  const endMs = core.ports.clock.monotonicMs() + waitMs;
-  for (;;) {
-    const found = signal?.aborted ? undefined : await consumer.survey(1, true);
-    if (found === undefined || signal?.aborted)
-      throw new KvError('CANCELLED', 'the claim was cancelled', { cause: signal?.reason });
-    const leftMs = endMs - core.ports.clock.monotonicMs();
-    const survey = leftMs > 0 ? consumer.defer(found) : found;
-    if (survey.jobs.length > 0) {
-      const [claim] = (await consumer.write([], survey, 1)).claims;
-      if (claim !== undefined) return claim;
-      continue;
-    }
-    if (leftMs <= 0) return undefined;
-    const stop = new AbortController();
-    const releases = [core.closeController.signal, signal].map((one) => one && abortWith(stop, one));
-    await consumer.wait(survey, leftMs, stop).finally(() => {
-      for (const release of releases) release?.();
-    });
-  }
-}
-
-function jobOf<T>(context: QueueContext, claim: Claim): Job<T> {
-  async function write({ operation }: Change): Promise<void> {
-    const [result] = (await context.view.txn({ then: [operation] })).results;
-    if (result?.type !== 'txn' || !result.succeeded) throw claim.lostError();
-  }
-  async function end(change: Change): Promise<void> {
-    // Set first, so that a worker adds no result of its own while this one is on its way.
-    const wasEnded = claim.isEnded;
-    claim.isEnded = true;
-    await write(change).catch((error: unknown) => {
-      claim.isEnded = wasEnded;
-      throw error;
-    });
-  }
-  return {
-    id: claim.id,
-    payload: claim.payload as T,
-    attempt: claim.record.attempt,
-    fence: claim.fence,
-    ack: () => end(claim.ack()),
-    fail: (error) => end(claim.fail(error)),
-    async extend(ms = context.visibilityMs) {
-      if (!VISIBILITY.accepts(ms))
-        throw invalidArgument(`the argument of extend is ${shown(ms)}, allowed: ${VISIBILITY.allowed}`);
-      const untilMs = nowMs(context) + ms;
-      await write(claim.extend(untilMs));
-      claim.untilMs = untilMs;
-    },
-  };
+  // Payloads are not validated when they are read, as with `jsonCodec`.
+  return handle as Queue<T>;
 }

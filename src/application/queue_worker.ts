@@ -1,222 +1,292 @@
 /**
- * The loop behind `work`. Each step writes the results of finished jobs, extends running ones and claims new
- * ones, all in one transaction.
+ * The worker behind `work`. It has at most two calls on their way: one that reports results and claims the
+ * next jobs, and one that waits on the node for new jobs.
  *
  * Invariants:
  * - A job is claimed only when a handler can start at once, and every claimed job is run.
  * - A result is written again after an error until its claim has run out. It cannot apply twice.
- * - No error ends the loop: only `close` and the closing of the store do.
+ * - A result that is given up is reported with its job.
+ * - No error ends the worker: only `close` and the closing of the store do.
  */
-import { MAX_TIMER_MS, pause } from '../client/recipes/retry_backoff.ts';
+import { AsyncResource } from 'node:async_hooks';
+import { MAX_TIMER_MS } from '../client/recipes/retry_backoff.ts';
+import { onAbort } from '../client/requests/call_options.ts';
 import { KvError } from '../foundation/errors.ts';
-import { Consumer, NO_SURVEY } from './queue_claims.ts';
-import { type Change, type Claim, errorText, nowMs, type QueueContext } from './queue_records.ts';
-import type { Job, QueueWorker, WorkOptions } from './queue_types.ts';
+import type { TimerHandle } from '../foundation/ports.ts';
+import type { JobAction } from '../wire/queue/job_moves.ts';
+import { MAX_CALL_JOBS } from '../wire/queue/work_codec.ts';
+import { Claim, failureOf, UPGRADE_POLL_MS } from './queue_claim.ts';
+import { type Answer, isUnsupported, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
+import { OPTIONS } from './queue_options.ts';
+import type { CloseOptions, Job, QueueWorker, WorkOptions } from './queue_types.ts';
 
-const MAX_CLAIMS = 64;
-/** Results shrink with the claims, because an acknowledgement deletes a payload. */
-const CHANGES_PER_CLAIM = 4;
 const MAX_RETRY_MS = 1_000;
+const NEVER = Number.POSITIVE_INFINITY;
 
-interface Held<T> {
+interface Held {
   readonly claim: Claim;
-  readonly job: Job<T>;
-  /** Set when the handler has ended. */
-  result: Change | undefined;
-  isLost: boolean;
-  /** A write of the result has failed, but may have been applied. */
-  isInDoubt: boolean;
+  /** The call that claimed it. */
+  readonly sequence: number;
+  /** Set when the handler has ended or is given up. */
+  result: JobAction | undefined;
+  timeout: TimerHandle | undefined;
 }
 
-export class WorkLoop<T> implements QueueWorker {
-  readonly #queue: QueueContext;
-  readonly #consumer: Consumer;
-  readonly #handler: (job: Job<T>) => unknown;
-  readonly #jobOf: (claim: Claim) => Job<T>;
-  readonly #options: WorkOptions<T>;
-  readonly #held = new Set<Held<T>>();
-  readonly #handlers = new Set<Promise<void>>();
-  readonly #ended: Promise<void>;
-  #isClosing = false;
-  /** Ends the current wait. */
-  #waiting: AbortController | undefined;
-  /** Whether a handler has ended or `close` was called since the step began. */
-  #hasNews = false;
-  #maxClaims = MAX_CLAIMS;
-  #hasFailed = false;
+interface Lane {
+  readonly sequence: number;
+  readonly limit: number;
+  readonly takesSuspect: boolean;
+  readonly stop: AbortController | undefined;
+}
 
-  constructor(
-    queue: QueueContext,
-    handler: (job: Job<T>) => unknown,
-    jobOf: (claim: Claim) => Job<T>,
-    options: WorkOptions<T>,
-  ) {
+export class WorkLoop implements QueueWorker {
+  readonly #queue: QueueLink;
+  readonly #handler: (job: Job<unknown>) => unknown;
+  readonly #options: WorkOptions<unknown>;
+  readonly #id: string;
+  /** The asynchronous context of the call to `work`, in which every job begins. */
+  readonly #scope = new AsyncResource('kvorum.worker');
+  /** The claims that this worker has to extend or to end. */
+  readonly #held = new Set<Held>();
+  readonly #running = new Set<Held>();
+  readonly #ended: Promise<void>;
+  #end = (): void => undefined;
+  #sequence = 0;
+  #reporting: Lane | undefined;
+  #waiting: Lane | undefined;
+  #isScheduled = false;
+  #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
+  /** After an error, no call is made until then. */
+  #reportAtMs = 0;
+  #claimAtMs = 0;
+  #hasReportedRelease = false;
+  #isClosing = false;
+  /** The time of `close` has run out. */
+  #isOverdue = false;
+
+  constructor(queue: QueueLink, handler: (job: Job<unknown>) => unknown, options: WorkOptions<unknown>) {
     this.#queue = queue;
-    this.#consumer = new Consumer(queue);
     this.#handler = handler;
-    this.#jobOf = jobOf;
     this.#options = options;
-    this.#ended = this.#run();
+    this.#id = queue.newWorkerId();
+    const release = onAbort(queue.core.closeController.signal, () => this.#storeClosed());
+    this.#ended = new Promise<void>((resolve) => {
+      this.#end = resolve;
+    }).finally(release);
+    this.#schedule();
   }
 
-  close(): Promise<void> {
+  async close(options?: CloseOptions): Promise<void> {
+    const { ports, limits } = this.#queue.core;
+    // As a callback, `close` gets a signal's name or an event.
+    const hasOptions =
+      Object.getPrototypeOf(options ?? 0) === Object.prototype || typeof options === 'number';
+    const { timeoutMs = NEVER } = hasOptions && options ? OPTIONS.close.check(options, limits.strict) : {};
     this.#isClosing = true;
-    this.#wake();
-    return this.#ended;
+    this.#waiting?.stop?.abort();
+    this.#schedule();
+    const limit = timeoutMs > MAX_TIMER_MS ? undefined : ports.timers.after(timeoutMs, () => this.#giveUp());
+    await this.#ended;
+    limit?.cancel();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  #wake(): void {
-    this.#hasNews = true;
-    this.#waiting?.abort();
-    this.#waiting = undefined;
+  #giveUp(): void {
+    this.#isOverdue = true;
+    this.#reportAtMs = 0;
+    for (const held of this.#running) {
+      this.#finish(held, { type: 'postpone', ms: 0 });
+      held.claim.controller.abort(new KvError('CLOSED', 'the worker was closed before the job ended'));
+    }
+    this.#schedule();
   }
 
-  async #run(): Promise<void> {
-    const { ports, closeController } = this.#queue.core;
-    const retryMs = Math.min(MAX_RETRY_MS, this.#queue.visibilityMs / 6);
-    let turnAtMs = 0;
-    while (!closeController.signal.aborted && !(this.#isClosing && this.#held.size === 0)) {
-      try {
-        await this.#step();
-        this.#hasFailed = false;
-      } catch (error) {
-        if (closeController.signal.aborted) break;
-        this.#hasFailed = true;
-        if (error instanceof KvError && error.code === 'REQUEST_TOO_LARGE' && this.#maxClaims > 1) {
-          // The payloads of a batch did not fit into one response.
-          this.#maxClaims /= 2;
-          continue;
-        }
-        this.#report(error, undefined);
-        for (const held of this.#held)
-          if (held.result && (this.#isClosing || held.claim.untilMs < nowMs(this.#queue)))
-            this.#held.delete(held);
-        await this.#sleep((stop) => pause(ports, retryMs * (0.5 + ports.random.next() / 2), stop.signal));
-      }
-      // An embedded store may answer without I/O, so a long queue would starve the event loop.
-      if (ports.clock.monotonicMs() < turnAtMs) continue;
-      await new Promise<void>((resolve) => ports.timers.afterIo(resolve));
-      turnAtMs = ports.clock.monotonicMs() + 2;
+  #storeClosed(): void {
+    this.#isClosing = true;
+    for (const { claim } of this.#held) {
+      if (claim.isEnded) continue;
+      const message = `the store was closed before the result of job ${claim.id} was written, so it may run again: close the worker first`;
+      const error = new KvError('CLOSED', message);
+      claim.controller.abort(error);
+      this.#report(error, claim.job);
     }
-    await Promise.all(this.#handlers);
+    this.#held.clear();
+    this.#schedule();
   }
 
-  async #step(): Promise<void> {
-    const queue = this.#queue;
-    this.#hasNews = false;
-    const hasChanges = this.#due().length > 0;
-    // After an error, results go alone, because a claim may be what the store refuses.
-    const free = (this.#options.concurrency ?? 1) - this.#handlers.size;
-    const wanted = this.#isClosing || (this.#hasFailed && hasChanges) ? 0 : Math.min(free, this.#maxClaims);
-    const found = wanted > 0 ? await this.#consumer.survey(wanted, !hasChanges) : NO_SURVEY;
-    const survey = hasChanges ? found : this.#consumer.defer(found);
-    const due = this.#due();
-    if (due.length === 0 && survey.jobs.length === 0) {
-      if (hasChanges || this.#hasNews) return;
-      let renewAtMs = Number.POSITIVE_INFINITY;
-      for (const held of this.#held) renewAtMs = Math.min(renewAtMs, this.#renewAtMs(held));
-      const maxMs = Math.min(renewAtMs - nowMs(queue), MAX_TIMER_MS);
-      return this.#sleep((stop) =>
-        wanted > 0 ? this.#consumer.wait(survey, maxMs, stop) : pause(queue.core.ports, maxMs, stop.signal),
-      );
-    }
-    const untilMs = nowMs(queue) + queue.visibilityMs;
-    const changes = due.map((held) => held.result ?? held.claim.extend(untilMs));
-    const writing = this.#consumer.write(changes, survey, this.#isClosing ? 0 : wanted);
-    const { applied, claims } = await writing.catch((error: unknown) => {
-      if (error instanceof KvError && error.maybeApplied)
-        for (const [at, held] of due.entries()) held.isInDoubt ||= changes[at] === held.result;
-      throw error;
+  /** Gathers the results of one turn of the event loop, and keeps an embedded store from starving it. */
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#queue.core.ports.timers.afterIo(() => {
+      this.#isScheduled = false;
+      this.#pump();
     });
-    for (const [at, held] of due.entries()) {
-      if (changes[at] === held.result) this.#held.delete(held);
-      else if (applied[at]) held.claim.untilMs = untilMs;
-      if (applied[at]) continue;
-      held.isLost = true;
-      if (held.result !== undefined) this.#held.delete(held);
-      if (!held.isInDoubt && !held.claim.isEnded) this.#report(held.claim.lostError(), held.job);
-    }
-    for (const claim of claims) this.#start(claim);
   }
 
-  async #sleep(wait: (stop: AbortController) => Promise<void>): Promise<void> {
-    const { signal } = this.#queue.core.closeController;
-    const stop = new AbortController();
-    this.#waiting = stop;
-    const release = abortWith(stop, signal);
-    await wait(stop).finally(release);
-    this.#waiting = undefined;
-  }
-
-  /** A claim is extended when a third of it has passed, which leaves time for retries. */
-  #renewAtMs({ claim, isLost }: Held<T>): number {
-    return isLost ? Number.POSITIVE_INFINITY : claim.untilMs - (this.#queue.visibilityMs * 2) / 3;
-  }
-
-  /** The claims with something to write. A job that timed out may be held twice, and is listed once. */
-  #due(): Held<T>[] {
-    const now = nowMs(this.#queue);
-    const byId = new Map<string, Held<T>>();
+  #pump(): void {
+    const nowMs = this.#queue.core.ports.clock.monotonicMs();
+    let nextMs = NEVER;
+    const due = new Map<string, Held>();
     for (const held of this.#held) {
-      if (held.result !== undefined || this.#renewAtMs(held) <= now) byId.set(held.claim.id, held);
-      if (byId.size === CHANGES_PER_CLAIM * this.#maxClaims) break;
+      const { claim, result } = held;
+      // A claim is extended when a third of it has passed, which leaves time for retries.
+      const atMs = result === undefined ? claim.untilMs - (this.#queue.rules.visibilityMs * 2) / 3 : 0;
+      const dueMs = Math.max(atMs, this.#reportAtMs);
+      if (claim.isEnded) this.#held.delete(held);
+      else if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs);
+      else if (due.size < MAX_CALL_JOBS) due.set(claim.id, held);
     }
-    return [...byId.values()];
+    const mayClaim = !this.#isClosing && nowMs >= this.#claimAtMs;
+    if (due.size > 0 && this.#reporting === undefined) void this.#call([...due.values()], mayClaim);
+    else if (due.size === 0 && mayClaim && this.#waiting === undefined && this.#free > 0)
+      void this.#call([], true);
+    if (!this.#isClosing && !mayClaim) nextMs = Math.min(nextMs, this.#claimAtMs);
+    const isIdle = this.#reporting === undefined && this.#waiting === undefined;
+    if (this.#isClosing && isIdle && this.#held.size + this.#running.size === 0) {
+      this.#timer?.handle.cancel();
+      this.#end();
+    } else this.#wakeAt(nextMs, nowMs);
   }
 
-  #start(claim: Claim): void {
-    const held: Held<T> = {
-      claim,
-      job: this.#jobOf(claim),
-      result: undefined,
-      isLost: false,
-      isInDoubt: false,
-    };
-    this.#held.add(held);
-    const end = (result: Change): void => {
-      this.#handlers.delete(running);
-      if (held.isLost || claim.isEnded) this.#held.delete(held);
-      else held.result = result;
-      this.#wake();
-    };
-    const running: Promise<void> = (async () => this.#handler(held.job))().then(
-      () => end(claim.ack()),
-      (error: unknown) => {
-        end(claim.fail(error));
-        this.#report(error, held.job);
+  #wakeAt(atMs: number, nowMs: number): void {
+    if (atMs >= (this.#timer?.atMs ?? NEVER)) return;
+    this.#timer?.handle.cancel();
+    const handle = this.#queue.core.ports.timers.after(
+      Math.min(Math.ceil(atMs - nowMs), MAX_TIMER_MS),
+      () => {
+        this.#timer = undefined;
+        this.#pump();
       },
     );
-    this.#handlers.add(running);
+    this.#timer = { atMs, handle };
   }
 
-  #report(error: unknown, job: Job<T> | undefined): void {
-    const warn = (cause: unknown): void =>
-      process.emitWarning(`a worker of the queue ${JSON.stringify(this.#queue.name)}: ${errorText(cause)}`, {
-        type: 'KvorumWarning',
-        code: 'KVORUM_QUEUE_ERROR',
+  get #free(): number {
+    const reserved = (this.#reporting?.limit ?? 0) + (this.#waiting?.limit ?? 0);
+    return Math.min(MAX_CALL_JOBS, (this.#options.concurrency ?? 1) - this.#running.size - reserved);
+  }
+
+  /** Reports what is due, or else waits for jobs. Never rejects. */
+  async #call(due: readonly Held[], mayClaim: boolean): Promise<void> {
+    const queue = this.#queue;
+    const { visibilityMs } = queue.rules;
+    const other = this.#reporting ?? this.#waiting;
+    const [sequence, limit] = [++this.#sequence, mayClaim ? this.#free : 0];
+    let heldFrom = other?.sequence ?? sequence;
+    let takesSuspect = limit > 0 && other?.takesSuspect !== true;
+    for (const held of this.#held) {
+      heldFrom = Math.min(heldFrom, held.sequence);
+      if (held.claim.record.suspect && held.result === undefined) takesSuspect = false;
+    }
+    const stop = due.length === 0 ? new AbortController() : undefined;
+    const setLane = (lane: Lane | undefined): void => {
+      if (stop === undefined) this.#reporting = lane;
+      else this.#waiting = lane;
+    };
+    setLane({ sequence, limit, takesSuspect, stop });
+    const changes = due.map(({ claim, result }) =>
+      claim.change(result ?? { type: 'extend', ms: visibilityMs }),
+    );
+    const results = due.map(({ result }) => result);
+    const startMs = queue.core.ports.clock.monotonicMs();
+    const waitMs = stop === undefined ? 0 : LONG_POLL_MS;
+    const question = { worker: this.#id, sequence, heldFrom, takesSuspect, limit, waitMs, changes };
+    try {
+      const answer = await queue.ask(question, stop?.signal);
+      for (const [at, held] of due.entries()) this.#written(held, results[at], answer, at, startMs);
+      for (const job of answer.jobs) this.#start(new Claim(queue, job, answer.nowMs), sequence);
+      if (stop !== undefined) this.#hasReportedRelease = false;
+    } catch (error) {
+      if (!stop?.signal.aborted && !queue.core.closeController.signal.aborted) this.#failed(error, due);
+    }
+    setLane(undefined);
+    this.#schedule();
+  }
+
+  #written(held: Held, result: JobAction | undefined, answer: Answer, at: number, startMs: number): void {
+    const { claim } = held;
+    const isApplied = answer.applied[at] === true;
+    if (isApplied && result === undefined) claim.untilMs = startMs + this.#queue.rules.visibilityMs;
+    else if (this.#held.delete(held) && !isApplied) {
+      const mayBeOwn = claim.isEnded || claim.doubts > 0 || (answer.wasRepeated && result !== undefined);
+      if (!mayBeOwn) this.#report(claim.lose(), claim.job);
+    }
+  }
+
+  #failed(error: unknown, due: readonly Held[]): void {
+    const { clock, random } = this.#queue.core.ports;
+    const nowMs = clock.monotonicMs();
+    const retryMs = Math.min(MAX_RETRY_MS, this.#queue.rules.visibilityMs / 6) * (0.5 + random.next() / 2);
+    const isEarlierRelease = isUnsupported(error) && due.length === 0;
+    if (!isEarlierRelease || !this.#hasReportedRelease) this.#report(error, undefined);
+    this.#hasReportedRelease ||= isEarlierRelease;
+    this.#claimAtMs = nowMs + (isEarlierRelease ? UPGRADE_POLL_MS : retryMs);
+    if (due.length > 0) this.#reportAtMs = nowMs + retryMs;
+    for (const held of due.length > 0 ? this.#held : []) {
+      const { claim, result } = held;
+      if (result === undefined) continue;
+      if (error instanceof KvError && error.maybeApplied && due.includes(held)) claim.doubts++;
+      if (claim.untilMs > nowMs && !this.#isOverdue) continue;
+      this.#held.delete(held);
+      const message = `the result of job ${claim.id} could not be written, so it may run again: ${failureOf(error).error}`;
+      this.#report(new KvError('JOB_LOST', message, { cause: error }), claim.job);
+    }
+  }
+
+  #start(claim: Claim, sequence: number): void {
+    if (this.#queue.core.closeController.signal.aborted) return;
+    const result = claim.refusal ?? (this.#isOverdue ? { type: 'postpone', ms: 0 } : undefined);
+    const held: Held = { claim, sequence, result, timeout: undefined };
+    this.#held.add(held);
+    if (result !== undefined) return;
+    this.#running.add(held);
+    const fail = (error: unknown): void => {
+      if (this.#finish(held, { type: 'fail', failure: failureOf(error), isFinal: false }))
+        this.#report(error, claim.job);
+    };
+    const { timeoutMs = NEVER } = this.#options;
+    if (timeoutMs <= MAX_TIMER_MS)
+      held.timeout = this.#queue.core.ports.timers.after(timeoutMs, () => {
+        const error = new KvError('TIMEOUT', `the job did not end within ${timeoutMs} ms`);
+        fail(error);
+        claim.controller.abort(error);
       });
+    const run = async (): Promise<void> => {
+      try {
+        await this.#isolated(() => this.#handler(claim.job));
+      } finally {
+        // The handler may have ended the job without awaiting that.
+        if (claim.ending !== undefined) await claim.ending;
+      }
+    };
+    run().then(() => this.#finish(held, { type: 'ack' }), fail);
+  }
+
+  /** What `run` enters into an `AsyncLocalStorage` stays with it. */
+  #isolated<T>(run: () => T): T {
+    return this.#scope.runInAsyncScope(() => new AsyncResource('kvorum.job').runInAsyncScope(run));
+  }
+
+  /** Returns false if the job was given up before. */
+  #finish(held: Held, result: JobAction): boolean {
+    if (!this.#running.delete(held)) return false;
+    held.timeout?.cancel();
+    held.result = result;
+    this.#schedule();
+    return true;
+  }
+
+  #report(error: unknown, job: Job<unknown> | undefined): void {
+    const warn = (cause: unknown): void =>
+      process.emitWarning(
+        `a worker of the queue ${JSON.stringify(this.#queue.name)}: ${failureOf(cause).error}`,
+        { type: 'KvorumWarning', code: 'KVORUM_QUEUE_ERROR' },
+      );
     const { onError = warn } = this.#options;
-    (async () => onError(error, job))().catch(warn);
+    (async () => this.#isolated(() => onError(error, job)))().catch(warn);
   }
-}
-
-/** The waits that each signal ends. One listener serves them all, since Node warns of more than ten. */
-const followers = new WeakMap<AbortSignal, Set<AbortController>>();
-
-/** Aborts `controller` when the signal aborts, until the returned function is called. */
-export function abortWith(controller: AbortController, signal: AbortSignal): () => void {
-  if (signal.aborted) controller.abort();
-  const controllers = followers.get(signal) ?? new Set();
-  if (!followers.has(signal)) {
-    followers.set(signal, controllers);
-    signal.addEventListener('abort', () => {
-      for (const one of controllers) one.abort();
-    });
-  }
-  controllers.add(controller);
-  return () => controllers.delete(controller);
 }

@@ -13,7 +13,9 @@
  *   counted.
  * - Keys outside the prefix are not touched.
  * - Running an interrupted restore again completes it.
- * - Both sides are streamed in key order, one page at a time. Only the keys being compared are retained.
+ * - The keys of a job are written together, so a worker never sees a part of it.
+ * - Both sides are streamed in key order, one page at a time. Only the keys being compared are retained, and
+ *   those of a queue's jobs until their payloads come.
  */
 
 import { isContenderKey } from '../client/recipes/lock_queue.ts';
@@ -21,6 +23,7 @@ import type { KeyEntry, Store, TxnOperation } from '../client/types/store_types.
 import { KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { compareKeys } from '../foundation/record.ts';
+import { jobKeyOf } from '../wire/queue/job_keys.ts';
 
 const MAX_OPERATIONS = 100;
 const MAX_BYTES = 512 * 1024;
@@ -63,9 +66,11 @@ export async function prefixDifference(options: PrefixRestoreOptions): Promise<P
     contender: [],
     same: [],
   };
-  for await (const { kind, key } of findChanges(options)) {
-    counts[kind]++;
-    if (examples[kind].length < MAX_EXAMPLE_KEYS) examples[kind].push(key);
+  for await (const unit of unitsOf(findChanges(options))) {
+    for (const { kind, key } of unit) {
+      counts[kind]++;
+      if (examples[kind].length < MAX_EXAMPLE_KEYS) examples[kind].push(key);
+    }
   }
   return { counts, examples };
 }
@@ -79,9 +84,9 @@ export async function restorePrefix(
   onProgress: (done: number) => void = () => undefined,
 ): Promise<PrefixRestoreResult> {
   const writer = new ChangeWriter(options);
-  for await (const change of findChanges(options)) {
-    if (!shouldRevert(change.kind, options.mode)) continue;
-    await writer.add(change);
+  for await (const unit of unitsOf(findChanges(options))) {
+    if (!unit.some(({ kind }) => shouldRevert(kind, options.mode))) continue;
+    await writer.add(unit);
     onProgress(writer.result.restored + writer.result.deleted);
   }
   await writer.flush();
@@ -114,10 +119,35 @@ function findChanges({
 
 const MAX_CACHED_LEASES = 10_000;
 
+/** One key, or the keys of one job. */
+type Unit = readonly KeyChange[];
+
+async function* unitsOf(changes: AsyncIterable<KeyChange>): AsyncGenerator<Unit, void, undefined> {
+  const held = new Map<string, { readonly change: KeyChange; readonly section: string }[]>();
+  for await (const change of changes) {
+    const { job, section = '' } = jobKeyOf(change.key, (change.past ?? change.present)!.value) ?? {};
+    if (job === undefined) yield [change];
+    else if (section !== 'value') held.set(job, [...(held.get(job) ?? []), { change, section }]);
+    else {
+      const keys = held.get(job) ?? [];
+      held.delete(job);
+      const states = keys.filter(({ section }) => section !== 'place' && section !== 'slot');
+      // A job that has moved on is changed as a whole. Restoring its old key beside the new would double it.
+      const isInBoth =
+        states.some(({ change }) => change.past) && states.some(({ change }) => change.present);
+      const asChanged = (one: KeyChange): KeyChange =>
+        isInBoth && (one.kind === 'missing' || one.kind === 'added') ? { ...one, kind: 'changed' } : one;
+      yield [...keys.map(({ change }) => asChanged(change)), change];
+    }
+  }
+  for (const keys of held.values()) yield keys.map(({ change }) => change);
+}
+
 class ChangeWriter {
   readonly #options: PrefixRestoreOptions;
-  #pending: KeyChange[] = [];
+  #pending: Unit[] = [];
   #bytes = 0;
+  #operations = 0;
   #result = { restored: 0, deleted: 0, skipped: 0, revision: 0 };
 
   constructor(options: PrefixRestoreOptions) {
@@ -128,28 +158,39 @@ class ChangeWriter {
     return this.#result;
   }
 
-  async add(change: KeyChange): Promise<void> {
+  async add(unit: Unit): Promise<void> {
+    let bytes = 0;
     // The comparison reads the present value.
-    const bytes = change.key.length + (change.past?.value.length ?? 0) + (change.present?.value.length ?? 0);
-    if (this.#pending.length >= MAX_OPERATIONS || this.#bytes + bytes > MAX_BYTES) await this.flush();
-    this.#pending.push(change);
+    for (const { key, past, present } of unit)
+      bytes += key.length + (past?.value.length ?? 0) + (present?.value.length ?? 0);
+    if (this.#operations + unit.length > MAX_OPERATIONS || this.#bytes + bytes > MAX_BYTES)
+      await this.flush();
+    this.#pending.push(unit);
     this.#bytes += bytes;
+    this.#operations += unit.length;
   }
 
   async flush(): Promise<void> {
-    const undos = this.#pending;
+    const units = this.#pending;
     this.#pending = [];
     this.#bytes = 0;
-    if (undos.length === 0 || (await this.#write(undos))) return;
-    // A key in the batch changed concurrently. Retry each key separately.
-    for (const undo of undos) if (!(await this.#write([undo]))) this.#result.skipped++;
+    this.#operations = 0;
+    if (units.length === 0 || (await this.#write(units.flat()))) return;
+    // A key in the batch changed concurrently. Retry each unit separately.
+    for (const unit of units)
+      if (!(await this.#write(unit))) this.#result.skipped += this.#undosOf(unit).length;
+  }
+
+  #undosOf(changes: Unit): KeyChange[] {
+    return changes.filter(({ kind }) => shouldRevert(kind, this.#options.mode));
   }
 
   /** Returns false and writes nothing if a key has changed or a lease has ended. */
-  async #write(undos: readonly KeyChange[]): Promise<boolean> {
+  async #write(changes: Unit): Promise<boolean> {
     const nowMs = this.#options.clock.wallMs();
+    const undos = this.#undosOf(changes);
     const request = {
-      compare: undos.map(({ key, present }) => ({ key, modRevision: present?.modRevision ?? 0 })),
+      compare: changes.map(({ key, present }) => ({ key, modRevision: present?.modRevision ?? 0 })),
       then: undos.map((change) => undoOperation(change, nowMs)),
     };
     const response = await this.#options.store.txn(request).catch((error: unknown) => {
@@ -168,7 +209,7 @@ class ChangeWriter {
   }
 }
 
-const isDeletion = ({ kind }: KeyChange): boolean => kind === 'added' || kind === 'outlived';
+const isDeletion = ({ kind, past }: KeyChange): boolean => past === undefined || kind === 'outlived';
 
 function undoOperation(change: KeyChange, nowMs: number): TxnOperation {
   const { key, past } = change;

@@ -17,6 +17,7 @@ import { addBench } from './keys/bench_command.ts';
 import { addDataCommands } from './keys/data_commands.ts';
 import { addLeaseCommands } from './keys/lease_commands.ts';
 import { addLockCommands } from './keys/lock_command.ts';
+import { addQueueCommands } from './keys/queue_commands.ts';
 import { addRangeCommands } from './keys/range_commands.ts';
 import { addTxn } from './keys/txn_command.ts';
 import { addLocal } from './local.ts';
@@ -43,6 +44,7 @@ export function addAllCommands(program: Command): void {
   addShell(program, addAllCommands);
   addLeaseCommands(program);
   addLockCommands(program);
+  addQueueCommands(program);
   addClusterCommands(program);
   addUpgradeCommands(program);
   addTop(program);

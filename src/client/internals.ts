@@ -4,6 +4,8 @@
  * The key is a registered symbol, because each CommonJS entry point holds its own copy of this file.
  */
 import { invalidArgument, type KvError } from '../foundation/errors.ts';
+import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
+import type { Compare, DeleteOp, PutOp } from '../kv/model/command.ts';
 import type { EntryCodec, StoreLimits } from './requests/operations.ts';
 import type { StoreCore } from './store_core.ts';
 import type { Store, Transaction } from './types/store_types.ts';
@@ -29,7 +31,26 @@ export function internalsOf<In, Out, K>(store: Store<In, Out, K>): StoreInternal
   throw invalidArgument(`expected a store from open or connect${hint}`);
 }
 
+/** A condition of a commit whose failure is no conflict: the transaction fails, and is not run again. */
+export interface CommitGuard {
+  readonly compare: Compare;
+  error(): KvError;
+  /** Gets whether the commit that has just been sent took effect. */
+  onCommit(outcome: Promise<boolean>): void;
+}
+
 export interface TransactionInternals {
+  /** @throws KvError CLOSED */
+  checkOpen(): void;
+  /** Buffers writes of stored keys. */
+  write(writes: readonly (PutOp | DeleteOp)[]): void;
+  /** Reads a stored key from the snapshot, without this transaction's writes. */
+  stored(key: Uint8Array): MaybePromise<StoredRecord | undefined>;
+  /** Whether a key exists after this transaction's writes, given the result of `stored`. */
+  exists(key: Uint8Array, stored: StoredRecord | undefined): boolean;
+  /** Once the function has returned, all steps read at once, and then their results write in order. */
+  beforeCommit(step: () => Promise<() => void>): void;
+  require(guard: CommitGuard): void;
   /**
    * Runs a write of several steps once the earlier ones of this transaction have ended. The transaction fails
    * if its function returns before. `work` must not wait for the application, which may call this again.

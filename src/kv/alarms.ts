@@ -8,7 +8,9 @@
  * - Alarms are unique and sorted by (type, member).
  * - There are at most `MAX_ALARMS`.
  */
+import { compareKeys } from '../foundation/record.ts';
 import type { Alarm, AlarmType, Command, Operation, Refusal } from './model/command.ts';
+import { LEVEL_KEY } from './model/keyspace.ts';
 
 /** Affects the replicated state, so it must be equal on all nodes. */
 export const MAX_ALARMS = 1_000;
@@ -90,13 +92,13 @@ const DISK_FULL: Refusal = {
   message: "a node's disk is full: only deletes and compaction are accepted until space is freed",
 };
 
-/** Whether a command cannot make the store larger. */
+/** Whether a command cannot make the store larger, or only by what is needed to work off a queue. */
 export function cannotGrowStore(command: Command): boolean {
   switch (command.type) {
     case 'write':
-      return isDeletion(command.operation);
+      return isDeletion(command.operation) || enablesExemptTxns(command.operation);
     case 'txn':
-      return command.success.every(isDeletion) && command.failure.every(isDeletion);
+      return command.isExempt ?? (command.success.every(isDeletion) && command.failure.every(isDeletion));
     case 'leaseGrant':
     case 'import':
       return false;
@@ -124,6 +126,11 @@ export function changesKeys(command: Command): boolean {
     default:
       return false;
   }
+}
+
+/** Earlier releases refuse their own levels under NOSPACE, and replay must do the same. */
+function enablesExemptTxns(operation: Operation): boolean {
+  return operation.type === 'put' && compareKeys(operation.key, LEVEL_KEY) === 0 && operation.value[0]! >= 3;
 }
 
 function isDeletion(operation: Operation): boolean {

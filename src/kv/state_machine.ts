@@ -307,7 +307,7 @@ export class StateMachine {
   ): CommandResult {
     switch (command.type) {
       case 'txn':
-        return this.transactions.txn(command, limits);
+        return this.transactions.txn(command, limits, command.isExempt);
       case 'leaseGrant':
         return this.leaseCommands.grant(command, limits);
       case 'leaseRevoke':

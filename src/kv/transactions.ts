@@ -48,7 +48,7 @@ import {
   type StateMachineLimits,
 } from './model/limits.ts';
 import { resolvePut, resolveTxn } from './model/revision_keys.ts';
-import { type QuotaTable, quotaBytes } from './quotas.ts';
+import { QuotaTable, quotaBytes } from './quotas.ts';
 import { readRange } from './ranges/txn_ranges.ts';
 import { failed } from './sessions.ts';
 import {
@@ -70,6 +70,7 @@ interface TransactionsOptions {
 }
 
 const NO_RECORDS: readonly StoredRecord[] = [];
+const NO_QUOTAS = new QuotaTable();
 
 export class Transactions {
   private readonly options: TransactionsOptions;
@@ -115,8 +116,8 @@ export class Transactions {
       : this.executeSingle(operation, limits);
   }
 
-  txn(txn: TxnBody, limits: StateMachineLimits): CommandResult {
-    if (appendsRevision(txn)) return this.txn(resolveTxn(txn, this.writer.revision + 1), limits);
+  txn(txn: TxnBody, limits: StateMachineLimits, isExempt = false): CommandResult {
+    if (appendsRevision(txn)) return this.txn(resolveTxn(txn, this.writer.revision + 1), limits, isExempt);
     const refusal = validateTxn(txn);
     if (refusal !== undefined) return this.refuse(refusal);
     const conflict = findConflict(txn);
@@ -124,7 +125,7 @@ export class Transactions {
     const context = this.context(limits);
     const decision = chooseBranches(txn, context);
     if ('code' in decision) return this.refuse(decision);
-    const plan = planTxn(decision, context);
+    const plan = planTxn(decision, isExempt ? { ...context, quotas: NO_QUOTAS } : context);
     return 'code' in plan ? this.refuse(plan) : this.execute(plan, conflict);
   }
 

@@ -43,6 +43,7 @@ import type { NodeOptions } from './node_options.ts';
 import { ClockSync, PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
+import { QueueService } from './queues/queue_service.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
 import { Replica } from './replication/replica.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
@@ -75,6 +76,7 @@ export class KvorumNode {
   readonly #membership: Membership;
   readonly #submitter: CommandSubmitter;
   readonly #watches: Watches;
+  readonly #queues: QueueService;
   readonly #housekeeping: Housekeeping;
   readonly #diskReserve: DiskReserve;
   readonly #repair: Repair;
@@ -195,6 +197,13 @@ export class KvorumNode {
       barrier: keyReads.barrier,
     });
     this.#submitter = submitter;
+    this.#queues = new QueueService(replica, {
+      gate,
+      submitter,
+      rpc,
+      watches: this.#watches,
+      barrier: keyReads.barrier,
+    });
     const maintenance = new MaintenanceService(replica, { rpc, forwarding, submitter });
     const memberDuties = makeMemberDuties(replica, membership, statuses);
     this.#maintenanceDuties = makeMaintenanceDuties(replica, maintenance, space, memberDuties);
@@ -207,6 +216,7 @@ export class KvorumNode {
       membership,
       maintenance,
       watches: this.#watches,
+      queues: this.#queues,
       logPages: new LogPages(replica, hold),
       repair: this.#repair,
       onRemoved: () => this.#removed(),
@@ -219,6 +229,7 @@ export class KvorumNode {
     return dispatchStatusQuery(body, {
       ...this.#checks.responders,
       upgrade: (question) => this.features.answer(question),
+      queue: (question) => this.#queues.answer(question),
     });
   }
 
@@ -377,6 +388,7 @@ export class KvorumNode {
     this.#replica.proposals.sweep(nowMs);
     this.#replica.reads.sweep();
     this.#rpc.sweep();
+    this.#queues.sweep(nowMs);
     this.#replica.waiters.sweep(nowMs);
     this.#replica.readyLoop.scheduleIfNeeded();
   }
@@ -389,6 +401,7 @@ export class KvorumNode {
       this.#repair.onBecameLeader();
       this.#time.broadcast();
     } else this.#replica.proposals.rejectQueued(this.service.notLeader());
+    this.#queues.failAll(new KvError('NO_LEADER', 'the leader has changed; try again'));
     this.#replica.waiters.check();
   }
 
@@ -448,6 +461,7 @@ export class KvorumNode {
     proposals.close(reason);
     reads.close(reason);
     this.#rpc.close();
+    this.#queues.failAll(new KvError('UNAVAILABLE', 'the node is stopping'));
     waiters.close(reason);
     this.#watches.close(reason === STOPPING ? undefined : reason);
   }

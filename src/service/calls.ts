@@ -41,6 +41,7 @@ import {
 } from '../wire/client/client_maintenance_codec.ts';
 import type { AdminAction } from '../wire/commands/actions.ts';
 import { writeAlarm } from '../wire/commands/maintenance_codec.ts';
+import { readWorkResponse, writeWorkRequest } from '../wire/queue/work_codec.ts';
 import type { CallOptions, MemberAddresses, Service } from './service.ts';
 
 type Method = (...call: never[]) => unknown;
@@ -117,6 +118,16 @@ export const CALLS = {
   range: { needs: 'keys', optionsAt: 1 },
   rangePage: { needs: 'keys', optionsAt: 1 },
   watch: { needs: 'keys', optionsAt: 2 },
+  work: {
+    needs: 'keys',
+    optionsAt: 1,
+    tcp: { opcode: OPCODE.WORK, changes: true, write: writeWorkRequest, read: readWorkResponse },
+  },
+  storeTime: {
+    needs: 'nothing',
+    optionsAt: 0,
+    tcp: { opcode: OPCODE.STORE_TIME, preferLeader: true, read: readNumber },
+  },
   // A replica makes these two calls with the action `replica`.
   snapshot: { needs: 'backup', optionsAt: 0 },
   archiveLog: { needs: 'backup', optionsAt: 1 },

@@ -52,6 +52,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../wire/messages/messages.ts';
+import type { WorkRequest, WorkResponse } from '../wire/queue/work_codec.ts';
 import type { Caller } from './caller.ts';
 import type { Identity } from './identity.ts';
 import type { WriteStages } from './write_stages.ts';
@@ -89,6 +90,8 @@ export interface CallOptions {
   readonly responseMemory?: ResponseMemory | undefined;
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
+  /** Tells a waiting call that its client or listener leaves. Returns a function that unsubscribes. */
+  readonly onLeaving?: ((listener: () => void) => () => void) | undefined;
   /** For a login: throws if failed logins have locked the caller out since the call began. */
   readonly checkLockout?: (() => void) | undefined;
   /** More writes follow in this turn: a single node queues this one, so that all share one log append. */
@@ -287,6 +290,13 @@ export interface Service {
    */
   rangePage(request: RangePageRequest, options?: CallOptions): Promise<RangePageResponse>;
   watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle>;
+  /**
+   * Writes a worker's results and claims its next jobs. `timeoutMs` begins when `waitMs` has passed.
+   * @throws KvError UNSUPPORTED if the leader runs a release before 0.4.0
+   */
+  work(request: WorkRequest, options?: CallOptions): Promise<WorkResponse>;
+  /** Returns the store's time, as far as this node knows it. */
+  storeTime(options?: CallOptions): number;
   readonly leases: LeaseService;
   readonly quotas: QuotaService;
   readonly upgrade: UpgradeService;

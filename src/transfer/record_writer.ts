@@ -6,6 +6,8 @@
  *   the finished records are always the first `counts.records` of the source.
  * - Without `overwrite`, every put is conditional on its key's absence, so a concurrent writer loses nothing
  *   and a repeated import only adds what is missing.
+ * - A job of a queue is written whole, when its payload comes, and never over a job that exists. Its other
+ *   keys are held until then, even if they are skipped.
  */
 import { internalsOf } from '../client/internals.ts';
 import { checkKey, keyText, storedPrefixOf } from '../client/requests/key_range.ts';
@@ -13,6 +15,7 @@ import { checkValue } from '../client/requests/operations.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
+import { jobKeyOf } from '../wire/queue/job_keys.ts';
 import type { TransferRecord } from './records.ts';
 
 export interface WriteOptions {
@@ -40,6 +43,11 @@ export interface WriteCounts {
   skipped: number;
 }
 
+/** A record, or a job's payload with its other keys. */
+interface Unit extends TransferRecord {
+  readonly jobKeys?: readonly TransferRecord[];
+}
+
 const MAX_BATCH_RECORDS = 4_096;
 const MAX_BATCH_BYTES = 1024 * 1024;
 /** More than the encoding of a put and a comparison adds to their keys and value. */
@@ -49,6 +57,17 @@ const READS_IN_FLIGHT = 64;
 
 const bytesOf = (data: Key | Value): Uint8Array => (typeof data === 'string' ? Buffer.from(data) : data);
 const isSame = (a: Value, b: Value): boolean => Buffer.compare(bytesOf(a), bytesOf(b)) === 0;
+
+const sizeOf = ({ key, value, jobKeys }: Unit): number =>
+  2 * Buffer.byteLength(key) +
+  Buffer.byteLength(value) +
+  OVERHEAD_BYTES +
+  (jobKeys?.reduce((sum, one) => sum + sizeOf(one), 0) ?? 0);
+
+function putOf({ key, value, expiresAtMs }: TransferRecord, nowMs: number) {
+  const ttlMs = expiresAtMs === undefined ? undefined : Math.ceil(expiresAtMs - nowMs);
+  return { type: 'put', key, value, ttlMs } as const;
+}
 
 /** Equal keys have equal names. No key that is text contains a lone surrogate. */
 const nameOf = (key: Key): string =>
@@ -70,6 +89,10 @@ export class RecordWriter {
   private inFlight: Promise<void> = Promise.resolve();
   /** Existing keys come in runs, and a write that fails on one has still gone through the log. */
   private readsFirst = false;
+  /** The records of the source that have been taken. */
+  private position = 0;
+  /** The keys of the jobs whose payloads have not come yet. */
+  private readonly held = new Map<string, TransferRecord[]>();
 
   constructor(store: Store, options: WriteOptions) {
     this.store = store;
@@ -82,54 +105,83 @@ export class RecordWriter {
    */
   async write(groups: AsyncIterable<readonly TransferRecord[]>): Promise<void> {
     try {
-      for await (const group of groups) await this.writeGroup(group);
+      for await (const group of groups) await this.writeUnits(this.unitsOf(group));
       const { skip = 0 } = this.options;
       if (this.counts.skipped < skip)
         throw invalidArgument(`--skip is ${skip}, but there are only ${this.counts.skipped} records`);
+      // Their payloads came first, or are not in the source.
+      await this.writeUnits([...this.held.values()].flat());
     } finally {
       await this.inFlight;
     }
   }
 
-  private async writeGroup(group: readonly TransferRecord[]): Promise<void> {
+  /** A record is taken only when the next is asked for, by which time its unit is in a batch. */
+  private *unitsOf(group: readonly TransferRecord[]): Generator<Unit> {
+    const { maxKeyBytes, maxValueBytes } = internalsOf(this.store).limits;
+    const { skip = 0 } = this.options;
+    for (const given of group) {
+      if (this.position >= skip) {
+        const unit = this.unitOf(this.checked(given, maxKeyBytes, maxValueBytes));
+        if (unit !== undefined) yield unit;
+      } else {
+        this.unitOf({ ...given, key: this.prefixed(given.key) });
+        this.counts.records = ++this.counts.skipped;
+      }
+      this.position++;
+    }
+  }
+
+  /** Returns undefined if the record is held. */
+  private unitOf(record: TransferRecord): Unit | undefined {
+    const { job, section } = jobKeyOf(record.key, record.value) ?? {};
+    if (job === undefined) return record;
+    const jobKeys = this.held.get(job);
+    if (section === 'value') return this.held.delete(job) ? { ...record, jobKeys: jobKeys! } : record;
+    const others = jobKeys?.filter(({ key }) => !isSame(key, record.key)) ?? [];
+    this.held.set(job, [...others, record]);
+    return undefined;
+  }
+
+  private async writeUnits(units: Iterable<Unit>): Promise<void> {
     const { maxKeyBytes, maxValueBytes, maxTxnOperations } = internalsOf(this.store).limits;
-    const maxRecords = Math.min(MAX_BATCH_RECORDS, maxTxnOperations);
+    const maxOperations = Math.min(MAX_BATCH_RECORDS, maxTxnOperations);
     // The settings guarantee that a command of this size is accepted.
     const maxBytes = Math.min(MAX_BATCH_BYTES, maxKeyBytes + maxValueBytes);
-    const skipped = Math.min(group.length, Math.max(0, (this.options.skip ?? 0) - this.counts.skipped));
-    this.counts.records += skipped;
-    this.counts.skipped += skipped;
-    let batch: TransferRecord[] = [];
-    let batchBytes = 0;
+    let batch: Unit[] = [];
+    let [batchBytes, batchOperations] = [0, 0];
     try {
-      for (let at = skipped; at < group.length; at++) {
-        const record = this.checked(group[at]!, maxKeyBytes, maxValueBytes);
-        const sizeBytes =
-          2 * Buffer.byteLength(record.key) + Buffer.byteLength(record.value) + OVERHEAD_BYTES;
-        if (batch.length === maxRecords || batchBytes + sizeBytes > maxBytes) {
+      for (const unit of units) {
+        const sizeBytes = sizeOf(unit);
+        const operations = unit.jobKeys === undefined ? 1 : unit.jobKeys.length + 2;
+        if (batchOperations + operations > maxOperations || batchBytes + sizeBytes > maxBytes) {
           await this.send(batch);
-          [batch, batchBytes] = [[], 0];
+          [batch, batchBytes, batchOperations] = [[], 0, 0];
         }
-        batch.push(record);
+        batch.push(unit);
         batchBytes += sizeBytes;
+        batchOperations += operations;
       }
     } finally {
       await this.send(batch);
     }
   }
 
+  private prefixed(key: Key): Key {
+    const { prefix } = this.options;
+    if (prefix === undefined) return key;
+    const isText = typeof prefix === 'string' && typeof key === 'string';
+    return isText ? `${prefix}${key}` : Buffer.concat([bytesOf(prefix), bytesOf(key)]);
+  }
+
   /** Returns the record with the prefix. */
   private checked(record: TransferRecord, maxKeyBytes: number, maxValueBytes: number): TransferRecord {
-    const { prefix } = this.options;
     let { key } = record;
     try {
       checkKey(key, maxKeyBytes);
       checkValue(record.value, maxValueBytes);
-      if (prefix !== undefined) {
-        const isText = typeof prefix === 'string' && typeof key === 'string';
-        key = isText ? `${prefix}${key}` : Buffer.concat([bytesOf(prefix), bytesOf(key)]);
-        checkKey(key, maxKeyBytes);
-      }
+      key = this.prefixed(key);
+      if (key !== record.key) checkKey(key, maxKeyBytes);
     } catch (error) {
       const { code, message, details } = error as KvError;
       const place = record.line === undefined ? `key ${keyText(storedPrefixOf(key))}` : `line ${record.line}`;
@@ -139,19 +191,23 @@ export class RecordWriter {
     return key === record.key ? record : { key, value: record.value, expiresAtMs: record.expiresAtMs };
   }
 
-  private async send(batch: readonly TransferRecord[]): Promise<void> {
+  private async send(batch: readonly Unit[]): Promise<void> {
     await this.inFlight;
-    if (batch.length === 0) return;
-    this.inFlight = this.writeBatch(batch);
+    if (batch.length === 0) this.counts.records = this.position;
+    else this.inFlight = this.writeBatch(batch, this.position);
     // The next `send`, or the end of `write`, reports the failure.
     this.inFlight.catch(() => undefined);
   }
 
-  private async writeBatch(batch: readonly TransferRecord[]): Promise<void> {
+  private async writeBatch(units: readonly Unit[], position: number): Promise<void> {
     const { overwrite, dryRun } = this.options;
-    const expires = batch.some(({ expiresAtMs }) => expiresAtMs !== undefined);
-    const nowMs = expires ? await this.options.nowMs() : 0;
-    const counts = { ...this.counts, records: this.counts.records + batch.length };
+    const expires = (one: Unit): boolean =>
+      one.expiresAtMs !== undefined || one.jobKeys?.some(expires) === true;
+    const nowMs = units.some(expires) ? await this.options.nowMs() : 0;
+    const counts = { ...this.counts, records: position };
+    const jobs = units.filter(({ jobKeys }) => jobKeys !== undefined);
+    const batch = jobs.length === 0 ? units : units.filter(({ jobKeys }) => jobKeys === undefined);
+    if (jobs.length > 0) await this.writeJobs(jobs, counts, nowMs);
     const byKey = new Map<string, TransferRecord>();
     const repeated: TransferRecord[] = [];
     for (const record of batch) {
@@ -176,13 +232,38 @@ export class RecordWriter {
     this.options.onProgress(Object.assign(this.counts, counts));
   }
 
+  /** The keys of a job that exists are counted as its payload compares. */
+  private async writeJobs(jobs: readonly Unit[], counts: WriteCounts, nowMs: number): Promise<void> {
+    const isLive = ({ expiresAtMs = Number.POSITIVE_INFINITY }: Unit): boolean => expiresAtMs > nowMs;
+    const recordsOf = (job: Unit): TransferRecord[] => [job, ...job.jobKeys!];
+    const distinct = [...new Map(jobs.toReversed().map((job) => [nameOf(job.key), job])).values()];
+    const then = distinct.map((job) => ({
+      type: 'txn' as const,
+      compare: [{ key: job.key, exists: false }],
+      then: recordsOf(job)
+        .filter(isLive)
+        .map((record) => putOf(record, nowMs)),
+    }));
+    const { results = [] } = this.options.dryRun ? {} : await this.store.txn({ then });
+    const added = new Set(distinct.filter((_, at) => results[at]?.type === 'txn' && results[at].succeeded));
+    for (let from = 0; from < jobs.length; from += READS_IN_FLIGHT) {
+      const part = jobs.slice(from, from + READS_IN_FLIGHT);
+      const values = await Promise.all(
+        part.map((job) => (added.has(job) ? undefined : this.store.get(job.key))),
+      );
+      for (const [at, job] of part.entries()) {
+        const [value, live] = [values[at], recordsOf(job).filter(isLive).length];
+        const isNew = value === undefined && (added.has(job) || this.options.dryRun);
+        counts[isNew ? 'written' : isSame(value ?? job.value, job.value) ? 'unchanged' : 'differing'] += live;
+        counts.expired += recordsOf(job).length - live;
+      }
+    }
+  }
+
   /** Returns false, and writes nothing, if a key exists that must be kept. */
   private async put(records: readonly TransferRecord[], nowMs: number): Promise<boolean> {
     if (records.length === 0) return true;
-    const then = records.map(({ key, value, expiresAtMs }) => {
-      const ttlMs = expiresAtMs === undefined ? undefined : Math.ceil(expiresAtMs - nowMs);
-      return { type: 'put', key, value, ttlMs } as const;
-    });
+    const then = records.map((record) => putOf(record, nowMs));
     const compare = this.options.overwrite ? [] : records.map(({ key }) => ({ key, exists: false }));
     return (await this.store.txn({ compare, then })).succeeded;
   }

@@ -13,6 +13,7 @@ import type {
   QuotaUsage,
   UpgradeStatus,
 } from '../../src/wire/messages/maintenance_messages.ts';
+import type { WorkRequest, WorkResponse } from '../../src/wire/queue/work_codec.ts';
 
 export const SAMPLE_HASH: KeyHash = {
   revision: 7,
@@ -69,6 +70,15 @@ export abstract class FakeMaintenance {
       return { ...SAMPLE_UPGRADE, level: 2, heldBack: [], waitingFor: '' };
     },
   };
+
+  async work({ changes }: WorkRequest): Promise<WorkResponse> {
+    await this.recordCall('work');
+    return { nowMs: this.storeTime(), applied: changes.map(() => false), jobs: [] };
+  }
+
+  storeTime(): number {
+    return 1_700_000_000_000;
+  }
 
   /** Records a call. */
   protected abstract recordCall(name: string): Promise<void> | undefined;

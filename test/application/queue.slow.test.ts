@@ -1,55 +1,15 @@
 /** Tests queues and their workers in virtual time, with separate clients of one node and injected faults. */
 import * as assert from 'uvu/assert';
-import { type Job, type Queue, queue } from '../../src/application/queue.ts';
+import { queue } from '../../src/application/queue.ts';
 import { stringCodec } from '../../src/client/codecs.ts';
-import { internalsOf } from '../../src/client/internals.ts';
-import { createStore } from '../../src/client/store.ts';
-import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { EmbeddedChannel } from '../../src/wiring/embedded/embedded_channel.ts';
-import { withLab } from '../node/cluster_lab.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { useVirtualTime } from '../virtual_time.ts';
 import { pending, sleep, until } from '../waiting.ts';
+import { claimed, EMPTY, failNext, intercept, now, scenario } from './queue_lab.ts';
 
 useVirtualTime();
-
-const EMPTY = { ready: 0, delayed: 0, active: 0, dead: 0 };
-const now = (): number => testPorts.clock.wallMs();
-
-function scenario(title: string, run: (store: Store, client: () => Store) => Promise<void>): void {
-  test(title, () =>
-    withLab(1, async (lab) => {
-      const { node, store } = await lab.leader();
-      const { limits } = internalsOf(store).core;
-      const clients: Store[] = [];
-      const client = (): Store => {
-        const channel = new EmbeddedChannel(node.service, async () => undefined);
-        clients.push(createStore({ channel, limits, ports: testPorts, maxSessionResults: 100 }));
-        return clients.at(-1)!;
-      };
-      await run(client(), client).finally(() => Promise.all(clients.map((one) => one.close())));
-    }),
-  );
-}
-
-/** Makes the next write of a client fail, before or after it is applied. */
-function failNextWrite(store: Store, when: 'before' | 'after'): void {
-  const { channel } = internalsOf(store).core;
-  const { write } = channel;
-  channel.write = async (...args) => {
-    channel.write = write;
-    if (when === 'after') await write.apply(channel, args);
-    throw new KvError('TIMEOUT', 'injected', { maybeApplied: true });
-  };
-}
-
-async function claimed<T>(jobs: Queue<T>): Promise<Job<T>> {
-  const job = await jobs.claim({ waitMs: 2_000 });
-  assert.ok(job);
-  return job;
-}
 
 scenario('delivers in order and leaves no key when jobs are acknowledged', async (store) => {
   const jobs = queue<number>(store.withCodec(stringCodec).withTupleKeys().withPrefix('app/'), 'jobs');
@@ -104,7 +64,7 @@ scenario('backs off and then keeps a dead letter when a job keeps failing', asyn
     assert.ok(now() - failedMs >= delayMs && now() - failedMs < delayMs + 50);
   }
   const failedAtMs = now();
-  await job.fail(new Error('boom'));
+  await job.fail('boom');
   const entries = [{ id, payload: 'bad', attempts: 3, error: 'boom', failedAtMs }];
   assert.equal(await jobs.deadLetters(), { entries, cursor: undefined });
   assert.equal(
@@ -132,18 +92,20 @@ scenario('fences the old holder and counts an attempt when a claim times out', a
   assert.is(await store.count(), 0);
 });
 
-scenario('loses no job when the outcome of a claim or an ack is unknown', async (store) => {
-  const jobs = queue(store, 'jobs', { visibilityMs: 100 });
-  await jobs.enqueue('x');
-  failNextWrite(store, 'after');
-  await rejects(jobs.claim(), 'TIMEOUT');
-  const job = await claimed(jobs);
-  assert.is(job.attempt, 2);
-  failNextWrite(store, 'after');
-  await rejects(job.ack(), 'TIMEOUT');
-  await rejects(job.fail(), 'JOB_LOST');
-  assert.equal(await jobs.length(), EMPTY);
-});
+scenario(
+  'gets the same job when a claim is repeated, and loses none when the outcome of an ack is unknown',
+  async (store) => {
+    const jobs = queue(store, 'jobs', { visibilityMs: 100 });
+    await jobs.enqueueMany([{ payload: 'x' }, { payload: 'y' }]);
+    failNext(store, 'after');
+    const job = await claimed(jobs);
+    assert.equal([job.payload, job.attempt, await jobs.clear()], ['x', 1, 1]);
+    failNext(store, 'after');
+    await rejects(job.ack(), 'TIMEOUT');
+    await rejects(job.fail(), 'JOB_LOST');
+    assert.equal(await jobs.length(), EMPTY);
+  },
+);
 
 scenario('ends a wait when its signal aborts or the store closes', async (store) => {
   const jobs = queue(store, 'jobs');
@@ -160,7 +122,7 @@ scenario('ends a wait when its signal aborts or the store closes', async (store)
   assert.equal([await closed, errors], ['CLOSED', []]);
 });
 
-scenario('hands a job to the loser of the last race when the winner stays away', async (store, client) => {
+scenario('hands each new job to one waiting claim at once', async (store, client) => {
   const rivals = [queue(client(), 'jobs'), queue(client(), 'jobs')];
   const claims = rivals.map(claimed);
   assert.ok(await pending(Promise.race(claims)));
@@ -170,21 +132,16 @@ scenario('hands a job to the loser of the last race when the winner stays away',
   const startMs = now();
   await queue(store, 'jobs').enqueue('second');
   assert.equal((await Promise.all(claims)).map(({ payload }) => payload).sort(), ['first', 'second']);
-  assert.ok(now() - startMs < 300);
+  assert.ok(now() - startMs < 20);
 });
 
-scenario('makes no calls when a worker is idle', async (store, client) => {
-  const { channel } = internalsOf(store).core;
-  const { range } = channel;
-  let reads = 0;
-  channel.range = (...args) => {
-    reads++;
-    return range.apply(channel, args);
-  };
+scenario('makes one call in ten seconds when a worker is idle', async (store, client) => {
+  let calls = 0;
+  intercept(store, (send) => ++calls && send());
   let hasRun = false;
   await using _ = queue(store, 'jobs').work(() => (hasRun = true));
-  await sleep(1_500);
-  assert.is(reads, 3);
+  await sleep(15_000);
+  assert.is(calls, 2);
   await queue(client(), 'jobs').enqueue('x');
   await until(() => hasRun, 'the job runs', 20);
 });
@@ -224,21 +181,24 @@ scenario('keeps the concurrency limit when workers are in separate clients', asy
   assert.equal(seen, { running: 0, most: 3, done: 60 });
 });
 
-scenario('runs each job once and reports the error when a worker cannot write a result', async (store) => {
-  const jobs = queue<'before' | 'after'>(store, 'jobs', { visibilityMs: 600 });
-  await Promise.all([jobs.enqueue('before'), jobs.enqueue('after')]);
-  const events: string[] = [];
-  await using _ = jobs.work(
-    ({ payload }) => {
-      events.push(payload);
-      failNextWrite(store, payload);
-    },
-    { onError: (error) => events.push((error as KvError).code) },
-  );
-  await until(async () => (await store.count()) === 0);
-  assert.is(await jobs.claim({ waitMs: 300 }), undefined);
-  assert.equal(events, ['before', 'TIMEOUT', 'after', 'TIMEOUT']);
-});
+scenario(
+  'runs each job once and reports nothing when the first write of a result times out',
+  async (store) => {
+    const jobs = queue<'before' | 'after'>(store, 'jobs', { visibilityMs: 600 });
+    await Promise.all([jobs.enqueue('before'), jobs.enqueue('after')]);
+    const events: string[] = [];
+    await using _ = jobs.work(
+      ({ payload }) => {
+        events.push(payload);
+        failNext(store, payload);
+      },
+      { onError: (error) => events.push((error as KvError).code) },
+    );
+    await until(async () => (await store.count()) === 0);
+    assert.is(await jobs.claim({ waitMs: 300 }), undefined);
+    assert.equal(events, ['before', 'after']);
+  },
+);
 
 scenario('reports only real errors when handlers throw, end their job or lose it', async (store) => {
   const jobs = queue<string>(store, 'jobs', { maxAttempts: 1 });

@@ -4,7 +4,7 @@
  * Addresses in the pages are replaced with unused loopback addresses. Long-running commands move to the
  * background after their first output.
  */
-// needs: etcdctl, nats-server, curl, openssl, redis-server
+// needs: etcdctl, nats-server, curl, jq, openssl, redis-server
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';
@@ -34,6 +34,10 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
       'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
     ],
   },
+  'docs/guide/queues.md': {
+    before: [`kvorum serve --data ./one; kvorum queue add mails '{}' --id a/b`],
+    after: `[ "$(grep -c ann sent.txt)" = 1 ]; kvorum queue get mails a/b | jq -e '.attempts > 0 and .state != "active"'; ! kvorum queue get mails welcome-ann || false`,
+  },
   'docs/guide/transactions.md': ONE_NODE,
   'docs/guide/leases_and_locks.md': {
     before: ['kvorum serve --data ./one; printf "#!/bin/sh\\n" > nightly.sh; chmod +x nightly.sh'],
@@ -62,7 +66,7 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
 };
 
 const canRun =
-  requireBinaries(['etcdctl', 'nats-server', 'curl', 'openssl', 'redis-server']) !== undefined &&
+  requireBinaries(['etcdctl', 'nats-server', 'curl', 'jq', 'openssl', 'redis-server']) !== undefined &&
   !(await skipUnlessPagesRun());
 /** Pages mostly wait for their nodes, so several run concurrently, each on its own addresses. */
 const lanes: Promise<void>[] = Array.from({ length: 3 }, () => Promise.resolve());

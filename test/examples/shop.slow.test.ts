@@ -91,7 +91,8 @@ test('sells, refuses and mails when embedded, and keeps sessions and orders over
   await until(() => mailed(shop).size === 4);
   const sent = [...mailed(shop)].sort();
   await stopShop(shop);
-  shop = await startShop(env);
+  shop = await startShop({ ...env, SHOP_REPORT_CRON: '* * * * * *' });
+  assert.is(await shop.command.line(/^report: /), 'report: 4 orders confirmed');
   const { entries }: { entries: { id: string }[] } = (await ann.send(shop, 'GET /orders')).body;
   assert.equal(entries.map(({ id }) => id).sort(), sent);
   assert.equal((await ann.send(shop, 'GET /stock')).body, { cup: 1, tea: FIRST_TEA - 2 });

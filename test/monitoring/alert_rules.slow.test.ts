@@ -102,6 +102,11 @@ const ALERT_CASES: readonly AlertCase[] = [
     on: 'one node',
     values: { 'kvorum_log_fsync_duration_seconds_bucket{le="0.256"}': growing(900) },
   },
+  {
+    alert: 'KvorumQueueStalled',
+    on: 'one node',
+    values: { 'kvorum_queue_oldest_job_seconds{queue="q"}': growing(60) },
+  },
   { alert: 'KvorumApplyBacklog', on: 'one node', values: { kvorum_apply_backlog_bytes: steady(60e6) } },
   {
     alert: 'KvorumWritesThrottled',
@@ -157,6 +162,14 @@ const NO_ALERT_CASES: readonly Omit<AlertCase, 'alert'>[] = [
   { on: 'all nodes', values: { kvorum_raft_proposals_failed_total: `0x30 200x${MINUTES}` } },
   // An import from etcd that takes ten minutes.
   { on: 'all nodes', values: { kvorum_import_unfinished: '0x48 1x11' } },
+  // A paused queue.
+  {
+    on: 'one node',
+    values: {
+      'kvorum_queue_oldest_job_seconds{queue="q"}': growing(60),
+      'kvorum_queue_paused{queue="q"}': steady(1),
+    },
+  },
   // A short bulk load.
   { on: 'all nodes', values: { kvorum_storage_write_limit_bytes_per_second: '5e6x5' } },
   // An archiver's pod is replaced.

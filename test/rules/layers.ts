@@ -153,6 +153,7 @@ export const LAYERS: readonly Layer[] = [
     paths: ['src/wire/'],
     mayImport: [...FOUNDATION, ...MESSAGES, 'src/raft/', 'src/kv/'],
     mayImportTypes: ['src/foundation/observability/tracing/', 'src/foundation/streams/byte_stream.ts'],
+    packages: ['croner'],
   },
   { name: 'lineage schema', paths: ['src/wire/lineage_schema.ts'], mayImport: MESSAGES, packages: ['zod'] },
   {
@@ -285,6 +286,9 @@ export const LAYERS: readonly Layer[] = [
       'src/client/store.ts',
       'src/client/requests/tuples.ts',
       'src/application/queue.ts',
+      'src/application/queue_enqueue.ts',
+      'src/application/queue_link.ts',
+      'src/application/queue_reads.ts',
     ],
     mayImportTypes: ['src/kv/', 'src/client/types/'],
     packages: ['zod'],
@@ -313,7 +317,14 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'application',
     paths: ['src/application/'],
-    mayImport: [...FOUNDATION, 'src/client/', KEYSPACE],
+    mayImport: [
+      ...FOUNDATION,
+      'src/client/',
+      'src/wire/queue/',
+      'src/wire/commands/operation_codec.ts',
+      KEYSPACE,
+    ],
+    mayImportTypes: ['src/kv/model/command.ts'],
   },
   {
     name: 'adapters',
@@ -342,6 +353,7 @@ export const LAYERS: readonly Layer[] = [
       ...FOUNDATION,
       'src/client/',
       'src/kv/model/limits.ts',
+      'src/wire/queue/job_keys.ts',
       'src/foundation/observability/text_lines.ts',
     ],
     packages: ['csv-parse', 'ioredis'],

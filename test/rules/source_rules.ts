@@ -55,7 +55,14 @@ export const portsOnly: Rule = (file) => {
 const NONDETERMINISTIC =
   /\bnew Date\(\s*\)|\bDate\.now\b|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(|(?<![.\w$])process\.(?:nextTick|hrtime|memoryUsage|cpuUsage|resourceUsage|uptime|env|on|once|emit|exit|version|versions|platform|arch)\b|\bnew (?:Worker|MessageChannel|WeakRef|FinalizationRegistry)\b|\bAtomics\.(?:wait|waitAsync)\b|\b(?:localeCompare|toLocale\w+)\s*\(|(?<![.\w$])Intl\b/g;
 
-const HARMLESS_MODULES = new Set(['node:zlib', 'node:fs', 'node:path', 'node:url', 'node:crypto']);
+const HARMLESS_MODULES = new Set([
+  'node:zlib',
+  'node:fs',
+  'node:path',
+  'node:url',
+  'node:crypto',
+  'node:async_hooks',
+]);
 
 /**
  * Code that the simulator never runs: entry points, the real ports, and code that needs threads, sockets or
@@ -107,7 +114,7 @@ const NOT_SIMULATED = [
 /**
  * Simulated code must be deterministic. It may reach the environment only through ports, and must not depend
  * on GC timing or the locale. Type imports are allowed. So are `node:fs` and the path modules for loading
- * WebAssembly, and `node:crypto` for hashing.
+ * WebAssembly, `node:crypto` for hashing, and `node:async_hooks` for the contexts of handlers.
  */
 export const deterministicOnly: Rule = (file) => {
   if (!file.path.startsWith('src/')) return [];

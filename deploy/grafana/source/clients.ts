@@ -26,7 +26,7 @@ export const CLIENTS: Dashboard = {
           'Duration by node (99 %)',
           's',
           '99 of 100 calls take at most this long. Watches are left out.',
-          [[NODE, quantile(0.99, DURATION, 'instance', 'method!="watch"')]],
+          [[NODE, quantile(0.99, DURATION, 'instance', 'method!~"watch|work"')]],
         ),
         timeSeriesPanel(
           'Calls with an error per second',

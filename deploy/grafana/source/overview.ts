@@ -81,8 +81,8 @@ export const OVERVIEW: Dashboard = {
           's',
           'Half of all calls, and 99 of 100, take at most this long.',
           [
-            ['99 %', quantile(0.99, 'kvorum_call_duration_seconds', '', 'method!="watch"')],
-            ['50 %', quantile(0.5, 'kvorum_call_duration_seconds', '', 'method!="watch"')],
+            ['99 %', quantile(0.99, 'kvorum_call_duration_seconds', '', 'method!~"watch|work"')],
+            ['50 %', quantile(0.5, 'kvorum_call_duration_seconds', '', 'method!~"watch|work"')],
           ],
         ),
       ],

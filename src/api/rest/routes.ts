@@ -16,6 +16,7 @@ import { QUOTA_ROUTES } from './routes/quota_routes.ts';
 import { SESSION_ROUTES } from './routes/session_routes.ts';
 import { TXN_ROUTES } from './routes/txn_routes.ts';
 import { WATCH_ROUTE } from './routes/watch_route.ts';
+import { WORKER_ROUTES } from './routes/worker_routes.ts';
 import { JSON_TYPE, type Route, route } from './routing/route.ts';
 import { LOGIN_ROUTE } from './sign_in.ts';
 
@@ -52,6 +53,7 @@ export const ROUTES: readonly Route[] = [
   COMPACT_ROUTE,
   ...QUOTA_ROUTES,
   ...QUEUE_ROUTES,
+  ...WORKER_ROUTES,
   SNAPSHOT_ROUTE,
   ...AUTH_ROUTES,
   LOGIN_ROUTE,

@@ -95,6 +95,8 @@ export class ListenerConnection implements StreamOutput {
   private readonly largeFrames: LargeFrames;
   private readonly reader = new ByteReader(new Uint8Array(0));
   private readonly streams = new Map<number, ApiStream>();
+  /** End the waits of running requests. */
+  private readonly leavingListeners = new Set<() => void>();
   private readonly flushLater = () => this.endTurn();
   private clientMaxFrameBytes = MAX_HELLO_BYTES;
   private hasHello = false;
@@ -157,6 +159,12 @@ export class ListenerConnection implements StreamOutput {
     return writable;
   }
 
+  readonly onLeaving = (listener: () => void): (() => void) => {
+    if (this.closed || this.drainError !== undefined) listener();
+    else this.leavingListeners.add(listener);
+    return () => this.leavingListeners.delete(listener);
+  };
+
   /** Called periodically to announce membership changes and to ping or drop a silent client. */
   check(nowMs: number, members: unknown): void {
     if (this.hasHello && members !== this.lastMembers && this.hasSpace) {
@@ -187,6 +195,7 @@ export class ListenerConnection implements StreamOutput {
     const error = new KvError('UNAVAILABLE', reason);
     this.drainError = error;
     for (const stream of [...this.streams.values()]) stream.end(error);
+    for (const listener of this.leavingListeners) listener();
     const start = beginFrame(this.out, OPCODE.GOAWAY, 0);
     encodeError(this.out, error);
     endFrame(this.out, start);
@@ -219,6 +228,7 @@ export class ListenerConnection implements StreamOutput {
     this.largeFrames.close();
     for (const stream of this.streams.values()) stream.abandon();
     this.streams.clear();
+    for (const listener of this.leavingListeners) listener();
   }
 
   private onData(chunk: Uint8Array): void {

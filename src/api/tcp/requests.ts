@@ -53,6 +53,7 @@ import { readLease } from '../../wire/commands/lease_codec.ts';
 import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import type { GetResponse, NodeStatus } from '../../wire/messages/messages.ts';
+import { readWorkRequest, writeWorkResponse } from '../../wire/queue/work_codec.ts';
 
 /** Size allowance for a range response's fields other than its records. */
 const RESPONSE_OVERHEAD_BYTES = 64;
@@ -100,6 +101,7 @@ interface ClientContext extends CallSource {
   /** The largest response frame that the client accepts. */
   readonly maxFrameBytes: number;
   readonly answers: ResponseMemory;
+  readonly onLeaving?: CallOptions['onLeaving'];
 }
 
 /**
@@ -227,6 +229,12 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
     },
     writeLogPage,
   ),
+  [OPCODE.WORK]: unary(
+    readWorkRequest,
+    (service, call, request, { onLeaving }) => service.work(request, Object.assign(call, { onLeaving })),
+    writeWorkResponse,
+  ),
+  [OPCODE.STORE_TIME]: unary(nothing, (service, call) => service.storeTime(call), writeNumber),
 
   [OPCODE.STATUS]: unary(
     nothing,

@@ -5,7 +5,8 @@
  */
 
 import { randomUUID } from 'node:crypto';
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
+import { encodeTuple } from '../../client/requests/tuples.ts';
 import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -36,6 +37,7 @@ interface KeyFlags {
 }
 interface GrantFlags extends KeyFlags {
   readonly action?: string;
+  readonly queue?: boolean;
 }
 const PERMISSIONS = ['read', 'write', 'readwrite'] as const;
 
@@ -241,6 +243,7 @@ function withGrantOptions(command: Command): Command {
   return command
     .option('--action <names>', `admin actions instead of keys: ${ACTIONS.join(', ')}`)
     .option('--prefix', 'apply to all keys with the prefix <key>')
+    .addOption(new Option('--queue', 'apply to the queue named <key>').conflicts(['prefix', 'to', 'fromKey']))
     .option('--to <key>', 'apply to the range from <key> to this key (exclusive)')
     .option('--from-key', 'apply to all keys greater than or equal to <key>');
 }
@@ -283,7 +286,8 @@ async function newPassword(): Promise<string> {
   throw new KvError('INVALID_ARGUMENT', 'passwords do not match: nothing was changed');
 }
 
-function keysOf(key: string, flags: KeyFlags): GrantKeys {
+function keysOf(key: string, flags: GrantFlags): GrantKeys {
+  if (flags.queue === true) return { prefix: encodeTuple(['queue', key]) };
   const first = parseKeyArgument(key);
   if (flags.prefix === true) return { prefix: first };
   if (flags.to !== undefined) return { start: first, end: parseKeyArgument(flags.to) };

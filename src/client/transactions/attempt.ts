@@ -8,7 +8,7 @@
  */
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
-import type { Compare, PutOp } from '../../kv/model/command.ts';
+import type { Compare, PutOp, TxnOp } from '../../kv/model/command.ts';
 import { rangeContains, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import {
   needsFullScan,
@@ -26,7 +26,7 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../wire/messages/messages.ts';
-import type { TransactionInternals } from '../internals.ts';
+import type { CommitGuard, TransactionInternals } from '../internals.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 import type { KnownOptions } from '../requests/known_options.ts';
 import { checkCount } from '../requests/operations.ts';
@@ -55,6 +55,8 @@ export class Attempt implements ReadSource, TransactionInternals {
   #lastRead: Promise<unknown> | undefined;
   #modifying: Set<{ readonly key: Uint8Array }> | undefined;
   #lastExclusive: Promise<unknown> | undefined;
+  #steps: (() => Promise<() => void>)[] | undefined;
+  #guards: CommitGuard[] | undefined;
   #hasEnded = false;
 
   /** @param callOptions Adds the transaction's signal and remaining time to those of a call. */
@@ -126,6 +128,20 @@ export class Attempt implements ReadSource, TransactionInternals {
     const result = this.#lastExclusive?.then(work, work) ?? work();
     this.#lastExclusive = result;
     return this.tracked(result);
+  }
+
+  beforeCommit(step: () => Promise<() => void>): void {
+    this.#steps ??= [];
+    this.#steps.push(step);
+  }
+
+  require(guard: CommitGuard): void {
+    this.#guards ??= [];
+    this.#guards.push(guard);
+  }
+
+  exists(key: Uint8Array, stored: StoredRecord | undefined): boolean {
+    return this.overlaid(this.writes.find(key), stored) !== undefined;
   }
 
   /** Buffers all writes or none. */
@@ -293,6 +309,8 @@ export class Attempt implements ReadSource, TransactionInternals {
         "the transaction's function returned while calls were pending: await each of them",
       );
     if (this.isOutdated) return false;
+    if (this.#steps !== undefined)
+      for (const write of await Promise.all(this.#steps.map((step) => step()))) write();
     if (this.writes.size === 0) return true;
     core.checkOpen();
     const compares = [...this.#readKeys.values()];
@@ -302,11 +320,26 @@ export class Attempt implements ReadSource, TransactionInternals {
     }
     const success = this.writes.operations();
     checkCount(Math.max(compares.length, success.length), core.limits);
+    if (this.#guards !== undefined) return this.#commitGuarded(this.#guards, compares, success);
     const written = core.write(
       { type: 'txn', id: NO_WRITE_ID, compares, success, failure: [] },
       this.#callOptions(),
     );
     return core.accept('txn', written instanceof Promise ? await written : written).succeeded;
+  }
+
+  /** The failure branch repeats each guard, which tells a broken one from a conflict. */
+  async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Write[]): Promise<boolean> {
+    const { core } = this;
+    const own = guards.map(({ compare }) => compare);
+    const failure = own.map((one): TxnOp => ({ type: 'txn', compares: [one], success: [], failure: [] }));
+    const command = { type: 'txn', id: NO_WRITE_ID, compares: [...own, ...reads], success, failure } as const;
+    const written = (async () => core.accept('txn', await core.write(command, this.#callOptions())))();
+    for (const guard of guards) guard.onCommit(written.then(({ succeeded }) => succeeded));
+    const { succeeded, results } = await written;
+    const broken = succeeded ? -1 : results.findIndex((one) => one.type === 'txn' && !one.succeeded);
+    if (broken >= 0) throw guards[broken]!.error();
+    return succeeded;
   }
 }
 

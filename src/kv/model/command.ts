@@ -148,6 +148,8 @@ export interface Compare {
 export interface TxnCommand extends TxnBody {
   readonly type: 'txn';
   readonly id: WriteId;
+  /** Passes quotas and a full disk. Only a leader logs it, to move the jobs that a queue already has. */
+  readonly isExempt?: true;
 }
 /** One operation outside of a transaction: the common case. */
 export interface WriteCommand {

@@ -66,3 +66,6 @@ export function rangeContains(start: Uint8Array, end: Uint8Array | undefined, ke
   if (end === undefined) return equalKeys(start, key);
   return compareKeys(start, key) <= 0 && compareKeys(key, end) < 0;
 }
+
+/** Holds the cluster's feature level (node/upgrade/features.ts). */
+export const LEVEL_KEY: Uint8Array = Uint8Array.of(SPACE_SYSTEM, 0x76);

@@ -7,17 +7,18 @@
  * Invariant: when a call returns a promise, the caller leaves the command's bytes unchanged.
  */
 
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { type CommandShape, shapeOf, withWholeGets } from '../../kv/account.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
-import type { Command, CommandResult, PlainCommand } from '../../kv/model/command.ts';
+import type { Command, CommandResult, PlainCommand, TxnCommand, TxnOp } from '../../kv/model/command.ts';
 import type { ImportCommand } from '../../kv/model/import_types.ts';
-import type { Identity } from '../../service/identity.ts';
-import type { CallOptions } from '../../service/service.ts';
+import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
+import { type CallOptions, throwIfFailed } from '../../service/service.ts';
 import { maxCommandItems } from '../../wire/bytes/request_size.ts';
 import { checkForwardedCommand, encodeAsUser } from '../../wire/commands/as_user.ts';
 import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
@@ -32,6 +33,7 @@ import { SessionEviction } from './session_eviction.ts';
 
 /** A write stops waiting for space this long before its deadline, so that its caller learns the cause. */
 const SPACE_REPLY_MS = 250;
+const SPACE_REFUSALS: readonly string[] = ['QUOTA_EXCEEDED', 'NO_SPACE', 'ALARM_NO_SPACE'];
 
 interface CommandSubmitterOptions {
   readonly forwarding: Forwarding;
@@ -162,6 +164,35 @@ export class CommandSubmitter {
     const bytes = encodeCommand(command);
     // Decoded anew, because `command` may refer to the caller's buffers.
     return this.#authorize(this.#submission(bytes, decodeCommand(bytes), call));
+  }
+
+  get isShortOfSpace(): boolean {
+    const { space } = this.#options;
+    return space.isShort || space.isFull || this.#replica.stateMachine.alarms.has('nospace');
+  }
+
+  /**
+   * Submits the moves of a queue in the cluster's name.
+   * @param mayExempt They may pass quotas and a full disk. Only a refusal raises the feature level for that.
+   * @throws KvError as any write, also if the state machine refuses it
+   */
+  async submitMoves(moves: readonly TxnOp[], mayExempt: boolean): Promise<CommandResult> {
+    const { features } = this.#options;
+    const isExempt = mayExempt && features.isKnownActive('exemptTxns');
+    const command: TxnCommand = { type: 'txn', id: NO_WRITE_ID, compares: [], success: moves, failure: [] };
+    if (isExempt) Object.assign(command, { isExempt });
+    try {
+      const call = { identity: INTERNAL_IDENTITY };
+      return throwIfFailed(await this.#authorize(this.#submission(encodeCommand(command), command, call)));
+    } catch (error) {
+      const isForSpace =
+        error instanceof KvError && !error.maybeApplied && SPACE_REFUSALS.includes(error.code);
+      if (!isForSpace || isExempt || !mayExempt) throw error;
+      await features.require('exemptTxns').catch((cause: unknown) => {
+        throw new KvError(error.code, `${error.message}; ${messageOf(cause)}`, { cause });
+      });
+      return this.submitMoves(moves, true);
+    }
   }
 
   /** Submits a command that another node has authorized. REQUIRES: this node leads. */

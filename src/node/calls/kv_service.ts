@@ -79,6 +79,7 @@ interface KvServiceOptions {
   readonly watches: Watches;
   readonly maintenance: MaintenanceService;
   readonly logPages: LogPages;
+  readonly queues: Pick<Service, 'work'>;
   readonly repair: Repair;
   readonly onRemoved: () => void;
 }
@@ -183,6 +184,14 @@ export class KvService implements LocalService {
       check();
     }
     return this.#options.watches.start(request, sink, options?.identity, options?.responseMemory);
+  }
+
+  work(...call: Parameters<Service['work']>): ReturnType<Service['work']> {
+    return this.#options.queues.work(...call);
+  }
+
+  storeTime(): number {
+    return this.#replica.storeClock.estimateMs();
   }
 
   status(): NodeStatus {

@@ -9,7 +9,7 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { Command, Operation } from '../../kv/model/command.ts';
-import { SPACE_SYSTEM } from '../../kv/model/keyspace.ts';
+import { LEVEL_KEY } from '../../kv/model/keyspace.ts';
 import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -49,6 +49,7 @@ export const FEATURES = {
     isStored: true,
   },
   levelMark: { since: 3, what: 'refusal of the data directory by earlier releases', isStored: true },
+  exemptTxns: { since: 3, what: 'working off a queue at its quota or on a full disk', isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
 export type Feature = keyof typeof FEATURES;
@@ -71,8 +72,6 @@ function isAtomicWrite(operation: Operation): boolean {
     );
   return operation.type === 'increment';
 }
-
-const LEVEL_KEY: Uint8Array = Uint8Array.of(SPACE_SYSTEM, 0x76);
 
 /**
  * Stores the active feature level in the replicated state, under one key in the system key space.

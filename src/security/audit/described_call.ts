@@ -15,6 +15,7 @@ import type { ServiceCall } from '../../service/pipeline.ts';
 import { writtenCommand } from '../../service/pipeline.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
+import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 import { jsonBytes, textField } from './audit_text.ts';
 
 /**
@@ -32,6 +33,7 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
     'auth.identify': 'refusal',
     'auth.admit': 'refusal',
     status: 'refusal',
+    storeTime: 'refusal',
     'leases.keepAlive': 'counted',
     get: 'read',
     scan: 'read',
@@ -122,6 +124,8 @@ function requestFields(operation: string, request: unknown, argument: unknown, a
     case 'quotas.set':
     case 'quotas.remove':
       return quotaFields(request, argument);
+    case 'work':
+      return workFields(request as WorkRequest, answer);
     case 'upgrade.finish':
       return numberField('level', propertyOf(answer, 'level'));
     case 'archiveLog': {
@@ -261,6 +265,11 @@ function quotaFields(prefix: unknown, limits: unknown): string {
   );
   return `,"prefix":${jsonBytes(userKey(prefix))}${fields.join('')}`;
 }
+
+const workFields = ({ prefix, changes }: WorkRequest, answer: unknown): string =>
+  quotaFields(prefix, undefined) +
+  numberField('changes', changes.length) +
+  numberField('claims', propertyOf(propertyOf(answer, 'jobs'), 'length'));
 
 const MAX_LISTED = 16;
 

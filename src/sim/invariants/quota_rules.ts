@@ -11,6 +11,7 @@ import type { QuotaState } from '../../kv/quotas.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
+import { QUEUES_PREFIX } from '../history/events/observations.ts';
 import { forEachRecord } from './equal_state.ts';
 import type { Report } from './violation.ts';
 
@@ -47,6 +48,8 @@ export class QuotaLimitCheck {
       const quota = list[at]!;
       const { counted, bytes, keys } = before[at]!;
       if (!counted || quota.countingFrom !== 0) continue;
+      // Claims and results pass a quota.
+      if (nameOf(quota.prefix) === QUEUES_PREFIX) continue;
       // Usage may already exceed a limit, but any write that increases it must end within the limit.
       if (quota.maxBytes > 0 && quota.bytes > quota.maxBytes && quota.bytes > bytes)
         this.#reportExceeded(quota, `${bytes} to ${quota.bytes} bytes of ${quota.maxBytes}`);

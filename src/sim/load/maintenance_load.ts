@@ -9,11 +9,13 @@
  */
 import type { StoreMaintenance } from '../../client/types/maintenance_types.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
+import { QUEUES_PREFIX } from '../history/events/observations.ts';
 import type { MaintenanceChange, MaintenanceRecord } from '../history/guarantees/maintenance_check.ts';
 import { ignoreKvError, pendingChange, recordOutcome } from './changes.ts';
 
 /** Workload key prefixes, some of them nested. The empty prefix tracks usage but gets no limit. */
 const PREFIXES = ['', 'k/', 'k/0', 'k/1', 't/', 'l/', 'n/', 'n/0'] as const;
+const WITH_QUEUES = [...PREFIXES, QUEUES_PREFIX, QUEUES_PREFIX];
 const CHANGE_TIMEOUT_MS = 2_000;
 const CLEAR_RETRY_MS = 50;
 const ALARM_SWEEP_INTERVAL_MS = 500;
@@ -38,13 +40,14 @@ export class MaintenanceLoad {
   }
 
   /** Makes random changes until `isRunning` returns false. */
-  async run(isRunning: () => boolean): Promise<void> {
+  async run(isRunning: () => boolean, hasQueues = false): Promise<void> {
+    const prefixes = hasQueues ? WITH_QUEUES : PREFIXES;
     const random = this.#random;
     while (isRunning()) {
       await this.#sleep(random.between(10, 200));
       const chance = random.next();
-      if (chance < 0.6) await this.#setQuota(random.pick(PREFIXES));
-      else if (chance < 0.72) await this.#removeQuota(random.pick(PREFIXES));
+      if (chance < 0.6) await this.#setQuota(random.pick(prefixes));
+      else if (chance < 0.72) await this.#removeQuota(random.pick(prefixes));
       else if (chance < 0.85) await this.#listQuotas();
       else await this.#alarm(random.chance(0.8) ? 'nospace' : 'corrupt');
     }

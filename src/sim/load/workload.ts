@@ -171,7 +171,7 @@ export class Workload {
     if (maintenance === undefined) throw new Error('nobody looks after this store');
     const load = new MaintenanceLoad(this.#random.fork('upkeep'), nowMs, sleep, maintenance());
     this.recorder.maintenance = load.record;
-    await load.run(() => this.#running > 0);
+    await load.run(() => this.#running > 0, this.#applications !== undefined);
     await load.sweepAlarms(() => !this.#stopped);
   }
 

@@ -60,6 +60,8 @@ export const OPCODE = {
   ALARM: 0x44,
   QUOTAS: 0x48,
   QUOTA: 0x49,
+  WORK: 0x50,
+  STORE_TIME: 0x51,
   WELCOME: 0x80,
   RESULT: 0x81,
   ERROR: 0x82,

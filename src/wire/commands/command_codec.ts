@@ -14,6 +14,7 @@
  *     kind 13    asUser        user:string generation:varint command  (no nesting; empty user: cluster)
  *     kinds 14-16 alarms, quotas                                 (maintenance_codec.ts)
  *     kind 17    import                                          (import_codec.ts)
+ *     kind 18    exempt txn    as kind 2
  *     id       := 0 | session:varint sequence:varint outstanding:varint     (operation_codec.ts)
  *     operation := number:u8 flags:u8 key ...                    (operation_codec.ts)
  *
@@ -73,6 +74,7 @@ export const KIND_EXPIRE = 5;
 const KIND_COMPACT = 6;
 export const KIND_AUTH_CHANGE = 12;
 export const KIND_AS_USER = 13;
+export const KIND_EXEMPT_TXN = 18;
 
 const SHORT_COPY_BYTES = 32;
 const putSlab = new Slab(REQUEST_SLAB_BYTES);
@@ -97,7 +99,7 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
       writeOperation(writer, command.operation);
       break;
     case 'txn':
-      writer.u8(KIND_TXN);
+      writer.u8(command.isExempt ? KIND_EXEMPT_TXN : KIND_TXN);
       writeWriteId(writer, command.id);
       writeTxnBody(writer, command);
       break;
@@ -189,6 +191,8 @@ function readBody(reader: ByteReader, kind: number): PlainCommand {
       const { compares, success, failure } = readTxnBody(reader);
       return { type: 'txn', id, compares, success, failure } satisfies TxnCommand;
     }
+    case KIND_EXEMPT_TXN:
+      return { type: 'txn', id: readWriteId(reader), ...readTxnBody(reader), isExempt: true };
     case KIND_OPEN_SESSION:
       return { type: 'openSession' };
     case KIND_CLOSE_SESSION:
@@ -347,6 +351,8 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
       checkOperation(command.operation, limits);
       return;
     case 'txn':
+      if (command.isExempt)
+        throw new KvError('INVALID_ARGUMENT', 'clients are not allowed to send exempt transactions');
       checkSessionWindow(command.id, limits);
       checkTxn(command, limits, { operations: limits.maxTxnOperations }, limits.maxTxnDepth);
       return;

@@ -26,6 +26,7 @@ import {
   COMMAND_VERSION,
   KIND_AS_USER,
   KIND_AUTH_CHANGE,
+  KIND_EXEMPT_TXN,
   KIND_EXPIRE,
   KIND_OPEN_SESSION,
   KIND_TXN,
@@ -288,6 +289,7 @@ export function dependsOnLimits(command: Uint8Array): boolean {
     case KIND_WRITE:
       return !isPlainWrite(command, at + 1);
     case KIND_TXN:
+    case KIND_EXEMPT_TXN:
     case KIND_OPEN_SESSION:
     case KIND_LEASE_GRANT:
     case KIND_AUTH_CHANGE:

@@ -17,6 +17,7 @@ const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
   [/grantLease/, 'ttl=1m'],
   [/unlock|proclaim|resign/, 'lease=9'],
   [/^lock|campaign/, 'wait=0'],
+  [/(ack|fail|extend|postpone)Job/, 'fence=1'],
   [/compact/, 'revision=1'],
   [/Quota$|(grant|revoke)Keys/, 'prefix=q'],
 ];
@@ -25,6 +26,7 @@ const BODIES: Readonly<Record<string, object>> = {
   batch: { operations: [{ type: 'delete', key: 'k' }] },
   increment: { key: 'n' },
   updateMember: {},
+  enqueueJob: {},
   addUser: { name: '9', password: null },
   changePassword: { password: null },
   addRole: { name: '9' },

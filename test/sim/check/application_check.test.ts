@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import type { Outcome, Violation } from '../../../src/sim/history/events/observations.ts';
 import { ApplicationRecord } from '../../../src/sim/history/guarantees/application_check.ts';
 import { checkIndexes } from '../../../src/sim/history/guarantees/index_check.ts';
-import { type ClaimSeen, checkJobs } from '../../../src/sim/history/guarantees/job_check.ts';
+import { type ClaimSeen, checkCounted, checkJobs } from '../../../src/sim/history/guarantees/job_check.ts';
 import {
   type AttemptSeen,
   type AttemptStep,
@@ -139,11 +139,29 @@ test('reports a job of a transaction when it does not share the fate of that tra
     record.attempts.push(attempt('p', [], { outcome: 'info' }));
     record.enqueuedWithin.add('p');
     record.claims.push(...claims);
-    record.end = { journal: isCommitted ? [{ id: 'p', revision: 2 }] : [], entries: [], dead: [] };
+    const tally = { runs: new Map(), total: 0, left: [] };
+    record.end = { tally, journal: isCommitted ? [{ id: 'p', revision: 2 }] : [], entries: [], dead: [] };
     return record.violations();
   };
   assertOnly(violations(true, []), /is lost/);
   assertOnly(violations(false, [claim(3, 'ok')]), /never enqueued/);
+});
+
+test('reports a counted job that is lost, doubled or never added, and a wrong counter', () => {
+  const counted = (
+    outcome: 'ok' | 'info' | 'fail',
+    runs: Record<string, number>,
+    total = 1,
+    left: string[] = [],
+  ) => checkCounted(new Map([['a', [{ outcome }]]]), { runs: new Map(Object.entries(runs)), total, left });
+  assert.equal(
+    [...counted('ok', { a: 1 }), ...counted('info', { 'tick@1': 1 }), ...counted('ok', {}, 0, ['a'])],
+    [],
+  );
+  assertOnly(counted('ok', {}, 0), /counted 0 times/);
+  assertOnly(counted('fail', { a: 1 }), /counted 1 times/);
+  assertOnly(counted('info', { 'tick@1': 2 }), /counted 2 times/);
+  assertOnly(counted('ok', { a: 1 }, 2), /the counter is 2/);
 });
 
 test.run();

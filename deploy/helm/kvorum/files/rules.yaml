@@ -10,7 +10,7 @@ groups:
       - record: job:kvorum_call_duration_seconds:p99_rate5m
         expr: |
           histogram_quantile(0.99,
-            sum without (instance, pod, method) (rate(kvorum_call_duration_seconds_bucket{method!="watch"}[5m]))
+            sum without (instance, pod, method) (rate(kvorum_call_duration_seconds_bucket{method!~"watch|work"}[5m]))
           )
       - record: job:kvorum_raft_proposals_failed:ratio_rate5m
         expr: |
@@ -202,6 +202,18 @@ groups:
           summary: The disk of {{ $labels.instance }} is full
           description: "{{ $labels.instance }} uses the space that it keeps for a full disk, and takes deletes only."
           runbook_url: docs/operations/alerts.md#kvorumdiskreserveinuse
+
+  - name: kvorum-queues
+    rules:
+      - alert: KvorumQueueStalled
+        expr: max without (instance, pod) (kvorum_queue_oldest_job_seconds unless kvorum_queue_paused == 1) > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A job of the queue {{ $labels.queue }} in {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
+          description: The queue {{ $labels.queue }} has no workers, or too few for its jobs.
+          runbook_url: docs/operations/alerts.md#kvorumqueuestalled
 
   - name: kvorum-backup
     rules:

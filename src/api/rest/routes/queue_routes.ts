@@ -5,26 +5,27 @@
  * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
  */
 import * as z from 'zod';
-import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
 import type { Channel } from '../../../client/types/channel.ts';
+import type { Store } from '../../../client/types/store_types.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
-import { copyRecord, copyWithValue, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
-import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
+import { copyRecord, copyWithValue, type StoredRecord } from '../../../foundation/record.ts';
+import { methodOf } from '../../../service/calls.ts';
+import { jobKeyOf } from '../../../wire/queue/job_keys.ts';
 import { component, count } from '../routing/components.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
 import { jsonRoute, type Method, type Route, type RoutedRequest } from '../routing/route.ts';
 
 type Request = Pick<RoutedRequest, 'api' | 'options'>;
 
-const QUEUE = '/v1/queues/{queue}';
+export const QUEUE = '/v1/queues/{queue}';
 const MAX_PAGE_ITEMS = 100;
 const DEFAULT_PAGE_ITEMS = 20;
 const MAX_PAYLOAD_LENGTH = 2_000;
 /** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */
 const PREVIEW_END_BYTES = 2 * MAX_PAYLOAD_LENGTH;
-/** The largest state is a dead job's, whose error has 1,000 characters of up to 6 bytes. */
-const MAX_STATE_BYTES = 8 * 1024;
+/** The largest state is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */
+const MAX_STATE_BYTES = 40 * 1024;
 const PAGE_QUERY = {
   limit: pageLimit(MAX_PAGE_ITEMS).describe(`Default: ${DEFAULT_PAGE_ITEMS}.`),
   cursor: z.string().optional().describe('The cursor of the previous page.'),
@@ -37,29 +38,32 @@ const Job = z.object({
   attempts: count,
   payload: z.string().describe(`JSON text, shortened to ${MAX_PAYLOAD_LENGTH} characters.`),
 });
-const JobMoved = component('JobMoved', z.object({ id: z.string() }));
+export const JobMoved = component('JobMoved', z.object({ id: z.string() }));
 
-async function queueOf({ api: { service, limits, ports }, options }: Request, name: string) {
-  const [{ createStore }, { queue }] = await Promise.all([
-    import('../../../client/store.ts'),
-    import('../../../application/queue.ts'),
-  ]);
+/** Returns a store that acts in the caller's name, and shows payloads shortened. */
+export async function storeOf({ api: { service, limits, ports }, options }: Request): Promise<Store> {
+  const { createStore } = await import('../../../client/store.ts');
+  const shown = (record: StoredRecord): StoredRecord =>
+    jobKeyOf(record.key, '')?.section === 'value' ? withPreview(record) : checkedCopy(record);
   // The calls that these routes lead to. A range returns copies, whereas the engine reuses the other records.
   // The queue reads payloads with `get`, and nothing else.
-  const channel: Pick<Channel, 'needsSession' | 'get' | 'scan' | 'range' | 'write'> = {
+  const channel: Pick<Channel, 'needsSession' | 'call' | 'get' | 'scan' | 'range' | 'write'> = {
     needsSession: false,
+    call: (name, args) => Promise.resolve(methodOf(service, name)(...args, options)),
     get: (request) =>
-      owned(service.get(request, options), ({ record }) => ({ record: record && withPreview(record) })),
+      owned(service.get(request, options), ({ record }) => ({ record: record && shown(record) })),
     scan: (request) =>
       owned(service.scan(request, options), ({ records }) => ({ records: records.map(checkedCopy) })),
     range: (request) => service.range(request, options),
     write: async (command) => service.write(command, options),
   };
   const { maxSessionResults } = limits;
-  return queue<string | undefined>(
-    createStore({ channel: channel as Channel, limits, ports, maxSessionResults }),
-    name,
-  );
+  return createStore({ channel: channel as Channel, limits, ports, maxSessionResults });
+}
+
+async function queueOf(call: Request, name: string) {
+  const { queue } = await import('../../../application/queue.ts');
+  return queue<string | undefined>(await storeOf(call), name);
 }
 
 /** Replaces a payload with its shortened text as a JSON string. Parsed, it could take 30 times its size. */
@@ -84,33 +88,6 @@ function checkedCopy(record: StoredRecord): StoredRecord {
 function owned<T>(response: T | Promise<T>, copies: (response: T) => Partial<T>): T | Promise<T> {
   const copy = (one: T): T => ({ ...one, ...copies(one) });
   return response instanceof Promise ? response.then(copy) : copy(response);
-}
-
-/** No part of a tuple begins with 0xff. */
-const afterAll = (...parts: string[]): Uint8Array =>
-  storedKey(Buffer.concat([encodeTuple(parts), Buffer.of(0xff)]));
-
-/** Skips from queue to queue, so the number of jobs does not matter. A cursor is a stored key. */
-async function queueNames({ api, options }: Request, limit: number, after: string | undefined) {
-  const first = afterAll('queue', '');
-  const given = Buffer.from(after ?? '', 'base64url');
-  const names: string[] = [];
-  const read = {
-    level: 'linearizable',
-    minRevision: 0,
-    revision: 0,
-    reverse: false,
-    keysOnly: true,
-  } as const;
-  for (let start = Buffer.compare(given, first) > 0 ? given : first, steps = 0; ; steps++) {
-    const request = { ...read, start, end: afterAll('queue'), limit: 1, maxBytes: 1 };
-    const [record] = (await api.service.scan(request, options)).records;
-    if (record === undefined) return { names };
-    if (steps === limit) return { names, cursor: Buffer.from(start).toString('base64url') };
-    const name = decodeTuple(userKey(record.key))?.[1];
-    if (typeof name === 'string') names.push(name);
-    start = typeof name === 'string' ? afterAll('queue', name) : keyAfter(record.key);
-  }
 }
 
 const withText = <T extends { readonly payload: string | undefined }>(job: T) => ({
@@ -146,11 +123,9 @@ export const QUEUE_ROUTES: readonly Route[] = [
     query: PAGE_QUERY,
     answer: component('Queues', z.object({ queues: z.array(Counts), cursor })),
     async handle(call) {
-      const { names, cursor } = await queueNames(
-        call,
-        call.query.limit ?? DEFAULT_PAGE_ITEMS,
-        call.query.cursor,
-      );
+      const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
+      const { queueNames } = await import('../../../application/queue_reads.ts');
+      const { names, cursor } = await queueNames(await storeOf(call), limit, after);
       const queues = [];
       for (const name of names) queues.push({ name, ...(await (await queueOf(call, name)).length()) });
       return { queues, cursor };
@@ -167,7 +142,14 @@ export const QUEUE_ROUTES: readonly Route[] = [
       'Queue',
       Counts.extend({
         waitingJobs: z.array(Job),
-        deadJobs: z.array(Job.extend({ error: z.string(), failedAtMs: count })),
+        deadJobs: z.array(
+          Job.extend({
+            error: z.string(),
+            stack: z.string().optional(),
+            cause: z.string().optional(),
+            failedAtMs: count,
+          }),
+        ),
         cursor,
       }),
     ),

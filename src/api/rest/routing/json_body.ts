@@ -2,6 +2,7 @@
 import type { z } from 'zod';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
 import type { Limits } from '../../../foundation/settings/config.ts';
 import {
@@ -12,6 +13,7 @@ import {
 } from '../../../wire/bytes/request_size.ts';
 import type { HttpResponse } from '../../http/exchange.ts';
 import { parseInTurn } from '../../parse_queue.ts';
+import { SMALL_REQUEST_BYTES } from '../../request_budget.ts';
 import { HttpProblem } from './problem.ts';
 
 /** More than all routes know together. Each unknown name is compared with the known ones. */
@@ -37,6 +39,20 @@ export function largeJsonBody<T>(
 ): Promise<T> {
   const parse = (text: string): T => parseText(text, schema, limits);
   return parseInTurn(ports, { decode: () => jsonText(bytes, limits), parse }, client);
+}
+
+/** Returns a body of any shape as text, without a BOM. @throws as `jsonBody` */
+export function jsonDocument(
+  bytes: Uint8Array,
+  { limits, ports }: { readonly limits: Limits; readonly ports: Ports },
+  client: Pick<HttpResponse, 'onAborted'>,
+): MaybePromise<string> {
+  const decode = (): string => jsonText(bytes, limits);
+  const parse = (text: string): string => {
+    orNoJson((): unknown => JSON.parse(text));
+    return text.trim();
+  };
+  return bytes.length > SMALL_REQUEST_BYTES ? parseInTurn(ports, { decode, parse }, client) : parse(decode());
 }
 
 function jsonText(bytes: Uint8Array, limits: Limits | undefined): string {

@@ -21,6 +21,8 @@ export const LOCK_QUEUE_PREFIX = 'c/';
 export const COUNTER_PREFIX = 'i/';
 /** The key prefix for transactions, collections and queues, which application_check.ts checks. */
 export const APPLICATION_PREFIX = 'y/';
+/** The tuple `['queue']` below it. */
+export const QUEUES_PREFIX = `${APPLICATION_PREFIX}\x02queue\0`;
 
 /** Returns true if the key's values do not come from recorded puts. */
 export function hasOwnChecker(key: string): boolean {

@@ -1,7 +1,7 @@
 /** Runs the checkers of the part `applications`, and counts the work that they have checked. */
 import type { Outcome, Violation } from '../events/observations.ts';
 import { checkIndexes, type IndexAudit } from './index_check.ts';
-import { type ClaimSeen, checkJobs } from './job_check.ts';
+import { type ClaimSeen, type CountedEnd, checkCounted, checkJobs } from './job_check.ts';
 import { type AttemptSeen, checkSerial, type MirrorLook, type SerialEnd } from './serial_check.ts';
 
 export class ApplicationRecord {
@@ -17,8 +17,10 @@ export class ApplicationRecord {
   /** The ids of the attempts that enqueued a job, with that id as its payload. */
   readonly enqueuedWithin = new Set<string>();
   readonly claims: ClaimSeen[] = [];
+  /** The calls that added each id to the counted queue. */
+  readonly ownIds = new Map<string, { readonly outcome: Outcome }[]>();
   /** Set once the run has settled. */
-  end: (SerialEnd & { readonly dead: readonly string[] }) | undefined;
+  end: (SerialEnd & { readonly dead: readonly string[]; readonly tally: CountedEnd }) | undefined;
 
   /** REQUIRES: `end` is set. */
   violations(): readonly Violation[] {
@@ -30,6 +32,7 @@ export class ApplicationRecord {
       ...checkSerial(this.attempts, this.looks, end),
       ...checkIndexes(this.audits),
       ...checkJobs({ enqueued, claims: this.claims, dead: end.dead }),
+      ...checkCounted(this.ownIds, end.tally),
     ];
   }
 
@@ -42,6 +45,7 @@ export class ApplicationRecord {
       claims: this.claims.length,
       'acknowledged jobs': this.claims.filter(({ ack }) => ack === 'ok').length,
       'dead or blocked jobs': this.end?.dead.length ?? 0,
+      'counted jobs': this.end?.tally.total ?? 0,
       'mirror states': this.looks.length,
     };
   }

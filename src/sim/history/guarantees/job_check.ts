@@ -50,3 +50,35 @@ export function checkJobs({ enqueued, claims, dead }: JobRecord): readonly Viola
   }
   return found.list;
 }
+
+export const SCHEDULE = { name: 'tick', everyMs: 700 };
+
+/** The final state of a queue whose jobs end only in a transaction that counts them. */
+export interface CountedEnd {
+  /** How often each job was counted, by id. */
+  readonly runs: ReadonlyMap<string, number>;
+  readonly total: number;
+  /** The jobs that are still stored. */
+  readonly left: readonly string[];
+}
+
+/**
+ * Checks that each job is counted once, however often its id was added, and that a schedule fires once for
+ * each of its times.
+ * @param added The calls that added each own id.
+ */
+export function checkCounted(
+  added: ReadonlyMap<string, readonly { readonly outcome: Outcome }[]>,
+  { runs, total, left }: CountedEnd,
+): readonly Violation[] {
+  const found = new Violations('queue');
+  for (const id of new Set([...added.keys(), ...runs.keys(), ...left])) {
+    const outcomes = added.get(id)?.map(({ outcome }) => outcome) ?? [];
+    const count = (runs.get(id) ?? 0) + Number(left.includes(id));
+    const mayExist = id.startsWith(`${SCHEDULE.name}@`) || outcomes.some((one) => one !== 'fail');
+    if (count > Number(mayExist) || count < Number(outcomes.includes('ok')))
+      found.add(`job ${id} was counted ${count} times`, { id });
+  }
+  if (total !== runs.size) found.add(`the counter is ${total} after ${runs.size} jobs`, { total });
+  return found.list;
+}

@@ -14,6 +14,7 @@ import type { ServerSecurity } from '../security/server_security.ts';
 import { addEtcdMetrics } from './etcd_metrics.ts';
 import { addCertificateMetrics, addStateMetrics, addStatusMetrics } from './node_metrics.ts';
 import { addProcessMetrics } from './process_metrics.ts';
+import { addQueueMetrics } from './queue_metrics.ts';
 import { addMemberMetrics, addPeerMetrics, addRaftMetrics } from './raft_metrics.ts';
 import { addStorageMetrics } from './storage_metrics.ts';
 
@@ -46,6 +47,7 @@ export function serverMetrics(
   addPeerMetrics(registry, parts);
   addStorageMetrics(registry, () => parts.storage.engine.stats());
   addEtcdMetrics(registry, parts);
+  addQueueMetrics(registry, node, ports, logger);
   const close = addProcessMetrics(registry, ports);
   return { registry, calls, close };
 }

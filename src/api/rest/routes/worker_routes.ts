@@ -1,0 +1,219 @@
+/**
+ * REST routes through which a program in any language adds jobs, claims them and reports their results.
+ *
+ * Invariant: a payload passes through as text, so numbers keep all their digits.
+ */
+import * as z from 'zod';
+import { checkValue } from '../../../client/requests/operations.ts';
+import { encodeTuple } from '../../../client/requests/tuples.ts';
+import { bufferOf, tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
+import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
+import { storedKey } from '../../../kv/model/keyspace.ts';
+import {
+  isValidId,
+  MAX_CONCURRENCY,
+  MAX_DURATION_MS,
+  MAX_ID_LENGTH,
+  MAX_PRIORITY,
+  NOT_JSON,
+  parseRecord,
+} from '../../../wire/queue/job_keys.ts';
+import { DEFAULT_RULES, type JobAction, type JobChange } from '../../../wire/queue/job_moves.ts';
+import {
+  MAX_CALL_JOBS,
+  MAX_ERROR_LENGTH,
+  MAX_STACK_LENGTH,
+  MAX_WAIT_MS,
+  type WorkResponse,
+} from '../../../wire/queue/work_codec.ts';
+import { sendBody } from '../../http/body_writer.ts';
+import { component, count, flag } from '../routing/components.ts';
+import { jsonBody, jsonDocument } from '../routing/json_body.ts';
+import { duration, nameInPath, pageLimit, wholeNumber } from '../routing/parameters.ts';
+import {
+  JSON_TYPE,
+  jsonRoute,
+  type ParsedParams,
+  type Route,
+  type RoutedRequest,
+  route,
+  type Shape,
+} from '../routing/route.ts';
+import { JobMoved, QUEUE, storeOf } from './queue_routes.ts';
+
+const span = (name: string, minMs: number, maxMs = MAX_DURATION_MS) =>
+  duration(name, minMs)
+    .refine((ms) => ms <= maxMs, `at most ${maxMs} ms`)
+    .optional();
+const positive = wholeNumber.refine((number) => number >= 1, 'at least 1');
+const ID_RULE = `1 to ${MAX_ID_LENGTH} characters, without control characters`;
+
+/** The options of a queue are not stored, so every call may give them. */
+const RULES = {
+  visibility: span('visibility', 1).describe('How long a claim lasts. Default: 30s.'),
+  maxAttempts: positive.optional().describe('Claims before a job becomes a dead letter. Default: 5.'),
+  backoff: span('backoff', 0).describe('The first retry delay, which doubles. Default: 1s.'),
+  concurrency: pageLimit(MAX_CONCURRENCY).describe('Claims at once among all workers. Default: no limit.'),
+};
+const CLAIMED = { ...RULES, fence: positive.describe('The fence of the claim.').meta({ example: 42 }) };
+const FailureBody = z.object({ error: z.string().optional(), stack: z.string().optional() });
+
+interface WorkerCall extends Omit<RoutedRequest, 'path'> {
+  readonly path: { readonly queue: string };
+  readonly query: ParsedParams<typeof RULES>;
+}
+
+function work(call: WorkerCall, changes: JobChange[], limit = 0, waitMs = 0): Promise<WorkResponse> {
+  const { api, answer, query } = call;
+  const rules = {
+    visibilityMs: Math.ceil(query.visibility ?? DEFAULT_RULES.visibilityMs),
+    maxAttempts: query.maxAttempts ?? DEFAULT_RULES.maxAttempts,
+    backoffMs: Math.ceil(query.backoff ?? DEFAULT_RULES.backoffMs),
+    concurrency: query.concurrency ?? DEFAULT_RULES.concurrency,
+  };
+  const onLeaving = (listener: () => void): (() => void) => {
+    let isWaiting = true;
+    answer.onAborted(() => isWaiting && listener());
+    answer.onGoingAway(() => isWaiting && listener());
+    return () => {
+      isWaiting = false;
+    };
+  };
+  const prefix = storedKey(encodeTuple(['queue', call.path.queue]));
+  const worker = bufferOf(api.ports.random.bytes(9)).toString('base64url');
+  const first = { worker, sequence: 0, heldFrom: 0, isRetry: false, stops: false, takesSuspect: true };
+  return api.service.work(
+    { ...first, prefix, limit, waitMs, rules, changes },
+    { ...call.options, onLeaving },
+  );
+}
+
+function changeRoute<Query extends Shape>(
+  verb: JobAction['type'],
+  summary: string,
+  extra: { readonly query: Query; readonly bytes?: string },
+  actionOf: (query: ParsedParams<Query> & ParsedParams<typeof RULES>, body: Uint8Array) => JobAction,
+): Route {
+  return jsonRoute({
+    operationId: `${verb}Job`,
+    method: 'POST',
+    path: `${QUEUE}/jobs/{job}/${verb}`,
+    summary,
+    inPath: { queue: nameInPath, job: nameInPath.refine(isValidId, ID_RULE) },
+    ...extra,
+    query: { ...CLAIMED, ...(extra.query as object) },
+    answer: JobMoved,
+    async handle(call) {
+      const [id, { fence }] = [call.path.job, call.query];
+      const action = actionOf(call.query as Parameters<typeof actionOf>[0], call.request.body);
+      if ((await work(call, [{ id, fence, action }])).applied[0]) return { id };
+      const message = `job ${JSON.stringify(id)} has no claim with the fence ${fence}: it is finished, or was taken back`;
+      throw new KvError('JOB_LOST', message, { details: { id, fence } });
+    },
+  });
+}
+
+const ClaimedJobs = component(
+  'ClaimedJobs',
+  z.object({
+    jobs: z.array(z.object({ id: z.string(), fence: count, attempt: count, payload: z.unknown() })),
+  }),
+);
+
+export const WORKER_ROUTES: readonly Route[] = [
+  jsonRoute({
+    operationId: 'enqueueJob',
+    method: 'POST',
+    path: `${QUEUE}/jobs`,
+    summary: 'Adds a job.',
+    inPath: { queue: nameInPath },
+    query: {
+      id: z.string().refine(isValidId, ID_RULE).optional().describe('A job with this id is added once.'),
+      remember: span('remember', 0).describe('Keeps the id taken for this long, even if the job ends.'),
+      delay: span('delay', 0).describe('The job cannot be claimed for this long.'),
+      priority: z
+        .string()
+        .refine((text) => /^-?\d+$/.test(text) && Math.abs(Number(text)) <= MAX_PRIORITY, '-1000 to 1000')
+        .transform((text) => Number(text) || 0)
+        .optional()
+        .describe('From -1000 to 1000. Higher runs first.'),
+    },
+    bytes: 'The payload, as JSON',
+    answer: component(
+      'JobAdded',
+      z.object({ id: z.string(), added: z.boolean().describe('False if the id was taken.') }),
+    ),
+    async handle(call) {
+      const { id, remember: rememberMs, delay: delayMs, priority } = call.query;
+      if (rememberMs !== undefined && id === undefined) throw invalidArgument('remember needs an id');
+      checkValue(call.request.body, call.api.limits.maxValueBytes);
+      const payload = Buffer.from(await jsonDocument(call.request.body, call.api, call.answer));
+      const [{ QueueLink }, { additionOf, addJobs }] = await Promise.all([
+        import('../../../application/queue_link.ts'),
+        import('../../../application/queue_enqueue.ts'),
+      ]);
+      const queue = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
+      const addition = additionOf(queue, payload, { id, rememberMs, delayMs, priority }, call.api.service);
+      return { id: addition.id, added: await addJobs(queue, [addition]) };
+    },
+  }),
+  route({
+    operationId: 'claimJobs',
+    method: 'POST',
+    path: `${QUEUE}/claims`,
+    summary: 'Claims ready jobs. The list is empty if there is none within the wait.',
+    inPath: { queue: nameInPath },
+    query: {
+      ...RULES,
+      limit: pageLimit(MAX_CALL_JOBS).describe('Default: 1.'),
+      wait: span('wait', 0, MAX_WAIT_MS).describe('How long to wait for a job, up to 1m. Default: 0.'),
+    },
+    responses: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: ClaimedJobs } }],
+    async handle(call) {
+      const { limit = 1, wait = 0 } = call.query;
+      const texts: string[] = [];
+      const refusals: JobChange[] = [];
+      for (const { id, fence, record, payload } of (await work(call, [], limit, Math.ceil(wait))).jobs) {
+        const head = JSON.stringify({ id, fence, attempt: record.attempt }).slice(0, -1);
+        const text = tryDecodeUtf8(payload);
+        if (text !== undefined && parseRecord(payload) !== undefined)
+          texts.push(`${head},"payload":${text}}`);
+        else refusals.push({ id, fence, action: { type: 'fail', failure: NOT_JSON, isFinal: true } });
+      }
+      if (refusals.length > 0) await work(call, refusals);
+      sendBody(
+        call.answer,
+        call.options.responseMemory,
+        JSON_TYPE,
+        Buffer.from(`{"jobs":[${texts.join()}]}`),
+      );
+    },
+  }),
+  changeRoute('ack', 'Deletes a claimed job that is done.', { query: {} }, () => ({ type: 'ack' })),
+  changeRoute(
+    'fail',
+    'Schedules a retry of a claimed job, or makes it a dead letter.',
+    {
+      query: { dead: flag.describe('Makes the job a dead letter at once.') },
+      bytes: 'Optional JSON with the strings `error` and `stack`',
+    },
+    ({ dead }, body) => {
+      const { error = 'no reason given', stack } = body.length === 0 ? {} : jsonBody(body, FailureBody);
+      const failure = {
+        error: shortened(error, MAX_ERROR_LENGTH),
+        stack: stack && shortened(stack, MAX_STACK_LENGTH),
+      };
+      return { type: 'fail', failure, isFinal: dead === true };
+    },
+  ),
+  changeRoute('extend', 'Makes a claim last `visibility` from now.', { query: {} }, ({ visibility }) => ({
+    type: 'extend',
+    ms: Math.ceil(visibility ?? DEFAULT_RULES.visibilityMs),
+  })),
+  changeRoute(
+    'postpone',
+    'Gives a claimed job back without using an attempt.',
+    { query: { delay: span('delay', 0).describe('The job cannot be claimed for this long. Default: 0.') } },
+    ({ delay = 0 }) => ({ type: 'postpone', ms: Math.ceil(delay) }),
+  ),
+];

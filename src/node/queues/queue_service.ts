@@ -1,0 +1,186 @@
+/**
+ * Serves the call `work`: authorizes it, and passes it to its queue's dispatcher on the leader.
+ *
+ * A follower forwards it as a status query (peers/status_queries.ts), which an earlier release refuses:
+ *
+ *     question := { "queue": base64(request) }          answer := 0 response          (work_codec.ts)
+ *
+ * Invariants:
+ * - The node that a client calls checks its rights, before the call and again before it returns jobs.
+ * - No dispatcher and no forwarded call outlasts a change of leader.
+ */
+import * as z from 'zod';
+import { bufferOf } from '../../foundation/byte_views.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import type { PlainCommand } from '../../kv/model/command.ts';
+import type { CallOptions } from '../../service/service.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { checkKey } from '../../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import { encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
+import { QueueKeys } from '../../wire/queue/job_keys.ts';
+import {
+  readWorkRequest,
+  readWorkResponse,
+  stopOf,
+  type WorkRequest,
+  type WorkResponse,
+  writeWorkRequest,
+  writeWorkResponse,
+} from '../../wire/queue/work_codec.ts';
+import { type AuthGate, authorizeWrite } from '../calls/auth/auth_gate.ts';
+import type { CommandSubmitter } from '../calls/command_submitter.ts';
+import type { Watches } from '../calls/reads/watches.ts';
+import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
+import type { Replica } from '../replication/replica.ts';
+import { Dispatcher, maybeApplied } from './dispatcher.ts';
+import { QueueStore } from './queue_store.ts';
+
+/** How long an unused dispatcher stays. A new one reads all claims of its queue. */
+const LINGER_MS = 2_000;
+const MAX_LINGERING = 1_024;
+const MAX_CALLS = 65_536;
+
+const questionSchema = z.object({ queue: z.base64() });
+
+interface QueueServiceOptions {
+  readonly gate: AuthGate;
+  readonly submitter: CommandSubmitter;
+  readonly rpc: PeerRpc;
+  readonly watches: Watches;
+  readonly barrier: () => Promise<void>;
+}
+
+export class QueueService {
+  readonly #replica: Replica;
+  readonly #options: QueueServiceOptions;
+  readonly #warnings: BoundedWarnings;
+  readonly #dispatchers = new Map<string, Dispatcher>();
+  /** Reject the forwarded calls. */
+  readonly #forwarded = new Set<(error: KvError) => void>();
+  #calls = 0;
+
+  constructor(replica: Replica, options: QueueServiceOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.#warnings = new BoundedWarnings(replica.logger, replica.clock);
+  }
+
+  async work(request: WorkRequest, options?: CallOptions): Promise<WorkResponse> {
+    const replica = this.#replica;
+    const { gate } = this.#options;
+    checkKey(request.prefix, replica.config.limits);
+    const deadlineMs = replica.deadline(options);
+    if (gate.auth.enabled) await this.#authorize(request, options);
+    const noLeader = (): KvError =>
+      new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
+    while (replica.raft.leader === 0)
+      await replica.waiters.until(() => replica.raft.leader !== 0, deadlineMs, noLeader);
+    const answer = this.#route(request, deadlineMs);
+    const stop = (): void =>
+      void this.#route(stopOf(request), replica.deadline()).catch((error: unknown) =>
+        replica.logger.debug('failed to end the wait of a worker that has left', { error }),
+      );
+    const unsubscribe = request.waitMs > 0 ? options?.onLeaving?.(stop) : undefined;
+    const response = await (unsubscribe === undefined ? answer : answer.finally(unsubscribe));
+    if (gate.auth.enabled && response.jobs.length > 0)
+      await this.#authorize(request, options).catch((error: unknown) => {
+        throw error instanceof KvError ? maybeApplied(error) : error;
+      });
+    return response;
+  }
+
+  /** Requires the rights to read and write all keys of the queue. */
+  async #authorize({ prefix }: WorkRequest, options: CallOptions | undefined): Promise<void> {
+    const { gate, barrier } = this.#options;
+    const { start: key, end } = new QueueKeys(prefix).all;
+    const access: PlainCommand = {
+      type: 'write',
+      id: NO_WRITE_ID,
+      operation: { type: 'delete', key, end, prevKv: true },
+    };
+    await authorizeWrite(gate, barrier, access, options?.identity);
+  }
+
+  /** Answers a call that a follower has authorized and forwarded. */
+  async answer(question: Uint8Array): Promise<Uint8Array> {
+    const replica = this.#replica;
+    const reader = new ByteReader(Buffer.from(parsePeerJson(questionSchema, question).queue, 'base64'));
+    const request = readWorkRequest(reader);
+    checkKey(request.prefix, replica.config.limits);
+    if (replica.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
+    const writer = new ByteWriter(256).u8(0);
+    writeWorkResponse(writer, await this.#route(request, replica.deadline()));
+    return writer.finish();
+  }
+
+  async #route(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
+    this.#replica.checkOpen();
+    if (this.#calls >= MAX_CALLS && request.waitMs > 0)
+      throw new KvError('OVERLOADED', `too many workers wait for jobs: the limit is ${MAX_CALLS}`);
+    const endMs = deadlineMs + request.waitMs;
+    this.#calls++;
+    try {
+      const isLeader = this.#replica.raft.role === 'leader';
+      return await (isLeader
+        ? this.#dispatcherOf(request).serve(request, endMs)
+        : this.#forward(request, endMs));
+    } finally {
+      this.#calls--;
+    }
+  }
+
+  #dispatcherOf({ prefix }: WorkRequest): Dispatcher {
+    const name = bufferOf(prefix).toString('latin1');
+    const known = this.#dispatchers.get(name);
+    if (known !== undefined && !known.isClosed) return known;
+    const { submitter, watches, barrier } = this.#options;
+    const replica = this.#replica;
+    const warn = (message: string, error: unknown): void => this.#warnings.warn(message, { error });
+    const store = new QueueStore(replica, submitter, prefix);
+    const dispatcher = new Dispatcher(store, { replica, watches, barrier, warn });
+    this.#dispatchers.set(name, dispatcher);
+    return dispatcher;
+  }
+
+  async #forward(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
+    const { raft, clock } = this.#replica;
+    const { leader } = raft;
+    const writer = new ByteWriter(256);
+    writeWorkRequest(writer, request);
+    const question = encodeJson({ queue: bufferOf(writer.finish()).toString('base64') });
+    const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
+    const answer = await new Promise<Uint8Array | undefined>((resolve, reject) => {
+      this.#forwarded.add(reject);
+      this.#options.rpc
+        .call(leader, PEER_STATUS, question, timeoutMs)
+        // Copied, because the transport reuses its buffer.
+        .then((body) => resolve(Buffer.from(body)), reject)
+        .finally(() => this.#forwarded.delete(reject));
+    }).catch((error: unknown) => {
+      if (!(error instanceof KvError)) throw error;
+      if (error.code === 'PROTOCOL') return undefined;
+      // The transport takes a status query for one without effects.
+      throw error.retryable ? maybeApplied(error) : error;
+    });
+    if (answer?.[0] === 0) return readWorkResponse(new ByteReader(answer, 1));
+    throw new KvError('UNSUPPORTED', `the leader, node ${leader}, runs a release before 0.4.0`);
+  }
+
+  sweep(nowMs: number): void {
+    let lingering = 0;
+    for (const [name, dispatcher] of this.#dispatchers) {
+      if (!dispatcher.isIdle || (nowMs - dispatcher.usedMs < LINGER_MS && ++lingering <= MAX_LINGERING))
+        continue;
+      dispatcher.close(new KvError('UNAVAILABLE', 'the queue was idle'));
+      this.#dispatchers.delete(name);
+    }
+  }
+
+  failAll(error: KvError): void {
+    for (const dispatcher of this.#dispatchers.values()) dispatcher.close(error);
+    this.#dispatchers.clear();
+    for (const reject of this.#forwarded) reject(error);
+  }
+}

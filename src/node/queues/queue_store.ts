@@ -1,0 +1,172 @@
+/**
+ * What a dispatcher reads and writes: one queue's keys on the leader, in the cluster's name.
+ *
+ * Invariant: a read sees the newest applied revision, and returns nothing that refers to the engine's memory.
+ */
+import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { keyAfter, type StoredRecord } from '../../foundation/record.ts';
+import type { OperationResult, TxnOp } from '../../kv/model/command.ts';
+import { maxTxnBytes } from '../../wire/commands/operation_codec.ts';
+import {
+  isValidId,
+  type Parts,
+  parseRecord,
+  partsOfText,
+  QueueKeys,
+  type Range,
+} from '../../wire/queue/job_keys.ts';
+import { JobMoves } from '../../wire/queue/job_moves.ts';
+import { MAX_SCHEDULE_BYTES } from '../../wire/queue/schedule_rule.ts';
+import type { CommandSubmitter } from '../calls/command_submitter.ts';
+import type { Replica } from '../replication/replica.ts';
+
+const PAGE_RECORDS = 256;
+const PAGE_BYTES = 256 * 1024;
+export const MAX_BATCH_MOVES = 512;
+const MAX_BATCH_BYTES = 256 * 1024;
+
+export interface Entry {
+  readonly parts: Parts;
+  /** Undefined if it is no JSON, or too large for a record of a queue. */
+  readonly value: unknown;
+  readonly modRevision: number;
+  readonly createRevision: number;
+}
+
+/** Is told whether a move's comparisons held, and the revision of its transaction. */
+type OnCommitted = (succeeded: boolean, revision: number) => void;
+
+/** The moves of one transaction. It may write a key only once, so it has at most one move for each job. */
+export class Batch {
+  readonly moves: TxnOp[] = [];
+  readonly listeners: (OnCommitted | undefined)[] = [];
+  readonly #jobs = new Set<string>();
+  readonly #maxMoves: number;
+  #bytesLeft: number;
+
+  constructor(maxMoves: number, maxBytes: number) {
+    this.#maxMoves = maxMoves;
+    this.#bytesLeft = maxBytes;
+  }
+
+  get isFull(): boolean {
+    return this.moves.length >= this.#maxMoves || this.#bytesLeft <= 0;
+  }
+
+  has(job: string): boolean {
+    return this.#jobs.has(job);
+  }
+
+  add(job: string, move: TxnOp, onCommitted?: OnCommitted): void {
+    this.#jobs.add(job);
+    this.moves.push(move);
+    this.listeners.push(onCommitted);
+    this.#bytesLeft -= maxTxnBytes(move);
+  }
+}
+
+export class QueueStore {
+  readonly keys: QueueKeys;
+  readonly moves: JobMoves;
+  readonly #replica: Replica;
+  readonly #submitter: CommandSubmitter;
+
+  constructor(replica: Replica, submitter: CommandSubmitter, prefix: Uint8Array) {
+    this.keys = new QueueKeys(new Uint8Array(prefix));
+    this.moves = new JobMoves(this.keys);
+    this.#replica = replica;
+    this.#submitter = submitter;
+  }
+
+  nowMs(): number {
+    return this.#replica.storeClock.estimateMs();
+  }
+
+  /** Whether a move must keep its growth small, because it may pass a limit on space. */
+  get isShortOfSpace(): boolean {
+    return this.#submitter.isShortOfSpace || this.#replica.stateMachine.quotas.covers(this.keys.prefix);
+  }
+
+  get maxValueBytes(): number {
+    return this.#replica.config.limits.maxValueBytes;
+  }
+
+  async get(parts: Parts): Promise<Entry | undefined> {
+    const { engine, stateMachine } = this.#replica;
+    const found = engine.get(this.keys.key(parts), stateMachine.revision);
+    const record = found instanceof Promise ? await found : found;
+    return record && entryOf(parts, record);
+  }
+
+  async payload(id: string): Promise<Uint8Array | undefined> {
+    const { engine, stateMachine } = this.#replica;
+    return (await engine.get(this.keys.key(['value', id]), stateMachine.revision, true))?.value;
+  }
+
+  /** Returns the first entries of a range, and the rest of it if more follow. Skips foreign keys. */
+  async page({ start, end }: Range, limit = PAGE_RECORDS): Promise<{ entries: Entry[]; rest?: Range }> {
+    const { engine, stateMachine } = this.#replica;
+    const { revision } = stateMachine;
+    const read = engine.scan({
+      start,
+      end,
+      revision,
+      reverse: false,
+      limit,
+      maxBytes: PAGE_BYTES,
+      keysOnly: false,
+    });
+    const { records, more } = read instanceof Promise ? await read : read;
+    const entries: Entry[] = [];
+    for (const record of records) {
+      const text = tryDecodeUtf8(record.key.subarray(this.keys.prefix.length));
+      const parts = text?.endsWith('\0') ? partsOfText(text) : [];
+      if (isValidId(parts.at(-1))) entries.push(entryOf(parts, record));
+    }
+    const last = more ? records.at(-1) : undefined;
+    if (last === undefined) return { entries };
+    const rest = { start: keyAfter(last.key), end };
+    if (entries.length > 0) return { entries, rest };
+    await this.#yield();
+    return this.page(rest);
+  }
+
+  async #yield(): Promise<void> {
+    await new Promise<void>((resolve) => this.#replica.timers.afterIo(resolve));
+    this.#replica.checkOpen();
+  }
+
+  /** Yields the entries of a section, and lets other work run between pages. */
+  async *section(name: string): AsyncGenerator<Entry> {
+    for (let range = this.keys.range(name); ; ) {
+      const { entries, rest } = await this.page(range);
+      yield* entries;
+      if (rest === undefined) return;
+      range = rest;
+      await this.#yield();
+    }
+  }
+
+  batch(maxMoves = MAX_BATCH_MOVES): Batch {
+    return new Batch(maxMoves, Math.min(MAX_BATCH_BYTES, this.#replica.config.limits.maxCommandBytes / 4));
+  }
+
+  /**
+   * @param addsJobs Otherwise the batch passes quotas and a full disk.
+   * @throws KvError as any write
+   */
+  async commit({ moves, listeners }: Batch, addsJobs = false): Promise<void> {
+    if (moves.length === 0) return;
+    if (this.#replica.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
+    const result = await this.#submitter.submitMoves(moves, !addsJobs);
+    const results: readonly OperationResult[] = result.type === 'txn' ? result.results : [];
+    for (const [at, one] of results.entries())
+      listeners[at]?.(one.type === 'txn' && one.succeeded, result.revision);
+  }
+}
+
+function entryOf(parts: Parts, { value, modRevision, createRevision }: StoredRecord): Entry {
+  const parsed = value.length > MAX_SCHEDULE_BYTES ? undefined : parseRecord(value);
+  return { parts, value: parsed, modRevision, createRevision };
+}

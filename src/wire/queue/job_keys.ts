@@ -1,0 +1,220 @@
+/**
+ * The keys and records of a queue, below `['queue', name]` (docs/internals/formats/queue.md).
+ *
+ *     ['active', id]                     ActiveRecord; its createRevision is the claim's fence
+ *     ['dead', id]                       DeadRecord
+ *     ['delayed', time, priority?, id]   attempts so far
+ *     ['paused']                         true
+ *     ['place', id]                      the parts of a waiting job's key, unless its id implies them
+ *     ['ready', order, priority?, id]    attempts so far
+ *     ['schedule', name]                 ScheduleRecord (schedule_rule.ts)
+ *     ['seen', id]                       true, until its TTL ends
+ *     ['slot', number]                   id; one for each claim under a concurrency limit
+ *     ['value', id]                      the payload
+ *
+ * Invariants:
+ * - A job has its value and exactly one of active, dead, delayed and ready.
+ * - All parts are strings without control characters, and all values are JSON. Workers of release 0.3.0
+ *   rely on both, and handle every key rightly or leave it alone.
+ * - A place is only a hint, because those workers move a job without it.
+ */
+import { bufferOf } from '../../foundation/byte_views.ts';
+
+export const MAX_PRIORITY = 1_000;
+export const MAX_ID_LENGTH = 256;
+/** About 300 years, which keeps every time within the digits of a key. */
+export const MAX_DURATION_MS = 1e13;
+/** A claim reads all slots. */
+export const MAX_CONCURRENCY = 1_000;
+const TIME_DIGITS = 15;
+/** An order begins with one of these, or with the digits of its time, which sort between the last two. */
+const [SUSPECT, HIGH, LOW] = [' ', '!', '~'];
+/** Works on any bytes, without a Buffer's view of them. */
+const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
+const GENERATED_ID = /^[0-9a-z]{15}[\w-]{12}$/;
+
+export type Parts = readonly string[];
+
+export interface Range {
+  readonly start: Uint8Array;
+  readonly end: Uint8Array;
+}
+
+/** Where a job waits. */
+export interface Place {
+  readonly id: string;
+  readonly section: 'ready' | 'delayed';
+  /** When the job became due, or will. */
+  readonly atMs: number;
+  readonly priority: number;
+  /** The job may have crashed its worker, so a worker runs only one such job at a time. */
+  readonly isSuspect: boolean;
+}
+
+export interface ActiveRecord {
+  /** The end of the claim. It is the first field, because release 0.3.0 sorts records by their text. */
+  readonly until: string;
+  readonly attempt: number;
+  readonly slot?: string | undefined;
+  /** The worker, and the sequence number of its call. */
+  readonly by?: readonly [worker: string, sequence: number] | undefined;
+  readonly priority?: number | undefined;
+  readonly suspect?: true | undefined;
+}
+
+export interface Failure {
+  readonly error: string;
+  readonly stack?: string | undefined;
+  readonly cause?: string | undefined;
+}
+
+export const NOT_JSON: Failure = { error: 'the payload of the job is not JSON' };
+
+export interface DeadRecord extends Failure {
+  readonly attempts: number;
+  readonly failedAtMs: number;
+  readonly priority?: number | undefined;
+}
+
+/** Formats a time so that text order is time order. */
+export const timeText = (ms: number): string => String(Math.ceil(ms)).padStart(TIME_DIGITS, '0');
+
+export const isValidId = (id: unknown): id is string =>
+  typeof id === 'string' && id.length > 0 && id.length <= MAX_ID_LENGTH && !/[\p{Cc}\p{Cs}]/u.test(id);
+
+/** Ids sort by time and sequence number. @param random Nine random bytes. */
+export function generatedId(ms: number, sequence: number, random: Uint8Array): string {
+  const order = ms.toString(36).padStart(9, '0') + sequence.toString(36).padStart(6, '0');
+  return order + bufferOf(random).toString('base64url');
+}
+
+/** Returns when a generated id was made, or undefined for any other. */
+export const timeOfId = (id: string): number | undefined =>
+  GENERATED_ID.test(id) ? Number.parseInt(id.slice(0, 9), 36) : undefined;
+
+/** Whether the key of a waiting job follows from its id, as for a plain `enqueue`. */
+export function isImplied(parts: Parts): boolean {
+  return parts.length === 3 && parts[0] === 'ready' && Number(parts[1]) === timeOfId(parts[2]!);
+}
+
+export function partsOfPlace({ id, section, atMs, priority, isSuspect }: Place): Parts {
+  const digits = String(priority > 0 ? MAX_PRIORITY - priority : -priority).padStart(4, '0');
+  const band = priority === 0 ? '' : (priority > 0 ? HIGH : LOW) + digits;
+  const order = (section === 'delayed' ? '' : (isSuspect ? SUSPECT : '') + band) + timeText(atMs);
+  return priority === 0 ? [section, order, id] : [section, order, String(priority), id];
+}
+
+/** REQUIRES: the parts of a ready or delayed key. */
+export function placeOfParts(parts: Parts): Place {
+  const [section, order = ''] = parts;
+  const priority = parts.length > 3 ? Math.trunc(Number(parts[2])) : 0;
+  return {
+    id: parts.at(-1)!,
+    section: section === 'delayed' ? 'delayed' : 'ready',
+    atMs: Number(order.slice(-TIME_DIGITS)) || 0,
+    priority: Math.abs(priority) <= MAX_PRIORITY ? priority : 0,
+    isSuspect: order.startsWith(SUSPECT),
+  };
+}
+
+/** The least order after all those with the same priority. */
+export const orderAfterBand = (order: string): string => `${order.slice(0, -TIME_DIGITS)}:`;
+
+/** The stored keys of one queue. */
+export class QueueKeys {
+  readonly prefix: Uint8Array;
+
+  /** @param prefix The stored form of `['queue', name]`, after a view's own prefix. */
+  constructor(prefix: Uint8Array) {
+    this.prefix = prefix;
+  }
+
+  key(parts: Parts): Uint8Array {
+    return this.#below(`\x02${parts.join('\0\x02')}\0`);
+  }
+
+  /** The keys of a section whose second part is at least `from`, and below `to`. */
+  range(section: string, from = '', to?: string): Range {
+    const end = to === undefined ? `\x02${section}\0\x03` : `\x02${section}\0\x02${to}`;
+    return { start: this.#below(`\x02${section}\0\x02${from}`), end: this.#below(end) };
+  }
+
+  get all(): Range {
+    return { start: this.range('active').start, end: this.range('value').end };
+  }
+
+  get withoutPayloads(): Range {
+    return { start: this.range('active').start, end: this.key(['value']) };
+  }
+
+  get readyWithoutSuspects(): Range {
+    return this.range('ready', HIGH);
+  }
+
+  partsOf(key: Uint8Array): string[] {
+    return partsOfText(utf8Slice.call(key, this.prefix.length, key.length));
+  }
+
+  #below(text: string): Uint8Array {
+    const key = Buffer.allocUnsafe(this.prefix.length + Buffer.byteLength(text));
+    key.set(this.prefix);
+    key.write(text, this.prefix.length);
+    return key;
+  }
+}
+
+/** The parts of a key below its queue's prefix. */
+export const partsOfText = (text: string): string[] => text.slice(1, -1).split('\0\x02');
+
+/** Returns undefined for bytes that are no JSON. Anybody may have written to a queue's keys. */
+export function parseRecord(bytes: Uint8Array): unknown {
+  try {
+    return JSON.parse(utf8Slice.call(bytes, 0, bytes.length));
+  } catch {
+    // The caller uses defaults.
+    return undefined;
+  }
+}
+
+export const attemptsOf = (value: unknown): number =>
+  Number.isSafeInteger(value) && Number(value) > 0 ? Number(value) : 0;
+
+/** A record that no queue wrote counts as a claim that has run out. */
+export function activeRecordOf(value: unknown): ActiveRecord {
+  const { until, attempt, slot, by, priority, suspect } = Object(value);
+  return {
+    until: typeof until === 'string' && /^\d{15}$/.test(until) ? until : timeText(0),
+    attempt: attemptsOf(attempt),
+    slot: isValidId(slot) ? slot : undefined,
+    by: Array.isArray(by) ? [String(by[0]), Number(by[1])] : undefined,
+    priority: Number.isInteger(priority) && Math.abs(priority) <= MAX_PRIORITY ? priority : undefined,
+    suspect: suspect === true || undefined,
+  };
+}
+
+const QUEUE_START = '\x02queue\0\x02';
+const JOB_SECTIONS: readonly string[] = ['active', 'dead', 'delayed', 'place', 'ready', 'slot', 'value'];
+
+export interface JobKey {
+  readonly section: string;
+  /** Equal for all keys of one job. */
+  readonly job: string;
+}
+
+/** Recognizes the key of a job in any queue, below any prefix. */
+export function jobKeyOf(key: Uint8Array | string, value: Uint8Array | string): JobKey | undefined {
+  if (key.at(-1) !== (typeof key === 'string' ? '\0' : 0)) return undefined;
+  const latin1 = (data: Uint8Array | string): string => Buffer.from(data).toString('latin1');
+  const text = latin1(key);
+  // The name of a queue or a job may be "queue", too.
+  for (let at = text.indexOf(QUEUE_START); at >= 0; at = text.indexOf(QUEUE_START, at + 1)) {
+    const nameEnd = text.indexOf('\0\x02', at + QUEUE_START.length) + 1;
+    const [section = '', ...rest] = text.slice(nameEnd + 1, -1).split('\0\x02', 5);
+    const isWaiting = section === 'ready' || section === 'delayed';
+    if (nameEnd === 0 || !JOB_SECTIONS.includes(section)) continue;
+    if (isWaiting ? rest.length !== 2 && rest.length !== 3 : rest.length !== 1) continue;
+    const id = section === 'slot' ? latin1(String(parseRecord(Buffer.from(value)))) : rest.at(-1);
+    return { section, job: text.slice(0, nameEnd) + id };
+  }
+  return undefined;
+}

@@ -1,0 +1,160 @@
+/**
+ * A worker's call: its results, and the jobs that it wants next (docs/internals/formats/tcp_protocol.md).
+ *
+ *     request  := prefix:bytes worker:string sequence:varint heldFrom:varint flags:u8 limit:varint
+ *                 waitMs:varint rules count*change
+ *     rules    := visibilityMs:varint maxAttempts:varint backoffMs:varint concurrency:varint
+ *     change   := id:string fence:varint action
+ *     action   := 0 (ack) | 1 ms:varint (extend) | 2 ms:varint (postpone)
+ *               | 3 isFinal:u8 error:string stack:string cause:string (fail)
+ *     response := nowMs:varint count*applied:u8 count*(id:string fence:varint record:bytes payload:bytes)
+ *
+ * Invariant: what a decoder returns does not refer to its input.
+ */
+import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
+import {
+  type ActiveRecord,
+  activeRecordOf,
+  isValidId,
+  MAX_CONCURRENCY,
+  MAX_DURATION_MS,
+  parseRecord,
+} from './job_keys.ts';
+import type { JobAction, JobChange, QueueRules } from './job_moves.ts';
+
+/** The most changes and the most jobs of one call. */
+export const MAX_CALL_JOBS = 256;
+export const MAX_WAIT_MS = 60_000;
+export const MAX_ERROR_LENGTH = 1_000;
+export const MAX_STACK_LENGTH = 2_500;
+const MAX_WORKER_LENGTH = 32;
+const [IS_RETRY, STOPS, TAKES_SUSPECT] = [1, 2, 4];
+const ACTIONS = ['ack', 'extend', 'postpone', 'fail'] as const;
+
+export interface WorkRequest {
+  /** The stored prefix of the queue. */
+  readonly prefix: Uint8Array;
+  /** With `sequence`, identifies the call and the claims that it makes. */
+  readonly worker: string;
+  readonly sequence: number;
+  /** The worker may still hold the claims of its calls from this one on, so it does not take them back. */
+  readonly heldFrom: number;
+  /** An earlier attempt may have claimed jobs, which are then returned. */
+  readonly isRetry: boolean;
+  /** Only ends the wait of the call with this worker and sequence. */
+  readonly stops: boolean;
+  /** The worker runs no suspect job (job_keys.ts). */
+  readonly takesSuspect: boolean;
+  /** The most jobs to claim. */
+  readonly limit: number;
+  /** How long to wait for a job. A call with changes does not wait. */
+  readonly waitMs: number;
+  readonly rules: QueueRules;
+  readonly changes: readonly JobChange[];
+}
+
+export interface ClaimedJob {
+  readonly id: string;
+  readonly fence: number;
+  readonly record: ActiveRecord;
+  readonly payload: Uint8Array;
+}
+
+export interface WorkResponse {
+  /** The store's time. */
+  readonly nowMs: number;
+  /** For each change, false if its claim had ended. */
+  readonly applied: readonly boolean[];
+  readonly jobs: readonly ClaimedJob[];
+}
+
+export function writeWorkRequest(writer: ByteWriter, request: WorkRequest): void {
+  const { isRetry, stops, takesSuspect, rules, changes } = request;
+  writer.byteString(request.prefix).string(request.worker).varint(request.sequence).varint(request.heldFrom);
+  writer.u8((isRetry ? IS_RETRY : 0) | (stops ? STOPS : 0) | (takesSuspect ? TAKES_SUSPECT : 0));
+  writer.varint(request.limit).varint(request.waitMs);
+  writer.varint(rules.visibilityMs).varint(rules.maxAttempts).varint(rules.backoffMs);
+  writer.varint(rules.concurrency).varint(changes.length);
+  for (const { id, fence, action } of changes) {
+    writer.string(id).varint(fence).u8(ACTIONS.indexOf(action.type));
+    if (action.type === 'fail') {
+      const { error, stack = '', cause = '' } = action.failure;
+      writer.bool(action.isFinal).string(error).string(stack).string(cause);
+    } else if (action.type !== 'ack') writer.varint(action.ms);
+  }
+}
+
+/** @throws KvError PROTOCOL */
+export function readWorkRequest(reader: ByteReader): WorkRequest {
+  const prefix = Buffer.from(reader.byteString());
+  const worker = readText(reader, MAX_WORKER_LENGTH);
+  const [sequence, heldFrom, flags] = [reader.varint(), reader.varint(), reader.u8()];
+  const limit = reader.varintUpTo(MAX_CALL_JOBS, 'limit');
+  const waitMs = reader.varintUpTo(MAX_WAIT_MS, 'wait');
+  const rules = {
+    visibilityMs: readDuration(reader),
+    maxAttempts: reader.varint(),
+    backoffMs: readDuration(reader),
+    concurrency: reader.varintUpTo(MAX_CONCURRENCY, 'concurrency'),
+  };
+  const changes: JobChange[] = [];
+  for (let left = reader.varintUpTo(MAX_CALL_JOBS, 'changes'); left > 0; left--) {
+    const [id, fence] = [reader.string(), reader.varint()];
+    if (!isValidId(id) || fence === 0) throw malformed('invalid job id or fence');
+    changes.push({ id, fence, action: readAction(reader) });
+  }
+  const [isRetry, stops] = [(flags & IS_RETRY) !== 0, (flags & STOPS) !== 0];
+  const takesSuspect = (flags & TAKES_SUSPECT) !== 0;
+  return { prefix, worker, sequence, heldFrom, isRetry, stops, takesSuspect, limit, waitMs, rules, changes };
+}
+
+function readAction(reader: ByteReader): JobAction {
+  const type = ACTIONS[reader.u8()];
+  if (type === undefined) throw malformed('unknown action on a job');
+  if (type === 'ack') return { type };
+  if (type !== 'fail') return { type, ms: readDuration(reader) };
+  const [isFinal, error] = [reader.bool(), readText(reader, MAX_ERROR_LENGTH)];
+  const [stack, cause] = [readText(reader, MAX_STACK_LENGTH), readText(reader, MAX_STACK_LENGTH)];
+  return { type, isFinal, failure: { error, stack: stack || undefined, cause: cause || undefined } };
+}
+
+const readDuration = (reader: ByteReader): number => reader.varintUpTo(MAX_DURATION_MS, 'duration');
+
+function readText(reader: ByteReader, maxLength: number): string {
+  const text = reader.string();
+  if (text.length > maxLength) throw malformed(`a text of more than ${maxLength} characters`);
+  return text;
+}
+
+export function writeWorkResponse(writer: ByteWriter, { nowMs, applied, jobs }: WorkResponse): void {
+  writer.varint(nowMs).varint(applied.length);
+  for (const one of applied) writer.bool(one);
+  writer.varint(jobs.length);
+  for (const { id, fence, record, payload } of jobs)
+    writer.string(id).varint(fence).string(JSON.stringify(record)).byteString(payload);
+}
+
+/** @throws KvError PROTOCOL */
+export function readWorkResponse(reader: ByteReader): WorkResponse {
+  const nowMs = reader.varint();
+  const [applied, jobs]: [boolean[], ClaimedJob[]] = [[], []];
+  for (let left = reader.count(1); left > 0; left--) applied.push(reader.bool());
+  for (let left = reader.count(4); left > 0; left--)
+    jobs.push({
+      id: reader.string(),
+      fence: reader.varint(),
+      record: activeRecordOf(parseRecord(reader.byteString())),
+      payload: Buffer.from(reader.byteString()),
+    });
+  return { nowMs, applied, jobs };
+}
+
+/** The call that ends the wait of `request`. */
+export const stopOf = (request: WorkRequest): WorkRequest => ({
+  ...request,
+  stops: true,
+  isRetry: false,
+  limit: 0,
+  waitMs: 0,
+  changes: [],
+});

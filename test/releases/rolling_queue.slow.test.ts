@@ -1,0 +1,81 @@
+/** Tests that workers of release 0.3.0 and of this one share a queue through a rolling upgrade. */
+// waits: for nodes that start and stop
+import { readdirSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import * as assert from 'uvu/assert';
+import { type Job, queue } from '../../src/application/queue.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import { connect } from '../../src/index.ts';
+import { killAll } from '../end_to_end/processes.ts';
+import { test } from '../suite.ts';
+import { sleep, until } from '../waiting.ts';
+import { unpackProgram } from './kept_program.ts';
+import { RollingCluster } from './rolling_cluster.ts';
+
+const OPTIONS = { visibilityMs: 5_000, backoffMs: 20, concurrency: 4, maxAttempts: 10 };
+const LIMIT_MS = 60_000;
+
+test('runs every job when workers, producers and leaders of both releases take turns', async () => {
+  const { main, index } = unpackProgram('0.3.0');
+  const chunk = readdirSync(dirname(index)).find((name) => name.startsWith('queue-'))!;
+  const old: { connect: typeof connect; queue: typeof queue } = {
+    ...(await import(pathToFileURL(index).href)),
+    ...(await import(pathToFileURL(join(dirname(index), chunk)).href)),
+  };
+  const cluster = await RollingCluster.start(3, main);
+  const { endpoints } = cluster;
+  const stores = [await old.connect({ endpoints }), await connect({ endpoints })] as const;
+  const queues = [old.queue<number>(stores[0], 'jobs', OPTIONS), queue<number>(stores[1], 'jobs', OPTIONS)];
+  const done = [new Set<number>(), new Set<number>()];
+  let refusals = 0;
+  const onError = (error: unknown): void => {
+    if ((error as KvError).code === 'UNSUPPORTED') refusals++;
+  };
+  const start = (at: number) =>
+    queues[at]!.work(
+      async ({ payload, attempt }: Job<number>) => {
+        await sleep(5);
+        if (payload % 7 === 0 && attempt === 1) throw new Error('once');
+        done[at]!.add(payload);
+      },
+      { concurrency: 2, onError },
+    );
+  const workers = [start(0), start(1)];
+  let count = 0;
+  const isDone = (n: number): boolean => done.some((set) => set.has(n));
+  async function produce(): Promise<void> {
+    const from = count;
+    for (; count < from + 60; count += 3)
+      await Promise.all([
+        queues[0]!.enqueue(count),
+        queues[1]!.enqueue(count + 1, { delayMs: 30, priority: 5 }),
+        queues[1]!.enqueue(count + 2, { id: `own ${count}`, priority: -5 }),
+      ]);
+    await until(() => Array.from({ length: count }, (_, n) => n).every(isDone), 'all jobs', LIMIT_MS);
+  }
+
+  await produce();
+  await sleep(2_500);
+  assert.equal([refusals, done[1]!.size], [1, 0]);
+  const first = await cluster.leader();
+  const [second, third] = cluster.members.filter((member) => member !== first);
+  for (const member of [second!, third!]) await cluster.restartWith(member, undefined);
+  await produce();
+  for (const leader of [second!, first]) {
+    await cluster.admin.moveLeader(leader.id);
+    await produce();
+  }
+  await cluster.restartWith(first, undefined);
+  const before = done.map(({ size }) => size);
+  await until(() => produce().then(() => done.every(({ size }, at) => size > before[at]!)), 'both', LIMIT_MS);
+  await Promise.all(workers.map((worker) => worker.close()));
+  assert.equal((await queues[1]!.length()).dead, 0);
+  assert.is((await cluster.admin.upgradeStatus()).level, 0);
+  await Promise.all(stores.map((store) => store.close()));
+  await cluster.close();
+});
+
+test.after(() => killAll());
+
+test.run();
