@@ -52,6 +52,11 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     throw invalidArgument(`the name of a queue must be a non-empty string; got ${shown(name)}`);
   const checked = <O extends object>(known: KnownOptions, given: O): O =>
     core.checked(known, given, undefined);
+  /** For a call whose every option changes its result. */
+  const exact = <O extends object>(known: KnownOptions, given: O): O => {
+    core.checkOpen();
+    return known.check(given, true);
+  };
   const { visibilityMs, maxAttempts, backoffMs, concurrency } = checked(OPTIONS.queue, options);
   const link = new QueueLink(store, name, {
     visibilityMs: Math.ceil(visibilityMs ?? DEFAULT_RULES.visibilityMs),
@@ -61,6 +66,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
   });
   const { view } = link;
   const addition = (payload: unknown, given: EnqueueOptions) => {
+    if (Object(given).jobId !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
     const known = checked(OPTIONS.enqueue, given);
     return additionOf(link, link.encode(payload), known);
   };
@@ -82,7 +88,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
       if (!Array.isArray(jobs) || !jobs.every((job) => Object(job).payload !== undefined))
         throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
       const additions = jobs.map((job) => {
-        const known = checked(OPTIONS.enqueueMany, job);
+        const known = exact(OPTIONS.enqueueMany, job);
         return additionOf(link, link.encode(known.payload), known);
       });
       await addJobs(link, additions);
@@ -114,9 +120,9 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     lagMs: () => reads.lagOf(link),
     peek: async (given = {}) => reads.peek(link, Number(checked(OPTIONS.peek, given).limit ?? 10)),
     get: async (id) => (mayExist(id) ? reads.get(link, id) : undefined),
-    list: async (given) => reads.list(link, checked(OPTIONS.list, given ?? {})),
+    list: async (given) => reads.list(link, exact(OPTIONS.list, given ?? {})),
     cancel: async (id) => mayExist(id) && admin.cancel(link, id),
-    clear: async (given = {}) => admin.clear(link, checked(OPTIONS.clear, given)),
+    clear: async (given = {}) => admin.clear(link, exact(OPTIONS.clear, given)),
     pause: async () => void (await view.put(['paused'], true)),
     resume: async () => void (await view.delete(['paused'])),
     isPaused: async () => (await view.getEntry(['paused'])) !== undefined,
@@ -125,7 +131,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     retryAllDead: () => admin.retryAllDead(link),
     deleteDead: async (id) => mayExist(id) && admin.deleteDead(link, id),
     schedule: async (name, payload, given) =>
-      admin.schedule(link, name, payload, checked(OPTIONS.schedule, given ?? {})),
+      admin.schedule(link, name, payload, exact(OPTIONS.schedule, given ?? {})),
     unschedule: async (name) =>
       mayExist(name, 'the name of a schedule') && (await view.delete(['schedule', name])).deleted,
     schedules: () => admin.schedules(link),

@@ -5,17 +5,20 @@
  */
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { Operation, TxnOp } from '../kv/model/command.ts';
-import { activeRecordOf, partsOfText, type Range } from '../wire/queue/job_keys.ts';
+import { activeRecordOf, isValidId, partsOfText, type Range } from '../wire/queue/job_keys.ts';
 import { when } from '../wire/queue/job_moves.ts';
 import { MAX_SCHEDULE_BYTES, nextRunMs, type ScheduleRecord } from '../wire/queue/schedule_rule.ts';
 import type { QueueLink } from './queue_link.ts';
-import { checkArgument, idUpTo } from './queue_options.ts';
+import { checkArgument } from './queue_options.ts';
 import { boundsOf, type Entry, locate, rangesOf } from './queue_reads.ts';
 import type { ClearOptions, Schedule, ScheduleOptions } from './queue_types.ts';
 
 const BATCH_JOBS = 200;
 /** Leaves room for the time in the id of a run. */
-const SCHEDULE_NAME = idUpTo(200);
+const SCHEDULE_NAME = {
+  allowed: 'a string of 1 to 200 characters, without control characters',
+  accepts: (name: unknown) => isValidId(name) && name.length <= 200,
+};
 
 const isCode = (error: unknown, ...codes: readonly string[]): boolean =>
   error instanceof KvError && codes.includes(error.code);
@@ -49,7 +52,12 @@ export async function cancel(queue: QueueLink, id: string): Promise<boolean> {
 export function deleteDead(queue: QueueLink, id: string): Promise<boolean> {
   const { moves } = queue;
   const isDead = { ...moves.unchanged(['dead', id], 0), result: '>' } as const;
-  return queue.commitOne(when([isDead], [moves.remove(['dead', id]), moves.remove(['value', id])]));
+  return queue.commitOne(
+    when(
+      [isDead],
+      ['dead', 'value', 'seen'].map((section) => moves.remove([section, id])),
+    ),
+  );
 }
 
 export async function retryDead(queue: QueueLink, id: string): Promise<boolean> {
@@ -126,6 +134,7 @@ export async function schedule(
       nextRunMs: (isSame && old.nextRunMs) || firstMs,
       priority,
       payload,
+      lastRunMs: old.lastRunMs,
     };
     const text = JSON.stringify(record);
     if (Buffer.byteLength(text) > MAX_SCHEDULE_BYTES)

@@ -2,7 +2,6 @@
 import { jsonCodec } from '../client/codecs.ts';
 import type { TransactionInternals } from '../client/internals.ts';
 import { pause } from '../client/recipes/retry_backoff.ts';
-import { NO_OPTIONS } from '../client/store_core.ts';
 import { invalidArgument, isError, KvError, shortened } from '../foundation/errors.ts';
 import { compareKeys } from '../foundation/record.ts';
 import { Warnings } from '../foundation/warnings.ts';
@@ -10,7 +9,7 @@ import { type ActiveRecord, type Failure, NOT_JSON } from '../wire/queue/job_key
 import { type JobAction, when } from '../wire/queue/job_moves.ts';
 import { type ClaimedJob, MAX_ERROR_LENGTH, MAX_STACK_LENGTH } from '../wire/queue/work_codec.ts';
 import { type Change, isUnsupported, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
-import { checkArgument, duration, OPTIONS } from './queue_options.ts';
+import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './queue_options.ts';
 import type { ClaimOptions, FailOptions, Job } from './queue_types.ts';
 
 const MAX_CAUSES = 5;
@@ -155,16 +154,15 @@ class HeldJob implements Job<unknown> {
 
   readonly ack = (): Promise<void> => this.#claim.write({ type: 'ack' });
 
-  readonly fail = async (
-    error?: unknown,
-    options: FailOptions = NO_OPTIONS as FailOptions,
-  ): Promise<void> => {
-    const { retry = true } = this.#claim.queue.core.checked(OPTIONS.fail, options, undefined);
+  readonly fail = async (error?: unknown, options: FailOptions = {}): Promise<void> => {
+    // The general check takes `retries: false` for a default.
+    if (Object(options).retries !== undefined) throw invalidArgument('fail has no option retries: use retry');
+    const { retry = true } = typeof options === 'object' ? OPTIONS.fail.check(options ?? {}, true) : {};
     return this.#claim.write({ type: 'fail', failure: failureOf(error), isFinal: !retry });
   };
 
   readonly postpone = async (ms = 0): Promise<void> => {
-    checkArgument('the argument of postpone', duration(0), ms);
+    checkArgument('the argument of postpone', duration(0, MIN_TIME_MS), ms);
     return this.#claim.write({ type: 'postpone', ms: Math.ceil(ms) });
   };
 

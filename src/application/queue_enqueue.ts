@@ -6,7 +6,7 @@
 import type { TransactionInternals } from '../client/internals.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import type { Operation, PutOp } from '../kv/model/command.ts';
-import { generatedId } from '../wire/queue/job_keys.ts';
+import { generatedId, turnOf } from '../wire/queue/job_keys.ts';
 import { when } from '../wire/queue/job_moves.ts';
 import type { QueueLink } from './queue_link.ts';
 import type { EnqueueOptions } from './queue_types.ts';
@@ -41,7 +41,9 @@ export function additionOf(
   const [last, ms] = [lastIds.get(producer), queue.nowMs()];
   const next = last && last.ms >= ms ? { ms: last.ms, sequence: last.sequence + 1 } : { ms, sequence: 0 };
   lastIds.set(producer, next);
-  const id = options.id ?? generatedId(next.ms, next.sequence, core.ports.random.bytes(9));
+  const order = turnOf(next.ms, next.sequence);
+  const id = options.id ?? generatedId(order, core.ports.random.bytes(9));
+  const turn = options.id === undefined ? undefined : order;
   return {
     id,
     hasOwnId: options.id !== undefined,
@@ -50,7 +52,7 @@ export function additionOf(
       const nowMs = queue.nowMs();
       const dueMs = runAtMs ?? nowMs + delayMs;
       const isDelayed = dueMs > nowMs;
-      const job = { id, payload, atMs: isDelayed ? dueMs : next.ms, isDelayed, priority, rememberMs };
+      const job = { id, payload, atMs: isDelayed ? dueMs : next.ms, isDelayed, priority, turn, rememberMs };
       return queue.moves.add(job, nowMs);
     },
   };

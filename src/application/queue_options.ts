@@ -3,7 +3,7 @@ import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_opti
 import { oneOf, SIGNAL, wholeFrom } from '../client/requests/option_names.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import {
-  isValidId,
+  isOwnId,
   MAX_CONCURRENCY,
   MAX_DURATION_MS,
   MAX_ID_LENGTH,
@@ -25,7 +25,7 @@ import type {
 
 const MAX_LISTED_JOBS = 1_000;
 /** A smaller number is a time in seconds, or a duration. */
-const MIN_TIME_MS = 1e11;
+export const MIN_TIME_MS = 1e11;
 
 export const duration = (min: number, max = MAX_DURATION_MS): ValueRule => ({
   allowed: `milliseconds from ${min} to ${max}`,
@@ -43,10 +43,6 @@ const ofType = (type: string): ValueRule => ({
   allowed: `a ${type}`,
   accepts: (value) => typeof value === type,
 });
-export const idUpTo = (maxLength: number): ValueRule => ({
-  allowed: `a string of 1 to ${maxLength} characters, without control characters`,
-  accepts: (value) => isValidId(value) && value.length <= maxLength,
-});
 
 const PRIORITY = whole(-MAX_PRIORITY, MAX_PRIORITY);
 const LIMIT = countUpTo(MAX_LISTED_JOBS);
@@ -54,12 +50,15 @@ const UNLIMITED = Number.POSITIVE_INFINITY;
 const JOB = {
   delayMs: duration(0),
   runAt: {
-    allowed: 'a Date, or milliseconds since 1970',
+    allowed: 'a Date, or milliseconds since 1970; a number below 1e11 would be seconds or a delay',
     accepts: (value: unknown) =>
       value instanceof Date ? duration(0).accepts(value.getTime()) : duration(MIN_TIME_MS).accepts(value),
   },
   priority: PRIORITY,
-  id: idUpTo(MAX_ID_LENGTH),
+  id: {
+    allowed: `a string of 1 to ${MAX_ID_LENGTH} characters without control characters, other than . and ..`,
+    accepts: isOwnId,
+  },
   rememberMs: duration(0),
 };
 
@@ -87,17 +86,31 @@ export const OPTIONS = {
     limit: LIMIT,
     cursor: ofType('string'),
   }),
-  clear: new KnownOptions<ClearOptions>('clear', { state: oneOf('ready', 'delayed', 'dead') }),
+  clear: new KnownOptions<ClearOptions>('clear', {
+    state: {
+      allowed: 'ready, delayed, dead',
+      accepts: (state) => state === 'ready' || state === 'delayed' || state === 'dead',
+    },
+  }),
   schedule: new KnownOptions<ScheduleOptions>('schedule', {
     everyMs: whole(1, MAX_DURATION_MS),
     cron: ofType('string'),
-    timeZone: ofType('string'),
+    timeZone: {
+      allowed: 'a name such as Europe/Berlin',
+      accepts: (name) => typeof name === 'string' && name !== '',
+    },
     priority: PRIORITY,
   }),
 };
 
 export const shown = (value: unknown): string =>
-  typeof value === 'number' ? String(value) : value === '' ? "''" : `a value of type ${typeof value}`;
+  typeof value === 'number'
+    ? String(value)
+    : value === ''
+      ? "''"
+      : typeof value === 'string'
+        ? `a string of ${value.length} characters`
+        : `a value of type ${typeof value}`;
 
 /** @throws KvError INVALID_ARGUMENT */
 export function checkArgument(subject: string, rule: ValueRule, value: unknown): void {

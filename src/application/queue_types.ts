@@ -77,6 +77,8 @@ export interface Schedule<T> extends ScheduleOptions {
   readonly payload: T;
   /** Absent if the pattern has no further run. */
   readonly nextRunMs?: number | undefined;
+  /** When the last job that it added was due. */
+  readonly lastRunMs?: number | undefined;
 }
 
 /** A claimed job. Its methods fail with JOB_LOST once it is finished or has been taken back. */

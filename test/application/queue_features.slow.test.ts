@@ -31,6 +31,26 @@ scenario('adds a job once while its id is taken or remembered', async (store) =>
   assert.equal([await drain(jobs), await store.count()], [['a/ü again', 'b again'], 0]);
 });
 
+scenario('keeps the order of one millisecond when jobs have their own ids', async (store) => {
+  const jobs = queue<number>(store, 'jobs');
+  const ids = ['z', undefined, 'b', 'a', undefined, '0'];
+  for (const options of [{}, { priority: -3 }, { priority: 3, delayMs: 5 }]) {
+    await jobs.enqueueMany(ids.map((id, payload) => ({ id, payload, ...options })));
+    await sleep(10);
+    assert.is((await jobs.get('b'))?.priority, options.priority ?? 0);
+    assert.equal([await drain(jobs), await store.count()], [[0, 1, 2, 3, 4, 5], 0]);
+  }
+});
+
+scenario('adds no run of a schedule while the last one waits', async (store, client) => {
+  const jobs = queue(store, 'jobs', { concurrency: 1 });
+  await jobs.schedule('tick', 1, { everyMs: 100 });
+  let runs = 0;
+  for (const _ of [1, 2]) queue(client(), 'jobs', { concurrency: 1 }).work(() => ++runs && sleep(350), quiet);
+  await sleep(3_000);
+  assert.equal([runs, (await jobs.length()).ready], [9, 1]);
+});
+
 scenario('runs higher priorities first, also after a delay, a failure or death', async (store) => {
   const jobs = queue<number>(store, 'jobs', { backoffMs: 10 });
   const priorities = [0, -1_000, 5, 1_000, -3];
@@ -193,7 +213,13 @@ scenario(
     for (const _ of [1, 2, 3])
       queue(client(), 'jobs').work(({ id, payload }) => runs.push(`${id} ${payload}`));
     await sleep(2_000);
-    const expected = { name: 'tick', everyMs: 1_000, nextRunMs: startMs + 6_000, payload: 'new' };
+    const expected = {
+      name: 'tick',
+      everyMs: 1_000,
+      nextRunMs: startMs + 6_000,
+      payload: 'new',
+      lastRunMs: startMs + 5_000,
+    };
     assert.equal(await jobs.schedules(), [expected]);
     assert.equal([await jobs.unschedule('tick'), await jobs.unschedule('tick')], [true, false]);
     await sleep(2_000);
@@ -272,7 +298,15 @@ scenario('refuses the call and changes nothing when a new argument is wrong', as
     isExempt: true,
   } as const;
   const options = [
-    ...[{ id: '' }, { id: 7 }, { id: 'a\n' }, { idd: 'a' }, { rememberMs: 5 }, { priority: 0.5 }],
+    ...[
+      { id: '' },
+      { id: 7 },
+      { id: 'a\n' },
+      { jobId: 'a' },
+      { id: '..' },
+      { rememberMs: 5 },
+      { priority: 0.5 },
+    ],
     ...[{ runAt: 1_900_000_000 }, { runAt: new Date(Number.NaN) }, { runAt: new Date(), delayMs: 5 }],
   ];
   const rules = [
@@ -288,6 +322,11 @@ scenario('refuses the call and changes nothing when a new argument is wrong', as
     () => jobs.enqueueMany([{ payload: 1 }, { payload: 2, priority: 2_000 }]),
     () => jobs.list(wrong(undefined)),
     () => jobs.clear(wrong({ state: 'active' })),
+    () => jobs.clear(wrong({ status: 'dead' })),
+    () => jobs.clear(wrong({ state: null })),
+    () => jobs.enqueueMany(wrong([{ payload: 1, opts: {} }])),
+    () => foreign.fail('no', wrong({ retries: false })),
+    () => foreign.postpone(now()),
     () => jobs.get(wrong(7)),
     () => foreign.postpone(-1),
     () => store.transaction((tx) => jobs.in(tx).ack(foreign)),

@@ -95,7 +95,8 @@ served('adds, claims and ends jobs over REST', async (_, store, rest) => {
   await rest.post(`${base}/dead/x%2F1/retry`);
   await change('ack', (await claim()).fence);
   for (const body of ['', '{', Buffer.from('\ufeff1', 'utf16le')]) await add('', body, 400);
-  for (const query of ['remember=1h', 'priority=high', 'id=', 'delay=-1']) await add(query, '1', 400);
+  for (const query of ['remember=1h', 'priority=high', 'id=', 'id=..', 'delay=-1', 'delayMs=5'])
+    await add(query, '1', 400);
   await change('ack', 0, '', undefined, 400);
   assert.equal([await rest.post(`${base}/claims`), await store.count()], [{ jobs: [] }, 0]);
   for (const n of [1, 2, 3, 4, 5]) await add('', String(n));
@@ -166,6 +167,11 @@ served('manages a queue from the command line', async ({ tcp }, store) => {
   assert.match(await run(0, 'schedules', 'mails'), /^daily +0 3 \* \* \* \(Asia\/Tokyo\) +\S+T18:00/m);
   await run(0, 'unschedule', 'mails', 'daily');
   assert.is(await store.count(), 0);
+  await kvorum(['quota', 'set', 'mails', '--queue', '--keys', '1', '--endpoints', tcp]);
+  await until(async () => (await store.maintenance.quotas())[0]!.counted);
+  await rejects(jobs.enqueue(1), 'QUOTA_EXCEEDED');
+  await kvorum(['quota', 'remove', 'mails', '--queue', '--endpoints', tcp]);
+  await jobs.enqueue(1);
 });
 
 served('reports the depth and the oldest job of at most 100 queues', async ({ tcp }, store) => {

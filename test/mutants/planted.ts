@@ -737,7 +737,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     file: 'src/node/queues/due_moves.js',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
-    edits: [{ find: '[next, run]', replace: '[run]' }],
+    edits: [{ find: 'isLeftOut ? [next] : [next, run]', replace: '[run]' }],
   },
   {
     name: 'job-id-forgotten-early',

@@ -1,5 +1,6 @@
 /** `kvorum quota`: manages the storage and request rate limits of key prefixes. */
 import type { Command } from 'commander';
+import { encodeTuple } from '../../client/requests/tuples.ts';
 import { parseSizeBytes } from '../config/amounts.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import {
@@ -17,7 +18,11 @@ interface SetOptions {
   readonly bytes?: string;
   readonly keys?: string;
   readonly rate?: string;
+  readonly queue?: boolean;
 }
+
+const prefixOf = (text: string, isQueue = false): string | Uint8Array =>
+  isQueue ? encodeTuple(['queue', text]) : parseKeyArgument(text);
 
 export function addQuotaCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -48,13 +53,14 @@ export function addQuotaCommands(program: Command): void {
     .command('set')
     .description('set the quota of a prefix; the empty prefix covers all keys')
     .argument('<prefix>')
+    .option('--queue', '<prefix> is the name of a queue')
     .option('--bytes <count>', 'maximum total size of keys and values, such as 64MB')
     .option('--keys <count>', 'maximum number of keys under the prefix')
     .option('--rate <count>', 'maximum requests per second on each node')
     .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
-    .action((prefix: string, { bytes, keys, rate }: SetOptions) =>
+    .action((prefix: string, { bytes, keys, rate, queue }: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.setQuota(parseKeyArgument(prefix), {
+        const revision = await admin.maintenance.setQuota(prefixOf(prefix, queue), {
           maxBytes: bytes === undefined ? 0 : parseSizeBytes('--bytes', bytes),
           maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
           maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
@@ -69,9 +75,10 @@ export function addQuotaCommands(program: Command): void {
     .aliases(deleteAliases('remove'))
     .description('remove the quota of a prefix')
     .argument('<prefix>')
-    .action((prefix: string) =>
+    .option('--queue', '<prefix> is the name of a queue')
+    .action((prefix: string, { queue }: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.removeQuota(parseKeyArgument(prefix));
+        const revision = await admin.maintenance.removeQuota(prefixOf(prefix, queue));
         if (globals().json) printJson({ prefix, revision });
         else print('removed');
       }),

@@ -129,7 +129,11 @@ export function addQueueCommands(program: Command): void {
       const payload = parsePayload(text ?? decodeTextFile(await standardInput()));
       const delayMs = delay === undefined ? 0 : parseDurationMs('--delay', delay, 0);
       await withQueue(name, async (jobs) => {
-        const added = await jobs.enqueue(payload, { id, delayMs, priority: Number(priority) });
+        const added = await jobs.enqueue(payload, {
+          id,
+          delayMs,
+          priority: Number(priority.trim() || Number.NaN),
+        });
         report({ id: added }, added);
       });
     });
@@ -140,7 +144,7 @@ export function addQueueCommands(program: Command): void {
       withQueue(name, async (jobs) => {
         if (await jobs.cancel(id)) return report({ id }, 'cancelled');
         if ((await jobs.get(id)) === undefined) return absent(`no job ${JSON.stringify(id)}`);
-        throw new KvError('CONFLICT', `job ${JSON.stringify(id)} is running, and was not cancelled`);
+        throw invalidArgument(`job ${JSON.stringify(id)} is running, and was not cancelled`);
       }),
     );
 

@@ -12,6 +12,7 @@ import {
   isValidId,
   type Parts,
   parseRecord,
+  partsOfPlace,
   placeOfParts,
 } from '../../wire/queue/job_keys.ts';
 import { type NewJob, when } from '../../wire/queue/job_moves.ts';
@@ -132,23 +133,35 @@ export class DueMoves {
       if (dueMs === undefined || !Number.isSafeInteger(dueMs) || dueMs < 0) continue;
       if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs);
       else if (batch.isFull) return nowMs;
-      else this.#addRun(batch, entry, dueMs, nowMs);
+      else await this.#addRun(batch, entry, dueMs, nowMs);
     }
     return nextMs;
   }
 
-  #addRun(batch: Batch, { parts, value, modRevision }: Entry, dueMs: number, nowMs: number): void {
+  /** A run is left out while the last one has not been claimed, so a slow handler builds no backlog. */
+  async #addRun(
+    batch: Batch,
+    { parts, value, modRevision }: Entry,
+    dueMs: number,
+    nowMs: number,
+  ): Promise<void> {
     const { moves } = this.#store;
     const record = value as ScheduleRecord;
-    const id = `${parts.at(-1)}@${dueMs}`;
+    const idOf = (ms: number): string => `${parts.at(-1)}@${ms}`;
+    const [id, atMs, { priority = 0 }] = [idOf(dueMs), Number(record.lastRunMs), activeRecordOf(record)];
+    const last = partsOfPlace({ id: idOf(atMs), section: 'ready', atMs, priority, isSuspect: false });
+    const isLeftOut = (await this.#store.get(last)) !== undefined;
     try {
       if (!isValidId(id) || record.payload === undefined) throw new Error('the queue did not write it');
-      const next = moves.put(parts, { ...record, nextRunMs: nextRunMs(record, dueMs, nowMs) });
+      const next = moves.put(parts, {
+        ...record,
+        nextRunMs: nextRunMs(record, dueMs, nowMs),
+        lastRunMs: isLeftOut ? atMs : dueMs,
+      });
       const payload = Buffer.from(JSON.stringify(record.payload));
-      const { priority = 0 } = activeRecordOf(record);
       const job: NewJob = { id, payload, atMs: dueMs, isDelayed: false, priority, rememberMs: 0 };
       const run = when(moves.isFree(id), moves.add(job, nowMs));
-      batch.add(id, when([moves.unchanged(parts, modRevision)], [next, run]));
+      batch.add(id, when([moves.unchanged(parts, modRevision)], isLeftOut ? [next] : [next, run]));
     } catch (error) {
       this.#warn('a queue has a schedule that is not valid, and skips it', error);
     }

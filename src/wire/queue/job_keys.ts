@@ -3,10 +3,10 @@
  *
  *     ['active', id]                     ActiveRecord; its createRevision is the claim's fence
  *     ['dead', id]                       DeadRecord
- *     ['delayed', time, priority?, id]   attempts so far
+ *     ['delayed', time, ...rank, id]     attempts so far
  *     ['paused']                         true
  *     ['place', id]                      the parts of a waiting job's key, unless its id implies them
- *     ['ready', order, priority?, id]    attempts so far
+ *     ['ready', order, ...rank, id]      attempts so far; rank is an optional priority and turn
  *     ['schedule', name]                 ScheduleRecord (schedule_rule.ts)
  *     ['seen', id]                       true, until its TTL ends
  *     ['slot', number]                   id; one for each claim under a concurrency limit
@@ -27,6 +27,7 @@ export const MAX_DURATION_MS = 1e13;
 /** A claim reads all slots. */
 export const MAX_CONCURRENCY = 1_000;
 const TIME_DIGITS = 15;
+const TURN_LENGTH = 15;
 /** An order begins with one of these, or with the digits of its time, which sort between the last two. */
 const [SUSPECT, HIGH, LOW] = [' ', '!', '~'];
 /** Works on any bytes, without a Buffer's view of them. */
@@ -47,6 +48,8 @@ export interface Place {
   /** When the job became due, or will. */
   readonly atMs: number;
   readonly priority: number;
+  /** Orders an own id among the jobs of its millisecond, as the start of a generated id does. */
+  readonly turn?: string | undefined;
   /** The job may have crashed its worker, so a worker runs only one such job at a time. */
   readonly isSuspect: boolean;
 }
@@ -82,11 +85,15 @@ export const timeText = (ms: number): string => String(Math.ceil(ms)).padStart(T
 export const isValidId = (id: unknown): id is string =>
   typeof id === 'string' && id.length > 0 && id.length <= MAX_ID_LENGTH && !/[\p{Cc}\p{Cs}]/u.test(id);
 
-/** Ids sort by time and sequence number. @param random Nine random bytes. */
-export function generatedId(ms: number, sequence: number, random: Uint8Array): string {
-  const order = ms.toString(36).padStart(9, '0') + sequence.toString(36).padStart(6, '0');
-  return order + bufferOf(random).toString('base64url');
-}
+/** A URL cannot name the others. */
+export const isOwnId = (id: unknown): id is string => isValidId(id) && id !== '.' && id !== '..';
+
+export const turnOf = (ms: number, sequence: number): string =>
+  ms.toString(36).padStart(9, '0') + sequence.toString(36).padStart(6, '0');
+
+/** @param random Nine random bytes. */
+export const generatedId = (turn: string, random: Uint8Array): string =>
+  turn + bufferOf(random).toString('base64url');
 
 /** Returns when a generated id was made, or undefined for any other. */
 export const timeOfId = (id: string): number | undefined =>
@@ -97,22 +104,27 @@ export function isImplied(parts: Parts): boolean {
   return parts.length === 3 && parts[0] === 'ready' && Number(parts[1]) === timeOfId(parts[2]!);
 }
 
-export function partsOfPlace({ id, section, atMs, priority, isSuspect }: Place): Parts {
+export function partsOfPlace({ id, section, atMs, priority, turn, isSuspect }: Place): Parts {
   const digits = String(priority > 0 ? MAX_PRIORITY - priority : -priority).padStart(4, '0');
   const band = priority === 0 ? '' : (priority > 0 ? HIGH : LOW) + digits;
   const order = (section === 'delayed' ? '' : (isSuspect ? SUSPECT : '') + band) + timeText(atMs);
-  return priority === 0 ? [section, order, id] : [section, order, String(priority), id];
+  const parts = priority === 0 ? [section, order] : [section, order, String(priority)];
+  if (turn !== undefined) parts.push(turn);
+  parts.push(id);
+  return parts;
 }
 
 /** REQUIRES: the parts of a ready or delayed key. */
 export function placeOfParts(parts: Parts): Place {
   const [section, order = ''] = parts;
-  const priority = parts.length > 3 ? Math.trunc(Number(parts[2])) : 0;
+  const turn = parts.length > 3 && parts.at(-2)!.length === TURN_LENGTH ? parts.at(-2) : undefined;
+  const priority = parts.length > (turn === undefined ? 3 : 4) ? Math.trunc(Number(parts[2])) : 0;
   return {
     id: parts.at(-1)!,
     section: section === 'delayed' ? 'delayed' : 'ready',
     atMs: Number(order.slice(-TIME_DIGITS)) || 0,
     priority: Math.abs(priority) <= MAX_PRIORITY ? priority : 0,
+    turn,
     isSuspect: order.startsWith(SUSPECT),
   };
 }
@@ -209,10 +221,10 @@ export function jobKeyOf(key: Uint8Array | string, value: Uint8Array | string): 
   // The name of a queue or a job may be "queue", too.
   for (let at = text.indexOf(QUEUE_START); at >= 0; at = text.indexOf(QUEUE_START, at + 1)) {
     const nameEnd = text.indexOf('\0\x02', at + QUEUE_START.length) + 1;
-    const [section = '', ...rest] = text.slice(nameEnd + 1, -1).split('\0\x02', 5);
+    const [section = '', ...rest] = text.slice(nameEnd + 1, -1).split('\0\x02', 6);
     const isWaiting = section === 'ready' || section === 'delayed';
     if (nameEnd === 0 || !JOB_SECTIONS.includes(section)) continue;
-    if (isWaiting ? rest.length !== 2 && rest.length !== 3 : rest.length !== 1) continue;
+    if (isWaiting ? rest.length < 2 || rest.length > 4 : rest.length !== 1) continue;
     const id = section === 'slot' ? latin1(String(parseRecord(Buffer.from(value)))) : rest.at(-1);
     return { section, job: text.slice(0, nameEnd) + id };
   }

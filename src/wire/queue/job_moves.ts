@@ -59,6 +59,7 @@ export interface NewJob {
   readonly atMs: number;
   readonly isDelayed: boolean;
   readonly priority: number;
+  readonly turn?: Place['turn'];
   /** How long the id stays taken, even after the job has ended. */
   readonly rememberMs: number;
 }
@@ -113,8 +114,15 @@ export class JobMoves {
     return [this.unchanged(['value', id], 0), this.unchanged(['seen', id], 0)];
   }
 
-  add({ id, payload, atMs, isDelayed, priority, rememberMs }: NewJob, nowMs: number): PutOp[] {
-    const place: Place = { id, section: isDelayed ? 'delayed' : 'ready', atMs, priority, isSuspect: false };
+  add({ id, payload, atMs, isDelayed, priority, turn, rememberMs }: NewJob, nowMs: number): PutOp[] {
+    const place: Place = {
+      id,
+      section: isDelayed ? 'delayed' : 'ready',
+      atMs,
+      priority,
+      turn,
+      isSuspect: false,
+    };
     const seen = rememberMs > 0 ? [this.put(['seen', id], true, Math.ceil(rememberMs))] : [];
     return [this.#putBytes(['value', id], payload, 0), ...this.wait(place, 0, nowMs), ...seen];
   }

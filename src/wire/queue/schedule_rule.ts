@@ -21,6 +21,8 @@ export interface ScheduleRecord extends ScheduleRule {
   readonly nextRunMs?: number | undefined;
   readonly priority?: number | undefined;
   readonly payload: unknown;
+  /** When the last job that it added was due. */
+  readonly lastRunMs?: number | undefined;
 }
 
 /**

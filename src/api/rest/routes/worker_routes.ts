@@ -10,6 +10,7 @@ import { bufferOf, tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
 import {
+  isOwnId,
   isValidId,
   MAX_CONCURRENCY,
   MAX_DURATION_MS,
@@ -97,6 +98,7 @@ function changeRoute<Query extends Shape>(
   return jsonRoute({
     operationId: `${verb}Job`,
     method: 'POST',
+    isStrict: true,
     path: `${QUEUE}/jobs/{job}/${verb}`,
     summary,
     inPath: { queue: nameInPath, job: nameInPath.refine(isValidId, ID_RULE) },
@@ -124,11 +126,16 @@ export const WORKER_ROUTES: readonly Route[] = [
   jsonRoute({
     operationId: 'enqueueJob',
     method: 'POST',
+    isStrict: true,
     path: `${QUEUE}/jobs`,
     summary: 'Adds a job.',
     inPath: { queue: nameInPath },
     query: {
-      id: z.string().refine(isValidId, ID_RULE).optional().describe('A job with this id is added once.'),
+      id: z
+        .string()
+        .refine(isOwnId, `${ID_RULE}, other than . and ..`)
+        .optional()
+        .describe('A job with this id is added once.'),
       remember: span('remember', 0).describe('Keeps the id taken for this long, even if the job ends.'),
       delay: span('delay', 0).describe('The job cannot be claimed for this long.'),
       priority: z
@@ -160,6 +167,7 @@ export const WORKER_ROUTES: readonly Route[] = [
   route({
     operationId: 'claimJobs',
     method: 'POST',
+    isStrict: true,
     path: `${QUEUE}/claims`,
     summary: 'Claims ready jobs. The list is empty if there is none within the wait.',
     inPath: { queue: nameInPath },

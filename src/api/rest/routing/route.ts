@@ -88,6 +88,8 @@ interface Description {
   readonly bytes?: string;
   /** True if the route accepts an `Idempotency-Key`. */
   readonly isKeyed?: boolean;
+  /** The route rejects unknown parameters, as with `strict`. */
+  readonly isStrict?: boolean;
   /** The route authenticates the client itself. */
   readonly authenticates?: boolean;
   /** The route serves callers without a login, and so tells them what is wrong with their request. */
@@ -148,7 +150,7 @@ export function route<
       let { api } = incoming;
       if (parseParams(COMMON_QUERY, inQuery).strict)
         api = { ...api, limits: { ...api.limits, strict: true } };
-      unread.check(request, api.limits.strict);
+      unread.check(request, description.isStrict || api.limits.strict);
       const inputs = {
         // List the fields explicitly, because an object spread is several times slower.
         api,
