@@ -9,7 +9,10 @@ import { webApp } from './web.js';
 
 const { env } = process;
 const store = await openStore(env);
-const shop = await openShop(store, { ordersPerMinute: Number(env.SHOP_ORDERS_PER_MINUTE ?? 30), reportCron: env.SHOP_REPORT_CRON ?? '0 18 * * *' });
+const shop = await openShop(store, {
+  ordersPerMinute: Number(env.SHOP_ORDERS_PER_MINUTE ?? 30),
+  reportCron: env.SHOP_REPORT_CRON ?? '0 18 * * *',
+});
 
 // A job may run twice. A real mailer would get the job's id as its idempotency key, and its signal.
 async function sendMail(job) {
