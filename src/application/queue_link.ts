@@ -11,10 +11,10 @@ import { checkCount, valueBytes } from '../client/requests/operations.ts';
 import { NO_OPTIONS, type StoreCore } from '../client/store_core.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { KvError } from '../foundation/errors.ts';
-import type { Operation, TxnOp } from '../kv/model/command.ts';
+import type { Operation, TxnOp, TxnResult } from '../kv/model/command.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { type ActiveRecord, parseRecord, QueueKeys } from '../wire/queue/job_keys.ts';
-import { type JobChange, JobMoves, type QueueRules } from '../wire/queue/job_moves.ts';
+import { type JobChange, JobMoves, type QueueRules, when } from '../wire/queue/job_moves.ts';
 import { stopOf, type WorkRequest, type WorkResponse } from '../wire/queue/work_codec.ts';
 
 /** A waiting call is renewed after this long, which bounds what a vanished worker can still claim. */
@@ -108,16 +108,20 @@ export class QueueLink {
 
   /** Writes the operations in one transaction. Returns for each whether it took effect. */
   async commit(success: readonly Operation[]): Promise<boolean[]> {
-    const { core } = this;
-    core.checkOpen();
-    checkCount(success.length, core.limits);
-    const command = { type: 'txn', id: NO_WRITE_ID, compares: [], success, failure: [] } as const;
-    const { results } = core.accept('txn', await core.write(command, NO_OPTIONS));
+    const { results } = await this.#write(when([], success));
     return results.map((result) => result.type !== 'txn' || result.succeeded);
   }
 
   async commitOne(move: TxnOp): Promise<boolean> {
-    return (await this.commit([move]))[0]!;
+    return (await this.#write(move)).succeeded;
+  }
+
+  async #write({ compares, success, failure }: TxnOp): Promise<TxnResult> {
+    const { core } = this;
+    core.checkOpen();
+    checkCount(success.length, core.limits);
+    const command = { type: 'txn', id: NO_WRITE_ID, compares, success, failure } as const;
+    return core.accept('txn', await core.write(command, NO_OPTIONS));
   }
 
   /**

@@ -16,7 +16,14 @@ test('passes with work for every checker when applications run under faults', ()
   assert.is(run.failure, undefined);
   assert.ok(run.stats.starts > 3, 'a node was restarted');
   const counts = run.stats.applications ?? {};
-  for (const kind of ['commits', 'record writes', 'index entries', 'acknowledged jobs', 'mirror states'])
+  for (const kind of [
+    'commits',
+    'record writes',
+    'index entries',
+    'acknowledged jobs',
+    'counted jobs',
+    'mirror states',
+  ])
     assert.ok((counts[kind] ?? 0) >= 10, `${kind}: ${counts[kind]}`);
 });
 
@@ -26,12 +33,11 @@ test('gives the same trace when a run with applications is repeated', async () =
   assert.equal(again.stats, run.stats);
 });
 
-test('finds the remaining jobs stored when lowered limits refuse every claim', async () => {
+test('works off the queues when clients may not nest transactions', async () => {
   const config = { limits: { maxTxnDepth: 0 } };
   const { failure, stats } = await runSeed({ ...OPTIONS, ops: 300, config });
   assert.is(failure, undefined);
-  assert.is(stats.applications?.['claims'], 0);
-  assert.ok((stats.applications?.['dead or blocked jobs'] ?? 0) > 0);
+  assert.ok((stats.applications?.['acknowledged jobs'] ?? 0) > 0);
 });
 
 test.run();

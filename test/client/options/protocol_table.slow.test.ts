@@ -125,6 +125,7 @@ for (const route of ROUTES)
     }
     const own = { [ownName()]: '1' };
     assert.match((await failureOf(send({ ...own, strict: '1' }))).message, 'has no option applicationField');
+    if (route.isStrict) return assert.match((await failureOf(send(own))).message, 'has no option');
     assert.is((await warningsOf(() => codeOf(send(own)))).length, 1);
 
     if (names.length === 0) return;
