@@ -8,7 +8,7 @@ import type { Operation, TxnOp } from '../kv/model/command.ts';
 import { activeRecordOf, isValidId, partsOfText, type Range } from '../wire/queue/job_keys.ts';
 import { when } from '../wire/queue/job_moves.ts';
 import { MAX_SCHEDULE_BYTES, nextRunMs, type ScheduleRecord } from '../wire/queue/schedule_rule.ts';
-import type { QueueLink } from './queue_link.ts';
+import { hasCode, type QueueLink } from './queue_link.ts';
 import { checkArgument } from './queue_options.ts';
 import { boundsOf, type Entry, locate, rangesOf } from './queue_reads.ts';
 import type { ClearOptions, Schedule, ScheduleOptions } from './queue_types.ts';
@@ -19,9 +19,6 @@ const SCHEDULE_NAME = {
   allowed: 'a string of 1 to 200 characters, without control characters',
   accepts: (name: unknown) => isValidId(name) && name.length <= 200,
 };
-
-const isCode = (error: unknown, ...codes: readonly string[]): boolean =>
-  error instanceof KvError && codes.includes(error.code);
 
 function ifUnchanged({ moves }: QueueLink, { key, modRevision }: Entry, writes: readonly Operation[]): TxnOp {
   return when([moves.unchanged(partsOfText(key), modRevision)], writes);
@@ -68,7 +65,7 @@ export async function retryDead(queue: QueueLink, id: string): Promise<boolean> 
 /** A queue at its quota has no room for places, which are only hints. */
 function revive(queue: QueueLink, entries: readonly Entry[]): Promise<boolean[]> {
   return queue.commit(entries.map((entry) => revival(queue, entry))).catch((error: unknown) => {
-    if (!isCode(error, 'QUOTA_EXCEEDED')) throw error;
+    if (!hasCode(error, 'QUOTA_EXCEEDED')) throw error;
     return queue.commit(entries.map((entry) => revival(queue, entry, false)));
   });
 }
@@ -104,7 +101,7 @@ async function moveAll(
         count += (await move(entries)).filter(Boolean).length;
         from = { gt: entries.at(-1)!.key };
       } catch (error) {
-        if (entries.length === 1 || !isCode(error, 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS')) throw error;
+        if (entries.length === 1 || !hasCode(error, 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS')) throw error;
         limit = Math.ceil(entries.length / 2);
       }
     }

@@ -1,14 +1,16 @@
 /** One claim of a job, and the `Job` through which the application ends it. */
+
 import { jsonCodec } from '../client/codecs.ts';
 import type { TransactionInternals } from '../client/internals.ts';
 import { pause } from '../client/recipes/retry_backoff.ts';
+import { streamSignal } from '../client/store_streams.ts';
 import { invalidArgument, isError, KvError, shortened } from '../foundation/errors.ts';
 import { compareKeys } from '../foundation/record.ts';
 import { Warnings } from '../foundation/warnings.ts';
 import { type ActiveRecord, type Failure, NOT_JSON } from '../wire/queue/job_keys.ts';
 import { type JobAction, when } from '../wire/queue/job_moves.ts';
-import { type ClaimedJob, MAX_ERROR_LENGTH, MAX_STACK_LENGTH } from '../wire/queue/work_codec.ts';
-import { type Change, isUnsupported, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
+import { type ClaimedJob, MAX_ERROR_LENGTH, MAX_STACK_LENGTH, singleCall } from '../wire/queue/work_codec.ts';
+import { type Change, hasCode, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
 import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './queue_options.ts';
 import type { ClaimOptions, FailOptions, Job } from './queue_types.ts';
 
@@ -89,7 +91,12 @@ export class Claim {
     const { queue, id, fence, record } = this;
     if (action.type === 'ack')
       return queue.commitOne(when([queue.moves.isHeld(id, fence)], queue.moves.ack(id, record)));
-    const question = { ...singleCall(queue), limit: 0, waitMs: 0, changes: [this.change(action)] };
+    const question = {
+      ...singleCall(queue.core.ports.random),
+      limit: 0,
+      waitMs: 0,
+      changes: [this.change(action)],
+    };
     const { applied, wasRepeated } = await queue.ask(question);
     return applied[0] === true || (wasRepeated && action.type !== 'extend');
   }
@@ -173,9 +180,6 @@ class HeldJob implements Job<unknown> {
   };
 }
 
-const singleCall = (queue: QueueLink) =>
-  ({ worker: queue.newWorkerId(), sequence: 0, heldFrom: 0, takesSuspect: true }) as const;
-
 /** The signal does not cancel a claim that the node has made, which would leave a job with nobody. */
 export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise<Job<unknown> | undefined> {
   const { core } = queue;
@@ -184,7 +188,7 @@ export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise
   const leftMs = (): number => Math.max(0, Math.ceil(endMs - core.ports.clock.monotonicMs()));
   for (let mayRetry = true; !signal?.aborted; mayRetry = leftMs() > 0) {
     if (!mayRetry) return undefined;
-    const question = { ...singleCall(queue), limit: 1, changes: [] };
+    const question = { ...singleCall(queue.core.ports.random), limit: 1, changes: [] };
     try {
       for (;;) {
         const answer = await queue.ask({ ...question, waitMs: Math.min(leftMs(), LONG_POLL_MS) }, signal);
@@ -195,10 +199,9 @@ export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise
       }
     } catch (error) {
       if (signal?.aborted) break;
-      if (!isUnsupported(error) || leftMs() <= UPGRADE_POLL_MS) throw error;
+      if (!hasCode(error, 'UNSUPPORTED') || leftMs() <= UPGRADE_POLL_MS) throw error;
       warnings.warnOnce('release', error.message);
-      const stop = AbortSignal.any([core.closeController.signal, ...(signal ? [signal] : [])]);
-      await pause(core.ports, UPGRADE_POLL_MS, stop);
+      await pause(core.ports, UPGRADE_POLL_MS, streamSignal(core, signal));
     }
   }
   throw new KvError('CANCELLED', 'the claim was cancelled', { cause: signal?.reason });

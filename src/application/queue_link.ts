@@ -42,8 +42,8 @@ export interface Answer extends WorkResponse {
 /** The store's time minus the wall clock, and the clocks when it was measured. */
 const offsets = new WeakMap<StoreCore, { offsetMs: number; wallMs: number; monotonicMs: number }>();
 
-export const isUnsupported = (error: unknown): error is KvError =>
-  error instanceof KvError && error.code === 'UNSUPPORTED';
+export const hasCode = (error: unknown, ...codes: readonly string[]): error is KvError =>
+  error instanceof KvError && codes.includes(error.code);
 
 export class QueueLink {
   readonly name: string;
@@ -71,10 +71,6 @@ export class QueueLink {
     return valueBytes(payload, form, limits);
   }
 
-  newWorkerId(): string {
-    return Buffer.from(this.core.ports.random.bytes(9)).toString('base64url');
-  }
-
   /** The store's time, by the last `syncClock`, or else the wall clock. */
   nowMs(): number {
     return Math.floor(this.core.ports.clock.wallMs() + (offsets.get(this.core)?.offsetMs ?? 0));
@@ -96,7 +92,7 @@ export class QueueLink {
     const { clock } = core.ports;
     const [wallMs, monotonicMs] = [clock.wallMs(), clock.monotonicMs()];
     const storeMs = await core.channel.call?.('storeTime', [], NO_OPTIONS).catch((error: unknown) => {
-      if (!isUnsupported(error)) throw error;
+      if (!hasCode(error, 'UNSUPPORTED')) throw error;
       return undefined;
     });
     const aheadMs = (storeMs ?? wallMs) - wallMs;
@@ -145,7 +141,7 @@ export class QueueLink {
         return { nowMs, applied, jobs, wasRepeated: request.isRetry };
       } catch (error) {
         core.checkOpen();
-        if (isUnsupported(error)) return this.#askEarlierRelease(question, request.isRetry, error);
+        if (hasCode(error, 'UNSUPPORTED')) return this.#askEarlierRelease(question, request.isRetry, error);
         if (!(error instanceof KvError)) throw error;
         const isPassing = error.retryable || (error.maybeApplied && error.code === 'UNAUTHENTICATED');
         if (!error.maybeApplied && !request.isRetry) throw error;

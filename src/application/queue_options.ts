@@ -35,17 +35,13 @@ const whole = (min: number, max: number): ValueRule => ({
   allowed: `whole numbers from ${min} to ${max}`,
   accepts: (value) => Number.isInteger(value) && Number(value) >= min && Number(value) <= max,
 });
-const countUpTo = (max: number): ValueRule => ({
-  allowed: `whole numbers from 1 to ${max}`,
-  accepts: (value) => wholeFrom(1).accepts(value) && Number(value) <= max,
-});
 const ofType = (type: string): ValueRule => ({
   allowed: `a ${type}`,
   accepts: (value) => typeof value === type,
 });
 
 const PRIORITY = whole(-MAX_PRIORITY, MAX_PRIORITY);
-const LIMIT = countUpTo(MAX_LISTED_JOBS);
+const LIMIT = whole(1, MAX_LISTED_JOBS);
 const UNLIMITED = Number.POSITIVE_INFINITY;
 const JOB = {
   delayMs: duration(0),
@@ -67,13 +63,13 @@ export const OPTIONS = {
     visibilityMs: duration(1),
     maxAttempts: wholeFrom(1),
     backoffMs: duration(0),
-    concurrency: countUpTo(MAX_CONCURRENCY),
+    concurrency: whole(1, MAX_CONCURRENCY),
   }),
   enqueue: new KnownOptions<EnqueueOptions>('enqueue', JOB),
   enqueueMany: new KnownOptions<JobToEnqueue<unknown>>('a job of enqueueMany', { payload: ANY, ...JOB }),
   claim: new KnownOptions<ClaimOptions>('claim', { waitMs: duration(0, UNLIMITED), signal: SIGNAL }),
   work: new KnownOptions<WorkOptions<unknown>>('work', {
-    concurrency: countUpTo(MAX_CONCURRENCY),
+    concurrency: whole(1, MAX_CONCURRENCY),
     timeoutMs: duration(1, UNLIMITED),
     onError: ofType('function'),
   }),
@@ -103,14 +99,11 @@ export const OPTIONS = {
   }),
 };
 
-export const shown = (value: unknown): string =>
-  typeof value === 'number'
-    ? String(value)
-    : value === ''
-      ? "''"
-      : typeof value === 'string'
-        ? `a string of ${value.length} characters`
-        : `a value of type ${typeof value}`;
+export function shown(value: unknown): string {
+  if (typeof value === 'number') return String(value);
+  if (typeof value !== 'string') return `a value of type ${typeof value}`;
+  return value === '' ? "''" : `a string of ${value.length} characters`;
+}
 
 /** @throws KvError INVALID_ARGUMENT */
 export function checkArgument(subject: string, rule: ValueRule, value: unknown): void {

@@ -14,9 +14,9 @@ import { onAbort } from '../client/requests/call_options.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import type { JobAction } from '../wire/queue/job_moves.ts';
-import { MAX_CALL_JOBS } from '../wire/queue/work_codec.ts';
+import { MAX_CALL_JOBS, newWorkerId } from '../wire/queue/work_codec.ts';
 import { Claim, failureOf, UPGRADE_POLL_MS } from './queue_claim.ts';
-import { type Answer, isUnsupported, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
+import { type Answer, hasCode, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
 import { OPTIONS } from './queue_options.ts';
 import type { CloseOptions, Job, QueueWorker, WorkOptions } from './queue_types.ts';
 
@@ -68,7 +68,7 @@ export class WorkLoop implements QueueWorker {
     this.#queue = queue;
     this.#handler = handler;
     this.#options = options;
-    this.#id = queue.newWorkerId();
+    this.#id = newWorkerId(queue.core.ports.random);
     const release = onAbort(queue.core.closeController.signal, () => this.#storeClosed());
     this.#ended = new Promise<void>((resolve) => {
       this.#end = resolve;
@@ -221,7 +221,7 @@ export class WorkLoop implements QueueWorker {
     const { clock, random } = this.#queue.core.ports;
     const nowMs = clock.monotonicMs();
     const retryMs = Math.min(MAX_RETRY_MS, this.#queue.rules.visibilityMs / 6) * (0.5 + random.next() / 2);
-    const isEarlierRelease = isUnsupported(error) && due.length === 0;
+    const isEarlierRelease = hasCode(error, 'UNSUPPORTED') && due.length === 0;
     if (!isEarlierRelease || !this.#hasReportedRelease) this.#report(error, undefined);
     this.#hasReportedRelease ||= isEarlierRelease;
     this.#claimAtMs = nowMs + (isEarlierRelease ? UPGRADE_POLL_MS : retryMs);

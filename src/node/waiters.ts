@@ -73,3 +73,7 @@ export class Waiters {
     for (const waiter of this.#waiters.splice(0)) waiter.reject(reason(false));
   }
 }
+
+/** The error of a call that finds no leader, or has waited for one in vain. */
+export const noLeaderError = (): KvError =>
+  new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');

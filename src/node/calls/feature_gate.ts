@@ -27,6 +27,7 @@ import {
   readLevel,
   SUPPORTED_LEVEL,
 } from '../upgrade/features.ts';
+import { noLeaderError } from '../waiters.ts';
 
 const FINISH_HINT = 'run "kvorum upgrade finish"';
 
@@ -197,9 +198,7 @@ export class FeatureGate {
     const { raft, waiters, clock } = this.#replica;
     const rpc = this.#rpc;
     const { requestTimeoutMs } = this.#replica.config.node;
-    const noLeader = (): KvError =>
-      new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
-    await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeader);
+    await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeaderError);
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
     const question = encodeJson({ upgrade: { raise: level, firstUse } });

@@ -45,6 +45,7 @@ import {
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Replica } from '../replication/replica.ts';
+import { noLeaderError } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
 /** How long a forwarded write's response waits for the local apply. */
@@ -278,10 +279,8 @@ export class Forwarding {
     const { raft, waiters, clock } = this.#replica;
     const rpc = this.#rpc;
     if (raft.leader === 0) {
-      const timeoutError = (): KvError =>
-        new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
       return waiters
-        .until(() => raft.leader !== 0, deadlineMs, timeoutError)
+        .until(() => raft.leader !== 0, deadlineMs, noLeaderError)
         .then(() => this.#toLeader(operation, body, deadlineMs, trace));
     }
     if (raft.leader === raft.id)

@@ -48,6 +48,7 @@ import type {
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Repair } from '../background/repair.ts';
 import type { Replica } from '../replication/replica.ts';
+import { noLeaderError } from '../waiters.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { NodeAuthService } from './auth_service.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
@@ -321,8 +322,7 @@ export class KvService implements LocalService {
   notLeader(): KvError {
     const { raft } = this.#replica;
     const leader = raft.status().configuration.members.find((member) => member.id === raft.leader);
-    if (leader === undefined)
-      return new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
+    if (leader === undefined) return noLeaderError();
     const details = { leader: leader.id, leaderAddress: leader.clientAddress };
     return new KvError(
       'NOT_LEADER',

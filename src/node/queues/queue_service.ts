@@ -9,6 +9,7 @@
  * - The node that a client calls checks its rights, before the call and again before it returns jobs.
  * - No dispatcher and no forwarded call outlasts a change of leader.
  */
+
 import * as z from 'zod';
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -34,6 +35,7 @@ import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Watches } from '../calls/reads/watches.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Replica } from '../replication/replica.ts';
+import { noLeaderError } from '../waiters.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
 import { QueueStore } from './queue_store.ts';
 
@@ -73,10 +75,8 @@ export class QueueService {
     checkKey(request.prefix, replica.config.limits);
     const deadlineMs = replica.deadline(options);
     if (gate.auth.enabled) await this.#authorize(request, options);
-    const noLeader = (): KvError =>
-      new KvError('NO_LEADER', 'the cluster has no leader at the moment; try again');
     while (replica.raft.leader === 0)
-      await replica.waiters.until(() => replica.raft.leader !== 0, deadlineMs, noLeader);
+      await replica.waiters.until(() => replica.raft.leader !== 0, deadlineMs, noLeaderError);
     const answer = this.#route(request, deadlineMs);
     const stop = (): void =>
       void this.#route(stopOf(request), replica.deadline()).catch((error: unknown) =>

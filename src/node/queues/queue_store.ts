@@ -1,5 +1,5 @@
 /**
- * What a dispatcher reads and writes: one queue's keys on the leader, in the cluster's name.
+ * Reads and writes one queue's keys for its dispatcher. It runs on the leader, with full permissions.
  *
  * Invariant: a read sees the newest applied revision, and returns nothing that refers to the engine's memory.
  */

@@ -448,7 +448,7 @@ class WriteGuard {
   readonly files = new Map<number, string>();
   readonly #lock: HeldLock;
   readonly #nextCheckMs = new Map<number, number>();
-  /** The file of the last write, if that write made a check. */
+  /** The descriptor of the last write if that write checked the directory, or else -1. */
   #checkedWriteFd = -1;
   #heldAtMs = Date.now();
   #failure: DirectoryLostError | undefined;

@@ -28,7 +28,7 @@ export const MAX_DURATION_MS = 1e13;
 export const MAX_CONCURRENCY = 1_000;
 const TIME_DIGITS = 15;
 const TURN_LENGTH = 15;
-/** An order begins with one of these, or with the digits of its time, which sort between the last two. */
+/** Prefixes of a ready key's order. Priority 0 has none: its digits sort between HIGH and LOW. */
 const [SUSPECT, HIGH, LOW] = [' ', '!', '~'];
 /** Works on any bytes, without a Buffer's view of them. */
 const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;

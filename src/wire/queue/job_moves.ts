@@ -223,13 +223,13 @@ function backoffMsAfter(attempt: number, { backoffMs }: QueueRules): number {
   return Math.min(doubledMs, Math.max(backoffMs, MAX_BACKOFF_MS));
 }
 
-export const removal = (key: Uint8Array): DeleteOp => ({
+const removal = (key: Uint8Array): DeleteOp => ({
   type: 'delete',
   key,
   end: undefined,
   prevKv: false,
 });
 
-export function revisionIs(target: Compare['target'], key: Uint8Array, number: number): Compare {
+function revisionIs(target: Compare['target'], key: Uint8Array, number: number): Compare {
   return { target, result: '=', key, end: undefined, value: EMPTY_BYTES, lease: 0n, number };
 }

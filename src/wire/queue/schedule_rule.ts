@@ -6,7 +6,7 @@
 import { Cron } from 'croner';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
 
-export const MAX_CRON_LENGTH = 200;
+const MAX_CRON_LENGTH = 200;
 /** The leader parses a schedule's record at every run. */
 export const MAX_SCHEDULE_BYTES = 128 * 1024;
 

@@ -11,6 +11,7 @@
  *
  * Invariant: what a decoder returns does not refer to its input.
  */
+import type { Random } from '../../foundation/ports.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import {
   type ActiveRecord,
@@ -39,7 +40,7 @@ export interface WorkRequest {
   readonly sequence: number;
   /** The worker may still hold the claims of its calls from this one on, so it does not take them back. */
   readonly heldFrom: number;
-  /** An earlier attempt may have claimed jobs, which are then returned. */
+  /** The client repeats the call. The leader returns the jobs that an earlier attempt has claimed. */
   readonly isRetry: boolean;
   /** Only ends the wait of the call with this worker and sequence. */
   readonly stops: boolean;
@@ -158,3 +159,9 @@ export const stopOf = (request: WorkRequest): WorkRequest => ({
   waitMs: 0,
   changes: [],
 });
+
+export const newWorkerId = (random: Random): string => Buffer.from(random.bytes(9)).toString('base64url');
+
+/** The identity of a caller that makes one call, and holds no earlier claim. */
+export const singleCall = (random: Random) =>
+  ({ worker: newWorkerId(random), sequence: 0, heldFrom: 0, takesSuspect: true }) as const;

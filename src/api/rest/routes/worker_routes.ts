@@ -6,7 +6,7 @@
 import * as z from 'zod';
 import { checkValue } from '../../../client/requests/operations.ts';
 import { encodeTuple } from '../../../client/requests/tuples.ts';
-import { bufferOf, tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
+import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
 import {
@@ -25,6 +25,7 @@ import {
   MAX_ERROR_LENGTH,
   MAX_STACK_LENGTH,
   MAX_WAIT_MS,
+  singleCall,
   type WorkResponse,
 } from '../../../wire/queue/work_codec.ts';
 import { sendBody } from '../../http/body_writer.ts';
@@ -81,10 +82,8 @@ function work(call: WorkerCall, changes: JobChange[], limit = 0, waitMs = 0): Pr
     };
   };
   const prefix = storedKey(encodeTuple(['queue', call.path.queue]));
-  const worker = bufferOf(api.ports.random.bytes(9)).toString('base64url');
-  const first = { worker, sequence: 0, heldFrom: 0, isRetry: false, stops: false, takesSuspect: true };
   return api.service.work(
-    { ...first, prefix, limit, waitMs, rules, changes },
+    { ...singleCall(api.ports.random), isRetry: false, stops: false, prefix, limit, waitMs, rules, changes },
     { ...call.options, onLeaving },
   );
 }
