@@ -158,7 +158,7 @@ export async function eventually<T>(timeoutMs: number, attempt: () => Promise<T>
   }
 }
 
-const TICK_MS = 10;
+export const TICK_MS = 10;
 /** Index of utime in /proc/PID/stat, counted from the field after the process name. */
 const UTIME_FIELD_INDEX = 11;
 
