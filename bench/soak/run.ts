@@ -39,7 +39,10 @@ const MEASURES: Record<string, (one: Observed, requests: number) => number> = {
   },
 };
 
-/** Returns a function that gives the share of the machine, in percent, that other work took since its last call. */
+/**
+ * Returns a function that gives the share of the machine, in percent, that other work took since its last
+ * call.
+ */
 function otherLoad(pids: readonly number[]): () => number {
   const read = (): { other: number; all: number } => {
     const ticks = readFileSync('/proc/stat', 'utf8').split(/ +/, 9).slice(1).map(Number);
