@@ -21,7 +21,7 @@ test.after.each(() => {
   for (const node of nodes.splice(0)) node.halt();
 });
 
-async function start(disk = new MemoryDisk(), durability: 'fsync' | 'os' = 'fsync', node = {}) {
+async function start(disk = new MemoryDisk(), durability: 'fsync' | 'os' = 'fsync', node = {}, storage = {}) {
   const ports = new PausablePorts();
   const counts = { callbacks: 0 };
   const { every } = ports.timers;
@@ -32,7 +32,7 @@ async function start(disk = new MemoryDisk(), durability: 'fsync' | 'os' = 'fsyn
         run();
       }),
   });
-  const config = { storage: { ...DEFAULT_SIZES, durability }, node };
+  const config = { storage: { ...DEFAULT_SIZES, ...storage, durability }, node };
   const started = await startSingleNode(disk, config, 'turn', { ports, embedded: true });
   nodes.push(started.node);
   const wait = (ms: number) => sleep(new PausablePorts(), ms);
@@ -223,6 +223,29 @@ test('shrinks to its retained history once it is quiet', async () => {
   await lab.wait(30_000);
   const bytes = (await bytesIn(disk, 'node/log')) + (await bytesIn(disk, 'node/tree/tables'));
   assert.ok(bytes < 8 * MIB, `${bytes}`);
+  await lab.store.close();
+});
+
+test('stays near its retained history under slow overwrites', async () => {
+  const disk = new MemoryDisk();
+  const sizes = { memtableSizeBytes: 8 * MIB, segmentSizeBytes: 8 * MIB, preallocateBytes: MIB };
+  const lab = await start(disk, 'fsync', { historyRevisions: 40 }, sizes);
+  const puts = Array.from(
+    { length: 100 },
+    (_, n) => ({ type: 'put', key: `k${n}`, value: 'x'.repeat(KIB) }) as const,
+  );
+  let mostBytes = 0;
+  for (let second = 0; second < 300; second++) {
+    await lab.store.batch(puts);
+    await lab.wait(1_000);
+    if (second % 5 === 0)
+      mostBytes = Math.max(
+        mostBytes,
+        (await bytesIn(disk, 'node/log')) + (await bytesIn(disk, 'node/tree/tables')),
+      );
+  }
+  assert.ok(mostBytes < 16 * MIB, `${mostBytes}`);
+  assert.is((await lab.store.getEntry('k3'))?.version, 300);
   await lab.store.close();
 });
 

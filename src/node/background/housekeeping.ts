@@ -4,7 +4,8 @@
  *
  * Full memtables flush on their own. Checkpoints cover memtables that fill slowly while the log grows
  * (deletes, small overwrites). They also let LSM compaction drop newly compacted history. A single node that
- * is quiet or closes makes a checkpoint much earlier, and may then drop its whole log (`shrink`).
+ * is quiet or closes makes a checkpoint much earlier, and may then drop its whole log (`shrink`). A small one
+ * that is written slowly flushes in steps that fit its size.
  *
  * Invariants:
  * - The log is never truncated past the tree's durable index.
@@ -36,6 +37,13 @@ const MIN_SHRINK_BYTES = 256 * 1024;
 const TREE_DIVISOR = 8;
 /** This much is worth a checkpoint, however large the tree is. */
 const AMPLE_CHECKPOINT_BYTES = 4 * 1024 * 1024;
+
+/**
+ * Under slow writes, the log may grow to the tree's size divided by this, or a part of a memtable. Smaller
+ * flushes would fill level 0 before their history has expired, and a merge would copy all of it.
+ */
+const SLOW_TREE_DIVISOR = 3;
+const SLOW_MEMTABLE_DIVISOR = 4;
 
 /** The subset of the log interface that housekeeping uses. */
 interface TruncatableLog {
@@ -78,6 +86,9 @@ export class Housekeeping {
   /** Cumulative applied bytes when `#durableIndex` last changed. */
   #durableBytes = 0;
   #durableIndex: number;
+  #durableSinceMs: number;
+  /** Whether the log has begun a new segment for the next checkpoint. */
+  #hasRolled = false;
   #currentRound: Promise<void> | undefined;
   #currentCheckpoint: Promise<void> | undefined;
   #shrinking: Promise<void> | undefined;
@@ -87,6 +98,7 @@ export class Housekeeping {
   constructor(options: HousekeepingOptions) {
     this.#options = options;
     this.#durableIndex = options.engine.durable?.index ?? 0;
+    this.#durableSinceMs = options.clock.monotonicMs();
   }
 
   /** Starts a round unless one is running. Called about once a second. */
@@ -130,6 +142,17 @@ export class Housekeeping {
     return Math.max(MIN_SHRINK_BYTES, this.#options.engine.stats().tree.sizeBytes / TREE_DIVISOR);
   }
 
+  get #isLogLargeForTree(): boolean {
+    const { engine, applier, config } = this.#options;
+    const bytes = applier.appliedBytes - this.#durableBytes;
+    return (
+      bytes > config.memtableSizeBytes / SLOW_MEMTABLE_DIVISOR &&
+      bytes > engine.stats().tree.sizeBytes / SLOW_TREE_DIVISOR &&
+      this.#isSingleNode &&
+      engine.spaceGate.hasAmpleSpace
+    );
+  }
+
   get #mayDropLog(): boolean {
     const { log, archivedUpTo } = this.#options;
     return (
@@ -161,16 +184,23 @@ export class Housekeeping {
     const bytes = applier.appliedBytes;
     this.#samples.push({ index: applier.appliedIndex, bytes });
     const durableIndex = engine.durable?.index ?? 0;
+    const nowMs = clock.monotonicMs();
     if (durableIndex !== this.#durableIndex) {
       this.#durableIndex = durableIndex;
       this.#durableBytes = bytes;
+      this.#durableSinceMs = nowMs;
+      this.#hasRolled = false;
     }
     // Deletes and new compact revisions free no space until they are flushed.
     const isUrgent = this.#options.isLowOnSpace?.() === true && applier.appliedIndex > durableIndex;
-    const isDue = bytes - this.#durableBytes > config.checkpointLogBytes;
+    const isDue = this.#hasRolled || bytes - this.#durableBytes > config.checkpointLogBytes;
     if (isUrgent || isDue || engine.history.unflushedBytes > RECLAIMED_MEMTABLES * config.memtableSizeBytes)
       this.#startCheckpoint();
-    const nowMs = clock.monotonicMs();
+    else if (nowMs - this.#durableSinceMs >= QUIET_MS && this.#isLogLargeForTree) {
+      // The next round's checkpoint then covers all of the old segment.
+      this.#hasRolled = true;
+      await this.#options.log.roll();
+    }
     if (applier.appliedIndex !== this.#seen.index)
       this.#seen = { index: applier.appliedIndex, sinceMs: nowMs };
     else if (nowMs - this.#seen.sinceMs >= QUIET_MS && this.canShrink) void this.shrink();
