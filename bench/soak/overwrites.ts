@@ -9,15 +9,20 @@ import type { BenchOptions, Emit } from '../result.ts';
 
 const KEYS = 1_000;
 const VALUE_BYTES = 300;
-const PUTS_PER_STEP = 100;
+const PUTS_PER_SECOND = [400, 2_000];
 const STEP_MS = 50;
 const SAMPLE_STEPS = 20;
 /** History is kept for five minutes, and the store is quiet ten seconds after its last compaction. */
 const QUIET_MS = 330_000;
 const MB = 1e6;
 
-export async function run(emit: Emit, { directory, seconds }: BenchOptions): Promise<void> {
-  const path = join(directory, 'overwritten');
+export async function run(emit: Emit, options: BenchOptions): Promise<void> {
+  await Promise.all(PUTS_PER_SECOND.map((rate) => runAt(rate, emit, options)));
+}
+
+async function runAt(rate: number, emit: Emit, { directory, seconds }: BenchOptions): Promise<void> {
+  const path = join(directory, `overwritten-${rate}`);
+  const perStep = (rate * STEP_MS) / 1_000;
   await using store = await open({ path });
   const keyOf = (n: number): string => `key/${String(n % KEYS).padStart(4, '0')}`;
   /** A read at the first revision fails with the oldest one that is retained. */
@@ -33,22 +38,22 @@ export async function run(emit: Emit, { directory, seconds }: BenchOptions): Pro
   const report = (name: string, { diskMb, historyMb }: Awaited<ReturnType<typeof sample>>): void =>
     emit({
       peer: 'kvorum',
-      case: name,
+      case: `${rate} ${name}`,
       note: `${diskMb.toFixed(0)} MB for ${historyMb.toFixed(0)} MB of history`,
     });
 
   let worst = await sample();
   const startedMs = performance.now();
   for (let step = 0; step * STEP_MS < seconds * 1_000; step++) {
-    const puts = Array.from({ length: PUTS_PER_STEP }, (_, n) =>
-      store.put(keyOf(step * PUTS_PER_STEP + n), crypto.getRandomValues(new Uint8Array(VALUE_BYTES))),
+    const puts = Array.from({ length: perStep }, (_, n) =>
+      store.put(keyOf(step * perStep + n), crypto.getRandomValues(new Uint8Array(VALUE_BYTES))),
     );
     await Promise.all([...puts, sleep(startedMs + (step + 1) * STEP_MS - performance.now())]);
     const now = step % SAMPLE_STEPS === 0 ? await sample() : worst;
     if (now.diskMb - now.historyMb > worst.diskMb - worst.historyMb) worst = now;
   }
-  report('overwrites, at worst', worst);
-  report('overwrites, at the end', await sample());
+  report('puts/s, at worst', worst);
+  report('puts/s, at the end', await sample());
   await sleep(QUIET_MS);
-  report('overwrites, when quiet', await sample());
+  report('puts/s, when quiet', await sample());
 }

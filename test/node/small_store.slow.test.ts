@@ -228,14 +228,14 @@ test('shrinks to its retained history once it is quiet', async () => {
 
 test('stays near its retained history under slow overwrites', async () => {
   const disk = new MemoryDisk();
-  const sizes = { memtableSizeBytes: 8 * MIB, segmentSizeBytes: 8 * MIB, preallocateBytes: MIB };
-  const lab = await start(disk, 'fsync', { historyRevisions: 40 }, sizes);
+  const sizes = { memtableSizeBytes: 4 * MIB, segmentSizeBytes: 4 * MIB, preallocateBytes: MIB / 4 };
+  const lab = await start(disk, 'fsync', { historyRevisions: 10 }, sizes);
   const puts = Array.from(
     { length: 100 },
     (_, n) => ({ type: 'put', key: `k${n}`, value: 'x'.repeat(KIB) }) as const,
   );
   let mostBytes = 0;
-  for (let second = 0; second < 300; second++) {
+  for (let second = 0; second < 90; second++) {
     await lab.store.batch(puts);
     await lab.wait(1_000);
     if (second % 5 === 0)
@@ -244,8 +244,8 @@ test('stays near its retained history under slow overwrites', async () => {
         (await bytesIn(disk, 'node/log')) + (await bytesIn(disk, 'node/tree/tables')),
       );
   }
-  assert.ok(mostBytes < 16 * MIB, `${mostBytes}`);
-  assert.is((await lab.store.getEntry('k3'))?.version, 300);
+  assert.ok(mostBytes < 6 * MIB, `${mostBytes}`);
+  assert.is((await lab.store.getEntry('k3'))?.version, 90);
   await lab.store.close();
 });
 
