@@ -106,6 +106,8 @@ async function moveAll(
       if (entries.length === 0) break;
       try {
         count += (await move(entries)).filter(Boolean).length;
+        // A user with rights on the queue alone may not read an empty range.
+        if (entries.at(-1)!.key === last.key) break;
         from = { gt: entries.at(-1)!.key };
       } catch (error) {
         if (entries.length === 1 || !hasCode(error, 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS')) throw error;
