@@ -39,6 +39,9 @@ const PACKAGES = {
   'python3-etcd': 'python3-etcd',
   'python3-etcd3': 'python3-etcd3',
   'python3-etcd3gw': 'python3-etcd3gw',
+  'python3-pandas': 'python3-pandas',
+  Rscript: 'r-base-core',
+  sqlite3: 'sqlite3',
   prometheus: 'prometheus',
   promtool: 'prometheus',
   'qemu-aarch64': 'qemu-user',
@@ -51,7 +54,10 @@ const PACKAGES = {
  */
 const CONDA_PACKAGES = {
   bun: 'bun',
+  consul: 'consul',
   deno: 'deno',
+  mongod: 'mongodb',
+  mongoexport: 'mongo-tools',
   helm: 'kubernetes-helm',
   'kube-apiserver': 'kubernetes-server',
   node20: 'nodejs=20',
@@ -84,6 +90,7 @@ const FIXED_PATHS: Readonly<Record<string, string>> = {
   'python3-etcd': '/usr/lib/python3/dist-packages/etcd/__init__.py',
   'python3-etcd3': '/usr/lib/python3/dist-packages/etcd3/__init__.py',
   'python3-etcd3gw': '/usr/lib/python3/dist-packages/etcd3gw/__init__.py',
+  'python3-pandas': '/usr/lib/python3/dist-packages/pandas/__init__.py',
 };
 
 type DebianName = keyof typeof PACKAGES;

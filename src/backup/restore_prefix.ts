@@ -24,7 +24,7 @@ import { type Item, Loader } from '../application/collection/loader.ts';
 import { internalsOf } from '../client/internals.ts';
 import { isContenderKey } from '../client/recipes/lock_queue.ts';
 import { storedPrefixOf } from '../client/requests/key_range.ts';
-import type { KeyEntry, Store, TxnOperation } from '../client/types/store_types.ts';
+import type { AnyKey, KeyEntry, Store, TxnOperation } from '../client/types/store_types.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { compareKeys } from '../foundation/record.ts';
@@ -38,7 +38,7 @@ export interface PrefixRestoreOptions {
   readonly store: Store;
   /** Must show the store time, which expiry times refer to. */
   readonly clock: Pick<Clock, 'wallMs'>;
-  readonly prefix: string | Uint8Array;
+  readonly prefix: AnyKey;
   /** Yields the keys under the prefix at the restore point, in order. Called once per pass. */
   readonly past: () => AsyncIterable<PastEntry>;
   readonly mode: RestoreMode;

@@ -1,5 +1,5 @@
 /**
- * Reads a snapshot of etcd 3.4 to 3.6. Those releases differ only in entries that an import does not need.
+ * Reads a snapshot of etcd 3.4 to 3.7. Those releases differ only in entries that an import does not need.
  *
  *     bucket key        revision:u64 '_' sub:u64 ['t']  ->  mvccpb.KeyValue       big-endian; 't': a delete
  *     bucket meta       scheduledCompactRev, finishedCompactRev -> as above;  storageVersion -> "3.6.0"
@@ -48,7 +48,7 @@ const Role = messageType('authpb.Role', {
 });
 
 const BUCKETS = ['key', 'meta', 'lease', 'auth', 'authUsers', 'authRoles'];
-const KNOWN_STORAGE_VERSION = /^(3\.[456]\.\d+)?$/;
+const KNOWN_STORAGE_VERSION = /^(3\.[4-7]\.\d+)?$/;
 const POSITION_BYTES = 17;
 const MAX_SUB = 2 ** 30;
 
@@ -71,7 +71,7 @@ export async function readEtcdSnapshot(file: ReadableFile): Promise<EtcdSnapshot
   if (!KNOWN_STORAGE_VERSION.test(storageVersion))
     throw new KvError(
       'UNSUPPORTED_VERSION',
-      `${file.path} has the format of etcd ${JSON.stringify(storageVersion)}; supported: 3.4 to 3.6`,
+      `${file.path} has the format of etcd ${JSON.stringify(storageVersion)}; supported: 3.4 to 3.7`,
     );
   const [scheduled = 0, settledRevision = 0] = ['scheduledCompactRev', 'finishedCompactRev'].map((name) => {
     const value = meta.get(name);

@@ -11,8 +11,8 @@ import type { AnyKey, KeyEntry, Store } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { escapeJson } from '../foundation/observability/text_lines.ts';
 import type { Format } from './formats.ts';
-import { EXPORT_FORMAT, isExact } from './json_parser.ts';
-import { toBase64 } from './record_parser.ts';
+import { EXPORT_FORMAT } from './json_parser.ts';
+import { isExact, toBase64 } from './record_parser.ts';
 import { EXPORT_COLUMNS, toCell } from './table_cells.ts';
 import { CHUNK_BYTES } from './text_input.ts';
 

@@ -4,16 +4,18 @@
  * Invariant: it holds one chunk and one unfinished record, whatever the size of the file.
  */
 import { invalidArgument, KvError, messageOf } from '../foundation/errors.ts';
-import type { Format } from './formats.ts';
+import { formatOfName } from './formats.ts';
 import { JsonParser } from './json_parser.ts';
 import type { Columns, RecordParser } from './record_parser.ts';
 import type { RecordSource, TransferRecord } from './records.ts';
 import { TableParser } from './table_parser.ts';
 import { textOf } from './text_input.ts';
 
+/**
+ * The format is by default that of the file's name, else JSON if the text begins with a bracket, else a
+ * table.
+ */
 export interface FileOptions extends Columns {
-  /** Default: JSON if the text begins with a bracket, else a table. */
-  readonly format?: Format | undefined;
   readonly encoding?: string | undefined;
 }
 
@@ -32,7 +34,7 @@ export function fileSource(
   function* parse(text: string, isLast: boolean): Iterable<TransferRecord[]> {
     head += text;
     if (parser === undefined && head.length < HEAD_LENGTH && !isLast) return;
-    parser ??= parserFor(head, options);
+    parser ??= parserFor(name, head, options);
     const records: TransferRecord[] = [];
     try {
       parser.parse(head, isLast, records);
@@ -43,8 +45,9 @@ export function fileSource(
   }
   return {
     name,
-    leftOut: () => parser?.leftOut ?? {},
-    warning: () => parser?.warning,
+    leftOut: () => parser?.findings.leftOut ?? {},
+    warning: () => parser?.findings.warning,
+    notes: () => parser?.findings.notes ?? [],
     async *read(signal) {
       try {
         for await (const text of textOf(open(signal), options.encoding)) yield* parse(text, false);
@@ -58,7 +61,12 @@ export function fileSource(
   };
 }
 
-function checkOptions({ keyColumn, valueColumn, encoding }: FileOptions): void {
+function checkOptions({ keyColumn, valueColumn, jsonColumns, collection, encoding }: FileOptions): void {
+  if (collection === '') throw invalidArgument('the name of the collection is empty');
+  const whole = collection !== undefined ? '--collection' : jsonColumns && '--json-columns';
+  if (whole && valueColumn !== undefined)
+    throw invalidArgument(`${whole} stores whole rows: omit --value-column`);
+  if (whole && keyColumn === undefined) throw invalidArgument(`${whole} requires --key-column`);
   if (valueColumn !== undefined && keyColumn === undefined)
     throw invalidArgument('--value-column requires --key-column');
   if (keyColumn?.trim() === '' || valueColumn?.trim() === '')
@@ -70,10 +78,12 @@ function checkOptions({ keyColumn, valueColumn, encoding }: FileOptions): void {
   }
 }
 
-function parserFor(head: string, options: FileOptions): RecordParser {
+function parserFor(name: string, head: string, options: FileOptions): RecordParser {
   // A program that fails at the other end of a pipe leaves this.
   if (head.length < HEAD_LENGTH && head.trim() === '') throw invalidArgument('there is nothing to read');
-  const { format = /^\s*[[{]/.test(head) ? 'json' : 'csv' } = options;
-  if (format === 'csv' || format === 'tsv') return new TableParser(head, options);
+  const { format = formatOfName(name) ?? (/^\s*[[{]/.test(head) ? 'json' : 'csv') } = options;
+  if (format !== 'json' && format !== 'jsonl') return new TableParser(head, options);
+  if (options.jsonColumns !== undefined)
+    throw invalidArgument('--json-columns is for tables, and this is JSON');
   return new JsonParser(head, options, format === 'jsonl');
 }

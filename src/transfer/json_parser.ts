@@ -5,20 +5,28 @@
  *     record := { key | keyBase64, value | valueBase64, expiresAtMs? } | any object, with a key column
  *             | { "kvorum": "export", "format": 1, ... } | { "kvorum": "end", "records": N }
  *
+ * It also reads the records of other tools (other_tools.ts), and etcdctl's object with its array `kvs`.
+ *
  * Invariants:
  * - A string stands for its text. Any other value stands for its source, so no number is rounded.
  * - The scanner only finds where a value ends. `JSON.parse` checks all that is imported.
  * - The start of an export must be followed by its end, with that many records between them.
  */
-import { encodeTuple } from '../client/requests/tuples.ts';
-import type { Key } from '../client/types/store_types.ts';
 import { messageOf } from '../foundation/errors.ts';
+import { MAX_VALUE_BYTES } from '../kv/model/limits.ts';
+import { parseRecord } from '../wire/queue/job_keys.ts';
+import { fieldsOf, itemsIn, skipSpace, sourceOf, valueEnd } from './json_scanner.ts';
+import { ETCDCTL, ETCDCTL_START, mongoIdOf, type Tool, toolOf } from './other_tools.ts';
 import {
   badLine,
   COLUMNS_HINT,
   type Columns,
   checkedExpiry,
+  Findings,
   fromBase64,
+  keyOfJson,
+  listed,
+  MAX_ITEMS,
   MAX_RECORD_LENGTH,
   plainName,
   quoted,
@@ -29,76 +37,48 @@ import { lineEndsIn } from './text_input.ts';
 
 export const EXPORT_FORMAT = 1;
 const FIELDS: ReadonlySet<string> = new Set(['key', 'keyBase64', 'value', 'valueBase64', 'expiresAtMs']);
-const [QUOTE, COMMA, COLON, BACKSLASH] = [0x22, 0x2c, 0x3a, 0x5c];
-const opens = (code: number): boolean => code === 0x7b || code === 0x5b;
-const closes = (code: number): boolean => code === 0x7d || code === 0x5d;
-const isSpace = (code: number): boolean => code === 0x20 || code === 0x0a || code === 0x0d || code === 0x09;
+const COLON = 0x3a;
+/** A first object with more fields is taken for keys and values, without waiting for its end. */
+const MAX_RECORD_FIELDS = 1_000;
 
-function skipSpace(text: string, from: number): number {
-  let at = from;
-  while (at < text.length && isSpace(text.charCodeAt(at))) at++;
-  return at;
-}
+type Fields = Record<string, unknown>;
 
-function stringEnd(text: string, start: number): number {
-  for (let at = text.indexOf('"', start + 1); at >= 0; at = text.indexOf('"', at + 1)) {
-    let before = at - 1;
-    while (text.charCodeAt(before) === BACKSLASH) before--;
-    if ((at - before) % 2 === 1) return at + 1;
+/**
+ * Whether a file that begins with `text` is one object of keys and values, rather than records. Returns
+ * undefined if only more text can tell.
+ */
+function isMap(text: string, isLast: boolean): boolean | undefined {
+  const start = skipSpace(text, 0);
+  if (text[start] !== '{' || /^\s*\{\s*"kvorum"\s*:\s*"(export|end)"/.test(text))
+    return start === text.length && !isLast ? undefined : false;
+  const end = valueEnd(text, start);
+  if (end < 0) {
+    let count = 0;
+    for (const _ of fieldsOf(text)) if (++count > MAX_RECORD_FIELDS) return true;
+    if (!isLast && text.length <= MAX_RECORD_LENGTH) return undefined;
+    return !/^\s*\{\s*"(key|value)(Base64)?"/.test(text);
   }
-  return -1;
-}
-
-/** Returns the offset after the value at `start`, or -1 if it may go on after `text`. */
-function valueEnd(text: string, start: number): number {
-  let depth = 0;
-  for (let at = start; at < text.length; ) {
-    const code = text.charCodeAt(at);
-    if (code === QUOTE) {
-      at = stringEnd(text, at);
-      if (at < 0 || depth === 0) return at;
-      continue;
-    }
-    if (depth === 0 && (code === COMMA || closes(code) || isSpace(code))) return at;
-    at++;
-    if (opens(code)) depth++;
-    else if (closes(code) && --depth === 0) return at;
-  }
-  return -1;
-}
-
-/** Returns the source of a field's value. REQUIRES: `object` is valid JSON, and has the field. */
-function sourceOf(object: string, name: string): string {
-  let source = '';
-  for (let at = object.indexOf('"'); at >= 0; ) {
-    const nameEnd = stringEnd(object, at);
-    const start = skipSpace(object, object.indexOf(':', nameEnd) + 1);
-    const end = valueEnd(object, start);
-    if (JSON.parse(object.slice(at, nameEnd)) === name) source = object.slice(start, end);
-    at = object.indexOf('"', end);
-  }
-  return source;
-}
-
-/** Whether a file that begins with `head` is one object of keys and values, rather than records. */
-function isMap(head: string): boolean {
-  const start = skipSpace(head, 0);
-  if (head[start] !== '{' || /^\s*\{\s*"kvorum"\s*:\s*"(export|end)"/.test(head)) return false;
-  const end = valueEnd(head, start);
-  if (end < 0) return !/^\s*\{\s*"(key|value)(Base64)?"/.test(head);
-  if (/^[\s,]*\{/.test(head.slice(end))) return false;
-  try {
-    const object = JSON.parse(head.slice(start, end));
-    return !['key', 'value'].every((name) => name in object || `${name}Base64` in object);
-  } catch {
-    // Read as records, the object is reported before any of it is imported.
-    return false;
-  }
+  const next = /[^\s,]/.exec(text.slice(end))?.[0];
+  if (next === '{') return false;
+  if (next === undefined && !isLast && text.length <= MAX_RECORD_LENGTH) return undefined;
+  // Read as a record, an invalid object is reported before any of it is imported.
+  if (end <= MAX_VALUE_BYTES && parseRecord(Buffer.from(text.slice(start, end))) === undefined) return false;
+  const fields = new Map(fieldsOf(text));
+  const isRecord = ['key', 'value'].every((name) => fields.has(`"${name}"`) || fields.has(`"${name}Base64"`));
+  return !isRecord && !/^\{\s*"\$oid"/.test(fields.get('"_id"') ?? '');
 }
 
 export class JsonParser implements RecordParser {
+  readonly findings = new Findings();
   private readonly columns: Columns;
-  private readonly isMap: boolean;
+  /** Undefined until the text has shown it. */
+  private isMap: boolean | undefined;
+  private readonly isEtcdctl: boolean;
+  /** Whether the columns leave the meaning of a record to the tool that wrote it. */
+  private readonly knowsTools: boolean;
+  /** The tool that wrote all records. */
+  private tool: Tool | undefined;
+  private isFirst = true;
   /** The text that is not parsed yet. It begins in `line`. */
   private pending = '';
   private line = 1;
@@ -110,14 +90,24 @@ export class JsonParser implements RecordParser {
   /** The records since the start of an export, until its end. */
   private exported: number | undefined;
 
+  /** @throws KvError INVALID_ARGUMENT */
   constructor(head: string, columns: Columns, isLines: boolean) {
+    const { keyColumn, valueColumn = '', format } = columns;
     this.columns = columns;
-    this.isMap = !isLines && columns.keyColumn === undefined && isMap(head);
+    const isPlain =
+      keyColumn === undefined || (plainName(keyColumn) === 'key' && plainName(valueColumn) === 'value');
+    this.knowsTools = isPlain && (format === undefined || keyColumn === undefined);
+    this.isEtcdctl = ETCDCTL_START.test(head) && this.knowsTools;
+    this.isMap = this.isEtcdctl || (isLines || keyColumn !== undefined ? false : undefined);
+    if (this.isEtcdctl) [this.tool, this.findings.readAs] = [ETCDCTL, ETCDCTL.name];
   }
 
   parse(more: string, isLast: boolean, records: TransferRecord[]): void {
     this.pending += more;
     if (this.pending.length < this.retryLength && !isLast) return;
+    this.isMap ??= isMap(this.pending, isLast);
+    this.retryLength = Math.min(2 * this.pending.length, MAX_RECORD_LENGTH);
+    if (this.isMap === undefined) return;
     const text = this.pending;
     let at = 0;
     let lineEnd = text.indexOf('\n');
@@ -147,7 +137,10 @@ export class JsonParser implements RecordParser {
     const char = text[at];
     const opener = this.isMap ? '{' : '[';
     if (this.closer === undefined && char === opener) this.closer = this.isMap ? '}' : ']';
-    else if (char === this.closer) this.closer = undefined;
+    else if (char === ']' && this.closer === ']' && this.isEtcdctl) {
+      [this.isMap, this.closer, this.needsComma] = [true, '}', true];
+      return at + 1;
+    } else if (char === this.closer) this.closer = undefined;
     else if (!this.needsComma) return this.item(text, at, records);
     else if (char !== ',') throw this.unexpected(text, at, `a comma or ${this.closer}`);
     this.needsComma = false;
@@ -166,21 +159,28 @@ export class JsonParser implements RecordParser {
       if (colon === text.length) return -1;
       if (text.charCodeAt(colon) !== COLON) throw this.unexpected(text, colon, 'a colon');
       const start = skipSpace(text, colon + 1);
+      if (this.isEtcdctl && source === '"kvs"' && text[start] === '[') {
+        [this.isMap, this.closer] = [false, ']'];
+        return start + 1;
+      }
       end = valueEnd(text, start);
       if (end < 0) return -1;
       const value = this.parsed(text.slice(start, end));
       const stored = typeof value === 'string' ? this.wellFormed(value) : text.slice(start, end);
-      records.push({ key: String(this.parsed(source)), value: stored, line: this.line });
+      if (!this.isEtcdctl) records.push({ key: String(this.parsed(source)), value: stored, line: this.line });
+      else if (source === '"more"' && value === true)
+        throw this.bad('etcdctl has left keys out of this file: make it again without --limit');
     } else {
-      const object = this.parsed(source) as Record<string, unknown>;
-      if (!this.isFrame(object)) records.push(this.record(object, source));
+      const object = this.parsed(source) as Fields;
+      const record = this.isFrame(object) ? undefined : this.record(object, source);
+      if (record !== undefined) records.push(record);
     }
     this.needsComma = this.closer !== undefined;
     return end;
   }
 
   /** Checks the first and the last line of an export, and counts the records between them. */
-  private isFrame({ kvorum, format, records }: Record<string, unknown>): boolean {
+  private isFrame({ kvorum, format, records }: Fields): boolean {
     const { exported } = this;
     if (kvorum === 'export') {
       if (exported !== undefined) throw this.bad('the export before this line is cut short');
@@ -200,52 +200,64 @@ export class JsonParser implements RecordParser {
     return true;
   }
 
-  private record(object: Record<string, unknown>, source: string): TransferRecord {
-    const { line } = this;
+  /** Returns undefined for a record that is left out. */
+  private record(object: Fields, source: string): TransferRecord | undefined {
+    const { line, findings } = this;
     const { keyColumn, valueColumn } = this.columns;
-    if (keyColumn !== undefined) {
-      const value = valueColumn === undefined ? source : this.value(object, source, valueColumn);
-      return { key: this.key(object, source, keyColumn), value, line };
+    const tool = this.tool ?? (this.knowsTools ? toolOf(object, this.isFirst) : undefined);
+    this.isFirst = false;
+    if (tool !== undefined) {
+      if (!tool.has(object))
+        throw this.bad(
+          `the file began as ${tool.name}, and this record is not; to store the text as it is, add --format json --key-column key --value-column value`,
+        );
+      if (tool.isUniform) this.tool = tool;
+      findings.readAs = tool.name;
+      return tool.read(object, line, findings);
     }
-    for (const name in object)
-      if (!FIELDS.has(name))
-        throw this.bad(`the record has the fields ${quoted(...Object.keys(object))}: ${COLUMNS_HINT}`);
+    if (keyColumn !== undefined) {
+      const keyName = this.field(object, keyColumn);
+      const { key, isNumber } = this.key(object, source, keyName);
+      if (valueColumn === undefined) return { key, isNumber, value: source, line };
+      const valueName = this.field(object, valueColumn);
+      findings.leaveOutFields(Object.keys(object).filter((name) => name !== keyName && name !== valueName));
+      return { key, isNumber, value: this.value(object, source, valueName), line };
+    }
+    for (const name in object) {
+      if (FIELDS.has(name)) continue;
+      const hint = '_id' in object ? 'for a file of mongoexport, add --key-column _id' : COLUMNS_HINT;
+      throw this.bad(`the record has the fields ${listed(Object.keys(object))}: ${hint}`);
+    }
     const { keyBase64, valueBase64 } = object;
     if ((keyBase64 !== undefined && 'key' in object) || (valueBase64 !== undefined && 'value' in object))
       throw this.bad('the record has a key or value both as text and as base64');
     return {
-      key: keyBase64 === undefined ? this.key(object, source, 'key') : fromBase64(keyBase64, line),
+      key: keyBase64 === undefined ? this.key(object, source, 'key').key : fromBase64(keyBase64, line),
       value: valueBase64 === undefined ? this.value(object, source, 'value') : fromBase64(valueBase64, line),
       expiresAtMs: checkedExpiry(object['expiresAtMs'], line),
       line,
     };
   }
 
-  private field(object: Record<string, unknown>, column: string): string {
+  private field(object: Fields, column: string): string {
     if (Object.hasOwn(object, column)) return column;
     const names = Object.keys(object);
     const similar = names.filter((name) => plainName(name) === plainName(column));
     if (similar.length === 1) return similar[0]!;
-    throw this.bad(
-      `the record has no field ${quoted(column)}; its fields are: ${quoted(...names) || 'none'}`,
-    );
+    throw this.bad(`the record has no field ${quoted(column)}; its fields are: ${listed(names) || 'none'}`);
   }
 
-  private key(object: Record<string, unknown>, source: string, column: string): Key {
+  private key(object: Fields, source: string, column: string): Pick<TransferRecord, 'key' | 'isNumber'> {
     const name = this.field(object, column);
     const key = object[name];
-    if (typeof key === 'string') return key;
-    const text = sourceOf(source, name);
-    if (typeof key === 'number') return text;
-    const isPart = (part: unknown): boolean =>
-      typeof part === 'string' ? part.isWellFormed() : typeof part === 'boolean' || isExact(part);
-    if (Array.isArray(key) && key.every(isPart)) return encodeTuple(key);
-    throw this.bad(
-      `the key is ${quoted(text)}, allowed: a string, a number, or a tuple of strings, booleans and numbers below 2^53`,
-    );
+    if (typeof key === 'string') return { key };
+    const id = mongoIdOf(key);
+    if (id !== undefined)
+      this.findings.readAs = "mongoexport's JSON; the values keep forms such as $oid and $date";
+    return id ?? keyOfJson(key, sourceOf(source, name), this.line);
   }
 
-  private value(object: Record<string, unknown>, source: string, column: string): string {
+  private value(object: Fields, source: string, column: string): string {
     const name = this.field(object, column);
     const value = object[name];
     return typeof value === 'string' ? this.wellFormed(value) : sourceOf(source, name);
@@ -257,6 +269,8 @@ export class JsonParser implements RecordParser {
   }
 
   private parsed(source: string): unknown {
+    if (source.length > MAX_VALUE_BYTES && itemsIn(source) > MAX_ITEMS)
+      throw this.bad(`the record has more than ${MAX_ITEMS} items and fields`);
     try {
       return JSON.parse(source);
     } catch (error) {
@@ -273,7 +287,3 @@ export class JsonParser implements RecordParser {
     return badLine(this.line, problem);
   }
 }
-
-/** A larger integer may have been rounded, and would name another record's key. */
-export const isExact = (part: unknown): boolean =>
-  typeof part === 'number' && Math.abs(part) <= Number.MAX_SAFE_INTEGER;

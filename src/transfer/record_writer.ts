@@ -10,20 +10,24 @@
  *   keys are held until then, even if they are skipped.
  * - The keys of a collection go through its rules. Its index keys are read even if they are skipped.
  */
-import { type CollectionKey, collectionKeyOf } from '../application/collection/keys.ts';
+import { type CollectionKey, collectionKeyOf, RecordId } from '../application/collection/keys.ts';
 import { type Item, Loader } from '../application/collection/loader.ts';
 import { internalsOf } from '../client/internals.ts';
 import { checkKey, keyText, storedPrefixOf } from '../client/requests/key_range.ts';
 import { checkValue } from '../client/requests/operations.ts';
+import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import { jobKeyOf } from '../wire/queue/job_keys.ts';
+import { isExact } from './record_parser.ts';
 import type { TransferRecord } from './records.ts';
 
 export interface WriteOptions {
   /** Precedes every key. */
   readonly prefix?: Key | undefined;
+  /** Makes each key the last parts of a tuple, which may have to be the id of a collection's record. */
+  readonly keysAs?: 'parts' | 'ids' | undefined;
   readonly overwrite?: boolean | undefined;
   /** Checks and counts, but writes nothing. */
   readonly dryRun?: boolean | undefined;
@@ -74,14 +78,22 @@ const sizeOf = ({ key, value, jobKeys }: Unit): number =>
   OVERHEAD_BYTES +
   (jobKeys?.reduce((sum, one) => sum + sizeOf(one), 0) ?? 0);
 
-function putOf({ key, value, expiresAtMs }: TransferRecord, nowMs: number) {
-  const ttlMs = expiresAtMs === undefined ? undefined : Math.ceil(expiresAtMs - nowMs);
+function putOf({ key, value, expiresAtMs, ttlMs: given }: TransferRecord, nowMs: number) {
+  const ttlMs = expiresAtMs === undefined ? given : Math.ceil(expiresAtMs - nowMs);
   return { type: 'put', key, value, ttlMs } as const;
 }
 
 /** Equal keys have equal names. No key that is text contains a lone surrogate. */
 const nameOf = (key: Key): string =>
   typeof key === 'string' ? key : (tryDecodeUtf8(key) ?? `\ud800${Buffer.from(key).toString('latin1')}`);
+
+/** @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE */
+function partsOf({ key, isNumber }: TransferRecord, isId: boolean): Uint8Array {
+  if (isNumber && !isExact(Number(key)))
+    throw invalidArgument(`the key ${key} would be rounded as a number: write it as a string`);
+  const parts = typeof key === 'string' ? [isNumber ? Number(key) : key] : decodeTuple(key)!;
+  return isId ? Buffer.from(RecordId.checked(parts).encoded, 'latin1') : encodeTuple(parts);
+}
 
 export class RecordWriter {
   readonly counts: WriteCounts = {
@@ -92,6 +104,8 @@ export class RecordWriter {
     expired: 0,
     skipped: 0,
   };
+  /** Of these counts, the records whose key an earlier record of this import has written. */
+  readonly repeats = { unchanged: 0, differing: 0 };
   /** The first key of the import, with the prefix. */
   firstKey: Uint8Array | undefined;
   readonly loader: Loader;
@@ -100,6 +114,8 @@ export class RecordWriter {
   private inFlight: Promise<void> = Promise.resolve();
   /** Existing keys come in runs, and a write that fails on one has still gone through the log. */
   private readsFirst = false;
+  /** The revisions of the writes outside collections. */
+  private readonly revisions = new Set<number>();
   /** The records of the source that have been taken. */
   private position = 0;
   /** The keys of the jobs whose payloads have not come yet. */
@@ -140,7 +156,9 @@ export class RecordWriter {
         const unit = this.unitOf(this.checked(given, maxKeyBytes, maxValueBytes));
         if (unit !== undefined) yield unit;
       } else {
-        const unit = this.unitOf({ ...given, key: this.prefixed(given.key) });
+        const unit = this.options.keysAs
+          ? undefined
+          : this.unitOf({ ...given, key: this.prefixed(given.key) });
         if (unit?.place !== undefined && unit.place.section !== 'record') yield { ...unit, isSkipped: true };
         this.counts.records = ++this.counts.skipped;
       }
@@ -204,7 +222,8 @@ export class RecordWriter {
     try {
       checkKey(key, maxKeyBytes);
       checkValue(record.value, maxValueBytes);
-      key = this.prefixed(key);
+      const { keysAs } = this.options;
+      key = this.prefixed(keysAs ? partsOf(record, keysAs === 'ids') : key);
       if (key !== record.key) checkKey(key, maxKeyBytes);
     } catch (error) {
       const { code, message, details } = error as KvError;
@@ -212,7 +231,9 @@ export class RecordWriter {
       throw new KvError(code, `${place}: ${message}`, { details });
     }
     this.firstKey ??= bytesOf(key);
-    return key === record.key ? record : { key, value: record.value, expiresAtMs: record.expiresAtMs };
+    return key === record.key
+      ? record
+      : { key, value: record.value, expiresAtMs: record.expiresAtMs, ttlMs: record.ttlMs };
   }
 
   private async send(batch: readonly Unit[]): Promise<void> {
@@ -257,7 +278,11 @@ export class RecordWriter {
     counts.written += overwrite ? distinct : records.length;
     // A repeated key is missing only in a dry run, or if it was deleted at once.
     const missing = await this.missingAmong(repeated, counts);
-    counts[dryRun ? 'written' : 'differing'] += missing.length;
+    for (const { key, value } of missing) {
+      const count = dryRun && isSame(value, byKey.get(nameOf(key))!.value) ? 'unchanged' : 'differing';
+      counts[count]++;
+      this.repeats[count]++;
+    }
     counts.skipped = this.counts.skipped;
     counts.records = Math.max(position, counts.skipped);
     this.options.onProgress(Object.assign(this.counts, counts));
@@ -270,6 +295,7 @@ export class RecordWriter {
       const value = bytesOf(unit.value);
       const accepts: Item['accepts'] = (old) => {
         if (overwrite && dryRun && old !== undefined && !isSame(old.value, value)) replaced.add(unit);
+        if (old !== undefined && this.loader.revisions.has(old.modRevision)) repeated.add(unit);
         return !unit.isSkipped && (overwrite || old === undefined);
       };
       return {
@@ -280,13 +306,14 @@ export class RecordWriter {
         accepts,
       };
     });
-    const replaced = new Set<Unit>();
+    const [replaced, repeated] = [new Set<Unit>(), new Set<Unit>()];
     const taken = (some: readonly Unit[]): number => some.filter(({ isSkipped }) => !isSkipped).length;
     counts.expired += taken(units) - taken(live);
     for (const [at, outcome] of (await this.loader.load(items)).entries()) {
       if (live[at]!.isSkipped) continue;
       const count = outcome instanceof KvError ? 'refused' : COUNT_OF[outcome];
       counts[count] = (counts[count] ?? 0) + 1;
+      if ((count === 'unchanged' || count === 'differing') && repeated.has(live[at]!)) this.repeats[count]++;
       if (outcome === 'written' && replaced.has(live[at]!)) counts.differing++;
     }
   }
@@ -324,7 +351,9 @@ export class RecordWriter {
     if (records.length === 0) return true;
     const then = records.map((record) => putOf(record, nowMs));
     const compare = this.options.overwrite ? [] : records.map(({ key }) => ({ key, exists: false }));
-    return (await this.store.txn({ compare, then })).succeeded;
+    const { succeeded, revision } = await this.store.txn({ compare, then });
+    if (succeeded) this.revisions.add(revision);
+    return succeeded;
   }
 
   /** Counts the others. A read also removes an expired key, which a comparison would still see. */
@@ -335,13 +364,14 @@ export class RecordWriter {
     const missing: TransferRecord[] = [];
     for (let from = 0; from < records.length; from += READS_IN_FLIGHT) {
       const part = records.slice(from, from + READS_IN_FLIGHT);
-      const values = await Promise.all(part.map(({ key }) => this.store.get(key)));
-      part.forEach((record, at) => {
-        const value = values[at];
-        if (value === undefined) missing.push(record);
-        else if (!isSame(value, record.value)) counts.differing++;
-        else if (!this.options.overwrite) counts.unchanged++;
-      });
+      const entries = await Promise.all(part.map(({ key }) => this.store.getEntry(key)));
+      for (const [at, entry] of entries.entries()) {
+        if (entry === undefined) missing.push(part[at]!);
+        const count = entry && (isSame(entry.value, part[at]!.value) ? 'unchanged' : 'differing');
+        if (count === undefined || (count === 'unchanged' && this.options.overwrite)) continue;
+        counts[count]++;
+        if (this.revisions.has(entry!.modRevision)) this.repeats[count]++;
+      }
     }
     return missing;
   }

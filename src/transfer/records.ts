@@ -6,6 +6,10 @@ export interface TransferRecord {
   readonly value: Value;
   /** Unix time in milliseconds. A record whose time has passed is counted, and not written. */
   readonly expiresAtMs?: number | undefined;
+  /** The time to live from its write on, instead of `expiresAtMs`. */
+  readonly ttlMs?: number | undefined;
+  /** The key is the text of a number, and stays a number as a part of a tuple. */
+  readonly isNumber?: boolean | undefined;
   /** Where the record begins in a file. Errors name the key of a record without one. */
   readonly line?: number | undefined;
 }
@@ -22,4 +26,6 @@ export interface RecordSource {
   /** Counts what was not yielded so far, by a plural that follows the number: `{ 'lists': 3 }`. */
   leftOut(): Readonly<Record<string, number>>;
   warning?(): string | undefined;
+  /** Lines for the summary. */
+  notes(): readonly string[];
 }

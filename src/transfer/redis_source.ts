@@ -8,14 +8,18 @@
  * - Sizes are asked first, so that a value above the limit is not fetched.
  */
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
+import { counted } from '../foundation/counted.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../kv/model/limits.ts';
 import type { RecordSource, TransferRecord } from './records.ts';
+import { AdapterKeys, type AdapterOptions } from './redis_adapter_keys.ts';
 import { isRefusal, type RedisAddress, RedisConnection } from './redis_connection.ts';
 
-export interface RedisOptions extends RedisAddress {
+export interface RedisOptions extends RedisAddress, AdapterOptions {
   readonly clock: Clock;
+  /** A pattern of SCAN that selects the keys. */
+  readonly match: string | undefined;
   readonly hashes: boolean;
   /** Accepts a node of a Redis Cluster, which has only a part of the keys. */
   readonly shard: boolean;
@@ -78,13 +82,17 @@ async function checkServer(
     );
   for (const [, other, keys] of info.matchAll(/^db(\d+):keys=(\d+)/gm))
     if (Number(other) !== database)
-      onNote(`database ${other} has ${keys} keys too: to import them, end the URL with /${other}`);
+      onNote(
+        `database ${other} has ${counted(Number(keys), 'keys')} too: to import them, end the URL with /${other}`,
+      );
 }
 
 export class RedisSource implements RecordSource {
   readonly name: string;
   readonly #options: RedisOptions;
   readonly #redis: RedisConnection;
+  readonly #adapterKeys: AdapterKeys;
+  #hasKeys = false;
   readonly #leftOut = new Map<string, number>();
   /** Redis 7.4 and Valkey 9 brought fields that expire. */
   #knowsFieldExpiry = true;
@@ -93,6 +101,13 @@ export class RedisSource implements RecordSource {
     this.name = options.name;
     this.#options = options;
     this.#redis = new RedisConnection(options);
+    this.#adapterKeys = new AdapterKeys(options);
+  }
+
+  notes(): readonly string[] {
+    const { match } = this.#options;
+    if (match === undefined || this.#hasKeys) return this.#adapterKeys.notes;
+    return [`no key matches the pattern ${JSON.stringify(match)}; * stands for any text`];
   }
 
   leftOut(): Readonly<Record<string, number>> {
@@ -106,9 +121,18 @@ export class RedisSource implements RecordSource {
       signal.throwIfAborted();
       await this.#redis.open();
       await checkServer(this.#redis, this.#options);
+      const { match = '*' } = this.#options;
       let cursor = '0';
       do {
-        const [next, keys] = await this.#redis.call<Page>('SCAN', cursor, 'COUNT', KEYS_PER_SCAN);
+        const [next, keys] = await this.#redis.call<Page>(
+          'SCAN',
+          cursor,
+          'MATCH',
+          match,
+          'COUNT',
+          KEYS_PER_SCAN,
+        );
+        this.#hasKeys ||= keys.length > 0;
         yield* this.#recordsOf(await this.#each(keys, (key) => this.#candidate(key)));
         cursor = String(next);
       } while (cursor !== '0');
@@ -164,7 +188,8 @@ export class RedisSource implements RecordSource {
     ]);
     if (value === null || expiry === MISSING) return this.#leaveOut(CHANGED);
     if (value.length > MAX_VALUE_BYTES) return this.#leaveOut(TOO_LARGE, key);
-    return { key, value, expiresAtMs: expiry < 0 ? undefined : Math.min(expiry, Number.MAX_SAFE_INTEGER) };
+    const expiresAtMs = expiry < 0 ? undefined : Math.min(expiry, Number.MAX_SAFE_INTEGER);
+    return isHash ? { key, value, expiresAtMs } : this.#adapterKeys.placed(key, value, expiresAtMs);
   }
 
   /** Sorts the fields, so that a second import finds the same bytes. */

@@ -39,3 +39,17 @@ export function fromCell(cell: string, line: number): Value {
   const text = cell.replaceAll('\r\n', '\n').replace(MARKED_FORMULA, '$1');
   return text.startsWith("'") ? text.slice(1) : text;
 }
+
+const FORMULA = /^(?![+-]?\d+(\.\d+)?$)[\s']*[=+\-@＝＋－＠]/;
+
+/** For the table of a collection, which marks only formulas. Returns the cell in quotes if it needs them. */
+export function toRecordCell(text: string): string {
+  const marked = `${FORMULA.test(text) ? "'" : ''}${text.replace(INNER_FORMULA, "$1'")}`;
+  return /[",;|\s]/.test(marked) ? `"${marked.replaceAll('"', '""')}"` : marked;
+}
+
+export function fromRecordCell(cell: string): string {
+  if (!cell.includes("'")) return cell;
+  const text = cell.replace(MARKED_FORMULA, '$1');
+  return text[0] === "'" && FORMULA.test(text.slice(1)) ? text.slice(1) : text;
+}

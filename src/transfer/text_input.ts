@@ -11,21 +11,35 @@ import { invalidArgument, messageOf } from '../foundation/errors.ts';
 
 export const CHUNK_BYTES = 256 * 1024;
 
+const PEEKED_BYTES = 32;
+const starting = (...texts: string[]): RegExp =>
+  new RegExp(`^(${texts.map((text) => Buffer.from(text).toString('hex')).join('|')})`);
+
 /** The first bytes, in hex, of files that people mistake for text. */
 const OTHER_FILES: readonly (readonly [RegExp, string])[] = [
   [/^(504b0304|d0cf11e0)/, 'a workbook or a zip archive: save the sheet as CSV, or unpack the archive'],
   [/^(fffe0000|0000feff)/, 'UTF-32: save it as UTF-8'],
   [/^(00000000|4b56534e)/, 'binary: for a snapshot of etcd or Kvorum, use kvorum restore'],
   [/^(28b52ffd|fd377a58)/, 'compressed, but not by gzip: unpack it'],
+  [
+    starting('REDIS00', 'VALKEY0', '*2\r\n$6\r\nSELECT'),
+    "Redis's own: start redis-server on a copy of it, and import with --from redis://HOST:PORT",
+  ],
+  [starting('SQLite format 3\0'), 'a database of SQLite: save a table with sqlite3 -csv -header'],
+  [
+    starting('PGDMP', '--\n-- PostgreSQL database', '--\r\n-- PostgreSQL database'),
+    "a dump of PostgreSQL: save a table with psql's \\copy TABLE to FILE csv header",
+  ],
+  [starting('PAR1\x15'), 'Parquet: convert it to CSV or JSON lines'],
 ];
 
 type Chunks = AsyncIterable<Uint8Array>;
 
-/** Returns the first four bytes in hex, and all the chunks. */
+/** Returns the first bytes in hex, and all the chunks. */
 async function peek(chunks: Chunks): Promise<[string, Chunks]> {
   const iterator = chunks[Symbol.asyncIterator]();
   let head = Buffer.alloc(0);
-  while (head.length < 4) {
+  while (head.length < PEEKED_BYTES) {
     const next = await iterator.next();
     if (next.done) break;
     head = Buffer.concat([head, next.value]);
@@ -38,7 +52,7 @@ async function peek(chunks: Chunks): Promise<[string, Chunks]> {
       await iterator.return?.();
     }
   }
-  return [head.toString('hex', 0, 4), all()];
+  return [head.toString('hex', 0, PEEKED_BYTES), all()];
 }
 
 async function* gunzipped(chunks: Chunks): Chunks {

@@ -80,7 +80,7 @@ test('kvorum hash reports the same hash for all members', async () => {
 });
 
 test('a raised alarm rejects writes until the CLI clears it', async () => {
-  assert.match((await run(0, 'alarm', 'list')).stderr, /no such alarm/);
+  assert.match((await run(0, 'alarm', 'list')).stderr, /no alarms/);
   assert.is((await run(0, 'alarm', 'raise', 'nospace', '2')).stdout, 'active: nospace 2\n');
   assert.equal(JSON.parse((await run(0, 'alarm', 'list', '--json')).stdout).alarms.length, 1);
   assert.match((await run(0, 'status')).stdout, /\nalarm nospace of node 2: see `kvorum alarm --help`\n/);

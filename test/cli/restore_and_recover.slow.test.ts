@@ -187,7 +187,7 @@ test('rejects invalid combinations of restore options and names the missing one'
     ['restore --into-cluster --at now', '--prefix'],
     ['restore --into-cluster --prefix app/', '--at or --revision'],
     ['restore a.snap --into-cluster', 'no snapshot file'],
-    ['restore --into-cluster --prefix app/ --at now --data c', '--data'],
+    ['restore a.snap --data c --collection users', '--into-cluster'],
     ['restore a.snap --generation 1 --data c', 'requires --from'],
     ['restore a.snap --data ~/c', 'unexpanded'],
     ['recover a b', '--compare'],

@@ -1,9 +1,13 @@
-/** Tests `--tuple`: its syntax, and the key commands as processes against one node. */
+/** Tests tuple keys: their syntax, and the key commands as processes against one node. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { parseKey, shownTuple } from '../../src/cli/keys/key_syntax.ts';
+import { collection } from '../../src/application/collections.ts';
+import { queue } from '../../src/application/queue.ts';
+import { shownKey, shownTuple } from '../../src/cli/keys/key_syntax.ts';
+import { parseTuple, tupleWordAt } from '../../src/cli/keys/tuple_syntax.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { connect } from '../../src/connect.ts';
+import { open } from '../../src/embedded.ts';
 import {
   Command,
   killAll,
@@ -29,7 +33,8 @@ test('parses a printed tuple back to the same key, whatever its parts', () => {
     fc.property(fc.array(part, { minLength: 1 }), (tuple) => {
       const shown = shownTuple(encodeTuple(tuple), TUPLE)!;
       assert.not.match(shown, /[\p{Cc}\u2028\u202e]/u);
-      assert.equal(parseKey(shown, TUPLE), [...tuple]);
+      assert.equal(parseTuple(shown), [...tuple]);
+      assert.is(tupleWordAt(`get ${shown} x`, 4), shown);
     }),
     { numRuns: 500, seed: 37 },
   );
@@ -51,7 +56,7 @@ test('rejects text that is no tuple, and an integer that would be rounded', () =
   ];
   for (const input of [...wrong, '[9007199254740993]'])
     assert.is(
-      codeOfSync(() => parseKey(input, TUPLE)),
+      codeOfSync(() => parseTuple(input)),
       'INVALID_ARGUMENT',
       input,
     );
@@ -103,6 +108,140 @@ test('reads, writes, watches and deletes the keys of a program when given --tupl
   assert.match(await run(0, 'del', '["users"]', '--prefix'), /^deleted 1,/);
   assert.is(await run(0, 'ls'), '["users"]\nplain\n');
   assert.match(await run(0, 'del', '--all'), /^deleted 2,/);
+});
+
+test('shows a tuple as a tuple on a terminal, unless it is told not to', () => {
+  const { isTTY } = process.stdout;
+  process.stdout.isTTY = true;
+  try {
+    const shown = [encodeTuple(['a', 1]), Buffer.from("'"), Buffer.of(0xff)].map((key) => shownKey(key, {}));
+    assert.equal(shown, ['["a", 1]', "'", 'base64:/w==']);
+    assert.is(shownKey(encodeTuple(['a']), { tuple: false }), 'base64:AmEA');
+  } finally {
+    process.stdout.isTTY = isTTY;
+  }
+});
+
+async function storeWithOrders() {
+  const path = `${temporaryDirectory()}/data`;
+  const store = await open({ path, shared: true });
+  await store.put(['orders', 7], 'paid');
+  await store.put(['orders', 8], '1');
+  const run = async (status: number, ...args: string[]): Promise<string> => {
+    const ended = await kvorum(['--data', path, ...args]);
+    assert.is(ended.status, status, ended.stderr);
+    return ended.stderr + ended.stdout;
+  };
+  return { store, path, run, [Symbol.asyncDispose]: () => store.close() };
+}
+
+test('takes a printed tuple back in every command without a flag', async () => {
+  await using lab = await storeWithOrders();
+  const { store, path, run } = lab;
+  assert.match(await run(0, 'ls'), /^[^\n]*\["orders", 7\].*--tuple.*\nbase64:.*\nbase64:.*\n$/);
+  assert.is(await run(0, 'get', '["orders", 7]'), 'paid');
+  assert.is(await run(0, 'incr', '["orders", 8]'), '2\n');
+  assert.is(await run(0, 'count', '["orders"]'), '2\n');
+  assert.is(await run(0, 'count', '--start', '["orders", 8]', '--end', '["orders", 9]'), '1\n');
+  assert.match(await run(0, 'export', '--prefix', '["orders"]'), 'exported 2 records');
+  await run(0, 'txn', '--if', 'value ["orders", 7] = paid', '--then', 'put ["orders", 9] new');
+  await kvorum(['--data', path, 'import', '--prefix', '["orders"]', '--key-column', 'id'], {
+    input: '{"id":10}',
+  });
+  const { stdout, stderr } = await kvorum(['--data', path, 'shell'], {
+    input: 'get ["orders", 9]\nget ["orders", 10]\nSET a b\nkeys *\nttl a\nclear\nalarm list\n',
+  });
+  assert.is(stdout, 'new\n{"id":10}\n');
+  assert.match(stderr, /write put.*ls PREFIX.*get KEY --json.*Ctrl-L.*no alarms/s);
+
+  await run(0, 'quota', 'set', '["orders"]', '--keys', '10');
+  assert.match(await run(0, 'quota', 'list'), '\n["orders"] ');
+  const { revision } = await store.put('other', '');
+  assert.match(await run(0, 'del', '["orders"]', '--prefix'), /^deleted 4,/);
+  await run(0, 'quota', 'remove', '["orders"]');
+  assert.is(await run(0, 'get', '["orders", 7]', '--revision', `${revision}`), 'paid');
+  await run(0, 'restore', '--into-cluster', '--prefix', '["orders"]', '--revision', `${revision}`, '--yes');
+  assert.equal(
+    [await store.count(['orders']), await store.count('['), await store.maintenance.quotas()],
+    [4, 0, []],
+  );
+});
+
+test('keeps the meaning of a text key that looks like a tuple, and says when it could be either', async () => {
+  await using lab = await storeWithOrders();
+  const { store, run } = lab;
+  assert.match(await run(0, 'put', '["new"]', 'text'), /read as text.*--tuple/);
+  assert.is(await run(0, 'get', '["new"]'), 'text');
+  assert.match(await run(0, 'put', '["orders", 7]', 'text', '--no-tuple'), /^OK/);
+  assert.match(await run(0, 'get', '["orders", 7]'), /as a tuple too.*--tuple\ntext$/);
+  await run(2, 'del', '[]', '--prefix');
+  assert.equal([await store.count('['), await store.count(['orders'])], [2, 2]);
+});
+
+test('grants and revokes on tuples as it prints them', async () => {
+  await using lab = await storeWithOrders();
+  const { store, run } = lab;
+  await store.auth.addRole('app');
+  await run(0, 'role', 'grant', 'app', 'read', '["orders"]', '--prefix');
+  await run(0, 'role', 'grant', 'app', 'write', '["orders", 7]');
+  await run(0, 'role', 'grant', 'app', 'readwrite', 'mails', '--queue');
+  assert.match(
+    await run(0, 'role', 'get', 'app'),
+    /the prefix \["orders"\]\n.* \["orders", 7\]\n.*the prefix \["queue", "mails"\]/,
+  );
+  for (const keys of [['["orders"]', '--prefix'], ['["orders", 7]'], ['["queue", "mails"]', '--prefix']])
+    await run(0, 'role', 'revoke', 'app', ...keys);
+  assert.equal((await store.auth.role('app')).grants, []);
+});
+
+test('lets a worker run with a grant on the tuples of its queue', async () => {
+  const [clientPort, peerPort] = await freePorts(2);
+  const { endpoint } = await serve({
+    data: `${temporaryDirectory()}/node`,
+    clientPort: clientPort!,
+    peerPort: peerPort!,
+  });
+  await using root = await connect({ endpoints: [endpoint] });
+  await queue(root, 'mails').enqueue(1);
+  await root.auth.addRole('app');
+  for (const [user, role] of [
+    ['root', 'root'],
+    ['ann', 'app'],
+  ] as const) {
+    await root.auth.addUser(user, 'pw');
+    await root.auth.grantRole(user, role);
+  }
+  await kvorum([
+    '--endpoints',
+    endpoint,
+    'role',
+    'grant',
+    'app',
+    'readwrite',
+    '["queue", "mails"]',
+    '--prefix',
+  ]);
+  await root.auth.enable();
+  await using ann = await connect({ endpoints: [endpoint], user: 'ann', password: 'pw' });
+  assert.is((await queue(ann, 'mails').claim())?.payload, 1);
+});
+
+test('undoes one collection of a directory that no program has open', async () => {
+  const { store, path, run } = await storeWithOrders();
+  const [users, others] = ['users', 'users2'].map((name) =>
+    collection(store, name, { indexes: { mail: { unique: true } } }),
+  );
+  for (const one of [users!, others!]) await one.put(1, { mail: 'a' });
+  const { revision } = await store.put('mark', '');
+  for (const one of [users!, others!]) await one.clear();
+  await store.close();
+  await run(0, 'restore', '--into-cluster', '--collection', 'users', '--revision', `${revision}`, '--yes');
+  await using again = await open({ path });
+  assert.is(
+    (await collection(again, 'users', { indexes: { mail: { unique: true } } }).findOne('mail', 'a'))?.id,
+    1,
+  );
+  assert.is(await collection(again, 'users2').count(), 0);
 });
 
 test.run();

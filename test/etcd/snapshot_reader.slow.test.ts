@@ -53,7 +53,7 @@ async function load(bytes: Buffer): Promise<Store> {
 const loadBuckets = (buckets: Record<string, Entries>): Promise<Store> =>
   load(boltSnapshot({ key: [], meta: [], ...buckets }));
 
-test('reads the entries of etcd 3.5 and 3.6, and a revision that etcdutl has bumped', async () => {
+test('reads the entries of etcd 3.5 to 3.7, and a revision that etcdutl has bumped', async () => {
   const store = await loadBuckets({
     cluster: [['clusterVersion', '3.6.0']],
     key: [version('a', 7, 3, 4), [revisionKey(1_000_000_007), '']],
@@ -61,7 +61,7 @@ test('reads the entries of etcd 3.5 and 3.6, and a revision that etcdutl has bum
       ['confState', '{"voters":[1]}'],
       ['finishedCompactRev', revisionKey(7)],
       ['scheduledCompactRev', revisionKey(1_000_000_007)],
-      ['storageVersion', '3.6.0'],
+      ['storageVersion', '3.7.0'],
       ['term', new Uint8Array(8)],
     ],
     lease: [[new Uint8Array(8), proto(9, 60, 12)]],
@@ -92,7 +92,7 @@ test('merges repeated rights, and drops empty ranges and roles that no longer ex
 
 test('names what it cannot read in a file with a right checksum', async () => {
   const cases: [Record<string, Entries>, RegExp][] = [
-    [{ meta: [['storageVersion', '3.7.0']] }, /format of etcd "3.7.0"; supported: 3.4 to 3.6/],
+    [{ meta: [['storageVersion', '3.8.0']] }, /format of etcd "3.8.0"; supported: 3.4 to 3.7/],
     [{ key: [version('a', 3), version('b', 2), version('c', 4)] }, /revision 2 is out of order/],
     [{ key: [version('a', 2, 3)] }, /revision 2 contradicts itself/],
     [{ key: [version('a', 2), version('a', 3, 2, 3)] }, /revision 3 of etcd does not follow/],

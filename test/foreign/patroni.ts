@@ -86,7 +86,7 @@ export class Patroni {
 }
 
 /** Creates a temporary directory owned by the PostgreSQL user. */
-function ownedDirectory(): string {
+export function ownedDirectory(): string {
   const directory = temporaryDirectory();
   const owner = ownerOf();
   if (owner !== undefined) chownSync(directory, owner.uid, owner.gid);
@@ -94,7 +94,7 @@ function ownedDirectory(): string {
 }
 
 /** Returns the uid and gid to run PostgreSQL as, or undefined for the current user. */
-function ownerOf(): { readonly uid: number; readonly gid: number } | undefined {
+export function ownerOf(): { readonly uid: number; readonly gid: number } | undefined {
   if (process.getuid?.() !== 0) return undefined;
   const idOf = (flag: string): number => Number(execFileSync('id', [flag, OWNER], { encoding: 'utf8' }));
   return { uid: idOf('-u'), gid: idOf('-g') };

@@ -3,9 +3,18 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, writeFileSync } from 'node:fs';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import KeyvRedis from '@keyv/redis';
+import { RedisStore } from 'connect-redis';
+import express from 'express';
+import session from 'express-session';
 import { Redis } from 'ioredis';
+import { Keyv } from 'keyv';
+import { createClient } from 'redis';
 import * as assert from 'uvu/assert';
+import { KvorumKeyv } from '../../src/adapters/keyv.ts';
+import { KvorumSessionStore } from '../../src/adapters/session.ts';
 import { openRedis } from '../../src/cli/transfer/redis_import.ts';
 import { open } from '../../src/index.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
@@ -65,6 +74,7 @@ interface Summary {
   readonly written: number;
   readonly unchanged: number;
   readonly leftOut: Record<string, number>;
+  readonly notes?: string[];
   readonly stderr: string;
 }
 
@@ -169,6 +179,84 @@ test('turns hashes into JSON, and leaves out those that JSON cannot hold, when a
   assert.ok(small!.expiresAtMs && !large!.expiresAtMs);
 });
 
+/** Returns the answer of an application that logs a visitor in at /login, and greets them elsewhere. */
+async function visit(
+  store: session.Store,
+  path: string,
+  cookie = '',
+): Promise<{ text: string; cookie: string }> {
+  const app = express().use(
+    session({
+      store,
+      secret: 'the same in both',
+      resave: false,
+      saveUninitialized: false,
+      cookie: { maxAge: HOUR_MS },
+    }),
+  );
+  app.use((request, response) => {
+    if (request.path === '/login') Object.assign(request.session, { user: 'ann' });
+    response.send(`hello ${Object(request.session).user}`);
+  });
+  const server = app.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  try {
+    const answer = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}${path}`, {
+      headers: { cookie },
+    });
+    return { text: await answer.text(), cookie: answer.headers.get('set-cookie')?.split(';')[0] ?? '' };
+  } finally {
+    server.close().closeAllConnections();
+  }
+}
+
+test('keeps a user logged in and a cache warm when asked, and warns otherwise', async () => {
+  const { url, redis } = await startRedis();
+  const client = await createClient({ url }).connect();
+  const { cookie } = await visit(new RedisStore({ client }), '/login');
+  await client.close();
+  const before = new Keyv(new KeyvRedis(url), { namespace: 'prices' });
+  await before.set('tea', { cents: 400 }, HOUR_MS);
+  await before.disconnect();
+  await redis.mset(
+    'sess:counter',
+    '7',
+    'sess:forever',
+    '{"cookie":{}}',
+    'old:cup',
+    '{"value":9}',
+    'old:other',
+    'x',
+  );
+
+  const plain = await imported(newDirectory(), [url]);
+  assert.match(plain.notes!.join(), /"sess:".*--redis-sessions.*"prices".*--redis-keyv/);
+  const data = newDirectory();
+  const { notes } = await imported(data, [
+    url,
+    '--redis-sessions',
+    '--redis-keyv',
+    'prices',
+    '--redis-keyv',
+    'old',
+  ]);
+  assert.match(notes!.join(), /^found 2 sessions[^:]*:[^:]*1 entry[^:]*1 entry[^:]*$/);
+  await using store = await open({ path: data });
+  assert.is((await visit(new KvorumSessionStore(store), '/', cookie)).text, 'hello ann');
+  assert.equal(await new Keyv(new KvorumKeyv(store), { namespace: 'prices' }).get('tea'), { cents: 400 });
+  assert.is(await new Keyv(new KvorumKeyv(store), { namespace: 'old' }).get('cup'), 9);
+  const { expiresAtMs } = (await store.getEntry(['session', 'forever']))!;
+  assert.is(Math.round((expiresAtMs! - Date.now()) / HOUR_MS), 24);
+  assert.equal([await store.count('sess:'), await store.count('old:')], [1, 1]);
+});
+
+test('imports only the keys that match a pattern, and says when none does', async () => {
+  const { url, redis } = await startRedis();
+  await redis.mset('a:1', '', 'a:2', '', 'b:1', '');
+  assert.is((await imported(newDirectory(), [url, '--redis-match', 'a:*'])).written, 2);
+  assert.match((await imported(newDirectory(), [url, '--redis-match', 'a:'])).notes![0]!, 'no key matches');
+});
+
 test('counts keys when they vanish or change type between the scan and the read', async () => {
   const { url, redis } = await startRedis();
   for (const change of [
@@ -188,7 +276,7 @@ test('reads one database and mentions the others when several have keys', async 
   await redis.pipeline().set('zero', 0).select(3).mset(numbered(2)).exec();
   const { written, stderr } = await imported(newDirectory(), [`${url}/3`]);
   assert.is(written, 2);
-  assert.match(stderr, 'database 0 has 1 keys too');
+  assert.match(stderr, 'database 0 has 1 key too');
   assert.not.match(stderr, 'database 3');
   await assertRefused([`${url}/99`], 'DB index is out of range');
 });

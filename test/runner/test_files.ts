@@ -12,6 +12,7 @@ export const LONG_FILES: readonly string[] = [
   'api/grpc/etcdctl_users.slow.test.js',
   'console/panels_at_scale.slow.test.js',
   'deploy/pods.slow.test.js',
+  'transfer/other_tools.slow.test.js',
   'docs/commands.slow.test.js',
   'docs/disasters.slow.test.js',
   'docs/readme.slow.test.js',

@@ -4,6 +4,7 @@ import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from '
 import { open as openFile } from 'node:fs/promises';
 import { gunzipSync } from 'node:zlib';
 import * as assert from 'uvu/assert';
+import { collection } from '../../src/application/collections.ts';
 import { connect } from '../../src/connect.ts';
 import { open } from '../../src/embedded.ts';
 import {
@@ -52,7 +53,7 @@ test('moves keys between directories through a compressed file and through a pip
 
   assert.match(
     await run(0, '--data', from, 'export', file),
-    /exported 2 records at .*\nleft out 1 keys with a lease/,
+    /exported 2 records at .*\nleft out 1 key with a lease/,
   );
   assert.match(gunzipSync(readFileSync(file)).toString(), `"plain","'=1",\r\n`);
   assert.is(statSync(file).mode & 0o777, 0o600);
@@ -82,21 +83,80 @@ test('changes values only with --overwrite, and nothing in a dry run', async () 
   const data = `${temporaryDirectory()}/data`;
   const load = (text: string, ...flags: string[]): Promise<string> =>
     run(0, '--data', data, 'import', fileWith('a.json', text), '--prefix', 'p/', ...flags);
-  assert.match(await load('{"a":1}', '--dry-run'), /would import 1 of 1 records .* the key "p\/a"/);
+  assert.match(await load('{"a":1}', '--dry-run'), /would import 1 of 1 record .* the key "p\/a"/);
   assert.not.ok(existsSync(data));
   await load('{"a":1}');
   assert.match(await load('{"a":2,"b":2}', '--dry-run', '--overwrite'), /import 2 of 2.*\nwould replace 1 /);
-  assert.match(
-    await load('{"a":2,"c":2}'),
-    /imported 1 of 2.*\nkept 1 existing keys that have another value/,
-  );
+  assert.match(await load('{"a":2,"c":2}'), /imported 1 of 2.*\nkept 1 existing key that has another value/);
   assert.match(
     await load('{"key":"d","value":"","expiresAtMs":1500000000000}'),
-    'left out 1 keys that have expired',
+    'left out 1 key that has expired',
   );
   assert.is(await run(0, '--data', data, 'scan'), 'p/a\t1\np/c\t2\n');
   await load('{"a":3}', '--overwrite');
   assert.is(await run(0, '--data', data, 'scan'), 'p/a\t3\np/c\t2\n');
+});
+
+test('tells a key that the file repeats from one that the store had, also far apart', async () => {
+  const far = `${linesOf('k', 0, 5_000)}{"key":"k0","value":"other"}\n`;
+  const rows = fileWith('a.csv', 'id,name\n1,Ada\n1,Bob\n');
+  for (const args of [
+    [fileWith('a.jsonl', far)],
+    [rows, '--key-column', 'id'],
+    [rows, '--key-column', 'id', '--dry-run'],
+    [rows, '--key-column', 'id', '--collection', 'c'],
+  ]) {
+    const said = await run(0, '--data', `${temporaryDirectory()}/data`, 'import', ...args);
+    assert.match(said, 'left out 1 repeat of an earlier key, with another value');
+    assert.not.match(said, 'existing');
+  }
+});
+
+test("makes records of a table's rows, keeps their indexes, and gives the rows back", async () => {
+  const home = temporaryDirectory();
+  const data = ['--data', `${home}/data`];
+  const withUsers = async (use: (users: ReturnType<typeof collection>) => Promise<unknown>) => {
+    await using store = await open({ path: `${home}/data` });
+    await use(collection(store, 'users', { indexes: { mail: { unique: true } } }) as never);
+  };
+  await withUsers((users) => users.ready());
+  const table = `\ufeffid,mail,age,note\r\n7,a@x,36,"'=1+1"\r\n8,b@x,,"a, ""b""\nc"\r\n`;
+  const flags = ['--collection', 'users', '--key-column', 'id', '--json-columns', 'id,age'];
+  const said = await run(1, ...data, 'import', fileWith('a.csv', `${table}9,a@x,1,\r\n`), ...flags);
+  assert.match(said, /imported 2 of 3.*refuse them: 1/s);
+  await withUsers(async (users) =>
+    assert.equal(await users.findOne('mail', 'a@x'), {
+      id: 7,
+      value: { id: 7, mail: 'a@x', age: 36, note: '=1+1' },
+    }),
+  );
+  assert.match(
+    await run(0, ...data, 'export', `${home}/out.csv`, '--collection', 'users'),
+    '--json-columns id,age',
+  );
+  assert.is(readFileSync(`${home}/out.csv`, 'utf8'), table.replace(`"'=1+1"`, "'=1+1"));
+
+  await withUsers((users) => users.put(['t', 1], { mail: 'c@x' }, { ttlMs: 3_600_000 }));
+  assert.match(
+    await run(0, ...data, 'export', `${home}/out.jsonl`, '--collection', 'users'),
+    'the expiry of 1 record',
+  );
+  const copy = ['--data', `${home}/copy`];
+  await run(0, ...copy, 'import', `${home}/out.jsonl`, '--collection', 'users', '--key-column', 'id');
+  assert.is(
+    await run(0, ...copy, 'get', '["collection","users","record","t",1]'),
+    '{"id":["t",1],"mail":"c@x"}',
+  );
+  assert.match(
+    await run(1, ...data, 'export', '--collection', 'users', '--key-column', 'mail'),
+    'is not its id',
+  );
+  assert.match(await run(1, ...data, 'export', '--collection', 'nobody'), 'no collection "nobody"');
+  const rounded = fileWith('a.jsonl', '{"id":9007199254740993}');
+  assert.match(
+    await run(1, ...copy, 'import', rounded, '--collection', 'c', '--key-column', 'id'),
+    'would be rounded',
+  );
 });
 
 test('refuses wrong use, and creates nothing', async () => {
@@ -109,6 +169,8 @@ test('refuses wrong use, and creates nothing', async () => {
     ['--from', 'import', '--from', 'other://'],
     ['give it with --from', 'import', 'other://'],
     ['are for files', 'import', '--from', 'other://', '--skip', '1'],
+    ['write etcd://', 'import', '--from', 'http://127.0.0.1:1'],
+    ['requires --key-column', 'import', file, '--collection', 'c'],
     ['need --from', 'import', file, '--from-user', 'ann'],
     ['NOT_FOUND', 'export', `${home}/out`],
     ['is empty', 'export', ''],
@@ -126,7 +188,7 @@ test('says how far it came when a line is bad, and goes on when it is mended', a
   const file = fileWith('a.jsonl', `${linesOf('k', 0, 3_000)}oops\n`);
   assert.match(
     await run(1, ...data, 'import', file),
-    /stopped after 3000 records.*--skip 3000.*\n.*line 3001: /,
+    /stopped after 3000 records: mend the error.*--skip 3000.*\n.*line 3001: /,
   );
   writeFileSync(file, linesOf('k', 0, 3_001));
   assert.match(await run(1, ...data, 'import', file, '--skip', '4000'), 'only 3001 records');

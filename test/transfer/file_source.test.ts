@@ -10,11 +10,12 @@ import type { TransferRecord } from '../../src/transfer/records.ts';
 import { TableParser } from '../../src/transfer/table_parser.ts';
 import { failureIfAnySync, failureOfSync, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { pairsOf, sourceOf } from './file_records.ts';
+import { groupsOf, pairsOf, sourceOf } from './file_records.ts';
 
 type Content = string | Uint8Array;
 const RANDOM = { seed: Number(process.env['KVORUM_SEED'] ?? 39), numRuns: 300 };
 const BY_ID = { keyColumn: 'id' };
+const KEY_VALUE = { keyColumn: 'key', valueColumn: 'value' };
 const NAME_BY_ID = { keyColumn: 'id', valueColumn: 'full name' };
 const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le');
 
@@ -111,6 +112,54 @@ const READ: readonly (readonly [string, string, FileOptions, string[][]])[] = [
     { keyColumn: 'n', valueColumn: 'x' },
     [['12345678901234567890', '[1.0, "]\\\\"]']],
   ],
+  [
+    'a table with inch marks, beside quoted cells that begin with a quote',
+    'id,a\n1,15" monitor\n2,say "hi"\n3,"""a"",\nb"\n',
+    { ...BY_ID, valueColumn: 'a' },
+    [
+      ['1', '15" monitor'],
+      ['2', 'say "hi"'],
+      ['3', '"a",\nb'],
+    ],
+  ],
+  ['a table of pandas', ',id\n0,7\n', BY_ID, [['7', '{"id":"7"}']]],
+  [
+    "a table of R, by its rows' names",
+    '"","mpg"\n"Fiat",32\n',
+    { keyColumn: '#1' },
+    [['Fiat', '{"mpg":"32"}']],
+  ],
+  [
+    'a table with columns of JSON',
+    'id,n,on,tags\n7,12345678901234567890,TRUE,\n',
+    { ...BY_ID, jsonColumns: ['N', 'on', 'tags'] },
+    [['7', '{"id":"7","n":12345678901234567890,"on":true}']],
+  ],
+  ['a table with paths of Windows', 'key\tvalue\na\tC:\\new\n', {}, [['a', 'C:\\new']]],
+  ['a table with a NULL, named as TSV', 'key\tvalue\na\t\\N\n', { format: 'tsv' }, [['a', '\\N']]],
+  [
+    "Consul's export",
+    '[{"key":"a/","flags":0,"value":""},{"key":"b","flags":1,"value":"ZGI="}]',
+    KEY_VALUE,
+    [
+      ['a/', ''],
+      ['b', 'db'],
+    ],
+  ],
+  ["Consul's answer", '[{"Key":"a","Flags":0,"Value":null,"ModifyIndex":3}]', {}, [['a', '']]],
+  [
+    "like Consul's, and named as JSON",
+    '[{"key":"a","flags":0,"value":"true"}]',
+    { ...KEY_VALUE, format: 'json' },
+    [['a', 'true']],
+  ],
+  [
+    "etcdctl's, with sorted fields",
+    '{"count":1,"header":{"cluster_id":1},"kvs":[{"key":"YQ==","mod_revision":2,"value":"Yg=="}]}',
+    {},
+    [['a', 'b']],
+  ],
+  ["mongoexport's", '{"_id":{"$oid":"65a1"}}', { keyColumn: '_id' }, [['65a1', '{"_id":{"$oid":"65a1"}}']]],
   ['an empty array', '[]', {}, []],
   ['a table of one column', 'id\n1\n', BY_ID, [['1', '{"id":"1"}']]],
   ["another program's keys and values", "Key;Value\n'a;base64:AA==\n", {}, [["'a", 'base64:AA==']]],
@@ -119,6 +168,45 @@ for (const [kind, file, options, pairs] of READ)
   test(`keeps the text of the values when the file is ${kind}`, async () => {
     assert.equal(await pairsOf(sourceOf(file, options)), pairs);
   });
+
+test("keeps the expiry and decodes the values of wrangler's file, and names what it leaves out", async () => {
+  const file = [
+    { key: 'a', value: 'YQ==' },
+    { key: 'b', value: 'YQ==', base64: true, expiration: 4_000_000_000, metadata: {} },
+    { key: 'c', value: '', expiration: 4_000_000_000, expiration_ttl: 60 },
+  ];
+  const source = sourceOf(JSON.stringify(file));
+  const read = [];
+  for await (const group of groupsOf(source))
+    read.push(...group.map(({ value, expiresAtMs, ttlMs }) => `${value} ${expiresAtMs} ${ttlMs}`));
+  assert.equal(read, ['YQ== undefined undefined', 'a 4000000000000 undefined', ' undefined 60000']);
+  assert.match(source.notes().join(), /wrangler.*the field "metadata"/);
+});
+
+test('says which fields it leaves out, and what it doubts', async () => {
+  const said = async (file: string, options: FileOptions): Promise<string> => {
+    const source = sourceOf(file, options);
+    await pairsOf(source);
+    return [...source.notes(), source.warning!()].join('; ');
+  };
+  assert.match(await said(CLEAN, NAME_BY_ID), 'left out the field "city"');
+  assert.match(await said('{"id":1,"full name":"","a":1,"b":2}', NAME_BY_ID), 'the fields "a", "b"');
+  assert.match(await said(',id\n0,7\n', BY_ID), 'left out the field "#1"');
+  assert.match(await said('id\ta\n1\tx\\ny\n', BY_ID), '--format postgres');
+  assert.match(await said('Exported,2026\nid,a\n1,x\n', BY_ID), 'line 2 is taken for the header');
+  assert.is(await said(CLEAN, BY_ID), '');
+});
+
+test('refuses a row or a record before its cells or items fill the memory', () => {
+  const parser = new TableParser('id,a\n', BY_ID);
+  const wide = `id,a\n1${','.repeat(200_000)}`;
+  assert.match(failureOfSync(() => parser.parse(wide, false, [])).message, 'more than 100000 cells');
+  const many = `{"key":"a","value":[${'{},'.repeat(3_000_000)}0]}`;
+  assert.match(
+    failureOfSync(() => new JsonParser('', {}, true).parse(many, true, [])).message,
+    'items and fields',
+  );
+});
 
 const RECORD = '{"key":"a","value":"b"}\n';
 const START = '{"kvorum":"export","format":1}\n';
@@ -144,7 +232,38 @@ const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
   ['id,a\n1', /line 2: the header has 2 cells, but this row has 1/, BY_ID],
   ['id,a\n1,x\n2,"y\n3,z\n', /line 3: a quote is never closed/, BY_ID],
   ['id\ta\n1\t"x\n2\t"y"\n', /line 2: a quote is never closed/, BY_ID],
-  ['id,a\n1,5" disk\n', /line 2: a quote stands within a cell/, BY_ID],
+  ['id,a\n1,"5" disk\n', /line 2: a cell goes on beside its quotes/, BY_ID],
+  ['id,a\n1, "disk"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
+  ['id,a\n1,"x\n2,"y"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
+  [
+    'code,state\nGA,Georgia\nid,Idaho\nIL,Illinois\n',
+    /line 3: "id" stands in a row of data.*"code", "state"/,
+    BY_ID,
+  ],
+  ['code,state,note\nID,Idaho,\nIL,Illinois,\n', /line 2: "id" stands in a row of data/, BY_ID],
+  ['code\nGA\nID\nIL\n', /line 3: "id" stands in a row of data/, BY_ID],
+  [`id,a\n1,x${','.repeat(100_000)}\n`, /line 2: the row has more than 100000 cells/, BY_ID],
+  [
+    'id,n\n1,"4,50"',
+    /line 2: the column "n" holds "4,50", which is not JSON/,
+    { ...BY_ID, jsonColumns: ['n'] },
+  ],
+  ['{"id":1}', /--json-columns is for tables/, { ...BY_ID, jsonColumns: ['id'] }],
+  ['id\ta\n1\tC:\\Users\n', /line 2: .* is no escape that COPY writes/, { ...BY_ID, format: 'postgres' }],
+  ['{"header":{"cluster_id":1},"kvs":[],"more":true}', /without --limit/],
+  ['{"header":{"cluster_id":1},"kvs":[', /cut short/],
+  [
+    '[{"key":"a","flags":0,"value":"YQ=="},\n{"key":"b","flags":0,"value":"b c"}]',
+    /line 2: the file began as Consul/,
+  ],
+  ['{"_id":{"$oid":"65a1"},"name":"Ada"}', /mongoexport, add --key-column _id/],
+  [
+    `{"id":1,"text":"${'x'.repeat(3 * HEAD_LENGTH)}"}\n{"id":2}`,
+    /line 1: the record has the fields "id", "text"/,
+  ],
+  ['REDIS0011\xfa', /Redis's own: start redis-server/],
+  ['SQLite format 3\0\x10', /sqlite3 -csv -header/],
+  ['--\n-- PostgreSQL database dump\n--\n', /psql's \\copy/],
   ['id,n\n1,2\nTotal,2\n', /line 3: the last row looks like totals/, BY_ID],
   ['Report by,ID\n,\nid,a\n1,x\n', /line 3: this row looks like the header/, BY_ID],
   ['\0\0\0\0\0\0', /use kvorum restore/],
@@ -189,7 +308,8 @@ test('takes the format from the extension when it names one', () => {
 
 test('tells an object from records when the first one is longer than the head of the file', async () => {
   const long = 'x'.repeat(3 * HEAD_LENGTH);
-  for (const file of [{ a: long }, { key: 'a', value: long }])
+  const sorted = { expiresAtMs: 4e12, key: 'a', value: long };
+  for (const file of [{ a: long }, { key: 'a', value: long }, sorted])
     assert.ok((await pairsOf(sourceOf(JSON.stringify(file)))).join() === `a,${long}`);
 });
 
@@ -251,7 +371,7 @@ test('finds every cell of a table, whatever its delimiter and wherever the piece
   const rows = fc.array(
     fc.tuple(
       TEXT.map((text) => `k${text}`),
-      TEXT.map((text) => text.replace(/^"/, '')),
+      TEXT,
     ),
   );
   const [delimiters, ends] = [fc.constantFrom(...',;\t|'), fc.constantFrom('\n', '\r\n', '\r')];

@@ -2,10 +2,12 @@
 import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { collection } from '../../src/application/collections.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { open } from '../../src/embedded.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
+import { collectionRows } from '../../src/transfer/collection_rows.ts';
 import { type ExportOptions, exportText } from '../../src/transfer/export_text.ts';
 import { FORMATS } from '../../src/transfer/formats.ts';
 import { RecordWriter, type WriteOptions } from '../../src/transfer/record_writer.ts';
@@ -61,6 +63,44 @@ test('gives back every byte of random keys and values, in every format', async (
       await to.deleteRange({ prefix: '' });
       await writerOf(to).write(groupsOf(sourceOf(text, {}, 97)));
       assert.equal(await contentOf(to, 'hex'), await contentOf(from, 'hex'), format);
+    }
+  });
+  await fc.assert(property, RANDOM);
+});
+
+test('gives back the records of a collection from their rows, in every format', async () => {
+  const text = fc.string({ unit: fc.constantFrom(...WORDS) });
+  const record = fc.record(
+    { a: text, b: fc.oneof(text, fc.integer(), fc.array(text)) },
+    { noNullPrototype: true },
+  );
+  await using from = await open({ memory: true });
+  await using to = await open({ memory: true });
+  const property = fc.asyncProperty(fc.array(record, { minLength: 1 }), async (records) => {
+    const values = records.map((one, at) => ({ id: at + 1, ...one }));
+    await from.deleteRange({ prefix: '' });
+    for (const value of values) await collection(from, 'c').put(value.id, value);
+    for (const format of FORMATS) {
+      const findings = { jsonColumns: new Set<string>(), expiring: 0, rich: 0 };
+      const options = { format, collection: 'c', keyColumn: 'id' };
+      let file = '';
+      for await (const piece of collectionRows(
+        from,
+        options,
+        { revision: 0, records: 0, leased: 0 },
+        findings,
+      ))
+        file += piece;
+      assert.not.match(file, /[^\P{Cc}\t\r\n]/u);
+      const jsonColumns = format.endsWith('sv') ? [...findings.jsonColumns] : undefined;
+      await to.deleteRange({ prefix: '' });
+      const writer = writerOf(to, { prefix: encodeTuple(['collection', 'c', 'record']), keysAs: 'ids' });
+      await writer.write(groupsOf(sourceOf(file, { ...options, jsonColumns }, 97)));
+      assert.equal(
+        (await collection(to, 'c').list()).entries,
+        values.map((value) => ({ id: value.id, value })),
+        file,
+      );
     }
   });
   await fc.assert(property, RANDOM);

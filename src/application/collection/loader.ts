@@ -84,6 +84,7 @@ export class Loader {
   refused = 0;
   /** The revision of the last write. */
   revision = 0;
+  readonly revisions = new Set<number>();
   readonly #core: StoreCore;
   readonly #isDryRun: boolean;
   readonly #targets = new Map<string, Target>();
@@ -112,7 +113,9 @@ export class Loader {
             : this.#others(target, tx, batch));
           const done = (): void => {
             this.revision = tx.revision || this.revision;
-            outcomes.push(...finish(tx.revision));
+            const more = finish(tx.revision);
+            if (more.includes('written') && !this.#isDryRun) this.revisions.add(tx.revision);
+            outcomes.push(...more);
           };
           return { more: items[outcomes.length + batch.length]?.place.keys.prefix === keys.prefix, done };
         }),

@@ -8,6 +8,7 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import type { Command } from 'commander';
+import { counted } from '../../foundation/counted.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -178,7 +179,9 @@ function formatVerdict(result: VerifyResult, isKeyGiven: boolean): string {
   const lines = problems.map(({ file, line, message }) => `${file}:${line}: ${message}`);
   if (problemCount > problems.length) lines.push(`and ${problemCount - problems.length} more problems`);
   lines.push(
-    sound ? `sound: ${records} records` : `NOT SOUND: ${problemCount} problems in ${records} records`,
+    sound
+      ? `sound: ${counted(records, 'records')}`
+      : `NOT SOUND: ${counted(problemCount, 'problems')} in ${counted(records, 'records')}`,
   );
   for (const { from, to } of stretches)
     lines.push(`  hash chain intact from ${positionText(from)} to ${positionText(to)}`);

@@ -6,36 +6,36 @@
 
 import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
-import { encodeTuple } from '../../client/requests/tuples.ts';
+import { flatKey } from '../../client/requests/key_range.ts';
+import { decodeTuple, encodeTuple, isTuple } from '../../client/requests/tuples.ts';
 import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
-import type { Store } from '../../client/types/store_types.ts';
+import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { ROOT } from '../../kv/model/auth_types.ts';
+import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { askPassword, canPrompt, firstLineOfInput } from '../terminal/input.ts';
 import {
-  deleteAliases,
-  displayBytes,
-  displayKey,
-  parseKeyArgument,
-  print,
-  printJson,
-  table,
-} from '../terminal/output.ts';
+  inStore,
+  type KeyFlags,
+  keyParser,
+  readableKey,
+  TEXT_OPTION,
+  TUPLE_OPTION,
+} from '../keys/key_syntax.ts';
+import { askPassword, canPrompt, firstLineOfInput } from '../terminal/input.ts';
+import { deleteAliases, displayBytes, print, printJson, table } from '../terminal/output.ts';
 
 interface PasswordFlags {
   /** False with `--no-password`. */
   readonly password?: string | false;
   readonly passwordStdin?: boolean;
 }
-interface KeyFlags {
+interface GrantFlags extends KeyFlags {
   readonly prefix?: boolean;
   readonly to?: string;
   readonly fromKey?: boolean;
-}
-interface GrantFlags extends KeyFlags {
   readonly action?: string;
   readonly queue?: boolean;
 }
@@ -177,7 +177,7 @@ export function addAuthCommands(program: Command): void {
             'INVALID_ARGUMENT',
             `the permission is ${JSON.stringify(permission)}, allowed: ${PERMISSIONS.join(', ')}`,
           );
-        await store.auth.grant(name, kind, keysOf(key, flags));
+        await store.auth.grant(name, kind, await keysOf(store, name, key, flags));
         reportSuccess(`granted ${kind} on these keys to role ${name}`);
       }),
     );
@@ -195,7 +195,7 @@ export function addAuthCommands(program: Command): void {
           return;
         }
         if (key === undefined) throw missingArgumentError('a key');
-        await store.auth.revoke(name, keysOf(key, flags));
+        await store.auth.revoke(name, await keysOf(store, name, key, flags));
         reportSuccess(`revoked the permission on these keys from role ${name}`);
       }),
     );
@@ -245,7 +245,9 @@ function withGrantOptions(command: Command): Command {
     .option('--prefix', 'apply to all keys with the prefix <key>')
     .addOption(new Option('--queue', 'apply to the queue named <key>').conflicts(['prefix', 'to', 'fromKey']))
     .option('--to <key>', 'apply to the range from <key> to this key (exclusive)')
-    .option('--from-key', 'apply to all keys greater than or equal to <key>');
+    .option('--from-key', 'apply to all keys greater than or equal to <key>')
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION);
 }
 
 /**
@@ -286,12 +288,33 @@ async function newPassword(): Promise<string> {
   throw new KvError('INVALID_ARGUMENT', 'passwords do not match: nothing was changed');
 }
 
-function keysOf(key: string, flags: GrantFlags): GrantKeys {
+/** A tuple may name a grant of the role, or keys. As a prefix it selects the longer tuples. */
+async function keysOf(store: Store, role: string, key: string, flags: GrantFlags): Promise<GrantKeys> {
   if (flags.queue === true) return { prefix: encodeTuple(['queue', key]) };
-  const first = parseKeyArgument(key);
-  if (flags.prefix === true) return { prefix: first };
-  if (flags.to !== undefined) return { start: first, end: parseKeyArgument(flags.to) };
-  return flags.fromKey === true ? { start: first } : { key: first };
+  const { prefix, to, fromKey } = flags;
+  const bytesOf = (one: AnyKey, ...more: number[]): Buffer =>
+    Buffer.from([...Buffer.from(flatKey(one)), ...more]);
+  const hasGrant = async (start: Buffer, end?: Uint8Array): Promise<boolean> =>
+    (await store.auth.role(role)).grants.some(
+      (grant) =>
+        start.equals(grant.key) && (end === undefined || Buffer.from(end).equals(grant.end ?? start)),
+    );
+  const parse = await keyParser(
+    prefix || fromKey || to !== undefined ? { prefixes: [key, to] } : { keys: [key] },
+    flags,
+    async (one, isPrefix) =>
+      (await hasGrant(bytesOf(one))) || (await hasGrant(bytesOf(one, 0))) || inStore(store)(one, isPrefix),
+  );
+  const typed = parse(key);
+  const first = flatKey(typed);
+  if (!prefix) {
+    if (to !== undefined) return { start: first, end: flatKey(parse(to)) };
+    return fromKey ? { start: first } : { key: first };
+  }
+  // A grant of --queue has the range of a prefix of bytes.
+  if (!isTuple(typed) || (await hasGrant(bytesOf(first), prefixEnd(bytesOf(first)))))
+    return { prefix: first };
+  return { start: bytesOf(first, 0), end: bytesOf(first, 0xff) };
 }
 
 function grantJson({ permission, key, end }: RoleGrant): Record<string, unknown> {
@@ -299,9 +322,14 @@ function grantJson({ permission, key, end }: RoleGrant): Record<string, unknown>
 }
 
 function rangeText({ key, end }: RoleGrant): string {
-  const from = displayKey(key);
+  const from = readableKey(key);
   if (end === undefined) return from;
-  return end.length === 0 ? `${from} and all after it` : `${from} to ${displayKey(end)}`;
+  if (end.length === 0) return `${from} and all after it`;
+  const [start, stem] = [Buffer.from(key), Buffer.from(end.subarray(0, -1))];
+  const isLonger = end.at(-1) === 0xff && start.equals(Buffer.concat([stem, Buffer.of(0)]));
+  const tuple = isLonger ? stem : Buffer.from(end).equals(prefixEnd(key) ?? key) ? start : undefined;
+  const isShownAsTuple = tuple !== undefined && decodeTuple(tuple) && readableKey(tuple).startsWith('[');
+  return isShownAsTuple ? `the prefix ${readableKey(tuple)}` : `${from} to ${readableKey(end)}`;
 }
 
 const NOT_ROOT: readonly string[] = ['USER_EMPTY', 'PERMISSION_DENIED', 'UNAUTHENTICATED'];

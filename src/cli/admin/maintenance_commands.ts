@@ -86,6 +86,6 @@ function parseAlarm(type: string, member: string): AlarmOf {
 
 function showAlarms(alarms: readonly StoreAlarm[], { json }: GlobalOptions, verb = ''): void {
   if (json) return printJson({ alarms });
-  if (alarms.length === 0) return note('no such alarm');
+  if (alarms.length === 0) return note(verb === '' ? 'no alarms' : 'no such alarm');
   for (const { type, member } of alarms) print(`${verb}${type} ${member}`);
 }

@@ -1,28 +1,40 @@
 /** `kvorum quota`: manages the storage and request rate limits of key prefixes. */
 import type { Command } from 'commander';
+import { flatKey } from '../../client/requests/key_range.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
+import type { Key } from '../../client/types/store_types.ts';
 import { parseSizeBytes } from '../config/amounts.ts';
-import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
+import { type GlobalOptions, positiveInteger, withAdmin, withStore } from '../endpoints.ts';
 import {
-  deleteAliases,
-  displayBytes,
-  displayKey,
-  note,
-  parseKeyArgument,
-  print,
-  printJson,
-  table,
-} from '../terminal/output.ts';
+  inStore,
+  type KeyFlags,
+  keyParser,
+  readableKey,
+  TEXT_OPTION,
+  TUPLE_OPTION,
+} from '../keys/key_syntax.ts';
+import { deleteAliases, displayBytes, note, print, printJson, table } from '../terminal/output.ts';
 
-interface SetOptions {
+interface SetOptions extends KeyFlags {
   readonly bytes?: string;
   readonly keys?: string;
   readonly rate?: string;
   readonly queue?: boolean;
 }
 
-const prefixOf = (text: string, isQueue = false): string | Uint8Array =>
-  isQueue ? encodeTuple(['queue', text]) : parseKeyArgument(text);
+/** A tuple may name a quota that exists, or keys. */
+async function prefixOf(text: string, flags: SetOptions, globals: GlobalOptions): Promise<Key> {
+  if (flags.queue) return encodeTuple(['queue', text]);
+  const parse = await keyParser({ prefixes: [text] }, flags, (key) =>
+    withStore(globals, async (store) => {
+      const quotas = await store.maintenance.quotas();
+      return (
+        quotas.some(({ prefix }) => Buffer.from(flatKey(key)).equals(prefix)) || inStore(store)(key, true)
+      );
+    }),
+  );
+  return flatKey(parse(text));
+}
 
 export function addQuotaCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -38,7 +50,7 @@ export function addQuotaCommands(program: Command): void {
           return printJson(quotas.map((one) => ({ ...one, prefix: displayBytes(one.prefix) })));
         if (quotas.length === 0) return note('no quotas');
         const rows = quotas.map(({ prefix, counted, bytes, keys, ...limits }) => [
-          displayKey(prefix) || '(all keys)',
+          readableKey(prefix) || '(all keys)',
           counted ? String(bytes) : 'counting',
           formatLimit(limits.maxBytes),
           counted ? String(keys) : 'counting',
@@ -54,13 +66,16 @@ export function addQuotaCommands(program: Command): void {
     .description('set the quota of a prefix; the empty prefix covers all keys')
     .argument('<prefix>')
     .option('--queue', '<prefix> is the name of a queue')
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .option('--bytes <count>', 'maximum total size of keys and values, such as 64MB')
     .option('--keys <count>', 'maximum number of keys under the prefix')
     .option('--rate <count>', 'maximum requests per second on each node')
     .addHelpText('after', '\nExample:\n  kvorum quota set teams/blue/ --bytes 64M --keys 10000')
-    .action((prefix: string, { bytes, keys, rate, queue }: SetOptions) =>
+    .action((prefix: string, flags: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.setQuota(prefixOf(prefix, queue), {
+        const { bytes, keys, rate } = flags;
+        const revision = await admin.maintenance.setQuota(await prefixOf(prefix, flags, globals()), {
           maxBytes: bytes === undefined ? 0 : parseSizeBytes('--bytes', bytes),
           maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
           maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
@@ -76,9 +91,11 @@ export function addQuotaCommands(program: Command): void {
     .description('remove the quota of a prefix')
     .argument('<prefix>')
     .option('--queue', '<prefix> is the name of a queue')
-    .action((prefix: string, { queue }: SetOptions) =>
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
+    .action((prefix: string, flags: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.removeQuota(prefixOf(prefix, queue));
+        const revision = await admin.maintenance.removeQuota(await prefixOf(prefix, flags, globals()));
         if (globals().json) printJson({ prefix, revision });
         else print('removed');
       }),

@@ -5,7 +5,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
-import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
+import { type KeyFlags, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 
 interface Flags extends KeyFlags {
   readonly prefix?: string;
@@ -21,10 +21,12 @@ export function addCollectionCommands(program: Command): void {
       .description(description)
       .argument('<collection>')
       .option('--prefix <prefix>', 'the prefix of the view that holds the collection')
-      .option(...TUPLE_OPTION);
+      .option(...TUPLE_OPTION)
+      .option(...TEXT_OPTION);
   const withCollection = (name: string, flags: Flags, use: (records: Collection<unknown>) => Promise<void>) =>
     withStore(globals(), async (store) => {
-      const view = flags.prefix === undefined ? store : store.withPrefix(parseKey(flags.prefix, flags));
+      const view =
+        flags.prefix === undefined ? store : store.withPrefix(await keyIn(store, flags.prefix, flags));
       const { entries } = await view.range(['collection', name], { limit: 1, keysOnly: true });
       if (entries.length === 0)
         throw new KvError('NOT_FOUND', `there is no collection ${JSON.stringify(name)}`);

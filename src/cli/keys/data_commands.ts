@@ -1,6 +1,8 @@
 /** `kvorum put get del incr watch`: reading and writing data from the command line. */
 
 import type { Command } from 'commander';
+import { deletePrefix } from '../../application/delete_prefix.ts';
+import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -11,10 +13,10 @@ import { deleteAliases, displayBytes, EXIT_ABSENT, note, print, printJson } from
 import { shell } from '../terminal/shell_line.ts';
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
-import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
+import { type KeyFlags, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId, reportTtl } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
-import { deleteRecords, warnOfBypass, writeRecord } from './record_writes.ts';
+import { warnOfBypass, writeRecord } from './record_writes.ts';
 
 interface DeleteFlags extends KeyFlags {
   readonly prefix?: boolean;
@@ -43,6 +45,7 @@ export function addDataCommands(program: Command): void {
     .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
     .option('--lease <id>', 'attach the key to a lease (see kvorum lease grant)')
     .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum put colour blue\n  kvorum put session/42 alice --ttl 30s\n  kvorum put logo - < logo.png',
@@ -61,7 +64,7 @@ export function addDataCommands(program: Command): void {
           const data = value === '-' ? await standardInput() : value;
           const { keepTtl, appendRevision } = flags;
           const options = { ttlMs, lease, keepTtl, appendRevision };
-          const name = parseKey(key, flags);
+          const name = await keyIn(store, key, appendRevision ? { tuple: false } : flags);
           const record = appendRevision
             ? undefined
             : await writeRecord(store, name, data, { ttlMs, lease, keepsTtl: keepTtl });
@@ -80,23 +83,22 @@ export function addDataCommands(program: Command): void {
     .argument('<key>')
     .option('--prefix', 'print all keys that begin with KEY, with their values (as `kvorum scan` does)')
     .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum get colour\n  kvorum get logo > logo.png\n  kvorum get colour --json\n  kvorum get colour --level eventual',
     )
     .action((key: string, flags: ReadFlags & KeyFlags & { prefix?: boolean }) =>
       withStoreToRead(globals(), flags, async (store) => {
+        const read = readOptions(flags);
+        const name = await keyIn(store, key, flags, read);
         if (flags.prefix === true)
-          return printEntries(
-            store.scan({ ...readOptions(flags), prefix: parseKey(key, flags) }),
-            globals(),
-            flags,
-          );
-        const entry = await store.getEntry(parseKey(key, flags), readOptions(flags));
+          return printEntries(store.scan({ ...read, prefix: name }), globals(), flags);
+        const entry = await store.getEntry(name, read);
         if (entry === undefined) {
           process.exitCode = EXIT_ABSENT;
           if (globals().json) printJson(null);
-          else note(`no key ${quoted(key, flags)}`);
+          else note(`no key ${quoted(key, name)}`);
         } else if (globals().json) printJson(entryJson(entry, flags));
         else if (process.stdout.isTTY || shell.line !== undefined) print(displayBytes(entry.value));
         // Write the raw bytes when they are all that a pipe or file receives.
@@ -113,11 +115,12 @@ export function addDataCommands(program: Command): void {
     .option('--all', 'delete all keys')
     .option(...YES_OPTION)
     .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText('after', '\nExamples:\n  kvorum del colour\n  kvorum del user/ --prefix')
     .action((key: string | undefined, flags: DeleteFlags) =>
       withStore(globals(), (store) =>
         flags.prefix === true || flags.all === true
-          ? deleteMany(store, prefixToDelete(key, flags), flags, globals())
+          ? deleteMany(store, key, flags, globals())
           : deleteOne(store, key, flags, globals()),
       ),
     );
@@ -130,6 +133,7 @@ export function addDataCommands(program: Command): void {
     .option('--ttl <time>', 'time to live of the key: 5s, 10m, 2h (default: the key keeps its expiry)')
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
     .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum incr visits\n  kvorum incr stock -3\n  kvorum incr logins/ann --ttl 1m --keep-ttl',
@@ -143,6 +147,7 @@ export function addDataCommands(program: Command): void {
     .option('--prefix', 'watch all keys that begin with KEY')
     .option('--from <revision>', 'revision to start watching from')
     .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText('after', '\nExamples:\n  kvorum watch colour\n  kvorum watch user/ --prefix --from 1')
     .action((key: string | undefined, flags: KeyFlags & { prefix?: boolean; from?: string }) => {
       if (flags.prefix && key === undefined) {
@@ -152,9 +157,9 @@ export function addDataCommands(program: Command): void {
         const stop = new AbortController();
         process.once('SIGINT', () => stop.abort());
         const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
-        const target = key === undefined ? undefined : parseKey(key, flags);
+        const target = key === undefined ? undefined : await keyIn(store, key, flags);
         const watchOptions: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
-        note(describeWatch(key, flags));
+        note(describeWatch(key, target, flags));
         try {
           for await (const event of store.watch({ ...watchOptions, fromRevision, signal: stop.signal })) {
             if (globals().json) printJson(eventJson(event, flags));
@@ -167,13 +172,18 @@ export function addDataCommands(program: Command): void {
     });
 }
 
-const quoted = (key: string, { tuple }: KeyFlags): string => (tuple ? key : JSON.stringify(key));
+const quoted = (typed: string, key: AnyKey | undefined): string =>
+  isTuple(key) ? typed : JSON.stringify(typed);
 
-function describeWatch(key: string | undefined, flags: KeyFlags & { prefix?: boolean }): string {
+function describeWatch(
+  key: string | undefined,
+  target: AnyKey | undefined,
+  flags: { prefix?: boolean },
+): string {
   if (key === undefined) return 'watching every key';
-  if (flags.prefix) return `watching all keys that begin with ${quoted(key, flags)}`;
+  if (flags.prefix) return `watching all keys that begin with ${quoted(key, target)}`;
   const hint = /[/:._-]$/.test(key) ? '; use --prefix to watch all keys that begin with it' : '';
-  return `watching the key ${quoted(key, flags)}${hint}`;
+  return `watching the key ${quoted(key, target)}${hint}`;
 }
 
 async function increment(
@@ -192,8 +202,8 @@ async function increment(
   if (keepTtl && ttl === undefined)
     throw new KvError('INVALID_ARGUMENT', '--keep-ttl needs --ttl: without it a counter keeps its expiry');
   const ttlMs = ttl === undefined ? undefined : parseDurationMs('--ttl', ttl);
-  const counter = parseKey(key, flags);
-  const add = (store: Store): Promise<number> => {
+  const add = async (store: Store): Promise<number> => {
+    const counter = await keyIn(store, key, flags);
     warnOfBypass(store, [counter]);
     return store.increment(counter, { by, ttlMs, keepTtl });
   };
@@ -217,7 +227,7 @@ async function deleteOne(
   if (key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'missing key: specify KEY, KEY --prefix, or --all');
   await confirmDeleting(store, [], flags);
-  const name = parseKey(key, flags);
+  const name = await keyIn(store, key, flags);
   const { deleted, revision } = (await writeRecord(store, name, undefined)) ?? (await store.delete(name));
   if (!deleted) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ key, deleted, revision });
@@ -225,71 +235,27 @@ async function deleteOne(
 }
 
 /**
- * Returns the prefix to delete. An empty prefix requires --all, so that an unset shell variable cannot wipe
- * the store.
+ * An empty prefix requires --all, so that an unset shell variable cannot wipe the store.
  * @throws KvError INVALID_ARGUMENT
  */
-function prefixToDelete(key = '', flags: DeleteFlags): string {
-  const { all, prefix } = flags;
-  if (all === true && (key !== '' || prefix === true))
+async function deleteMany(
+  store: Store,
+  typed: string | undefined,
+  flags: DeleteFlags,
+  { json }: GlobalOptions,
+): Promise<void> {
+  const prefix = typed ?? '';
+  if (flags.all && (prefix !== '' || flags.prefix))
     throw new KvError(
       'INVALID_ARGUMENT',
       '--all deletes every key and cannot be combined with KEY or --prefix',
     );
-  if (all === true) return key;
-  if (parseKey(key, flags).length > 0) return key;
-  throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; use --all to delete every key');
-}
-
-async function deleteMany(
-  store: Store,
-  prefix: string,
-  flags: DeleteFlags,
-  { json }: GlobalOptions,
-): Promise<void> {
-  const keys = flags.all ? '' : parseKey(prefix, flags);
+  const keys = flags.all ? '' : await keyIn(store, prefix, flags);
+  if (!flags.all && keys.length === 0)
+    throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; use --all to delete every key');
   await confirmDeleting(store, [{ prefix: keys }], flags);
-  const { deleted, revision } = (await deleteRecords(store, keys)) ?? (await deletePrefix(store, keys));
+  const { deleted, revision } = await deletePrefix(store, keys);
   if (deleted === 0) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ prefix, deleted, revision });
   else print(`deleted ${deleted}, revision ${revision}`);
 }
-
-const INITIAL_BATCH_KEYS = 10_000;
-
-interface DeletePrefixResult {
-  readonly deleted: number;
-  /** The revision of the last batch. */
-  readonly revision: number;
-}
-
-/** The delete is atomic if the server accepts its size, and otherwise runs in batches. */
-export async function deletePrefix(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
-  try {
-    return await store.deleteRange({ prefix });
-  } catch (error) {
-    if (!isRequestTooLarge(error)) throw error;
-    return deleteInBatches(store, prefix);
-  }
-}
-
-async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
-  let [deleted, revision, step] = [0, 0, INITIAL_BATCH_KEYS];
-  for (;;) {
-    const keys: Uint8Array[] = [];
-    for await (const { key } of store.scan({ prefix, keysOnly: true, limit: step })) keys.push(key);
-    const [first, last] = [keys.at(0), keys.at(-1)];
-    if (first === undefined) return { deleted, revision };
-    try {
-      const part = await store.deleteRange({ gte: first, lte: last });
-      deleted += part.deleted;
-      revision = part.revision;
-    } catch (error) {
-      if (!isRequestTooLarge(error) || step === 1) throw error;
-      step = Math.ceil(step / 2);
-    }
-  }
-}
-
-const isRequestTooLarge = (error: unknown): boolean =>
-  error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';

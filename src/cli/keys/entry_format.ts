@@ -1,12 +1,12 @@
 /** Formats entries and watch events as text lines or JSON. */
 import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
 import type { GlobalOptions } from '../endpoints.ts';
-import { displayBytes, displayKey, print, printJson } from '../terminal/output.ts';
-import { type KeyFlags, shownTuple } from './key_syntax.ts';
+import { displayBytes, print, printJson } from '../terminal/output.ts';
+import { type KeyFlags, shownKey, shownTuple } from './key_syntax.ts';
 
 /** Formats an entry as a tab-separated key and value, or only the key if it has no value. */
-export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>, flags: KeyFlags = {}): string {
-  const name = shownTuple(key, flags) ?? displayKey(key);
+export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>, flags: KeyFlags): string {
+  const name = shownKey(key, flags);
   return value === undefined ? name : `${name}\t${displayBytes(value)}`;
 }
 
@@ -20,10 +20,7 @@ export async function printEntries(
     else print(entryLine(entry, flags));
 }
 
-export function entryJson(
-  entry: KeyEntry<Uint8Array | undefined>,
-  flags: KeyFlags = {},
-): Record<string, unknown> {
+export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFlags): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
   const displayValue = value === undefined ? undefined : displayBytes(value);
   const metadata = { createRevision, modRevision, version, expiresAtMs };
@@ -36,7 +33,7 @@ export function entryJson(
 }
 
 export function eventLine({ type, key, value, revision }: WatchEvent, flags: KeyFlags): string {
-  const name = shownTuple(key, flags) ?? displayKey(key);
+  const name = shownKey(key, flags);
   return `${revision}\t${type}\t${name}${value === undefined ? '' : `\t${displayBytes(value)}`}`;
 }
 

@@ -1,20 +1,20 @@
 /**
- * How the key commands read and print keys: as text, or with `--tuple` as tuples.
+ * How the commands read and print keys: as text, or as tuples (tuple_syntax.ts).
  *
- *     tuple := '[' (part (',' part)*)? ']'
- *     part  := JSON string | JSON number | true | false | NaN | Infinity | -Infinity
- *            | integer 'n'          bigint
- *            | '0x' hex pairs       bytes
- *
- * Invariant: a printed tuple stays on one line, and parses back to the same key.
+ * Invariants:
+ * - A printed key stays on one line, and can be typed back.
+ * - Without a flag, text that looks like a tuple is one only if the store has that tuple and lacks that text.
+ * - Without `--tuple`, a pipe gets a tuple as base64, which programs may rely on.
  */
-import { decodeTuple, type KeyPart, type Tuple, tupleText } from '../../client/requests/tuples.ts';
-import type { AnyKey } from '../../client/types/store_types.ts';
-import { invalidArgument } from '../../foundation/errors.ts';
+import { decodeTuple, tupleText } from '../../client/requests/tuples.ts';
+import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
+import { KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
-import { parseKeyArgument } from '../terminal/output.ts';
+import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
+import { parseTuple, tupleIfAny } from './tuple_syntax.ts';
 
 export interface KeyFlags {
+  /** False with `--no-tuple`. */
   readonly tuple?: boolean | undefined;
 }
 
@@ -22,15 +22,64 @@ export const TUPLE_OPTION = [
   '--tuple',
   'keys are tuples, written as JSON arrays; 7n is a bigint and 0x00ff is bytes',
 ] as const;
+export const TEXT_OPTION = ['--no-tuple', 'keys are text, even if they look like tuples'] as const;
 
-const STRING = String.raw`"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"`;
-const NUMBER = String.raw`-?(?:0|[1-9]\d*)(?:n|(?:\.\d+)?(?:[eE][+-]?\d+)?)|NaN|-?Infinity`;
-const PART = String.raw`(?:${STRING}|0x(?:[\da-fA-F]{2})*|${NUMBER}|true|false)`;
-const TUPLE = new RegExp(String.raw`^\s*\[\s*(?:${PART}\s*(?:,\s*${PART}\s*)*)?\]\s*$`);
+export type KeyParser = (input: string) => AnyKey;
+/** Tells whether a command would find something under this reading of a key. */
+export type Finder = (key: AnyKey, isPrefix: boolean) => Promise<boolean>;
 
-/** @throws KvError INVALID_ARGUMENT */
-export function parseKey(input: string, { tuple }: KeyFlags): AnyKey {
-  return tuple ? parseTuple(input) : parseKeyArgument(input);
+export interface TypedKeys {
+  readonly keys?: readonly (string | undefined)[];
+  /** Prefixes, and the bounds of ranges. */
+  readonly prefixes?: readonly (string | undefined)[];
+}
+
+/** Decides once for all keys of a command whether those that look like tuples are tuples. */
+export async function keyParser(
+  { keys = [], prefixes = [] }: TypedKeys,
+  flags: KeyFlags,
+  finds: Finder,
+): Promise<KeyParser> {
+  if (flags.tuple !== undefined) return flags.tuple ? parseTuple : parseKeyArgument;
+  let [first, hasText, hasTuple] = ['', false, false];
+  for (const [at, input = ''] of [...keys, ...prefixes].entries()) {
+    const tuple = tupleIfAny(input);
+    if (tuple === undefined) continue;
+    first ||= escapeJson(input);
+    hasText ||= await finds(input, at >= keys.length);
+    hasTuple ||= await finds(tuple, at >= keys.length);
+  }
+  if (hasTuple && !hasText) return (input) => tupleIfAny(input) ?? parseKeyArgument(input);
+  if (hasTuple) note(`${first} is read as text, but the store has it as a tuple too: for that, add --tuple`);
+  else if (first && !hasText)
+    note(`${first} is read as text, since there is no such tuple; for a tuple, add --tuple`);
+  return parseKeyArgument;
+}
+
+/** What the user may not read counts as absent. */
+export const inStore =
+  (store: Store, read: ReadCallOptions = {}): Finder =>
+  async (key, isPrefix) => {
+    for (const keys of isPrefix ? [{ prefix: key }, { key }] : [{ key }]) {
+      try {
+        if ((await store.range({ ...read, ...keys, limit: 1, keysOnly: true })).entries.length > 0)
+          return true;
+      } catch (error) {
+        if (!(error instanceof KvError && error.code === 'PERMISSION_DENIED')) throw error;
+      }
+    }
+    return false;
+  };
+
+/** Reads the one key of a command. With the flag `prefix: true`, it is a prefix. */
+export async function keyIn(
+  store: Store,
+  input: string,
+  flags: KeyFlags & { readonly prefix?: boolean | string | undefined },
+  read?: ReadCallOptions,
+): Promise<AnyKey> {
+  const typed = flags.prefix ? { prefixes: [input] } : { keys: [input] };
+  return (await keyParser(typed, flags, inStore(store, read)))(input);
 }
 
 /** Returns undefined without `--tuple`, and for a key that is no tuple. */
@@ -39,22 +88,23 @@ export function shownTuple(key: Uint8Array, { tuple }: KeyFlags): string | undef
   return parts && escapeJson(tupleText(parts));
 }
 
-function parseTuple(input: string): Tuple {
-  if (TUPLE.test(input))
-    return Array.from(input.matchAll(new RegExp(PART, 'g')), ([text]) => parsePart(text));
-  throw invalidArgument(
-    `${JSON.stringify(input)} is not a tuple: write an array in single quotes, such as '["users", 42, true, 7n, 0x00ff]'`,
-  );
+/** Formats a key for a table, which only people read. */
+export function readableKey(key: Uint8Array): string {
+  const plain = displayKey(key);
+  return shownTuple(key, { tuple: plain.startsWith('base64:') }) ?? plain;
 }
 
-function parsePart(text: string): KeyPart {
-  if (text.startsWith('"')) return String(JSON.parse(text));
-  if (text === 'true' || text === 'false') return text === 'true';
-  if (text.startsWith('0x')) return new Uint8Array(Buffer.from(text.slice(2), 'hex'));
-  if (text.endsWith('n')) return BigInt(text.slice(0, -1));
-  const number = Number(text);
-  // A rounded id would name another record's key.
-  if (/^-?\d{16,}$/.test(text) && String(number) !== text)
-    throw invalidArgument(`the number ${text} would be rounded to ${number}: write a bigint as ${text}n`);
-  return number;
+/** The flags of the commands that have mentioned `--tuple`. */
+const advised = new WeakSet<KeyFlags>();
+
+/** Formats a key for a line of the output. */
+export function shownKey(key: Uint8Array, flags: KeyFlags): string {
+  if (flags.tuple !== undefined) return shownTuple(key, flags) ?? displayKey(key);
+  if (process.stdout.isTTY) return readableKey(key);
+  const plain = displayKey(key);
+  if (plain.startsWith('base64:') && !advised.has(flags) && decodeTuple(key) !== undefined) {
+    advised.add(flags);
+    note(`a pipe gets tuples such as ${readableKey(key)} as base64; --tuple prints them as tuples`);
+  }
+  return plain;
 }

@@ -6,8 +6,9 @@ import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseFromText, leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { displayBytes, displayKey, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
+import { displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { onSignals } from '../terminal/signals.ts';
+import { type KeyFlags, shownKey, shownTuple, TUPLE_OPTION } from './key_syntax.ts';
 
 export function addLeaseCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
@@ -77,8 +78,9 @@ export function addLeaseCommands(program: Command): void {
     .description('show the remaining time of a lease; exit status 2 if it does not exist')
     .argument('<id>')
     .option('--keys', 'also list the attached keys')
+    .option(...TUPLE_OPTION)
     .addHelpText('after', '\nExample:\n  kvorum lease ttl 32695410dcc0ca06 --keys')
-    .action((id: string, flags: { keys?: boolean }) =>
+    .action((id: string, flags: KeyFlags & { keys?: boolean }) =>
       withStore(globals(), async (store) => {
         const found = await store.leases.timeToLive(parseLeaseId(id), { keys: flags.keys });
         if (found === undefined) {
@@ -88,13 +90,13 @@ export function addLeaseCommands(program: Command): void {
           return;
         }
         const { ttlMs, remainingMs } = found;
-        const keys = found.keys.map(displayBytes);
+        const keys = found.keys.map((key) => shownTuple(key, flags) ?? displayBytes(key));
         if (globals().json) {
           printJson({ lease: leaseText(found.id), ttlMs, remainingMs, ...(flags.keys ? { keys } : {}) });
           return;
         }
         print(`${remainingMs} ms left of ${ttlMs} ms`);
-        for (const key of found.keys) print(displayKey(key));
+        for (const key of found.keys) print(shownKey(key, flags));
       }),
     );
 

@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import { type JobInfo, type JobState, type Queue, queue } from '../../application/queue.ts';
 import { queueNames } from '../../application/queue_reads.ts';
+import { counted } from '../../foundation/counted.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -19,7 +20,6 @@ interface AddFlags {
 }
 
 const timeOf = (ms: number | undefined): string => (Number.isFinite(ms) ? new Date(ms!).toISOString() : '-');
-const jobCount = (count: number): string => `${count} ${count === 1 ? 'job' : 'jobs'}`;
 
 function sinceOf(job: JobInfo<unknown>): number {
   return job.state === 'dead' ? job.failedAtMs : job.state === 'active' ? job.claimedUntilMs : job.runAtMs;
@@ -156,7 +156,7 @@ export function addQueueCommands(program: Command): void {
       return withQueue(name, async (jobs) => {
         const retried = id === undefined ? await jobs.retryAllDead() : Number(await jobs.retryDead(id));
         if (id !== undefined && retried === 0) absent(`no dead job ${JSON.stringify(id)}`);
-        else report({ retried }, `retried ${jobCount(retried)}`);
+        else report({ retried }, `retried ${counted(retried, 'jobs')}`);
       });
     });
 
@@ -168,7 +168,7 @@ export function addQueueCommands(program: Command): void {
       if (!yes && !(await isConfirmed(question))) throw new KvError('CANCELLED', 'nothing was deleted');
       await withQueue(name, async (jobs) => {
         const deleted = await jobs.clear({ state });
-        report({ deleted }, `deleted ${jobCount(deleted)}`);
+        report({ deleted }, `deleted ${counted(deleted, 'jobs')}`);
       });
     });
 

@@ -10,7 +10,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { printEntries } from './entry_format.ts';
-import { type KeyFlags, parseKey, TUPLE_OPTION } from './key_syntax.ts';
+import { inStore, type KeyFlags, keyParser, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 
 interface RangeFlags extends ReadFlags, KeyFlags {
@@ -40,8 +40,8 @@ const SORT_TARGETS: Readonly<Record<string, NonNullable<RangeView['sortTarget']>
 
 export function addRangeCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
-  const showEntries = (store: Store, span: CountOptions, flags: ScanFlags): Promise<void> =>
-    printEntries(readEntries(store, span, flags), globals(), flags);
+  const showEntries = async (store: Store, prefix: string | undefined, flags: ScanFlags): Promise<void> =>
+    printEntries(readEntries(store, await spanOf(store, prefix, flags), flags), globals(), flags);
 
   withRangeFlags(program.command('scan'))
     .description('print keys and values in order')
@@ -59,21 +59,16 @@ export function addRangeCommands(program: Command): void {
         'scan user/ --sort-by mod-revision --reverse --limit 5   most recently modified',
     )
     .action((prefix: string | undefined, flags: ScanFlags) =>
-      withStoreToRead(globals(), flags, (store) => showEntries(store, parseRangeFlags(prefix, flags), flags)),
+      withStoreToRead(globals(), flags, (store) => showEntries(store, prefix, flags)),
     );
 
   withRangeFlags(program.command('ls'))
     .description('print keys in order, without their values')
     .option('--reverse', 'list in descending order')
     .option('--limit <n>', 'maximum number of keys')
-    .addHelpText(
-      'after',
-      '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10\n  kvorum ls --tuple \'["users"]\'',
-    )
+    .addHelpText('after', '\nExamples:\n  kvorum ls\n  kvorum ls user/ --limit 10\n  kvorum ls \'["users"]\'')
     .action((prefix: string | undefined, flags: ScanFlags) =>
-      withStoreToRead(globals(), flags, (store) =>
-        showEntries(store, parseRangeFlags(prefix, flags), { ...flags, keysOnly: true }),
-      ),
+      withStoreToRead(globals(), flags, (store) => showEntries(store, prefix, { ...flags, keysOnly: true })),
     );
 
   withRangeFlags(program.command('count'))
@@ -81,7 +76,7 @@ export function addRangeCommands(program: Command): void {
     .addHelpText('after', '\nExamples:\n  kvorum count\n  kvorum count user/')
     .action((prefix: string | undefined, flags: RangeFlags) =>
       withStoreToRead(globals(), flags, async (store) => {
-        const count = await store.count(parseRangeFlags(prefix, flags));
+        const count = await store.count(await spanOf(store, prefix, flags));
         if (globals().json) printJson({ count });
         else print(String(count));
       }),
@@ -94,15 +89,18 @@ function withRangeFlags(command: Command): Command {
       .argument('[prefix]', 'key prefix')
       .option('--start <key>', 'start of the range (inclusive)')
       .option('--end <key>', 'end of the range (exclusive)')
-      .option(...TUPLE_OPTION),
+      .option(...TUPLE_OPTION)
+      .option(...TEXT_OPTION),
   );
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-function parseRangeFlags(prefix: string | undefined, flags: RangeFlags): CountOptions {
-  const key = (argument: string | undefined): AnyKey | undefined =>
-    argument === undefined ? undefined : parseKey(argument, flags);
-  return { ...readOptions(flags), prefix: key(prefix), start: key(flags.start), end: key(flags.end) };
+async function spanOf(store: Store, prefix: string | undefined, flags: RangeFlags): Promise<CountOptions> {
+  const [read, prefixes] = [readOptions(flags), [prefix, flags.start, flags.end]];
+  const parse = await keyParser({ prefixes }, flags, inStore(store, read));
+  const key = (typed: string | undefined): AnyKey | undefined =>
+    typed === undefined ? undefined : parse(typed);
+  return { ...read, prefix: key(prefix), start: key(flags.start), end: key(flags.end) };
 }
 
 async function* readEntries(

@@ -4,7 +4,6 @@ import type { Item } from '../../application/collection/loader.ts';
 import { internalsOf } from '../../client/internals.ts';
 import { keyText, prefixRange, storedKeyOf } from '../../client/requests/key_range.ts';
 import { checkValue } from '../../client/requests/operations.ts';
-import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { AnyKey, Store, Value } from '../../client/types/store_types.ts';
 import { note } from '../terminal/output.ts';
 
@@ -30,36 +29,6 @@ export async function writeRecord(
     ...life,
   });
   return { revision, deleted: old !== undefined };
-}
-
-/** Returns undefined, and deletes nothing, unless the prefix selects a part of a collection with indexes. */
-export async function deleteRecords(
-  store: Store,
-  prefix: AnyKey,
-): Promise<{ readonly revision: number; readonly deleted: number } | undefined> {
-  const { core, limits } = internalsOf(store);
-  const { start, end } = prefixRange(prefix, limits);
-  for (const [keys, [section]] of collectionsAround(start)) {
-    if (!['record', 'index', 'indexes', 'pending'].includes(String(section))) continue;
-    const [{ clear }, { Link }, { derivedKeys }, { parseRegistry }] = await Promise.all([
-      import('../../application/collection/bulk.ts'),
-      import('../../application/collection/link.ts'),
-      import('../../application/collection/loader.ts'),
-      import('../../application/collection/registry.ts'),
-    ]);
-    const link = new Link(core, keys);
-    const registry = await link.value(keys.registry, {});
-    if (registry === undefined || parseRegistry(registry) === undefined) continue;
-    if (section !== 'record') throw derivedKeys(keys);
-    // A tuple prefix selects only longer tuples.
-    const result = await clear(
-      link,
-      { start: nameOf(start) + (Array.isArray(prefix) ? '\0' : ''), end: nameOf(end) },
-      {},
-    );
-    return { ...result, revision: result.revision || core.seen.highest };
-  }
-  return undefined;
 }
 
 /** For the commands that write keys exactly as they are told. */

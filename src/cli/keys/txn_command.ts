@@ -17,14 +17,13 @@
  *     view      := 'keys' | 'count' | 'counted' | 'descend' | 'sort=TARGET'
  *                | ('limit' | 'revision' | 'min-mod' | 'max-mod' | 'min-create' | 'max-create')=N
  *
- * A word that contains spaces needs double or single quotes. A backslash escapes the next character. Each
- * condition or operation of a nested `txn` is one quoted word.
+ * A word that contains spaces needs double or single quotes, unless it is a tuple. A backslash escapes the
+ * next character. Each condition or operation of a nested `txn` is one quoted word.
  */
 import type { Command } from 'commander';
 import type {
   AnyKey,
   IncrementFields,
-  Key,
   KeyBounds,
   KeyEntry,
   KeySelection,
@@ -41,9 +40,11 @@ import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts'
 import { EXIT_ABSENT, parseKeyArgument, print, printJson } from '../terminal/output.ts';
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, entryLine } from './entry_format.ts';
+import { inStore, type KeyFlags, keyParser, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { warnOfBypass } from './record_writes.ts';
+import { tupleWordAt } from './tuple_syntax.ts';
 
-interface TxnFlags {
+interface TxnFlags extends KeyFlags {
   if: string[];
   then: string[];
   else: string[];
@@ -59,6 +60,8 @@ export function addTxn(program: Command): void {
     .option('--then <operation>', 'operation to run if all conditions are true; may be repeated', collect, [])
     .option('--else <operation>', 'operation to run if a condition is false; may be repeated', collect, [])
     .option(...YES_OPTION)
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       `
@@ -83,19 +86,26 @@ Examples:
       if (flags.then.length + flags.else.length === 0) {
         throw new KvError('INVALID_ARGUMENT', 'nothing to do: give --then or --else; see kvorum txn --help');
       }
-      const request = {
-        compare: flags.if.map(parseCondition),
-        then: flags.then.map(parseOperation),
-        else: flags.else.map(parseOperation),
-      };
+      const requestWith = (key: KeyReader) => ({
+        compare: flags.if.map((text) => parseCondition(text, key)),
+        then: flags.then.map((text) => parseOperation(text, key)),
+        else: flags.else.map((text) => parseOperation(text, key)),
+      });
+      const typed = { keys: [] as string[], prefixes: [] as string[] };
+      requestWith((input, isPrefix) => {
+        typed[isPrefix ? 'prefixes' : 'keys'].push(input);
+        return input;
+      });
       return withStore(globals, async (store) => {
+        const request = requestWith(await keyParser(typed, flags, inStore(store)));
         await confirmDeleting(store, deletedRanges(request), flags);
         warnOfBypass(store, writtenKeys(request));
         const { succeeded, revision, results } = await store.txn(request);
         if (!succeeded) process.exitCode = EXIT_ABSENT;
-        if (globals.json) return printJson({ succeeded, revision, results: results.map(resultJson) });
+        if (globals.json)
+          return printJson({ succeeded, revision, results: results.map((one) => resultJson(one, flags)) });
         print(succeeded ? `done, revision ${revision}` : `conditions did not hold, revision ${revision}`);
-        for (const line of results.flatMap((result) => resultLines(result))) print(line);
+        for (const line of results.flatMap((result) => resultLines(result, flags))) print(line);
       });
     });
 }
@@ -121,46 +131,46 @@ function writtenKeys(txn: Pick<TxnRequest, 'then' | 'else'>): AnyKey[] {
 }
 
 /** Formats the result of one operation. A put without a previous value produces no lines. */
-function resultLines(result: TxnOperationResult): string[] {
+function resultLines(result: TxnOperationResult, flags: KeyFlags): string[] {
   switch (result.type) {
     case 'put':
-      return result.previous === undefined ? [] : [`was\t${entryLine(result.previous)}`];
+      return result.previous === undefined ? [] : [`was\t${entryLine(result.previous, flags)}`];
     case 'delete':
       return [
         `deleted ${result.deleted}`,
-        ...(result.previous ?? []).map((entry) => `was\t${entryLine(entry)}`),
+        ...(result.previous ?? []).map((entry) => `was\t${entryLine(entry, flags)}`),
       ];
     case 'touch':
       return [result.found ? 'touched' : '(no such key)'];
     case 'increment':
       return [String(result.value)];
     case 'get':
-      return [result.entry === undefined ? '(no such key)' : entryLine(result.entry)];
+      return [result.entry === undefined ? '(no such key)' : entryLine(result.entry, flags)];
     case 'range': {
       const { entries, more, count } = result;
       const rest = count > entries.length ? [`(of ${count})`] : more ? ['(and more)'] : [];
-      return [...entries.map((entry) => entryLine(entry)), ...rest];
+      return [...entries.map((entry) => entryLine(entry, flags)), ...rest];
     }
     case 'txn': {
       const head = result.succeeded ? 'txn: done' : 'txn: conditions did not hold';
-      return [head, ...result.results.flatMap((one) => resultLines(one)).map((line) => `  ${line}`)];
+      return [head, ...result.results.flatMap((one) => resultLines(one, flags)).map((line) => `  ${line}`)];
     }
   }
 }
 
-function resultJson(result: TxnOperationResult): Record<string, unknown> {
-  const optionalJson = (entry: KeyEntry | undefined) => entry && entryJson(entry);
+function resultJson(result: TxnOperationResult, flags: KeyFlags): Record<string, unknown> {
+  const optionalJson = (entry: KeyEntry | undefined) => entry && entryJson(entry, flags);
   switch (result.type) {
     case 'put':
       return { ...result, previous: optionalJson(result.previous) };
     case 'delete':
-      return { ...result, previous: result.previous?.map((entry) => entryJson(entry)) };
+      return { ...result, previous: result.previous?.map((entry) => entryJson(entry, flags)) };
     case 'get':
       return { ...result, entry: optionalJson(result.entry) };
     case 'range':
-      return { ...result, entries: result.entries.map((entry) => entryJson(entry)) };
+      return { ...result, entries: result.entries.map((entry) => entryJson(entry, flags)) };
     case 'txn':
-      return { ...result, results: result.results.map(resultJson) };
+      return { ...result, results: result.results.map((one) => resultJson(one, flags)) };
     case 'touch':
     case 'increment':
       return { ...result };
@@ -184,15 +194,17 @@ const NUMERIC_OPTIONS = {
   'max-create': 'maxCreateRevision',
 } as const;
 
-type Keys = { readonly key: Key; readonly end?: Key } | { readonly prefix: Key };
+type Keys = { readonly key: AnyKey; readonly end?: AnyKey } | { readonly prefix: AnyKey };
+/** `isPrefix` is also true for the bounds of a range. */
+type KeyReader = (input: string, isPrefix?: boolean) => AnyKey;
 
 /** @throws KvError INVALID_ARGUMENT */
-export function parseCondition(text: string): TxnCompare {
+export function parseCondition(text: string, keyOf: KeyReader = parseKeyArgument): TxnCompare {
   const [target, ...rest] = splitWords(text);
   const syntaxError = (): KvError =>
     new KvError('INVALID_ARGUMENT', `--if ${JSON.stringify(text)} is not a condition; see kvorum txn --help`);
   const isExistenceCheck = target === 'exists' || target === 'missing';
-  const keys = parseKeys(isExistenceCheck ? rest : rest.slice(0, -2));
+  const keys = parseKeys(isExistenceCheck ? rest : rest.slice(0, -2), keyOf);
   if (keys === undefined) throw syntaxError();
   if (isExistenceCheck) return { ...keys, exists: target === 'exists' };
   const [relation, operand = ''] = rest.slice(-2);
@@ -208,12 +220,11 @@ export function parseCondition(text: string): TxnCompare {
 }
 
 /** Parses KEYS. The word count selects the form, because `prefix` and `range` are also valid keys. */
-function parseKeys(words: readonly string[]): Keys | undefined {
+function parseKeys(words: readonly string[], keyOf: KeyReader): Keys | undefined {
   const [first = '', key = '', end = ''] = words;
-  if (words.length === 1) return { key: parseKeyArgument(first) };
-  if (words.length === 2 && first === 'prefix') return { prefix: parseKeyArgument(key) };
-  if (words.length === 3 && first === 'range')
-    return { key: parseKeyArgument(key), end: parseKeyArgument(end) };
+  if (words.length === 1) return { key: keyOf(first) };
+  if (words.length === 2 && first === 'prefix') return { prefix: keyOf(key, true) };
+  if (words.length === 3 && first === 'range') return { key: keyOf(key, true), end: keyOf(end, true) };
   return undefined;
 }
 
@@ -229,7 +240,7 @@ function parseLeaseNumber(text: string): bigint {
 }
 
 /** @throws KvError INVALID_ARGUMENT */
-export function parseOperation(text: string): TxnOperation {
+export function parseOperation(text: string, keyOf: KeyReader = parseKeyArgument): TxnOperation {
   const [verb, ...words] = splitWords(text);
   const syntaxError = (): KvError =>
     new KvError('INVALID_ARGUMENT', `${JSON.stringify(text)} is not an operation; see kvorum txn --help`);
@@ -242,47 +253,47 @@ export function parseOperation(text: string): TxnOperation {
     case 'put':
       return {
         type: 'put',
-        key: parseKeyArgument(nextWord()),
+        key: keyOf(nextWord()),
         value: nextWord(),
         ...parsePutOptions(words, syntaxError),
       };
     case 'keep':
       return {
         type: 'put',
-        key: parseKeyArgument(nextWord()),
+        key: keyOf(nextWord()),
         ignoreValue: true,
         ...parsePutOptions(words, syntaxError),
       };
     case 'del':
-      return { type: 'delete', key: parseKeyArgument(nextWord()), ...parseDeleteOptions(words, syntaxError) };
+      return { type: 'delete', key: keyOf(nextWord()), ...parseDeleteOptions(words, syntaxError) };
     case 'del-prefix':
       return {
         type: 'deleteRange',
-        prefix: parseKeyArgument(nextWord()),
+        prefix: keyOf(nextWord(), true),
         ...parseDeleteOptions(words, syntaxError),
       };
     case 'del-range':
       return {
         type: 'deleteRange',
-        start: parseKeyArgument(nextWord()),
-        end: parseKeyArgument(nextWord()),
+        start: keyOf(nextWord(), true),
+        end: keyOf(nextWord(), true),
         ...parseDeleteOptions(words, syntaxError),
       };
     case 'get': {
-      const key = parseKeyArgument(nextWord());
+      const key = keyOf(nextWord());
       const { revision, ...more } = parseRangeOptions(words, syntaxError);
       if (Object.keys(more).length > 0) throw syntaxError();
       return { type: 'get', key, ...(revision === undefined ? {} : { revision }) };
     }
     case 'get-prefix':
-      return rangeOperation({ prefix: parseKeyArgument(nextWord()) }, parseRangeOptions(words, syntaxError));
+      return rangeOperation({ prefix: keyOf(nextWord(), true) }, parseRangeOptions(words, syntaxError));
     case 'get-range':
       return rangeOperation(
-        { start: parseKeyArgument(nextWord()), end: parseKeyArgument(nextWord()) },
+        { start: keyOf(nextWord(), true), end: keyOf(nextWord(), true) },
         parseRangeOptions(words, syntaxError),
       );
     case 'touch': {
-      const key = parseKeyArgument(nextWord());
+      const key = keyOf(nextWord());
       const ttlMs = parseDurationMs('touch', nextWord(), 0);
       if (words.length > 0) throw syntaxError();
       return { type: 'touch', key, ttlMs };
@@ -290,11 +301,11 @@ export function parseOperation(text: string): TxnOperation {
     case 'increment':
       return {
         type: 'increment',
-        key: parseKeyArgument(nextWord()),
+        key: keyOf(nextWord()),
         ...parseIncrementOptions(words, syntaxError),
       };
     case 'txn':
-      return parseNestedTxn(words, syntaxError);
+      return parseNestedTxn(words, keyOf, syntaxError);
     default:
       throw syntaxError();
   }
@@ -380,16 +391,20 @@ function lookUpOrThrow<T extends string>(
   return value;
 }
 
-function parseNestedTxn(words: readonly string[], syntaxError: () => KvError): TxnOperation {
+function parseNestedTxn(
+  words: readonly string[],
+  keyOf: KeyReader,
+  syntaxError: () => KvError,
+): TxnOperation {
   const compare: TxnCompare[] = [];
   const then: TxnOperation[] = [];
   const otherwise: TxnOperation[] = [];
   for (let at = 0; at < words.length; at += 2) {
     const inner = words[at + 1];
     if (inner === undefined) throw syntaxError();
-    if (words[at] === 'if') compare.push(parseCondition(inner));
-    else if (words[at] === 'then') then.push(parseOperation(inner));
-    else if (words[at] === 'else') otherwise.push(parseOperation(inner));
+    if (words[at] === 'if') compare.push(parseCondition(inner, keyOf));
+    else if (words[at] === 'then') then.push(parseOperation(inner, keyOf));
+    else if (words[at] === 'else') otherwise.push(parseOperation(inner, keyOf));
     else throw syntaxError();
   }
   if (then.length + otherwise.length === 0) throw syntaxError();
@@ -403,7 +418,9 @@ export function splitWords(text: string): string[] {
   let quote = '';
   for (let i = 0; i < text.length; i++) {
     const character = text[i]!;
-    if (character === '\\' && i + 1 < text.length) word = (word ?? '') + text[++i]!;
+    const tuple = character === '[' && word === undefined ? tupleWordAt(text, i) : undefined;
+    if (tuple !== undefined) [word, i] = [tuple, i + tuple.length - 1];
+    else if (character === '\\' && i + 1 < text.length) word = (word ?? '') + text[++i]!;
     else if (quote !== '') {
       if (character === quote) quote = '';
       else word += character;

@@ -12,7 +12,10 @@ import { join, resolve } from 'node:path';
 import { type Command, Option } from 'commander';
 import type { ArchivedPastResult } from '../../backup/archived_past.ts';
 import type { ChangeKind, PastEntry, PrefixDifference, RestoreMode } from '../../backup/restore_prefix.ts';
-import type { Store } from '../../client/types/store_types.ts';
+import { flatKey } from '../../client/requests/key_range.ts';
+import { isTuple } from '../../client/requests/tuples.ts';
+import type { AnyKey, Store } from '../../client/types/store_types.ts';
+import { counted } from '../../foundation/counted.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';
@@ -23,19 +26,19 @@ import { sharesPast } from '../../wire/messages/lineage.ts';
 import { openArchive } from '../backup/target_flags.ts';
 import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';
 import { type GlobalOptions, positiveInteger, withAdmin, withStore } from '../endpoints.ts';
+import {
+  inStore,
+  type KeyFlags,
+  keyParser,
+  readableKey,
+  TEXT_OPTION,
+  TUPLE_OPTION,
+} from '../keys/key_syntax.ts';
 import { noteRefusals, refusalsJson } from '../refused_records.ts';
 import { parseMembers } from '../serve.ts';
 import { assertWithinHistory, storeClockOffsetMs } from '../store_time.ts';
 import { isConfirmed } from '../terminal/input.ts';
-import {
-  displayKey,
-  note,
-  parseKeyArgument,
-  print,
-  printJson,
-  progressReporter,
-  table,
-} from '../terminal/output.ts';
+import { note, print, printJson, progressReporter, table } from '../terminal/output.ts';
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
 interface RestoreFlags extends PrefixFlags {
@@ -58,7 +61,7 @@ export function addRestore(program: Command, parent = program): void {
     .description('create a new cluster from a backup, or restore keys into the running cluster')
     .argument(
       '[file]',
-      "snapshot of Kvorum (kvorum snapshot save, a node's data directory), or of etcd 3.4 to 3.6",
+      "snapshot of Kvorum (kvorum snapshot save, a node's data directory), or of etcd 3.4 to 3.7",
     )
     .option(
       '--from <place>',
@@ -70,7 +73,10 @@ export function addRestore(program: Command, parent = program): void {
     .option('--revision <n>', 'revision to restore')
     .addOption(configOption())
     .optionsGroup('For a new cluster:')
-    .option('--data <directory>', 'data directory to create; must not exist or be empty')
+    .option(
+      '--data <directory>',
+      'data directory to create, which must be new or empty; with --into-cluster, the store to restore keys in',
+    )
     .option(
       '--listen <host:port>',
       'client address of the restored node, for a single-node cluster',
@@ -87,9 +93,12 @@ export function addRestore(program: Command, parent = program): void {
     .optionsGroup('For the running cluster:')
     .option(
       '--into-cluster',
-      'restore deleted keys into the running cluster; requires --prefix, and --at or --revision',
+      'restore deleted keys into the running cluster; requires --prefix or --collection, and --at or --revision',
     )
     .option('--prefix <prefix>', 'restore only keys with this prefix; "" for all keys')
+    .option('--collection <name>', 'restore only this collection, below --prefix if that is given')
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
     .option('--replace', 'also revert modified keys to their old values')
     .addOption(
       new Option('--exact', 'also delete keys created after the restore point').implies({ replace: true }),
@@ -108,7 +117,9 @@ export function addRestore(program: Command, parent = program): void {
       const globals = program.opts<GlobalOptions>();
       const moment = parseRestorePoint(flags);
       checkOptions(file, flags, moment);
-      if (flags.intoCluster === true) return restorePrefixCommand(globals, flags, moment);
+      const { data = globals.data } = flags;
+      if (flags.intoCluster === true)
+        return restorePrefixCommand(data === undefined ? globals : { ...globals, data }, flags, moment);
       const isJson = globals.json === true;
       if (file === undefined) return restoreFromArchive(flags, moment, isJson);
       const options = { ...(await directoryOptions(flags)), file: resolve(file) };
@@ -117,7 +128,9 @@ export function addRestore(program: Command, parent = program): void {
       const { restoreDirectory } = await import('../../node/offline/restore.ts');
       const restored = await restoreDirectory(options);
       if (isJson) return printJson(restored);
-      print(`cluster ${restored.clusterId}: ${restored.records} records, at revision ${restored.revision}`);
+      print(
+        `cluster ${restored.clusterId}: ${counted(restored.records, 'records')}, at revision ${restored.revision}`,
+      );
     });
 }
 
@@ -136,7 +149,7 @@ function checkOptions(
   flags: RestoreFlags,
   { timeMs, revision }: ReplayTarget,
 ): void {
-  const { from, data, intoCluster, prefix, replace, dryRun } = flags;
+  const { from, data, intoCluster, prefix, collection, replace, dryRun } = flags;
   const refuse = (message: string): never => {
     throw new KvError('INVALID_ARGUMENT', message);
   };
@@ -147,13 +160,13 @@ function checkOptions(
     refuse('a snapshot file has a single revision: --at and --revision require --from or --into-cluster');
   if (intoCluster === true) {
     if (file !== undefined) refuse('--into-cluster takes no snapshot file');
-    if (data !== undefined) refuse('give either --data, for a new cluster, or --into-cluster');
-    if (prefix === undefined) refuse('--into-cluster needs --prefix; use "" for all keys');
+    if ((prefix ?? collection) === undefined)
+      refuse('--into-cluster needs --prefix or --collection; use --prefix "" for all keys');
     if (!hasRestorePoint) refuse('--into-cluster needs --at or --revision to select the restore point');
     return;
   }
-  if (prefix !== undefined || replace === true || dryRun === true)
-    refuse('--prefix, --replace, --exact and --dry-run require --into-cluster');
+  if ((prefix ?? collection) !== undefined || replace === true || dryRun === true)
+    refuse('--prefix, --collection, --replace, --exact and --dry-run require --into-cluster');
   if (file === undefined && from === undefined)
     refuse('nothing to restore: specify a snapshot file, or an archive with --from');
   if (file !== undefined && statSync(file, { throwIfNoEntry: false })?.isDirectory())
@@ -205,8 +218,9 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
   };
 }
 
-interface PrefixFlags extends ConfigFlag, SourceFlags {
+interface PrefixFlags extends ConfigFlag, SourceFlags, KeyFlags {
   readonly prefix?: string;
+  readonly collection?: string;
   readonly replace?: boolean;
   readonly exact?: boolean;
   readonly dryRun?: boolean;
@@ -214,7 +228,7 @@ interface PrefixFlags extends ConfigFlag, SourceFlags {
 }
 
 interface PastKeys {
-  read(): AsyncIterable<PastEntry>;
+  read(prefix: AnyKey): AsyncIterable<PastEntry>;
   close(): Promise<void>;
 }
 
@@ -224,19 +238,21 @@ async function restorePrefixCommand(
   moment: ReplayTarget,
 ): Promise<void> {
   const { prefixDifference, restorePrefix } = await import('../../backup/restore_prefix.ts');
-  const prefix = parseKeyArgument(flags.prefix ?? '');
   const mode: RestoreMode = flags.exact === true ? 'exact' : flags.replace === true ? 'replace' : 'missing';
   const isJson = globals.json === true;
   const offsetMs = await storeClockOffsetMs(globals, moment.timeMs === undefined ? undefined : '--at');
   const clock = { wallMs: (): number => Date.now() + offsetMs };
-  if (moment.timeMs !== undefined && flags.from === undefined)
-    await assertWithinHistory(globals, Buffer.from(prefix), moment.timeMs, clock.wallMs());
   await withStore(globals, async (store) => {
-    const past = await openPastKeys(store, prefix, flags, moment, globals);
+    const past = await openPastKeys(store, flags, moment, globals);
     try {
-      const options = { store, prefix, mode, clock, past: () => past.read() };
+      const prefix = await prefixOf(store, past, flags);
+      if (moment.timeMs !== undefined && flags.from === undefined) {
+        const key = Buffer.concat([Buffer.from(flatKey(prefix)), Buffer.alloc(isTuple(prefix) ? 1 : 0)]);
+        await assertWithinHistory(globals, key, moment.timeMs, clock.wallMs());
+      }
+      const options = { store, prefix, mode, clock, past: () => past.read(prefix) };
       const difference = await prefixDifference(options);
-      if (!isJson) print(differenceTable(difference, mode, flags.prefix ?? ''));
+      if (!isJson) print(differenceTable(difference, mode, flags));
       const count = countWrites(difference, mode);
       if (flags.dryRun === true || count === 0) {
         if (isJson) printJson(asJson(difference));
@@ -261,20 +277,40 @@ async function restorePrefixCommand(
   });
 }
 
+async function prefixOf(store: Store, past: PastKeys, flags: PrefixFlags): Promise<AnyKey> {
+  const { prefix: typed, collection } = flags;
+  const wasThere = async (key: AnyKey): Promise<boolean> => {
+    try {
+      for await (const _ of past.read(key)) return true;
+    } catch (error) {
+      if (!(error instanceof KvError && error.code === 'PERMISSION_DENIED')) throw error;
+    }
+    return false;
+  };
+  const parse = await keyParser(
+    { prefixes: [typed] },
+    flags,
+    async (key) => (await wasThere(key)) || inStore(store)(key, true),
+  );
+  const prefix = typed === undefined ? [] : parse(typed);
+  if (collection === undefined) return prefix;
+  if (isTuple(prefix)) return [...prefix, 'collection', collection];
+  return Buffer.concat([Buffer.from(prefix), Buffer.from(flatKey(['collection', collection]))]);
+}
+
 /**
  * Opens the keys at the restore point, from an archive if `--from` is set and otherwise from the cluster's
  * own history.
  */
 async function openPastKeys(
   store: Store,
-  prefix: string | Uint8Array,
   flags: PrefixFlags,
   moment: ReplayTarget,
   globals: GlobalOptions,
 ): Promise<PastKeys> {
   if (flags.from === undefined) {
     const { revision, timeMs: atTimeMs } = moment;
-    return { read: () => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
+    return { read: (prefix) => store.scan({ prefix, revision, atTimeMs }), close: async () => undefined };
   }
   const { openAtPointInTime, scanPrefix } = await import('../../node/offline/past_store.ts');
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-restore-'));
@@ -293,9 +329,13 @@ async function openPastKeys(
       note(
         `warning: the archive is from cluster ${archived.clusterId}, which is neither this cluster (${running.clusterId}) nor the cluster it was restored from`,
       );
-    const bytes = typeof prefix === 'string' ? new TextEncoder().encode(prefix) : prefix;
     return {
-      read: () => scanPrefix(past, bytes),
+      async *read(prefix) {
+        const bytes = Buffer.from(flatKey(prefix));
+        // A tuple selects only longer tuples.
+        for await (const entry of scanPrefix(past, bytes))
+          if (!isTuple(prefix) || (entry.key[bytes.length] ?? 0xff) < 0xff) yield entry;
+      },
       close: async () => {
         await past.close();
         await removeDirectory();
@@ -321,7 +361,11 @@ function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {
 }
 
 /** Formats the changes since the restore point, with the planned action for each kind. */
-function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode, prefix: string): string {
+function differenceTable(
+  { counts, examples }: PrefixDifference,
+  mode: RestoreMode,
+  flags: PrefixFlags,
+): string {
   const deletion = mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them';
   const labels: Readonly<Record<ChangeKind, readonly [string, string]>> = {
     missing: ['deleted since', 'are restored'],
@@ -336,10 +380,12 @@ function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMo
     same: ['unchanged', ''],
   };
   const kinds = (Object.keys(labels) as ChangeKind[]).filter((kind) => counts[kind] > 0);
+  const { prefix, collection } = flags;
+  const nothing = collection === undefined ? 'no key has the prefix' : 'there is no collection';
   if (kinds.length === 0)
-    return `no key has the prefix ${JSON.stringify(prefix)}, now or at the restore point`;
+    return `${nothing} ${JSON.stringify(collection ?? prefix)}, now or at the restore point`;
   const rows = kinds.map((kind) => {
-    const exampleKeys = kind === 'same' ? [] : examples[kind].map(displayKey);
+    const exampleKeys = kind === 'same' ? [] : examples[kind].map(readableKey);
     const more = exampleKeys.length > 0 && counts[kind] > exampleKeys.length ? ', ...' : '';
     return [String(counts[kind]), ...labels[kind], `${exampleKeys.join(', ')}${more}`];
   });

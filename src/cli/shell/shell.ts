@@ -115,6 +115,7 @@ class Shell {
       if (words.length === 0) return 0;
       // Only what parses is saved: a password typed at the wrong prompt does not.
       program = this.#program().hook('preAction', () => this.#history?.add(text));
+      refuseOtherShells(words[0]!, program);
       await program.parseAsync(words, { from: 'user' });
     } catch (error) {
       if (error instanceof CommanderError) return error.exitCode;
@@ -182,6 +183,30 @@ function wordsOf(text: string): readonly string[] {
   if (words.some((word) => word.includes('\ufffd'))) refuse('the line is not valid UTF-8: save it as UTF-8');
   // Examples can be pasted as they are.
   return words[0] === 'kvorum' ? words.slice(1) : words;
+}
+
+/** Commands of redis-cli and of other shells, with what does their job here. */
+const MEANT: ReadonlyMap<string, string> = new Map([
+  ['keys', 'ls PREFIX lists keys'],
+  ['ttl', 'get KEY --json shows when a key expires, and lease ttl ID when a lease does'],
+  ['expire', "txn --then 'touch KEY 30s' sets a key's time to live"],
+  ['exists', 'get KEY has the status 2 if there is none'],
+  ['setex', 'put KEY VALUE --ttl 30s writes a key that expires'],
+  ['dbsize', 'count prints the number of keys'],
+  ['info', 'status shows the cluster'],
+  ['clear', 'Ctrl-L clears the screen, and del --all deletes every key'],
+  ['flushall', 'del --all deletes every key'],
+]);
+
+/** @throws KvError INVALID_ARGUMENT, with the command that is meant */
+function refuseOtherShells(word: string, program: Command): void {
+  const named = (name: string): Command | undefined =>
+    program.commands.find((command) => [command.name(), ...command.aliases()].includes(name));
+  if (named(word) !== undefined) return;
+  const lower = word.toLowerCase();
+  const command = named(lower)?.name() ?? (lower === 'help' && word !== lower ? lower : undefined);
+  const meant = command === undefined ? MEANT.get(lower) : `write ${command}, in lower case`;
+  if (meant !== undefined) throw new KvError('INVALID_ARGUMENT', `there is no command ${word}: ${meant}`);
 }
 
 /** Makes help and usage errors throw instead of exiting, and refuses the commands that need a process. */

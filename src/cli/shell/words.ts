@@ -4,8 +4,9 @@
  *     line  := (blank | word)* ('#' COMMENT)?
  *     word  := (CHARACTER | '\' CHARACTER | "'" TEXT "'" | '"' (CHARACTER | '\' ["\$`])* '"')+
  *
- * A backslash before a line end removes both, except in single quotes.
+ * A backslash before a line end removes both, except in single quotes. A tuple is a word as it is printed.
  */
+import { tupleWordAt } from '../keys/tuple_syntax.ts';
 
 export interface Words {
   readonly words: readonly string[];
@@ -33,7 +34,11 @@ export function splitLine(text: string): Words {
   };
   for (; at < text.length; at++) {
     const character = text[at]!;
-    if (character === '\\' && quote !== "'") {
+    const tuple = character === '[' && lastWordAt === undefined ? tupleWordAt(text, at) : undefined;
+    if (tuple !== undefined) {
+      append(tuple);
+      at += tuple.length - 1;
+    } else if (character === '\\' && quote !== "'") {
       const next = text[++at];
       if (next === undefined || next === '\n') continue;
       append(quote === '' || '"\\$`'.includes(next) ? next : `\\${next}`, at - 1);

@@ -2,6 +2,7 @@
 import { type Command, Option } from 'commander';
 import { FORMATS } from '../../transfer/formats.ts';
 import type { GlobalOptions } from '../endpoints.ts';
+import { TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
 import type { ExportFlags } from './export_run.ts';
 
 export function addExport(program: Command): void {
@@ -12,11 +13,17 @@ export function addExport(program: Command): void {
     .addOption(new Option('--format <format>', "default: the file's extension, else jsonl").choices(FORMATS))
     .option('--gzip', 'compress (default: if the name ends in .gz)')
     .option('--prefix <prefix>', 'export only the keys with this prefix')
-    .option('--tuple', '--prefix is a tuple, written as a JSON array')
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
+    .option(
+      '--collection <name>',
+      'export the records of this collection as rows; --prefix is that of its view',
+    )
+    .option('--key-column <name>', "the column for the records' ids (default: id)")
     .option('--leased', 'export keys that have a lease too, as permanent keys')
     .addHelpText(
       'after',
-      '\nExamples:\n  kvorum export all.jsonl.gz\n  kvorum export users.csv --prefix users/',
+      '\nExamples:\n  kvorum export all.jsonl.gz\n  kvorum export users.csv --prefix users/\n  kvorum export orders.csv --collection orders',
     )
     .action(async (file: string | undefined, flags: ExportFlags) => {
       // Imported lazily, because other commands do not need these modules.

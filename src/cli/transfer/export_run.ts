@@ -8,13 +8,17 @@ import { open, rename, rm, writeFile } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
 import { pipeline } from 'node:stream';
 import { createGzip } from 'node:zlib';
+import { counted } from '../../foundation/counted.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
+import { shellQuote } from '../../foundation/private_file.ts';
 import { realPorts } from '../../real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { collectionRows } from '../../transfer/collection_rows.ts';
 import { exportText } from '../../transfer/export_text.ts';
 import { FORMATS, type Format, formatOfName } from '../../transfer/formats.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { parseKey } from '../keys/key_syntax.ts';
+import { keyIn } from '../keys/key_syntax.ts';
 import { note, print, printJson, progressReporter } from '../terminal/output.ts';
 import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
 import { endCommand, onSignals } from '../terminal/signals.ts';
@@ -25,6 +29,8 @@ export interface ExportFlags {
   readonly prefix?: string;
   readonly tuple?: boolean;
   readonly leased?: boolean;
+  readonly collection?: string;
+  readonly keyColumn?: string;
 }
 
 const OTHER_FORMATS = /\.(xlsx?|ods|xml|ya?ml|sql|parquet|zip|zst|xz|bz2)$/i;
@@ -38,6 +44,9 @@ export async function runExport(
 ): Promise<void> {
   const { format = formatOfName(file) ?? 'jsonl', gzip = /\.gz$/i.test(file ?? ''), leased } = flags;
   if (flags.tuple && flags.prefix === undefined) throw invalidArgument('--tuple requires --prefix');
+  const { collection, keyColumn = 'id' } = flags;
+  if (collection === undefined && flags.keyColumn !== undefined)
+    throw invalidArgument('--key-column requires --collection');
   if (flags.format === undefined && OTHER_FORMATS.test(file ?? ''))
     throw invalidArgument(`an export cannot have the format of ${file}; allowed: .${FORMATS.join(', .')}`);
   if (file === '') throw invalidArgument('the name of the file is empty');
@@ -45,12 +54,22 @@ export async function runExport(
     throw invalidArgument('--json prints a summary, so it needs a file; for JSON data use --format json');
   if (file === undefined && gzip && process.stdout.isTTY)
     throw invalidArgument('--gzip needs a file or a pipe, not a terminal');
-  const prefix = flags.prefix === undefined ? undefined : parseKey(flags.prefix, flags);
+  const findings = { jsonColumns: new Set<string>(), expiring: 0, rich: 0 };
   const counts = { revision: 0, records: 0, leased: 0 };
   const report = progressReporter(realPorts().clock, () => `${counts.records} records so far`);
-  await withStore(globals, (store) => {
+  await withStore(globals, async (store) => {
+    const prefix = flags.prefix === undefined ? undefined : await keyIn(store, flags.prefix, flags);
+    const all =
+      collection === undefined
+        ? exportText(store, { format, prefix, leased }, counts)
+        : collectionRows(
+            prefix?.length ? store.withPrefix(prefix) : store,
+            { format, collection, keyColumn, leased },
+            counts,
+            findings,
+          );
     async function* text(): Pieces {
-      for await (const piece of exportText(store, { format, prefix, leased }, counts)) {
+      for await (const piece of all) {
         yield piece;
         if (!globals.json) report();
       }
@@ -62,10 +81,27 @@ export async function runExport(
     const pieces = gzip ? compressed() : text();
     return file === undefined ? writeOutput(pieces) : replaceFile(file, pieces);
   });
-  if (globals.json) return printJson({ file: resolve(file!), ...counts });
+  const jsonColumns = [...findings.jsonColumns];
+  if (globals.json)
+    return printJson({
+      file: resolve(file!),
+      ...counts,
+      ...(collection !== undefined && { ...findings, jsonColumns }),
+    });
   const say = file === undefined ? note : print;
-  say(`exported ${counts.records} records at revision ${counts.revision}`);
-  if (counts.leased > 0) say(`left out ${counts.leased} keys with a lease; --leased exports them without it`);
+  say(`exported ${counted(counts.records, 'records')} at revision ${counts.revision}`);
+  if (counts.leased > 0)
+    say(`left out ${counted(counts.leased, 'keys')} with a lease; --leased exports them without it`);
+  else if (counts.records === 0 && flags.prefix && collection === undefined) note('no key has this prefix');
+  if (findings.expiring > 0) say(`left out the expiry of ${counted(findings.expiring, 'records')}`);
+  if (findings.rich > 0)
+    say(`wrote dates, maps, sets, bigints and bytes as plain JSON, in ${counted(findings.rich, 'records')}`);
+  if (jsonColumns.length > 0)
+    say(
+      oneLine(
+        `to import the table again with its types, add --json-columns ${shellQuote(jsonColumns.join())}`,
+      ),
+    );
 }
 
 /** The program handles the errors of standard output. */

@@ -4,17 +4,19 @@ import { addAbortSignal } from 'node:stream';
 import { type Command, Option } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { FileOptions } from '../../transfer/file_source.ts';
-import { FORMATS, formatOfName } from '../../transfer/formats.ts';
+import { IMPORT_FORMATS } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
+import { TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
 import { inputStream } from '../terminal/input.ts';
+import { flagOf } from '../terminal/output.ts';
 import type { EtcdFlags } from './etcd_import.ts';
 import type { WriteFlags } from './import_run.ts';
 import type { RedisFlags } from './redis_import.ts';
 
-interface ImportFlags extends WriteFlags, FileOptions, RedisFlags, EtcdFlags {}
+type ImportFlags = WriteFlags & FileOptions & RedisFlags & EtcdFlags;
 
-const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'encoding', 'skip'];
+const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'jsonColumns', 'collection', 'encoding', 'skip'];
 
 export function addImport(program: Command): void {
   program
@@ -23,24 +25,44 @@ export function addImport(program: Command): void {
     .argument('[file]', 'JSON lines, JSON, CSV or TSV, with or without gzip (default: standard input)')
     .option('--from <url>', 'read another store instead of a file')
     .option('--prefix <prefix>', 'put this before every key')
+    .option(...TUPLE_OPTION)
+    .option(...TEXT_OPTION)
+    .option('--collection <name>', 'make the rows records of this collection, with the ids in --key-column')
     .option('--overwrite', 'replace the values of existing keys (default: keep them)')
     .option('--dry-run', 'check and count the records, but write nothing')
     .addOption(
-      new Option('--format <format>', "default: the file's extension, else its content").choices(FORMATS),
+      new Option('--format <format>', "default: the file's extension, else its content").choices(
+        IMPORT_FORMATS,
+      ),
     )
     .option('--key-column <name>', 'the column or field that has the key')
     .option('--value-column <name>', 'the one that has the value (default: the record as JSON)')
+    .option(
+      '--json-columns <names>',
+      'comma-separated columns whose cells are JSON, such as numbers',
+      (names) => names.split(','),
+    )
     .option('--encoding <name>', 'such as windows-1252 (default: UTF-8 or UTF-16)')
     .option('--skip <n>', 'pass over the records that an interrupted import has done')
     .addHelpText(
       'after',
-      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run',
+      '\nExamples:\n  kvorum import all.jsonl.gz\n  kvorum import users.csv --key-column id --prefix users/ --dry-run\n  kvorum import orders.csv --collection orders --key-column id --json-columns total\n  kvorum import --from redis://127.0.0.1:6379 --redis-sessions',
     )
     .option('--from-user <name>', 'user in the other store')
     .option('--from-password-file <file>', 'file with the password for the other store')
     .option('--from-cacert <file>', 'CA certificate that verifies the other store')
     .option('--from-cert <file>', 'client certificate for the other store')
     .option('--from-key <file>', 'private key of --from-cert')
+    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"')
+    .option(
+      '--redis-sessions [prefix]',
+      'move the sessions of connect-redis to kvorum/session (default prefix: sess:)',
+    )
+    .option(
+      '--redis-keyv <namespace>',
+      'move a namespace of @keyv/redis to kvorum/keyv; may be repeated',
+      (name, all: string[] = []) => [...all, name],
+    )
     .option('--redis-hashes', 'import hashes as JSON objects')
     .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')
     .option('--follow', 'etcd: keep copying its writes until Ctrl-C, which completes the switch')
@@ -66,16 +88,17 @@ async function sourceOf(
   globals: GlobalOptions,
 ): Promise<RecordSource> {
   const { from } = flags;
-  if (from !== undefined && FILE_FLAGS.some((name) => name in flags))
-    throw invalidArgument(
-      '--format, --key-column, --value-column, --encoding and --skip are for files, not --from',
-    );
+  const ofFile = from !== undefined && FILE_FLAGS.find((name) => name in flags);
+  if (ofFile) throw invalidArgument(`flags such as ${flagOf(ofFile)} are for files, not --from`);
   if (from !== undefined && /^(redis|valkey)s?:/i.test(from))
     return (await import('./redis_import.ts')).openRedis(from, flags, globals.timeout);
-  if (flags.redisHashes || flags.redisShard)
-    throw invalidArgument('--redis-hashes and --redis-shard need --from redis://HOST:PORT');
+  const ofRedis = Object.keys(flags).find((name) => name.startsWith('redis'));
+  if (ofRedis) throw invalidArgument(`flags such as ${flagOf(ofRedis)} need --from redis://HOST:PORT`);
   if (from === undefined) return sourceOfFile(file, flags);
-  throw invalidArgument('--from names no known kind of store; give a file without --from');
+  const remedy = /^https?:/i.test(from)
+    ? 'for etcd, write etcd:// for http:// and etcds:// for https://; download a file first, or pipe it in'
+    : 'allowed: redis://, valkey:// and etcd://; give a file without --from';
+  throw invalidArgument(`--from names no known kind of store; ${remedy}`);
 }
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -84,6 +107,10 @@ async function sourceOfFile(file: string | undefined, flags: FileOptions): Promi
     throw invalidArgument('the flags that begin with --from- need --from');
   if (file === undefined && process.stdin.isTTY)
     throw invalidArgument('name a file or --from, or pipe the records in');
+  if (/^https?:\/\//i.test(file ?? ''))
+    throw invalidArgument(
+      'the file is a URL: download it first or pipe it in; for etcd, use --from etcd://HOST:PORT',
+    );
   if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
   const { CHUNK_BYTES } = await import('../../transfer/text_input.ts');
   const { fileSource } = await import('../../transfer/file_source.ts');
@@ -91,10 +118,5 @@ async function sourceOfFile(file: string | undefined, flags: FileOptions): Promi
     const input = inputStream();
     return fileSource('standard input', (signal) => addAbortSignal(signal, input), flags);
   }
-  const options = { ...flags, format: flags.format ?? formatOfName(file) };
-  return fileSource(
-    file,
-    (signal) => createReadStream(file, { signal, highWaterMark: CHUNK_BYTES }),
-    options,
-  );
+  return fileSource(file, (signal) => createReadStream(file, { signal, highWaterMark: CHUNK_BYTES }), flags);
 }

@@ -5,34 +5,44 @@
  * - An import that stops early says how far it came, and has a status other than 0.
  * - No store is created for a source whose first records cannot be read, or in a dry run.
  */
-import { keyText, storedPrefixOf } from '../../client/requests/key_range.ts';
+import { flatKey, keyText, storedPrefixOf } from '../../client/requests/key_range.ts';
+import { encodeTuple, isTuple } from '../../client/requests/tuples.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import { counted } from '../../foundation/counted.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { realPorts } from '../../real_ports.ts';
-import { RecordWriter, type WriteCounts } from '../../transfer/record_writer.ts';
+import { RecordWriter, type WriteCounts, type WriteOptions } from '../../transfer/record_writer.ts';
 import type { RecordSource, TransferRecord } from '../../transfer/records.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { type KeyFlags, keyIn } from '../keys/key_syntax.ts';
 import { noteRefusals, refusalsJson } from '../refused_records.ts';
 import { storeClockOffsetMs } from '../store_time.ts';
-import {
-  EXIT_FAILED,
-  note,
-  parseKeyArgument,
-  print,
-  printJson,
-  progressReporter,
-} from '../terminal/output.ts';
+import { EXIT_FAILED, note, print, printJson, progressReporter } from '../terminal/output.ts';
 import { onSignals, signalExitStatus } from '../terminal/signals.ts';
 
-export interface WriteFlags {
+export interface WriteFlags extends KeyFlags {
   /** Absent for a file, whose records keep their order and have their expiry from a store's clock. */
   readonly from?: string;
   readonly prefix?: string;
+  readonly collection?: string | undefined;
+  readonly keyColumn?: string | undefined;
   readonly overwrite?: boolean;
   readonly dryRun?: boolean;
   readonly skip?: string;
 }
 
+/** These come again unless the source or the command changes. */
+const LASTING_ERRORS = [
+  'INVALID_ARGUMENT',
+  'KEY_TOO_LARGE',
+  'VALUE_TOO_LARGE',
+  'PERMISSION_DENIED',
+  'NO_SPACE',
+  'QUOTA_EXCEEDED',
+];
+
+type Ending = 'complete' | 'interrupted' | 'failed';
 type Groups = AsyncIterable<readonly TransferRecord[]>;
 
 export async function runImport(
@@ -41,7 +51,6 @@ export async function runImport(
   flags: WriteFlags,
 ): Promise<void> {
   const { overwrite, dryRun } = flags;
-  const prefix = flags.prefix === undefined ? undefined : parseKeyArgument(flags.prefix);
   const skip = flags.skip === undefined ? 0 : positiveInteger('--skip', flags.skip, 0);
   const onProgress = progressReporter(
     realPorts().clock,
@@ -63,7 +72,14 @@ export async function runImport(
       return Date.now() + offsetMs;
     };
     const report = globals.json ? () => undefined : onProgress;
-    const writer = new RecordWriter(store, { prefix, overwrite, dryRun, skip, nowMs, onProgress: report });
+    const writer = new RecordWriter(store, {
+      ...(await placeOf(store, flags)),
+      overwrite,
+      dryRun,
+      skip,
+      nowMs,
+      onProgress: report,
+    });
     // A closed pipe ends the process with the status that is set.
     const { exitCode } = process;
     process.exitCode = EXIT_FAILED;
@@ -73,16 +89,18 @@ export async function runImport(
       process.exitCode = signalExitStatus(signal);
       stop.abort();
     });
-    let isComplete = false;
+    let ending: Ending = 'interrupted';
     try {
       await writer.write(groups);
-      isComplete = true;
+      ending = 'complete';
       if (writer.loader.refused === 0) process.exitCode = exitCode;
     } catch (error) {
+      if (error instanceof KvError && LASTING_ERRORS.includes(error.code)) ending = 'failed';
       if (!stop.signal.aborted || (error instanceof KvError && error.maybeApplied)) throw error;
     } finally {
       stopListening();
-      const warning = source.warning?.();
+      const [warning, notes, isComplete] = [source.warning?.(), source.notes(), ending === 'complete'];
+      const repeated = writer.repeats.unchanged + writer.repeats.differing;
       if (warning !== undefined && !globals.json) note(`warning: ${warning}`);
       if (globals.json)
         printJson({
@@ -90,9 +108,11 @@ export async function runImport(
           ...writer.counts,
           leftOut: source.leftOut(),
           warning,
+          ...(repeated > 0 && { repeated }),
+          ...(notes.length > 0 && { notes }),
           ...refusalsJson(writer.loader),
         });
-      else for (const line of summary(writer, source, flags, isComplete)) (isComplete ? print : note)(line);
+      else for (const line of summary(writer, source, flags, ending)) (isComplete ? print : note)(line);
       if (!globals.json) noteRefusals(writer.loader);
     }
   };
@@ -119,36 +139,53 @@ export async function runImport(
   }
 }
 
+/** After a tuple, the text of a key column becomes a part. Other keys follow it as they do in a view. */
+async function placeOf(store: Store, flags: WriteFlags): Promise<Pick<WriteOptions, 'prefix' | 'keysAs'>> {
+  const { collection, keyColumn } = flags;
+  const given = flags.prefix === undefined ? undefined : await keyIn(store, flags.prefix, flags);
+  const prefix = given && flatKey(given);
+  if (collection === undefined) return { prefix, keysAs: isTuple(given) && keyColumn ? 'parts' : undefined };
+  const records = encodeTuple(['collection', collection, 'record']);
+  return { prefix: Buffer.concat([Buffer.from(prefix ?? ''), records]), keysAs: 'ids' };
+}
+
 function summary(
-  { counts, firstKey }: RecordWriter,
+  { counts, repeats, firstKey }: RecordWriter,
   source: RecordSource,
   { dryRun, overwrite, from }: WriteFlags,
-  isComplete: boolean,
+  ending: Ending,
 ): string[] {
-  const { records, written, unchanged, differing, expired, skipped, derived = 0 } = counts;
+  const { records, written, expired, skipped, derived = 0 } = counts;
   const first = firstKey === undefined ? '' : `, beginning with the key ${keyText(storedPrefixOf(firstKey))}`;
-  const read = isComplete ? records : `the first ${records}`;
+  const read = `${ending === 'complete' ? '' : 'the first '}${counted(records, 'records')}`;
   const keep = dryRun ? 'would keep' : 'kept';
-  const details: (readonly [number, string])[] = [
-    [skipped, `skipped the first ${skipped}`],
-    [unchanged, `${keep} ${unchanged} existing keys that have the same value`],
-    [
-      differing,
-      overwrite
-        ? `would replace ${differing} values by others`
-        : `${keep} ${differing} existing keys that have another value; --overwrite replaces them`,
-    ],
-    ...Object.entries({
-      'keys that have expired': expired,
-      'index keys of collections, which follow the records': derived,
-      ...source.leftOut(),
-    }).map(([what, count]) => [count, `left out ${count} ${what}`] as const),
-  ];
+  const line = (count: number, before: string, what: string, after = ''): string[] =>
+    count > 0 ? [`${before} ${counted(count, what)}${after}`] : [];
+  const differing = counts.differing - repeats.differing;
+  const leftOut = {
+    'keys that have expired': expired,
+    'index keys of collections, because indexes follow their records': derived,
+    ...source.leftOut(),
+  };
   const lines = [
-    `${dryRun ? 'would import' : 'imported'} ${written} of ${read} records from ${source.name}${first}`,
-    ...details.filter(([count]) => count > 0).map(([, line]) => line),
-  ];
-  if (isComplete) return lines;
+    `${dryRun ? 'would import' : 'imported'} ${written} of ${read} from ${source.name}${first}`,
+    ...(skipped > 0 ? [`skipped the first ${skipped}`] : []),
+    ...line(counts.unchanged - repeats.unchanged, keep, 'existing keys that have the same value'),
+    ...(overwrite
+      ? line(differing, 'would replace', 'values that are different')
+      : line(differing, keep, 'existing keys that have another value', '; --overwrite replaces them')),
+    ...line(repeats.unchanged, 'left out', 'repeats', ' of an earlier record'),
+    ...line(
+      repeats.differing,
+      'left out',
+      'repeats',
+      ' of an earlier key, with another value; with --overwrite the last one wins',
+    ),
+    ...Object.entries(leftOut).flatMap(([what, count]) => line(count, 'left out', what)),
+    ...source.notes(),
+  ].map(oneLine);
+  if (ending === 'complete') return lines;
   const faster = from === undefined && records > 0 ? `; --skip ${records} saves checking those` : '';
-  return [...lines, `stopped after ${records} records${dryRun ? '' : `: run it again to go on${faster}`}`];
+  const remedy = `${ending === 'failed' ? 'mend the error below, and then ' : ''}run it again to go on${faster}`;
+  return [...lines, `stopped after ${counted(records, 'records')}${dryRun ? '' : `: ${remedy}`}`];
 }

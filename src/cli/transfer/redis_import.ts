@@ -1,13 +1,18 @@
 /** Turns `kvorum import --from redis://...` and its flags into a source. */
 import { isIP } from 'node:net';
 import { parseDurationMs } from '../../foundation/durations.ts';
+import { invalidArgument } from '../../foundation/errors.ts';
 import { realPorts } from '../../real_ports.ts';
 import type { RecordSource } from '../../transfer/records.ts';
+import { SESSION_PREFIX } from '../../transfer/redis_adapter_keys.ts';
 import { RedisSource } from '../../transfer/redis_source.ts';
 import { displayKey, note } from '../terminal/output.ts';
 import { parseSourceUrl, type SourceFlags } from './source_url.ts';
 
 export interface RedisFlags extends SourceFlags {
+  readonly redisMatch?: string;
+  readonly redisSessions?: string | true;
+  readonly redisKeyv?: readonly string[];
   readonly redisHashes?: boolean;
   readonly redisShard?: boolean;
 }
@@ -21,6 +26,8 @@ export function openRedis(url: string, flags: RedisFlags, timeout = DEFAULT_TIME
   const address = parseSourceUrl(url, flags, URL_FORM);
   const { port, database, password, tls } = address;
   const host = address.host.replace(/^\[|\]$/g, '');
+  const { redisMatch, redisSessions, redisKeyv = [] } = flags;
+  if (redisMatch === '' || redisKeyv.includes('')) throw invalidArgument('the pattern or namespace is empty');
   return new RedisSource({
     ...address,
     name: `${url.slice(0, url.indexOf(':'))}://${address.host}:${port}/${database}`,
@@ -30,6 +37,9 @@ export function openRedis(url: string, flags: RedisFlags, timeout = DEFAULT_TIME
     tls: tls !== undefined && isIP(host) === 0 ? { ...tls, servername: host } : tls,
     timeoutMs: parseDurationMs('--timeout', timeout),
     clock: realPorts().clock,
+    match: redisMatch,
+    sessionPrefix: redisSessions === true ? SESSION_PREFIX : redisSessions,
+    keyvNamespaces: redisKeyv,
     hashes: flags.redisHashes === true,
     shard: flags.redisShard === true,
     onNote: note,
