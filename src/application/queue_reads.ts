@@ -76,22 +76,31 @@ async function countStates(nowMs: number, countOf: (range: Range) => Promise<num
 /** No part of a tuple begins with 0xff. */
 const afterAll = (...parts: string[]): Buffer => Buffer.concat([encodeTuple(parts), Buffer.of(0xff)]);
 
-/** Skips from queue to queue, so the number of jobs does not matter. A cursor is a key. */
+/**
+ * Skips from queue to queue, so the number of jobs does not matter. A cursor is a key.
+ * @param within Sorted ranges of keys to search. An empty end is beyond all keys.
+ */
 export async function queueNames(
   store: Store,
   limit: number,
   cursor = '',
+  within: readonly Range[] = [{ start: Buffer.of(), end: Buffer.of() }],
 ): Promise<{ names: string[]; cursor?: string }> {
-  const [first, given] = [afterAll('queue', ''), Buffer.from(cursor, 'base64url')];
   const names: string[] = [];
-  for (let gte: Uint8Array = given.compare(first) > 0 ? given : first, steps = 0; ; steps++) {
-    const [entry] = (await store.range({ gte, lt: afterAll('queue'), limit: 1, keysOnly: true })).entries;
-    if (entry === undefined) return { names };
-    if (steps === limit) return { names, cursor: Buffer.from(gte).toString('base64url') };
-    const name = decodeTuple(entry.key)?.[1];
-    if (typeof name === 'string') names.push(name);
-    gte = typeof name === 'string' ? afterAll('queue', name) : keyAfter(entry.key);
+  let [from, steps] = [afterAll('queue', '') as Uint8Array, 0];
+  for (const { start, end } of within) {
+    const lt = end.length > 0 && afterAll('queue').compare(end) > 0 ? end : afterAll('queue');
+    from = [from, start, Buffer.from(cursor, 'base64url')].sort(Buffer.compare).at(-1)!;
+    while (Buffer.compare(from, lt) < 0) {
+      const [entry] = (await store.range({ gte: from, lt, limit: 1, keysOnly: true })).entries;
+      if (entry === undefined) break;
+      if (steps++ === limit) return { names, cursor: Buffer.from(from).toString('base64url') };
+      const name = decodeTuple(entry.key)?.[1];
+      if (typeof name === 'string') names.push(name);
+      from = typeof name === 'string' ? afterAll('queue', name) : keyAfter(entry.key);
+    }
   }
+  return { names };
 }
 
 /** Reads the first job of each priority, so the number of jobs does not matter. */

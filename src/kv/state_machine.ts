@@ -156,6 +156,9 @@ export class StateMachine {
   revisionAt(timeMs: number): number | undefined {
     return this.times.at(timeMs);
   }
+  timeOf(revision: number): number | undefined {
+    return this.times.timeOf(revision);
+  }
   get sessionCount(): number {
     return this.sessions.size;
   }

@@ -63,6 +63,11 @@ export class TimeIndex {
     return low === 0 ? undefined : this.revisions[low - 1];
   }
 
+  /** Returns the first recorded time at which the store had reached `revision`. */
+  timeOf(revision: number): number | undefined {
+    return this.ms[this.revisions.findIndex((one) => one >= revision)] || undefined;
+  }
+
   /** Drops the rows below `revision`, which compaction has made unreadable. */
   prune(revision: number): void {
     const firstRetained = this.revisions.findIndex((one) => one >= revision);

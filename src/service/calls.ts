@@ -193,6 +193,7 @@ export const CALLS = {
 
   knownMembers: LOOKUP,
   summary: LOOKUP,
+  timeOf: LOOKUP,
   lineage: LOOKUP,
   // Clients use these calls to discover the nodes.
   members: {

@@ -307,6 +307,8 @@ export interface Service {
    */
   knownMembers(): readonly { readonly id: number; readonly clientAddress: string }[];
   summary(): NodeSummary;
+  /** Returns by when the store had reached a retained revision, as precisely as a read at a time is. */
+  timeOf(revision: number): number | undefined;
   /** Returns the identity of this node's history. */
   lineage(): Lineage;
   /** Returns the status of every member that this node can reach. */

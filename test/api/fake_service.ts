@@ -364,6 +364,10 @@ export class FakeService extends FakeMaintenance implements Service {
     return this.store.members;
   }
 
+  timeOf(): undefined {
+    return undefined;
+  }
+
   lineage(): Lineage {
     return { terms: [{ term: 1, mark: '', first: 1, last: 1 }] };
   }

@@ -221,6 +221,10 @@ export class KvService implements LocalService {
     };
   }
 
+  timeOf(revision: number): number | undefined {
+    return this.#replica.storage.stateMachine.timeOf(revision);
+  }
+
   lineage(): Lineage {
     const { applier, config, storage } = this.#replica;
     const known = storage.lineage.at(applier);

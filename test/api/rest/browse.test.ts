@@ -1,6 +1,8 @@
 /** The tree, the search and the history over REST, and `whoami`. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { collection } from '../../../src/application/collections.ts';
+import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
 import { test } from '../../suite.ts';
@@ -108,6 +110,36 @@ test(
 );
 
 test(
+  'shows when a key expires, and when each of its versions was written',
+  withNode(async (rest, store) => {
+    const fromMs = Date.now();
+    await store.put('k', '', { ttlMs: 3_600_000 });
+    const { expiresAtMs } = (await store.getEntry('k'))!;
+    assert.equal((await rest.json('tree')).items, [{ key: 'k', isFolder: false, expiresAtMs }]);
+    const [{ timeMs }] = (await rest.json('history?key=k')).versions;
+    assert.ok(timeMs > fromMs - 1_000 && timeMs < Date.now() + 1_000, `${timeMs}`);
+  }),
+);
+
+test(
+  "deletes a folder, keeps a collection's indexes, and refuses an empty prefix",
+  withNode(async (rest, store) => {
+    const remove = (query: string, status = 200) => rest.json(`tree?${query}`, { method: 'DELETE' }, status);
+    const below = (section: string): string =>
+      `prefixBase64=${Buffer.from(encodeTuple(['collection', 'c', section])).toString('base64url')}`;
+    await putAll(store, ['a/1', 'a/b/2', 'a0']);
+    for (const query of ['', 'prefix=', 'prefix=a/&dryRun=1']) await remove(query, 400);
+    assert.is((await remove('prefix=a/')).deleted, 2);
+    assert.equal(await listed(rest, 'tree?'), ['a0']);
+    const records = collection(store, 'c', { indexes: { n: {} } });
+    await records.put(1, { n: 1 });
+    await remove(below('index'), 400);
+    assert.is((await remove(below('record'))).deleted, 1);
+    assert.is(await store.count(['collection', 'c', 'index']), 0);
+  }),
+);
+
+test(
   'reveals only readable keys when a user has rights on some',
   withNode(async (rest, store, node) => {
     const { auth } = store;
@@ -132,6 +164,12 @@ test(
     assert.equal(await listed(rest, 'tree?prefix=c/', ann), ['c/2']);
     assert.equal(await listed(rest, 'search?contains=1', ann), ['a/1']);
     await rest.json('history?key=b/1', ann, 403);
+    assert.equal(await rest.json('count', ann), { count: 4 });
+    assert.equal(
+      (await rest.json('tree?counted=1', ann)).items.map(({ keys }: { keys: number }) => keys),
+      [3, 1],
+    );
+    await rest.json('tree?prefix=c/', { ...ann, method: 'DELETE' }, 403);
     const { remainingMs, ...caller } = await rest.json('whoami', ann);
     const range = (start: string, end: string) => ({ startBase64: btoa(start), endBase64: btoa(end) });
     assert.ok(remainingMs > 0);

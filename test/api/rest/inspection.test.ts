@@ -1,6 +1,7 @@
 /** Tests the REST routes that show the cluster, leases, locks and queues in bounded pages. */
 import * as assert from 'uvu/assert';
 import { queue } from '../../../src/application/queue.ts';
+import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { REPLICA_READER } from '../../../src/wire/client/log_page_codec.ts';
 import { test } from '../../suite.ts';
@@ -118,6 +119,50 @@ test('retries or deletes a dead job once, and only when the caller may write its
   assert.is((await rest.json('queues/q', as('reader', 'GET'))).dead, 1);
   await rest.json(`queues/q/dead/${ids[1]}`, as('root', 'DELETE'));
   assert.equal(await jobs.length(), { ready: 1, delayed: 0, active: 0, dead: 0 });
+});
+
+test('lists, cancels, retries and pauses the jobs of the one queue that a user may use', async () => {
+  const jobs = queue(store, 'q', { maxAttempts: 1 });
+  for (const name of ['other', 'z']) await queue(store, name).enqueue(0);
+  for (const id of ['dead', 'active']) await jobs.enqueue(id, { id, priority: id === 'dead' ? 1 : 0 });
+  await (await jobs.claim())!.fail(new Error('refused'));
+  await jobs.claim();
+  await jobs.enqueue('later', { id: 'delayed', delayMs: 3_600_000 });
+  await jobs.schedule('nightly', 'x', { cron: '0 3 1 1 *' });
+  const { auth } = store;
+  for (const name of ['root', 'ann']) await auth.addUser(name, 'pw');
+  await auth.addRole('ann');
+  await auth.grant('ann', 'readwrite', { prefix: encodeTuple(['queue', 'q']) });
+  for (const name of ['root', 'ann']) await auth.grantRole(name, name);
+  await auth.enable();
+  const { token } = await rest.json('login', {
+    method: 'POST',
+    headers: { authorization: `Basic ${btoa('ann:pw')}` },
+  });
+  const ask = (method: string, path: string, status = 200) =>
+    rest.json(`queues${path}`, { method, headers: { authorization: `Bearer ${token}` } }, status);
+
+  await ask('POST', '/q/pause');
+  assert.equal(await ask('GET', ''), {
+    queues: [{ name: 'q', ready: 0, delayed: 1, active: 1, dead: 1, paused: true }],
+  });
+  for (const state of ['dead', 'active', 'delayed'])
+    assert.is((await ask('GET', `/q/jobs?state=${state}`)).jobs[0].id, state);
+  assert.match((await ask('GET', '/q/jobs?state=dead')).jobs[0].stack, /^Error: refused\n/);
+  assert.is((await ask('GET', '/q/schedules')).schedules[0].cron, '0 3 1 1 *');
+  for (const [id, status] of [
+    ['delayed', 200],
+    ['delayed', 404],
+    ['active', 400],
+  ] as const)
+    await ask('DELETE', `/q/jobs/${id}`, status);
+  assert.equal(await ask('POST', '/q/retry'), { retried: 1 });
+  await ask('POST', '/q/resume');
+  await ask('POST', '/other/pause', 403);
+  assert.equal(
+    [await jobs.length(), await jobs.isPaused()],
+    [{ ready: 1, delayed: 0, active: 1, dead: 0 }, false],
+  );
 });
 
 test.run();

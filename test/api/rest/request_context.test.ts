@@ -19,7 +19,8 @@ const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
   [/^lock|campaign/, 'wait=0'],
   [/(ack|fail|extend|postpone)Job/, 'fence=1'],
   [/compact/, 'revision=1'],
-  [/Quota$|(grant|revoke)Keys/, 'prefix=q'],
+  [/listJobs/, 'state=ready'],
+  [/deleteTree|Quota$|(grant|revoke)Keys/, 'prefix=q'],
 ];
 const BODIES: Readonly<Record<string, object>> = {
   txn: { compare: [], then: [{ type: 'get', key: 'k' }] },

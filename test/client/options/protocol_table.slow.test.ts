@@ -48,7 +48,7 @@ const SAMPLES: Query = {
   ...{ limit: '2', reverse: 'true', keysOnly: '', cursor: `8.${base64('\u0001p/2').replaceAll('=', '')}` },
   ...{ ttl: '90s', lease: '7', id: '9', from: '8', previous: '1', physical: '1', to: '1' },
   ...{ appendRevision: 'true' },
-  ...{ delimiter: '', contains: 'z', containsBase64: base64('z'), inValues: '1' },
+  ...{ delimiter: '', contains: 'z', containsBase64: base64('z'), inValues: '1', counted: '1' },
   ...{ maxBytes: '1000', maxKeys: '1000', maxRequestsPerSecond: '1000' },
 };
 /** What a route needs in any case. */
@@ -94,7 +94,7 @@ async function observed(route: Route, query: Query): Promise<string> {
     const answer = await http.send(route.method, urlOf(route, query, { ...IN_PATH, name }));
     if (route.path === '/v1/watch') await until(() => answer.text.includes('data:'));
     const lease = route.method === 'POST' ? /"lease":"(\w+)"/.exec(answer.text)?.[1] : undefined;
-    if (lease === undefined) return answer.text;
+    if (lease === undefined) return answer.text.replace(/,"timeMs":\d+/g, '');
     // The store chooses lease ids at random.
     const { ttlMs } = JSON.parse((await http.send('GET', `/v1/leases/${lease}`)).text);
     await http.send('DELETE', `/v1/leases/${lease}`);

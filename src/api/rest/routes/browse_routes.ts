@@ -1,10 +1,11 @@
 /**
- * REST routes for browsing: one level of the key tree, a search, and a key's history.
+ * REST routes for browsing: one level of the key tree, counts, a search, and a key's history. One deletes a
+ * folder.
  *
  * Invariants:
  * - They are made of ordinary service calls, so permissions, rate limits and the audit log apply.
- * - A listing or a search covers exactly the keys that the caller may read. Following `nextBase64` to the end
- *   misses no key that existed all the while.
+ * - A listing, a count or a search covers exactly the keys that the caller may read. Following `nextBase64`
+ *   to the end misses no key that existed all the while.
  */
 import * as z from 'zod';
 import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
@@ -14,8 +15,16 @@ import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/re
 import { sleep } from '../../../foundation/sleep.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
-import { component, count, flag, KeyName, keyJson } from '../routing/components.ts';
-import { bytesOf, KEY_IN_QUERY, RANGE_QUERY, rangeOf, wholeNumber } from '../routing/parameters.ts';
+import { storeAs } from '../routing/caller_store.ts';
+import { component, count, flag, KeyName, keyJson, revision } from '../routing/components.ts';
+import {
+  bytesOf,
+  KEY_IN_QUERY,
+  type KeyRange,
+  RANGE_QUERY,
+  rangeOf,
+  wholeNumber,
+} from '../routing/parameters.ts';
 import { jsonRoute, type ParsedParams, type Route, type RoutedRequest } from '../routing/route.ts';
 import { rightsOf } from './caller_route.ts';
 
@@ -34,9 +43,9 @@ const limit = wholeNumber.optional().describe(`Default: ${DEFAULT_ITEMS}; at mos
 const limitOf = (query: { readonly limit: number | undefined }): number =>
   Math.min(query.limit || DEFAULT_ITEMS, MAX_ITEMS);
 
+const PREFIX_QUERY = { prefix: RANGE_QUERY.prefix, prefixBase64: RANGE_QUERY.prefixBase64 };
 const WALK_QUERY = {
-  prefix: RANGE_QUERY.prefix,
-  prefixBase64: RANGE_QUERY.prefixBase64,
+  ...PREFIX_QUERY,
   startBase64: RANGE_QUERY.startBase64.describe('The `nextBase64` of the previous page.'),
   limit,
 };
@@ -44,7 +53,15 @@ const WALK_QUERY = {
 const Listing = component(
   'Listing',
   z.object({
-    items: z.array(z.object({ ...KeyName.shape, isFolder: z.boolean() })),
+    items: z.array(
+      z.object({
+        ...KeyName.shape,
+        isFolder: z.boolean(),
+        expiresAtMs: count.optional(),
+        hasLease: z.literal(true).optional(),
+        keys: count.optional().describe('With `counted`, the keys of a folder that the caller may read.'),
+      }),
+    ),
     examined: count.describe('The number of keys that this request has read.'),
     nextBase64: z.string().optional().describe('Where to continue; absent at the end.'),
   }),
@@ -58,6 +75,25 @@ interface Walk {
 }
 
 const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? b : a);
+const earlier = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? a : b);
+
+/** Returns a function that counts the readable keys of a range. */
+async function counter(call: Context): Promise<(range: KeyRange) => Promise<number>> {
+  const { readable } = await rightsOf(call.api.service, call.options);
+  const store = await storeAs(call);
+  return async (whole) => {
+    let sum = 0;
+    for (const range of readable) {
+      const [start, end] = [later(range.start, whole.start), earlier(range.end, whole.end)];
+      if (compareKeys(start, end) >= 0) continue;
+      sum += await store.count({
+        start: userKey(start),
+        end: end[0] === start[0] ? userKey(end) : undefined,
+      });
+    }
+    return sum;
+  };
+}
 
 /** Lists the readable keys of a prefix in order, and skips to the end of each folder that it meets. */
 async function walk(
@@ -72,7 +108,7 @@ async function walk(
   let [examined, examinedBytes, minRevision] = [0, 0, 0];
   const partial = () => ({ items, examined, nextBase64: bufferOf(userKey(next)).toString('base64url') });
   for (const range of (await rightsOf(service, options)).readable) {
-    const end = compareKeys(range.end, whole.end) < 0 ? range.end : whole.end;
+    const end = earlier(range.end, whole.end);
     for (let more = true; more && compareKeys(later(next, range.start), end) < 0; ) {
       if (examined >= MAX_EXAMINED_KEYS || examinedBytes >= MAX_EXAMINED_BYTES) return partial();
       const level = minRevision === 0 ? 'linearizable' : 'sequential';
@@ -92,7 +128,12 @@ async function walk(
         if (items.length === limitOf(query)) return partial();
         const item = itemOf(record);
         next = item?.isFolder ? prefixEnd(item.key)! : keyAfter(record.key);
-        if (item !== undefined) items.push({ ...keyJson(userKey(item.key)), isFolder: item.isFolder });
+        if (item === undefined) continue;
+        const life = {
+          expiresAtMs: record.expiresAtMs || undefined,
+          hasLease: record.lease !== 0n || undefined,
+        };
+        items.push({ ...keyJson(userKey(item.key)), isFolder: item.isFolder, ...(!item.isFolder && life) });
       }
     }
   }
@@ -122,12 +163,16 @@ const TREE_ROUTE = jsonRoute({
   method: 'GET',
   path: '/v1/tree',
   summary: 'Lists the keys and folders directly below a prefix. Tuple keys are split between their parts.',
-  query: { ...WALK_QUERY, delimiter: z.string().optional().describe('Default: `/`. Empty for no folders.') },
+  query: {
+    ...WALK_QUERY,
+    delimiter: z.string().optional().describe('Default: `/`. Empty for no folders.'),
+    counted: flag.describe('Counts the keys of each folder, which reads them all.'),
+  },
   answer: Listing,
-  handle(call) {
+  async handle(call) {
     const from = bytesOf(call.query, 'prefix')?.length ?? 0;
     const delimiter = Buffer.from(call.query.delimiter ?? '/');
-    return walk(call, call.query, {
+    const listing = await walk(call, call.query, {
       // Most of a page is wasted if it begins a large folder.
       pageRecords: 32,
       keysOnly: true,
@@ -136,6 +181,40 @@ const TREE_ROUTE = jsonRoute({
         return length ? { key: key.subarray(0, length + 1), isFolder: true } : { key, isFolder: false };
       },
     });
+    if (!call.query.counted) return listing;
+    const countOf = await counter(call);
+    for (const item of listing.items)
+      if (item.isFolder)
+        item.keys = await countOf(rangeOf({ prefix: Buffer.from(item.key, item.keyEncoding) }));
+    return listing;
+  },
+});
+
+const COUNT_ROUTE = jsonRoute({
+  operationId: 'countKeys',
+  method: 'GET',
+  path: '/v1/count',
+  summary: 'Counts the keys of a range that the caller may read.',
+  query: RANGE_QUERY,
+  answer: component('Count', z.object({ count })),
+  handle: async (call) => ({ count: await (await counter(call))(rangeOf(call.query)) }),
+});
+
+const DELETE_ROUTE = jsonRoute({
+  operationId: 'deleteTree',
+  method: 'DELETE',
+  path: '/v1/tree',
+  summary:
+    'Deletes the keys of a prefix, in batches if there are many, and keeps the indexes of a collection.',
+  isStrict: true,
+  query: PREFIX_QUERY,
+  answer: component('Deleted', z.object({ deleted: count, revision })),
+  async handle(call) {
+    const prefix = bytesOf(call.query, 'prefix');
+    if (!prefix?.length) throw invalidArgument('missing query parameter: add ?prefix=...');
+    const { deletePrefix } = await import('../../../application/delete_prefix.ts');
+    const { deleted, revision } = await deletePrefix(await storeAs(call), prefix);
+    return { deleted, revision };
   },
 });
 
@@ -168,6 +247,9 @@ const SEARCH_ROUTE = jsonRoute({
 
 const Version = z.object({
   revision: count.describe('The revision of the change. Read the value with `revision=`.'),
+  timeMs: count
+    .optional()
+    .describe('Unix time of the change, late by up to a second, or 1/2,000 of its age.'),
   type: z.enum(['put', 'delete']),
   sizeBytes: count,
   previewBase64: z.string().describe(`The first ${PREVIEW_BYTES} bytes of the value.`),
@@ -244,6 +326,8 @@ const HISTORY_ROUTE = jsonRoute({
     const { compactRevision } = api.service.status(options);
     const versions: Version[] = [];
     const wanted = limitOf(query);
+    const timed = (): Version[] =>
+      versions.map((one) => ({ ...one, timeMs: api.service.timeOf(one.revision) }));
     // Each version names the revision before which to read next, which is cheaper than replaying them all.
     for (let upTo = query.revision ?? 0, bytes = 0; ; ) {
       const level = versions.length === 0 ? 'linearizable' : 'sequential';
@@ -261,11 +345,17 @@ const HISTORY_ROUTE = jsonRoute({
       upTo = (versions.at(-1)?.revision ?? 0) - 1;
       if (upTo < Math.max(1, compactRevision)) break;
       if (versions.length === wanted || bytes >= 8 * MAX_EXAMINED_BYTES)
-        return { versions, compactRevision, nextRevision: upTo };
+        return { versions: timed(), compactRevision, nextRevision: upTo };
       if (record === undefined) break;
     }
-    return { versions, compactRevision };
+    return { versions: timed(), compactRevision };
   },
 });
 
-export const BROWSE_ROUTES: readonly Route[] = [TREE_ROUTE, SEARCH_ROUTE, HISTORY_ROUTE];
+export const BROWSE_ROUTES: readonly Route[] = [
+  TREE_ROUTE,
+  DELETE_ROUTE,
+  COUNT_ROUTE,
+  SEARCH_ROUTE,
+  HISTORY_ROUTE,
+];

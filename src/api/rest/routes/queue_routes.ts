@@ -1,19 +1,22 @@
 /**
- * REST routes that inspect the queues of `kvorum/queue`, and retry or delete their dead jobs. They run the
+ * REST routes that inspect and manage the queues of `kvorum/queue`. They run the
  * queue's own code, which is loaded on first use.
  *
  * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
  */
 import * as z from 'zod';
+import type { Queue } from '../../../application/queue.ts';
 import type { Store } from '../../../client/types/store_types.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import { copyRecord, copyWithValue, type StoredRecord } from '../../../foundation/record.ts';
+import { userKey } from '../../../kv/model/keyspace.ts';
 import { jobKeyOf } from '../../../wire/queue/job_keys.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import { component, count } from '../routing/components.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
 import { jsonRoute, type Method, type Route, type RoutedRequest } from '../routing/route.ts';
+import { rightsOf } from './caller_route.ts';
 
 type Request = Pick<RoutedRequest, 'api' | 'options'>;
 
@@ -31,12 +34,27 @@ const PAGE_QUERY = {
 };
 
 const cursor = z.string().optional().describe('Present if more may follow.');
-const Counts = z.object({ name: z.string(), ready: count, delayed: count, active: count, dead: count });
+const Counts = z.object({
+  name: z.string(),
+  ready: count,
+  delayed: count,
+  active: count,
+  dead: count,
+  paused: z.literal(true).optional(),
+});
 const Job = z.object({
   id: z.string(),
   attempts: count,
   payload: z.string().describe(`JSON text, shortened to ${MAX_PAYLOAD_LENGTH} characters.`),
 });
+const Failure = z.object({
+  error: z.string(),
+  stack: z.string().optional(),
+  cause: z.string().optional(),
+  failedAtMs: count,
+});
+const state = z.enum(['ready', 'delayed', 'active', 'dead']);
+const Paused = component('Paused', z.object({ paused: z.boolean() }));
 export const JobMoved = component('JobMoved', z.object({ id: z.string() }));
 
 /** Returns a store that acts in the caller's name, and shows payloads shortened. */
@@ -76,6 +94,26 @@ const withText = <T extends { readonly payload: string | undefined }>(job: T) =>
   payload: job.payload ?? 'null',
 });
 
+const countsOf = async (name: string, queue: Queue<string | undefined>): Promise<z.input<typeof Counts>> => ({
+  name,
+  ...(await queue.length()),
+  paused: (await queue.isPaused()) || undefined,
+});
+
+const pauseRoute = (verb: 'pause' | 'resume', summary: string): Route =>
+  jsonRoute({
+    operationId: `${verb}Queue`,
+    method: 'POST',
+    path: `${QUEUE}/${verb}`,
+    summary,
+    inPath: { queue: nameInPath },
+    answer: Paused,
+    async handle(call) {
+      await (await queueOf(call, call.path.queue))[verb]();
+      return { paused: verb === 'pause' };
+    },
+  });
+
 function deadJobRoute(move: 'retryDead' | 'deleteDead', method: Method, end: string, summary: string): Route {
   return jsonRoute({
     operationId: `${move}Job`,
@@ -100,15 +138,17 @@ export const QUEUE_ROUTES: readonly Route[] = [
     operationId: 'listQueues',
     method: 'GET',
     path: '/v1/queues',
-    summary: 'Lists the queues that have jobs, with their counts by state.',
+    summary: 'Lists the queues that the caller may read, with their counts by state.',
     query: PAGE_QUERY,
     answer: component('Queues', z.object({ queues: z.array(Counts), cursor })),
     async handle(call) {
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
       const { queueNames } = await import('../../../application/queue_reads.ts');
-      const { names, cursor } = await queueNames(await storeOf(call), limit, after);
+      const { readable } = await rightsOf(call.api.service, call.options);
+      const within = readable.map(({ start, end }) => ({ start: userKey(start), end: userKey(end) }));
+      const { names, cursor } = await queueNames(await storeOf(call), limit, after, within);
       const queues = [];
-      for (const name of names) queues.push({ name, ...(await (await queueOf(call, name)).length()) });
+      for (const name of names) queues.push(await countsOf(name, await queueOf(call, name)));
       return { queues, cursor };
     },
   }),
@@ -123,14 +163,7 @@ export const QUEUE_ROUTES: readonly Route[] = [
       'Queue',
       Counts.extend({
         waitingJobs: z.array(Job),
-        deadJobs: z.array(
-          Job.extend({
-            error: z.string(),
-            stack: z.string().optional(),
-            cause: z.string().optional(),
-            failedAtMs: count,
-          }),
-        ),
+        deadJobs: z.array(Job.extend(Failure.shape)),
         cursor,
       }),
     ),
@@ -138,11 +171,106 @@ export const QUEUE_ROUTES: readonly Route[] = [
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
       const name = call.path.queue;
       const queue = await queueOf(call, name);
-      const counts = await queue.length();
+      const counts = await countsOf(name, queue);
       const waitingJobs = (await queue.peek({ limit })).map(withText);
       const { entries, cursor } = await queue.deadLetters({ limit, cursor: after });
-      return { name, ...counts, waitingJobs, deadJobs: entries.map(withText), cursor };
+      return { ...counts, waitingJobs, deadJobs: entries.map(withText), cursor };
     },
+  }),
+  jsonRoute({
+    operationId: 'listJobs',
+    method: 'GET',
+    path: `${QUEUE}/jobs`,
+    summary: 'Lists a page of the jobs of one state.',
+    isStrict: true,
+    inPath: { queue: nameInPath },
+    query: { ...PAGE_QUERY, state: state.meta({ example: 'ready' }) },
+    answer: component(
+      'Jobs',
+      z.object({
+        jobs: z.array(
+          Job.extend({
+            state,
+            priority: z.int(),
+            runAtMs: count.optional(),
+            claimedUntilMs: z.number().optional(),
+            ...Failure.partial().shape,
+          }),
+        ),
+        cursor,
+      }),
+    ),
+    async handle(call) {
+      const { limit = DEFAULT_PAGE_ITEMS, cursor: after, state } = call.query;
+      const { entries, cursor } = await (await queueOf(call, call.path.queue)).list({
+        state,
+        limit,
+        cursor: after,
+      });
+      return { jobs: entries.map(withText), cursor };
+    },
+  }),
+  jsonRoute({
+    operationId: 'cancelJob',
+    method: 'DELETE',
+    path: `${QUEUE}/jobs/{job}`,
+    summary: 'Deletes a job that is not running.',
+    inPath: { queue: nameInPath, job: nameInPath },
+    answer: JobMoved,
+    async handle(call) {
+      const { job } = call.path;
+      const queue = await queueOf(call, call.path.queue);
+      if (await queue.cancel(job)) return { id: job };
+      if ((await queue.get(job)) === undefined)
+        throw new KvError('NOT_FOUND', `there is no job ${JSON.stringify(job)}; it may have run meanwhile`);
+      throw invalidArgument(`the job ${JSON.stringify(job)} is running, and was not cancelled`);
+    },
+  }),
+  jsonRoute({
+    operationId: 'listSchedules',
+    method: 'GET',
+    path: `${QUEUE}/schedules`,
+    summary: 'Lists the schedules of a queue, without their payloads.',
+    inPath: { queue: nameInPath },
+    answer: component(
+      'Schedules',
+      z.object({
+        schedules: z.array(
+          z.object({
+            name: z.string(),
+            everyMs: count.optional(),
+            cron: z.string().optional(),
+            timeZone: z.string().optional(),
+            nextRunMs: count.optional(),
+            lastRunMs: count.optional(),
+          }),
+        ),
+      }),
+    ),
+    async handle(call) {
+      const all = await (await queueOf(call, call.path.queue)).schedules();
+      return {
+        schedules: all.map(({ name, everyMs, cron, timeZone, nextRunMs, lastRunMs }) => ({
+          name,
+          everyMs,
+          cron,
+          timeZone,
+          nextRunMs,
+          lastRunMs,
+        })),
+      };
+    },
+  }),
+  pauseRoute('pause', 'Stops the claims of all workers.'),
+  pauseRoute('resume', 'Lets workers claim again.'),
+  jsonRoute({
+    operationId: 'retryAllDeadJobs',
+    method: 'POST',
+    path: `${QUEUE}/retry`,
+    summary: 'Makes every dead job ready again, in batches.',
+    inPath: { queue: nameInPath },
+    answer: component('Retried', z.object({ retried: count })),
+    handle: async (call) => ({ retried: await (await queueOf(call, call.path.queue)).retryAllDead() }),
   }),
   deadJobRoute('retryDead', 'POST', '/retry', 'Makes a dead job ready again, with no attempts used.'),
   deadJobRoute('deleteDead', 'DELETE', '', 'Deletes a dead job and its payload.'),
