@@ -88,6 +88,9 @@ export function parseKey(text: string): Key {
     .join('');
 }
 
+/** Encodes strings and numbers as a tuple. */
+export const keyOfParts = (...parts: readonly unknown[]): Key => parseKey(JSON.stringify(parts));
+
 const char = String.fromCharCode;
 const keyOfHex = (hex: string): Key => hex.replace(/../g, (pair) => char(Number.parseInt(pair, 16)));
 const inverted = (key: Key): Key => key.replace(/./gs, (byte) => char(byte.charCodeAt(0) ^ 0xff));

@@ -23,3 +23,14 @@ export function formatSpan(ms: number): string {
     amount > 0 && at < first + 2 ? [`${amount} ${['d', 'h', 'min', 's'][at]}`] : [];
   return amounts.flatMap(shown).join(' ') || '0 s';
 }
+
+export const counted = (count: number, noun: string): string =>
+  `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`;
+
+/** Says how far a time is from now: `in 5 min`, or `5 min ago`. */
+export const formatRelative = (ms: number, nowMs = Date.now()): string =>
+  ms > nowMs ? `in ${formatSpan(ms - nowMs)}` : `${formatSpan(nowMs - ms)} ago`;
+
+/** The local date and time, to the second. */
+export const formatTime = (ms: number): string =>
+  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace('T', ' ');

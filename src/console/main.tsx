@@ -9,6 +9,7 @@ import { render } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { keyOfText } from './bytes.ts';
 import { drafts, href, useLoad } from './hooks.tsx';
+import { ClusterWarning } from './panels/cluster_view.tsx';
 import { hasToken, identify, isReadOnly, logIn, logOut, renewIfDue, session } from './rest.tsx';
 import { Badge, Button, ErrorLine, Field, Heading } from './ui/controls.tsx';
 import { Dialog } from './ui/dialog.tsx';
@@ -82,6 +83,7 @@ function Frame() {
         </div>
       </header>
       <main ref={main} tabIndex={-1} class="stack">
+        {(caller || error !== undefined) && view?.path !== 'cluster' && <ClusterWarning />}
         {caller && view ? (
           <view.Component key={caller.user} params={new URLSearchParams(query)} />
         ) : (

@@ -1,5 +1,6 @@
 /** The console's views, in the order of its navigation. The first one is the default. */
 import type { FunctionComponent } from 'preact';
+import { CollectionsView } from './collections/collections_view.tsx';
 import type { ViewProps } from './hooks.tsx';
 import { KeysView } from './keys/keys_view.tsx';
 import { ClusterView } from './panels/cluster_view.tsx';
@@ -16,12 +17,13 @@ export interface View {
 }
 
 export const VIEWS: readonly View[] = [
-  // The keys.
+  // The data.
   { path: 'keys', title: 'Keys', Component: KeysView },
+  { path: 'collections', title: 'Collections', Component: CollectionsView },
+  { path: 'queues', title: 'Queues', Component: QueuesView },
   // The store around them.
   { path: 'cluster', title: 'Cluster', Component: ClusterView },
   { path: 'leases', title: 'Leases', Component: LeasesView },
   { path: 'locks', title: 'Locks', Component: LocksView },
-  { path: 'queues', title: 'Queues', Component: QueuesView },
   { path: 'users', title: 'Users', Component: UsersView },
 ];

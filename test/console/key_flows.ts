@@ -1,8 +1,10 @@
 /** What a user does in the Keys view. Each flow runs on a small store and on one of a million keys. */
+import { readFileSync } from 'node:fs';
 import type { Page } from 'playwright-core';
 import * as assert from 'uvu/assert';
 import { collection } from '../../src/application/collections.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { formatCount } from '../../src/console/format.ts';
 import { text } from '../bytes.ts';
 import { until } from '../waiting.ts';
 import { type Flow, tuplesBelow, type Visit } from './browser.ts';
@@ -85,13 +87,61 @@ export const KEY_FLOWS: readonly Flow[] = [
       await link(page, numbered(200)).waitFor();
       await search.fill('needle');
       await see('No keys begin with this.');
-      await page.getByLabel('Search mode').selectOption('In keys');
+      await page.getByRole('button', { name: 'Look inside keys' }).click();
       await link(page, 'stack/needle').waitFor({ timeout: 120_000 });
       await see(/^1 match in [\d,]+ keys$/);
       await check('search');
       await search.fill('hay');
       await page.getByLabel('Search mode').selectOption('In values');
       await see(/^100 matches in [\d,]+ keys so far$/);
+    },
+  },
+  {
+    title: "counts keys, changes a key's expiry, copies and downloads it, and deletes its folder",
+    async run(visit, { store }) {
+      const { page, press, see, check } = visit;
+      await store.put('doomed/a', 'größe', { ttlMs: 7_230_000 });
+      await store.put('doomed/b/c', '');
+      await store.put('doomed0', '');
+      await page.reload();
+      await see(`${formatCount(await store.count())} keys, `);
+      await tree(page).getByRole('button', { name: 'doomed/' }).getByText('2', { exact: true }).waitFor();
+      await press('doomed/');
+      await see('TTL 2 h');
+      await link(page, 'a').click();
+      await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+      await press('Copy value');
+      await see('The value is copied.');
+      assert.is(await page.evaluate('navigator.clipboard.readText()'), 'größe');
+      const [download] = await Promise.all([page.waitForEvent('download'), press('Download')]);
+      assert.equal(
+        [download.suggestedFilename(), readFileSync(await download.path(), 'utf8')],
+        ['doomed_a', 'größe'],
+      );
+      await check('key tools');
+      for (const [ttl, minutes] of [
+        ['10m', 10],
+        ['', undefined],
+      ] as const) {
+        await press('Change expiry');
+        await page.getByLabel('Expires after').fill(ttl);
+        await confirm(visit, 'Change');
+        const { expiresAtMs } = (await store.getEntry('doomed/a'))!;
+        assert.is(expiresAtMs && Math.round((expiresAtMs - Date.now()) / 60_000), minutes);
+        await page.getByText('Expires in').waitFor({ state: minutes ? 'visible' : 'detached' });
+        await page
+          .locator('.key-facts')
+          .getByText(minutes ? '2' : '3', { exact: true })
+          .first()
+          .waitFor();
+      }
+      await press('History');
+      await see(/^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d$/);
+      await press('Delete doomed/');
+      await see('Delete 2 keys?');
+      await check('folder question');
+      await confirm(visit, 'Delete');
+      assert.equal([await store.count('doomed/'), await store.count('doomed')], [0, 1]);
     },
   },
   {
@@ -158,7 +208,7 @@ export const KEY_FLOWS: readonly Flow[] = [
       await choose('Save');
       await closed(page);
       assert.is(text(await store.get('typed/folder/older')), 'none');
-      await page.getByRole('button', { name: 'Delete' }).waitFor();
+      await page.getByRole('button', { name: 'Delete', exact: true }).waitFor();
       await choose('Delete');
       await see('Delete this key?');
       await check('delete');
@@ -400,7 +450,7 @@ export const KEY_FLOWS: readonly Flow[] = [
         await press('a/');
         await link(page, 'note').click();
         await see('draft');
-        assert.equal(await tree(page).locator('.node').allTextContents(), ['team/', 'a/', 'note']);
+        assert.equal(await tree(page).locator('.node bdi').allTextContents(), ['team/', 'a/', 'note']);
         assert.is(await page.getByRole('button', { name: /Edit|Delete|New key/ }).count(), 0);
         await visit.go('keys?key=team/b/secret');
         await see('Permission denied');

@@ -1,4 +1,4 @@
-/** Every flow of the console on a store of a million keys, in both colour schemes and at a phone's width. */
+/** Every flow of the console on a million keys, 100,000 records and 100,000 jobs, in every look. */
 // needs: chromium
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
@@ -6,7 +6,7 @@ import { thrownBy } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
 import { fillStore, KEY_FLOWS } from './key_flows.ts';
-import { PANEL_FLOWS } from './panel_flows.ts';
+import { fillApplication, PANEL_FLOWS } from './panel_flows.ts';
 
 const STRICT = { isThorough: true, maxPauseMs: 100 };
 
@@ -14,6 +14,7 @@ let node: ConsoleNode;
 test.before(async () => {
   node = await startConsoleNode();
   await fillStore(node.store, 1_000_000);
+  await fillApplication(node.store, 100_000);
 });
 test.after(() => closeBrowser().finally(() => node.stop()));
 

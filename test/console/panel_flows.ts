@@ -1,7 +1,12 @@
-/** What a user does in the views of the cluster, leases, locks, queues and users, with the keyboard alone. */
+/**
+ * What a user does in the views of the cluster, leases, locks, collections, queues and users, with the
+ * keyboard alone.
+ */
 import type { Locator, Page } from 'playwright-core';
 import * as assert from 'uvu/assert';
+import { collection } from '../../src/application/collections.ts';
 import { queue } from '../../src/application/queue.ts';
+import type { Store } from '../../src/client/types/store_types.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
 import { until } from '../waiting.ts';
@@ -10,6 +15,20 @@ import type { Flow } from './browser.ts';
 const MARKUP = '<img src=x onerror=alert(1)>';
 const MAX_TABS = 150;
 const HOUR_MS = 3_600_000;
+
+/** Writes `count` jobs and as many records. */
+export async function fillApplication(store: Store, count: number): Promise<void> {
+  const products = collection(store, 'products', { indexes: { shelf: {} } });
+  await products.ready();
+  for (let from = 0; from < count; from += 500) {
+    const numbers = Array.from({ length: Math.min(500, count - from) }, (_, at) => from + at);
+    await queue(store, 'bulk').enqueueMany(numbers.map((n) => ({ payload: { n } })));
+    await store.transaction(async (tx) => {
+      for (const n of numbers)
+        await products.in(tx).put(n + 1, { name: `product ${n + 1}`, shelf: (n + 1) % 10 });
+    });
+  }
+}
 
 export function keyboardOf(page: Page) {
   const { keyboard } = page;
@@ -60,6 +79,10 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await store.maintenance.changeAlarm('raise', { type: 'nospace', member: 0 });
       await see('Writes are rejected.');
       await check('cluster alarm');
+      await go('leases');
+      await see('See the cluster');
+      await check('alarm elsewhere');
+      await go('cluster');
       await store.maintenance.changeAlarm('clear', { type: 'nospace', member: 0 });
       await see('Healthy');
     },
@@ -79,6 +102,7 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await hit('Next');
       await hit(`Revoke ${last}`);
       await see('deletes its 1 key ');
+      await page.getByRole('dialog').getByText(`panels/${MARKUP}`).waitFor();
       await check('lease question');
       await page.keyboard.press('Escape');
       await type('Lease ID', `${last}\n`);
@@ -147,6 +171,108 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await see('No job has used up its attempts.');
       assert.equal(await jobs.length(), { ready: 2, delayed: 1, active: 0, dead: 0 });
       assert.is((await jobs.peek())[1]?.id, ids[0]);
+    },
+  },
+  {
+    title: "shows a queue's jobs of every state and its schedules, and pauses, cancels and retries all",
+    async run({ page, go, see, check }, { store }) {
+      const { hit, confirm } = keyboardOf(page);
+      const jobs = queue(store, 'invoices', { maxAttempts: 1, visibilityMs: HOUR_MS });
+      const invoice = (n: number) => ({
+        order: `order-${n}`,
+        to: 'ann@example.com',
+        lines: ['green tea', 'a cup'],
+      });
+      for (let n = 0; n < 3; n++) await jobs.enqueue(invoice(n));
+      for (let n = 0; n < 2; n++)
+        await (await jobs.claim())!.fail(new Error('the printer is out of paper', { cause: 'tray 2' }));
+      await jobs.claim();
+      await jobs.enqueue(invoice(3), { id: 'next week', delayMs: 170 * HOUR_MS, priority: 5 });
+      await jobs.schedule('yearly', {}, { cron: '0 3 29 2 *', timeZone: 'Europe/Oslo' });
+      await go('queues?queue=invoices');
+      await hit(JSON.stringify(invoice(0)));
+      await see(/Error: the printer.*\n +at .*Caused by: tray 2/s);
+      await see('Europe/Oslo');
+      await check('queue dead');
+      await hit('Active 1');
+      await see('order-2');
+      await hit('Delayed 1');
+      await see('in 7 d');
+      await check('queue delayed');
+      await hit('Cancel next week');
+      await confirm('Cancel job');
+      await see('No job is delayed.');
+      await hit('Pause');
+      await confirm('Pause');
+      await see('Paused');
+      await hit('Retry all');
+      await confirm('Retry all');
+      await hit('Ready 2');
+      await see('order-1');
+      assert.equal(
+        [await jobs.length(), await jobs.isPaused()],
+        [{ ready: 2, delayed: 0, active: 1, dead: 0 }, true],
+      );
+      await hit('Resume');
+      await confirm('Resume');
+      assert.not.ok(await jobs.isPaused());
+    },
+  },
+  {
+    title: 'pages through many jobs and records, and finds a record by an index',
+    async run({ page, go, see, check }, { store }) {
+      const { follow, hit, type } = keyboardOf(page);
+      if ((await store.count(['queue', 'bulk'])) === 0) await fillApplication(store, 50);
+      await go('queues?queue=bulk');
+      await hit('Next');
+      await see('"n":39}');
+      await follow('Collections');
+      await follow('products');
+      await hit('Next');
+      await see('"product 40"');
+      await check('collection');
+      await type('Find by', 'By shelf');
+      await type('Sought value', '7\n');
+      await see('"product 17"');
+      assert.is(await page.getByText('"product 18"').count(), 0);
+    },
+  },
+  {
+    title: 'edits a record through the rules of its collection, and shows the state of each index',
+    async run({ page, go, see, check, press }, { store }) {
+      const { follow, type } = keyboardOf(page);
+      const indexes = { mail: { unique: true }, initial: { by: ({ name }: { name: string }) => name[0] } };
+      const people = collection<{ mail: string; name: string; zip?: string }>(store, 'people', { indexes });
+      await people.put('ann', { mail: 'ann@example.com', name: MARKUP, zip: '42' });
+      await people.put(['acme', 2], { mail: 'bob@example.com', name: 'Bob' }, { ttlMs: HOUR_MS });
+      await people.ready();
+      await go('collections');
+      await page.getByRole('row', { name: 'people 2' }).waitFor();
+      await check('collections');
+      await follow('people');
+      await page.getByRole('row', { name: 'initial a function plain ready' }).waitFor();
+      await see(MARKUP);
+      await check('records');
+      await type('Find by', 'By initial');
+      await type('Sought value', 'B\n');
+      await page.getByText(MARKUP).waitFor({ state: 'detached' });
+      await follow('"acme", 2');
+      for (const mail of ['ann@example.com', 'cy@example.com']) {
+        if (mail.startsWith('ann')) await press('Edit');
+        await page.getByRole('textbox', { name: 'Value' }).fill(JSON.stringify({ mail, name: 'Cy' }));
+        await check('record');
+        await press('Review and save');
+        await page.getByRole('dialog').waitFor();
+        await press('Save');
+        if (!mail.startsWith('ann')) continue;
+        await page.getByRole('alert').waitFor();
+        await press('Cancel');
+      }
+      await page.getByRole('dialog').waitFor({ state: 'detached' });
+      await follow('Close');
+      await page.getByRole('row', { name: 'initial a function plain awaits repair' }).waitFor();
+      await see('This index is not up to date');
+      assert.equal((await people.findOne('mail', 'cy@example.com'))?.id, ['acme', 2]);
     },
   },
   {

@@ -1,6 +1,9 @@
 /** Tests what the console's panels conclude from their data. */
 import * as assert from 'uvu/assert';
 import { rangeOf } from '../../src/client/requests/key_range.ts';
+import { keyOfParts } from '../../src/console/bytes.ts';
+import { fieldsOf, readingsOf } from '../../src/console/collections/records.ts';
+import { guessDelimiter, isPartOfQueue } from '../../src/console/keys/folders.ts';
 import {
   backupVerdictOf,
   type Cluster,
@@ -109,6 +112,35 @@ test('grants, shows and revokes the range of the clients when a prefix is a tupl
     [shown.scope, shown.key, queryOf(shown)],
     ['tuples', '\x02users\0', { startBase64, endBase64 }],
   );
+});
+
+test("shows a record's fields as they are written, also those of a rich one", () => {
+  assert.equal(
+    [...fieldsOf('{"n": 12345678901234567890, "a,}": [1, {"b": "}"}], "o": {}}')!],
+    [
+      ['n', '12345678901234567890'],
+      ['a,}', '[1,{"b":"}"}]'],
+      ['o', '{}'],
+    ],
+  );
+  assert.equal([...fieldsOf('{"$kvorum":"rich/1","json":{"at":"1970"},"meta":{}}')!], [['at', '"1970"']]);
+  for (const other of ['[1]', '"a"', '{"a":']) assert.is(fieldsOf(other), undefined);
+});
+
+test('seeks a typed value as a number or as parts, and then as text', () => {
+  assert.equal(readingsOf('42'), [keyOfParts(42), keyOfParts('42')]);
+  assert.is(readingsOf('"ann", true')[0], keyOfParts('ann', true));
+  for (const text of ['ann', '007', '"a', 'a\\x41', '99999999999999999'])
+    assert.equal(readingsOf(text), [keyOfParts(text)]);
+});
+
+test('guesses the delimiter of most keys, and knows a part of a queue', () => {
+  const samples = [[], ['a/', 'b:1'], ['a/', 'b:1', 'c:http://'], ['a.b.c'], ['a.txt']];
+  assert.equal(samples.map(guessDelimiter), ['/', '/', ':', '.', '/']);
+  assert.equal([keyOfParts('queue', 'q'), keyOfParts('shop', 'queue', 'q', 'value')].map(isPartOfQueue), [
+    false,
+    true,
+  ]);
 });
 
 test.run();

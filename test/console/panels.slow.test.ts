@@ -2,6 +2,7 @@
 // needs: chromium
 import * as assert from 'uvu/assert';
 import { queue } from '../../src/application/queue.ts';
+import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';
 import { type ConsoleNode, closeBrowser, PHONE, startConsoleNode, tuplesBelow, visit } from './browser.ts';
@@ -51,7 +52,7 @@ test('offers no change when the console is read-only', () =>
           await go(route);
           await see(text);
           assert.equal(
-            await page.locator('main button').allTextContents(),
+            await page.locator('main button:not([aria-pressed])').allTextContents(),
             route === 'leases' ? ['Open'] : [],
             route,
           );
@@ -80,7 +81,9 @@ test('explains what is missing when the user lacks a right', () =>
       await follow('Locks');
       await see('Search for a prefix that you may read.');
       await follow('Queues');
-      await see('You may not read the keys of all queues.');
+      await see('No queue that you may read has jobs.');
+      await node.store.auth.grant('app', 'read', { prefix: encodeTuple(['queue', 'q']) });
+      await page.getByRole('row', { name: 'q 0 0 0 1' }).waitFor();
       await follow('Leases');
       await hit('Revoke 7');
       await answer('Revoke');
@@ -125,6 +128,12 @@ test('shows every cell and button of a row when the screen is a phone', () =>
         await check(`narrow ${route}`);
       }
     });
+  }));
+
+test('splits keys at the delimiter that most of them have', () =>
+  withNode(async ({ url, store }) => {
+    for (const key of ['user:1', 'user:2', 'a/b']) await store.put(key, '');
+    await visit(url, ({ press }) => press('user:'));
   }));
 
 test('sends no request when a browser would resolve a name such as ".." to another path', () =>

@@ -94,7 +94,10 @@ test('shows no good news when a member dies, the majority is lost, or its own no
         await see('Degraded');
         await check('cluster degraded');
         signal(other.pid, 'SIGKILL');
+        await keyboardOf(page).follow('Keys');
         await see('reaches 1 of 3 members. Writes fail');
+        await keyboardOf(page).follow('See the cluster');
+        await page.getByRole('row').first().waitFor();
         assert.is(await page.getByRole('cell', { name: /^(ok|leader)$/ }).count(), 0);
         await check('cluster no leader');
         signal(own.pid, 'SIGSTOP');

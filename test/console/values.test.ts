@@ -15,7 +15,7 @@ import {
 import { formatBytes, formatCount, formatSpan } from '../../src/console/format.ts';
 import { differenceOf, hunksOf } from '../../src/console/keys/difference.ts';
 import { bytesOfDraft, draftOf } from '../../src/console/keys/draft.ts';
-import { type Format, formatJson, parseHex, partOf } from '../../src/console/keys/value_formats.ts';
+import { type Format, formatJson, parseHex, partOf } from '../../src/console/value_formats.ts';
 import { test } from '../suite.ts';
 
 const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');

@@ -1,25 +1,91 @@
-/** The dialogs that write a key: create, save, restore and delete. */
+/**
+ * The dialogs that write a key: create, save, restore, change the expiry and delete; and the one for a
+ * folder.
+ */
 import { useMemo } from 'preact/hooks';
-import { escapeKey, type Key, parseKey, showKey, utf8 } from '../bytes.ts';
-import { formatBytes } from '../format.ts';
+import { escapeKey, type Key, type KeyName, keyOf, parseKey, showKey, utf8 } from '../bytes.ts';
+import { counted, formatBytes } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
-import { hasCode } from '../rest.tsx';
-import { ErrorLine, Field, KeyText } from '../ui/controls.tsx';
+import { hasCode, rest } from '../rest.tsx';
+import { ErrorLine, Field, KeyList, KeyText } from '../ui/controls.tsx';
 import { Dialog } from '../ui/dialog.tsx';
+import { parseHex } from '../value_formats.ts';
 import { differenceOf } from './difference.ts';
-import { mayWrite, readEntry, replace } from './store.tsx';
-import { parseHex } from './value_formats.ts';
+import { countOf, deleteFolder, type Entry, mayWrite, readEntry, replace } from './store.tsx';
 
 const NOTHING = new Uint8Array(0);
 const SIGNS = { same: ' ', gap: ' ', removed: '−', added: '+' } as const;
 
+const plain = { class: 'mono', spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
+const SHOWN_KEYS = 5;
+
+function ttlOf(fields: FormData): string {
+  const ttl = String(fields.get('ttl')).trim();
+  // A bare number may be meant in any unit.
+  if (ttl === '' || /[a-z]$/i.test(ttl)) return ttl;
+  throw new Error(`the expiry is "${ttl}", allowed: a number with a unit, such as 30s, 10m, 2h or 7d`);
+}
+
+export function ExpiryDialog({
+  name,
+  entry,
+  onClose,
+}: {
+  readonly name: Key;
+  readonly entry: Entry;
+  onClose(): void;
+}) {
+  const change = async (fields: FormData): Promise<void> =>
+    replace(name, entry, entry.value, ttlOf(fields)).catch((error: unknown) => {
+      throw hasCode(error, 'PRECONDITION_FAILED') ? new Error('the key has just changed: try again') : error;
+    });
+  return (
+    <Dialog title="Change the expiry" action="Change" onSubmit={change} onClose={onClose}>
+      <KeyText of={name} />
+      <Field label="Expires after (empty for never)">
+        <input name="ttl" placeholder="30s, 10m or 2h" {...plain} />
+      </Field>
+    </Dialog>
+  );
+}
+
+export function FolderDialog({
+  prefix,
+  onDone,
+  onClose,
+}: {
+  readonly prefix: Key;
+  onDone(): void;
+  onClose(): void;
+}) {
+  const query = { prefixBase64: btoa(prefix), delimiter: '', limit: SHOWN_KEYS };
+  const { data, error } = useLoad(
+    (signal) =>
+      Promise.all([countOf(prefix, signal), rest<{ items: KeyName[] }>('GET', 'tree', { query, signal })]),
+    [],
+  );
+  if (data === undefined) return <ErrorLine error={error} />;
+  const [count, { items }] = data;
+  return (
+    <Dialog
+      title={`Delete ${counted(count, 'key')}?`}
+      action="Delete"
+      isDanger
+      onSubmit={() => deleteFolder(prefix).then(onDone)}
+      onClose={onClose}
+    >
+      <p>
+        This deletes every key that begins with <KeyText of={prefix} />, also those written meanwhile.
+      </p>
+      <KeyList keys={items.map(keyOf)} count={count} />
+    </Dialog>
+  );
+}
+
 export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClose(): void }) {
   const create = async (fields: FormData): Promise<void> => {
     const key = parseKey(String(fields.get('key')));
-    const ttl = String(fields.get('ttl')).trim() || undefined;
-    // A bare number may be meant in any unit.
-    if (ttl !== undefined && !/[a-z]$/i.test(ttl))
-      throw new Error(`the expiry is "${ttl}", allowed: a number with a unit, such as 30s, 10m, 2h or 7d`);
+    const ttl = ttlOf(fields);
     const text = String(fields.get('value'));
     const value = fields.get('format') === 'Hex' ? Uint8Array.from(parseHex(text)) : utf8(text);
     await replace(key, null, value, ttl).catch((error: unknown) => {
@@ -31,7 +97,6 @@ export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClos
     });
     location.hash = href('keys', { key: escapeKey(key) });
   };
-  const plain = { class: 'mono', spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
   return (
     <Dialog title="New key" action="Create" isWide onSubmit={create} onClose={onClose}>
       <Field label="Key">

@@ -5,7 +5,7 @@
  * is cut, so no change is hidden silently.
  */
 import { textOf } from '../bytes.ts';
-import { characterStart, formatJson, hexRows, isBinary, ROW_BYTES } from './value_formats.ts';
+import { characterStart, formatJson, hexRows, isBinary, ROW_BYTES } from '../value_formats.ts';
 
 const MAX_EDITS = 400;
 const MAX_COMPARED_BYTES = 256 * 1024;

@@ -5,7 +5,6 @@
  * every line ending into LF. Formatted JSON has other white space than the value.
  */
 import { textOf, utf8 } from '../bytes.ts';
-import { hunksOf } from './difference.ts';
 import {
   editableHex,
   type Format,
@@ -15,7 +14,8 @@ import {
   type Part,
   parseHex,
   partOf,
-} from './value_formats.ts';
+} from '../value_formats.ts';
+import { hunksOf } from './difference.ts';
 
 export interface Draft {
   /** The whole value before this part was edited. */

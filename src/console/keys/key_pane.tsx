@@ -4,12 +4,12 @@
  * Invariant: a draft lasts until it is saved or discarded, whatever happens to the key or the route.
  */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { bytesOfKey, escapeKey, type Key } from '../bytes.ts';
-import { formatBytes, formatCount, formatSpan } from '../format.ts';
-import { drafts, href, useLoad } from '../hooks.tsx';
+import { bytesOfKey, escapeKey, type Key, showKey, textOf } from '../bytes.ts';
+import { formatBytes, formatCount, formatSpan, formatTime } from '../format.ts';
+import { drafts, href, useAction, useLoad } from '../hooks.tsx';
 import { rest, session } from '../rest.tsx';
 import { Badge, Button, ErrorLine, KeyText } from '../ui/controls.tsx';
-import { WriteDialog } from './dialogs.tsx';
+import { ExpiryDialog, WriteDialog } from './dialogs.tsx';
 import type { Draft } from './draft.ts';
 import { type Entry, mayWrite, readEntry, readValue, useLive } from './store.tsx';
 import { Editor, Value } from './value.tsx';
@@ -63,7 +63,13 @@ function Facts({ entry }: { readonly entry: Entry }) {
 }
 
 interface Versions {
-  readonly versions: readonly { revision: number; type: string; sizeBytes: number; previewBase64: string }[];
+  readonly versions: readonly {
+    revision: number;
+    timeMs?: number;
+    type: string;
+    sizeBytes: number;
+    previewBase64: string;
+  }[];
   readonly compactRevision: number;
   readonly nextRevision?: number;
 }
@@ -96,7 +102,7 @@ function History({ name, modRevision, onRestore }: HistoryProps) {
       <ErrorLine error={error ?? old.error} />
       <div class="history scrolls">
         <ol class="events">
-          {data?.versions.map(({ revision, type, sizeBytes, previewBase64 }) => (
+          {data?.versions.map(({ revision, timeMs, type, sizeBytes, previewBase64 }) => (
             <li key={revision}>
               <button
                 type="button"
@@ -105,6 +111,7 @@ function History({ name, modRevision, onRestore }: HistoryProps) {
                 onClick={() => setOpened(revision === opened ? undefined : revision)}
               >
                 <span class="revision">rev {revision}</span>
+                {timeMs && <span class="revision">{formatTime(timeMs)}</span>}
                 <bdi class="preview">
                   {type === 'delete' ? <Badge tone="bad">deleted</Badge> : previewOf(previewBase64)}
                 </bdi>
@@ -148,7 +155,64 @@ function History({ name, modRevision, onRestore }: HistoryProps) {
   );
 }
 
-export function KeyPane({ name }: { readonly name: Key }) {
+function download(name: Key, value: Uint8Array<ArrayBuffer>): void {
+  const link = document.createElement('a');
+  link.href = URL.createObjectURL(new Blob([value], { type: 'application/octet-stream' }));
+  link.download =
+    showKey(name)
+      .replace(/[^\p{L}\p{N}.-]+/gu, ' ')
+      .trim()
+      .replaceAll(' ', '_')
+      .slice(-100) || 'value';
+  link.click();
+  // A browser may begin to read it only after this turn.
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}
+
+/** What can be done with a key beside editing it. */
+function Tools({ name, entry }: { readonly name: Key; readonly entry: Entry }) {
+  const { error, run } = useAction();
+  const [copied, setCopied] = useState('');
+  const [isChanging, setChanging] = useState(false);
+  const copy = (what: string, text: () => string | undefined) => (
+    <Button
+      kind="quiet"
+      onClick={() =>
+        run(async () => {
+          setCopied('');
+          const copy = text();
+          if (copy === undefined) throw new Error('this value is not text: download it instead');
+          if (!isSecureContext) throw new Error('a browser copies only on pages of HTTPS or localhost');
+          await navigator.clipboard.writeText(copy);
+          setCopied(`The ${what} is copied.`);
+        })
+      }
+    >
+      Copy {what}
+    </Button>
+  );
+  return (
+    <div class="row tools">
+      {copy('key', () => showKey(name))}
+      {copy('value', () => textOf(entry.value))}
+      <Button kind="quiet" onClick={() => download(name, entry.value)}>
+        Download
+      </Button>
+      {mayWrite(name) && !entry.lease && (
+        <Button kind="quiet" onClick={() => setChanging(true)}>
+          Change expiry
+        </Button>
+      )}
+      <span class="muted" aria-live="polite">
+        {copied}
+      </span>
+      <ErrorLine error={error} />
+      {isChanging && <ExpiryDialog name={name} entry={entry} onClose={() => setChanging(false)} />}
+    </div>
+  );
+}
+
+export function KeyPane({ name, back = href('keys') }: { readonly name: Key; readonly back?: string }) {
   const { data: entry, error } = useLive<Entry | null>((signal, known) => readEntry(name, signal, known), []);
   const [edit, setEdit] = useEdit(name);
   const [showsHistory, setShowsHistory] = useState(false);
@@ -201,8 +265,9 @@ export function KeyPane({ name }: { readonly name: Key }) {
         <h2>
           <KeyText of={name} />
         </h2>
-        <a href={href('keys')}>Close</a>
+        <a href={back}>Close</a>
         {entry && <Facts entry={entry} />}
+        {entry && <Tools name={name} entry={entry} />}
       </div>
       <div class="tabs">
         <Button aria-pressed={!showsHistory} onClick={() => setShowsHistory(false)}>

@@ -1,14 +1,17 @@
 /** The Keys view: a tree or a search, beside the selected key or the live changes. */
 import { useEffect, useState } from 'preact/hooks';
-import { type Key, keyOfText, parseKey, unescapeKey } from '../bytes.ts';
-import type { ViewProps } from '../hooks.tsx';
+import { type Key, keyOf, keyOfText, parseKey, showKey, tupleParts, unescapeKey } from '../bytes.ts';
+import { counted, formatBytes } from '../format.ts';
+import { useLoad, type ViewProps } from '../hooks.tsx';
+import { rest, session } from '../rest.tsx';
 import { Button, ErrorLine, Heading } from '../ui/controls.tsx';
+import { parseHex } from '../value_formats.ts';
 import { Changes } from './changes.tsx';
-import { CreateDialog } from './dialogs.tsx';
+import { CreateDialog, FolderDialog } from './dialogs.tsx';
+import { guessDelimiter, isPartOfQueue } from './folders.ts';
 import { KeyPane } from './key_pane.tsx';
-import { mayWrite } from './store.tsx';
-import { Folder, moveInTree, Search } from './tree.tsx';
-import { parseHex } from './value_formats.ts';
+import { countOf, mayWrite, useCounted } from './store.tsx';
+import { Folder, type Listing, moveInTree, Search } from './tree.tsx';
 
 const DELIMITER = 'kvorum delimiter';
 const TYPING_MS = 200;
@@ -24,12 +27,37 @@ function sought(typed: string, mode: string): { text: Key; error?: unknown } {
   }
 }
 
+function Totals() {
+  const { data } = useCounted(
+    (signal) => Promise.all([countOf('', signal), rest<{ dataBytes: number }>('GET', 'status', { signal })]),
+    [],
+  );
+  const seesAll = session.caller?.readable.some(({ startBase64, endBase64 }) => !startBase64 && !endBase64);
+  if (data === undefined) return null;
+  return (
+    <span class="muted">
+      {counted(data[0], 'key')}
+      {seesAll ? `, ${formatBytes(data[1].dataBytes)} with log and history` : ' that you may read'}
+    </span>
+  );
+}
+
+/** Most tuples sort before the space. */
+async function usualDelimiter(signal: AbortSignal): Promise<string> {
+  const { items } = await rest<Listing>('GET', 'tree', { query: { startBase64: btoa(' ') }, signal });
+  return guessDelimiter(items.map(keyOf));
+}
+
 export function KeysView({ params }: ViewProps) {
   const selected = unescapeKey(params.get('key') ?? '') || undefined;
   const [typed, setTyped] = useState(params.get('prefix') ?? '');
   const [settled, setSettled] = useState(typed);
   const [mode, setMode] = useState('prefix');
-  const [delimiter, setDelimiter] = useState(localStorage.getItem(DELIMITER) ?? '/');
+  const [chosen, setDelimiter] = useState(localStorage.getItem(DELIMITER));
+  const guessed = useLoad(async (signal) => chosen ?? usualDelimiter(signal), []);
+  const delimiter = chosen ?? guessed.data ?? '/';
+  const [entered, setEntered] = useState<Key>('');
+  const [doomed, setDoomed] = useState<Key>();
   const [isCreating, setCreating] = useState(false);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(typed), TYPING_MS);
@@ -44,10 +72,13 @@ export function KeysView({ params }: ViewProps) {
   const prefix = mode === 'prefix' ? text : '';
   const at = delimiter === '' ? -1 : (selected?.lastIndexOf(keyOfText(delimiter)) ?? -1);
   const folder = at < 0 ? prefix : selected!.slice(0, at) + keyOfText(delimiter);
+  useEffect(() => setEntered(''), [text, mode, delimiter]);
+  const current = entered || prefix;
   const plain = { spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
   return (
     <>
       <Heading title="Keys">
+        <Totals />
         {mayWrite() && <Button onClick={() => setCreating(true)}>New key</Button>}
       </Heading>
       <div class={selected ? 'keys selected' : 'keys'}>
@@ -82,25 +113,40 @@ export function KeysView({ params }: ViewProps) {
                 key={JSON.stringify([prefix, delimiter])}
                 {...{ prefix, delimiter, selected }}
                 depth={0}
-              />
+                onEnter={setEntered}
+              >
+                <Button kind="quiet" onClick={() => setMode('keys')}>
+                  Look inside keys
+                </Button>
+              </Folder>
             ) : (
               <Search key={mode + text} text={text} inValues={mode !== 'keys'} selected={selected} />
             )}
           </section>
-          <label class="bar delimiter muted">
-            Delimiter
-            <input
-              class="mono"
-              placeholder="none"
-              maxLength={8}
-              value={delimiter}
-              onInput={({ currentTarget: { value } }) => {
-                localStorage.setItem(DELIMITER, value);
-                setDelimiter(value);
-              }}
-              {...plain}
-            />
-          </label>
+          <div class="bar delimiter">
+            <label class="row muted">
+              Delimiter
+              <input
+                class="mono"
+                placeholder="none"
+                maxLength={8}
+                value={delimiter}
+                onInput={({ currentTarget: { value } }) => {
+                  localStorage.setItem(DELIMITER, value);
+                  setDelimiter(value);
+                }}
+                {...plain}
+              />
+            </label>
+            {current && !isPartOfQueue(current) && mayWrite(`${current}\0`) && (
+              <Button kind="quiet removes" onClick={() => setDoomed(current)}>
+                Delete{' '}
+                <bdi class="mono">
+                  {(tupleParts(current)?.at(-1)?.text ?? showKey(current)).slice(0, 100)}
+                </bdi>
+              </Button>
+            )}
+          </div>
         </div>
         {selected ? (
           <KeyPane key={`key ${selected}`} name={selected} />
@@ -108,6 +154,9 @@ export function KeysView({ params }: ViewProps) {
           <Changes key={`prefix ${prefix}`} prefix={prefix} />
         )}
       </div>
+      {doomed && (
+        <FolderDialog prefix={doomed} onDone={() => setEntered('')} onClose={() => setDoomed(undefined)} />
+      )}
       {isCreating && <CreateDialog prefix={folder} onClose={() => setCreating(false)} />}
     </>
   );

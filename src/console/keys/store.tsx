@@ -2,7 +2,7 @@
  * Reads and writes keys for the Keys view, and keeps what it shows current.
  *
  * Invariants:
- * - Every write is conditional, so it never replaces a version that the user has not seen.
+ * - Every write of a key is conditional, so it never replaces a version that the user has not seen.
  * - Whatever the rate of writes, each thing shown is read at most once a second, and not at all while the
  *   store's revision stands still.
  */
@@ -12,6 +12,7 @@ import { type Loaded, useLoad } from '../hooks.tsx';
 import { isReadOnly, type KeyRange, rest, send, session } from '../rest.tsx';
 
 const POLL_MS = 1_000;
+const COUNT_MS = 30_000;
 
 export interface Entry {
   readonly createRevision: number;
@@ -83,9 +84,30 @@ export async function readEntry(key: Key, signal: AbortSignal, known?: Entry | n
   return { ...entry, value: isKnown ? known.value : await readValue(key, page.revision, signal) };
 }
 
+/** A count reads all its keys, so it is not live. */
+export function useCounted<T>(
+  load: (signal: AbortSignal) => Promise<T>,
+  inputs: readonly (string | undefined)[],
+) {
+  const loaded = useLoad(load, inputs, COUNT_MS);
+  useAfterWrite(loaded.reload);
+  return loaded;
+}
+
+export const countOf = async (prefix: Key, signal: AbortSignal): Promise<number> =>
+  (await rest<{ count: number }>('GET', 'count', { query: { prefixBase64: btoa(prefix) }, signal })).count;
+
+function afterWrite(): void {
+  ownWrites++;
+  for (const reload of reloads) reload();
+}
+
+export const deleteFolder = (prefix: Key): Promise<Response> =>
+  send('DELETE', 'tree', { query: { prefixBase64: btoa(prefix) } }).finally(afterWrite);
+
 /**
- * Replaces `current`, and keeps its lease, its expiry and its collection's indexes. Without a value, deletes
- * it.
+ * Replaces `current`, and keeps its lease and its collection's indexes. Without a value, deletes it.
+ * @param ttl Empty for no expiry. By default the key keeps its own.
  * @throws RestError PRECONDITION_FAILED if the key has changed
  */
 export async function replace(
@@ -96,7 +118,10 @@ export async function replace(
 ) {
   const headers = { 'if-match': `"${current?.modRevision ?? 0}"` };
   // To `keepTtl`, a key that expires in this moment is a new key, which must not live for ever.
-  const expiry = current?.expiresAtMs === undefined ? { ttl } : { keepTtl: 1, ttl: 1 };
+  const expiry =
+    ttl !== undefined || current?.expiresAtMs === undefined
+      ? { ttl: ttl || undefined }
+      : { keepTtl: 1, ttl: 1 };
   const query = { keyBase64: btoa(key), keepIndexes: 1 };
   try {
     if (value === undefined) await send('DELETE', 'kv', { query, headers });
@@ -107,8 +132,7 @@ export async function replace(
         body: value,
       });
   } finally {
-    ownWrites++;
-    for (const reload of reloads) reload();
+    afterWrite();
   }
 }
 

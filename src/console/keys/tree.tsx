@@ -4,21 +4,28 @@
  * The tree is one stop for Tab. The arrow keys move within it.
  */
 import type { ComponentChildren } from 'preact';
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useMemo, useState } from 'preact/hooks';
 import { escapeKey, type Key, type KeyName, keyOf, showKey, tupleParts } from '../bytes.ts';
-import { formatCount } from '../format.ts';
+import { counted, formatCount, formatSpan } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
 import { rest, session } from '../rest.tsx';
 import { ErrorLine } from '../ui/controls.tsx';
-import { useLive, useOwnWrites } from './store.tsx';
+import { useCounted, useLive, useOwnWrites } from './store.tsx';
 
 const PAGE_ITEMS = 100;
 const MAX_LABEL = 200;
 /** A key can have thousands of delimiters, and each open folder is a request. */
 const MAX_REVEALED_DEPTH = 12;
 
-interface Listing {
-  readonly items: readonly (KeyName & { readonly isFolder: boolean })[];
+interface Item extends KeyName {
+  readonly isFolder: boolean;
+  readonly expiresAtMs?: number;
+  readonly hasLease?: true;
+  readonly keys?: number;
+}
+
+export interface Listing {
+  readonly items: readonly Item[];
   readonly examined: number;
   readonly nextBase64?: string | undefined;
 }
@@ -28,6 +35,8 @@ interface ListProps {
   readonly delimiter: string;
   readonly selected: Key | undefined;
   readonly depth: number;
+  /** Gets the folder that the user has opened, or the one around a folder that was closed. */
+  onEnter(prefix: Key): void;
 }
 
 /** The name of a key or folder within its parent. */
@@ -39,18 +48,41 @@ function labelOf(key: Key, parent: Key): string {
   return (parent === '' || own.length === 0 ? showKey(key) : own.join(', ')).slice(0, MAX_LABEL);
 }
 
-function KeyNode({ name, parent, selected }: { name: Key; parent: Key; selected: Key | undefined }) {
+/** The row's description says the same to a screen reader. */
+const Aside = ({ text }: { readonly text: string | undefined }) =>
+  text ? (
+    <span class="aside" aria-hidden="true">
+      {text}
+    </span>
+  ) : null;
+
+function KeyNode({ item, parent, selected }: { item: Item; parent: Key; selected: Key | undefined }) {
+  // A key may have 64 KiB, and the tree renders often.
+  const { name, link, label } = useMemo(() => {
+    const name = keyOf(item);
+    return { name, link: href('keys', { key: escapeKey(name) }), label: labelOf(name, parent) };
+  }, [item.key, item.keyEncoding, parent]);
   const current = name === selected ? 'true' : undefined;
+  const life = item.expiresAtMs
+    ? `TTL ${formatSpan(item.expiresAtMs - Date.now())
+        .split(' ', 2)
+        .join(' ')}`
+    : item.hasLease && 'lease';
   return (
     <li>
-      <a class="node" tabIndex={-1} href={href('keys', { key: escapeKey(name) })} aria-current={current}>
-        <bdi>{labelOf(name, parent)}</bdi>
+      <a class="node" tabIndex={-1} href={link} aria-current={current} aria-description={life}>
+        <bdi>{label}</bdi>
+        <Aside text={life} />
       </a>
     </li>
   );
 }
 
-function FolderNode({ parent, ...list }: ListProps & { readonly parent: Key }) {
+function FolderNode({
+  parent,
+  keys,
+  ...list
+}: ListProps & { readonly parent: Key; readonly keys: number | undefined }) {
   const holdsSelected = list.depth <= MAX_REVEALED_DEPTH && list.selected?.startsWith(list.prefix) === true;
   const [isOpen, setOpen] = useState(holdsSelected);
   useEffect(() => setOpen((was) => was || holdsSelected), [list.selected]);
@@ -61,9 +93,14 @@ function FolderNode({ parent, ...list }: ListProps & { readonly parent: Key }) {
         class="node"
         tabIndex={-1}
         aria-expanded={isOpen}
-        onClick={() => setOpen(!isOpen)}
+        aria-description={keys === undefined ? undefined : counted(keys, 'key')}
+        onClick={() => {
+          setOpen(!isOpen);
+          list.onEnter(isOpen ? parent : list.prefix);
+        }}
       >
         <bdi>{labelOf(list.prefix, parent)}</bdi>
+        <Aside text={keys === undefined ? undefined : formatCount(keys)} />
       </button>
       {isOpen && <Folder {...list} />}
     </li>
@@ -102,19 +139,44 @@ function usePages() {
   return { startBase64: starts.at(-1), paged };
 }
 
-export function Folder({ prefix, delimiter, selected, depth }: ListProps) {
+/** @param children Follows the hint that a prefix has no keys. */
+export function Folder({
+  prefix,
+  delimiter,
+  selected,
+  depth,
+  onEnter,
+  children,
+}: ListProps & { readonly children?: ComponentChildren }) {
   const { startBase64, paged } = usePages();
   const query = { prefixBase64: btoa(prefix), delimiter, startBase64, limit: PAGE_ITEMS };
   const { data, error } = useLive((signal) => rest<Listing>('GET', 'tree', { query, signal }), [startBase64]);
+  const hasFolders = data?.items.some(({ isFolder }) => isFolder);
+  const counts = useCounted(
+    async (signal) => {
+      if (!hasFolders) return undefined;
+      const { items } = await rest<Listing>('GET', 'tree', { query: { ...query, counted: 1 }, signal });
+      return new Map(items.flatMap((item) => (item.isFolder ? [[keyOf(item), item.keys]] : [])));
+    },
+    [startBase64, String(hasFolders)],
+  );
   // A typed prefix may end anywhere, so its children keep their whole names.
   const parent = depth === 0 ? '' : prefix;
   const nothing = session.caller?.user ? 'No keys that you may read.' : 'No keys yet.';
   const rows = data?.items.map((item) => {
-    const name = keyOf(item);
     const shared = { parent, selected };
-    if (!item.isFolder) return <KeyNode key={`key ${name}`} name={name} {...shared} />;
+    if (!item.isFolder) return <KeyNode key={`${item.keyEncoding} ${item.key}`} item={item} {...shared} />;
+    const name = keyOf(item);
     return (
-      <FolderNode key={`folder ${name}`} prefix={name} delimiter={delimiter} depth={depth + 1} {...shared} />
+      <FolderNode
+        key={`folder ${name}`}
+        prefix={name}
+        delimiter={delimiter}
+        depth={depth + 1}
+        keys={counts.data?.get(name)}
+        onEnter={onEnter}
+        {...shared}
+      />
     );
   });
   return (
@@ -122,6 +184,7 @@ export function Folder({ prefix, delimiter, selected, depth }: ListProps) {
       {(depth === 0 || data === undefined) && <ErrorLine error={error} />}
       {paged(data?.nextBase64, rows)}
       {rows?.length === 0 && <p class="hint">{prefix ? 'No keys begin with this.' : nothing}</p>}
+      {rows?.length === 0 && prefix && children}
     </>
   );
 }
@@ -152,15 +215,13 @@ export function Search({
     [startBase64, useOwnWrites()],
   );
   const { items = [], examined = 0 } = data ?? (progress?.from === startBase64 ? progress : undefined) ?? {};
-  const rows = items
-    .map(keyOf)
-    .map((name) => <KeyNode key={name} name={name} parent="" selected={selected} />);
+  const rows = items.map((item) => <KeyNode key={keyOf(item)} item={item} parent="" selected={selected} />);
   const outcome = `${items.length || 'No'} ${items.length === 1 ? 'match' : 'matches'}`;
   return (
     <>
       <ErrorLine error={error} />
       <p class="hint" role="status" aria-busy={!data && !error}>
-        {data ? `${outcome} in` : error ? 'Stopped after' : 'Searching:'} {formatCount(examined)} keys
+        {data ? `${outcome} in` : error ? 'Stopped after' : 'Searching:'} {counted(examined, 'key')}
         {data?.nextBase64 !== undefined && ' so far'}
       </p>
       {paged(data?.nextBase64, rows)}

@@ -5,7 +5,6 @@ import { textOf, utf8 } from '../bytes.ts';
 import { formatCount } from '../format.ts';
 import { useAction } from '../hooks.tsx';
 import { Button, ErrorLine } from '../ui/controls.tsx';
-import { bytesOfDraft, type Draft, draftOf } from './draft.ts';
 import {
   type Format,
   formatJson,
@@ -15,7 +14,8 @@ import {
   MAX_JSON_BYTES,
   type Part,
   partOf,
-} from './value_formats.ts';
+} from '../value_formats.ts';
+import { bytesOfDraft, type Draft, draftOf } from './draft.ts';
 
 const FORMATS = { text: 'Text', json: 'JSON', hex: 'Hex' } as const;
 const MAX_COLOURED_CHARS = 8_000;

@@ -5,6 +5,7 @@
  */
 import { useRef } from 'preact/hooks';
 import { formatBytes, formatCount } from '../format.ts';
+import { href } from '../hooks.tsx';
 import { rest } from '../rest.tsx';
 import { Badge, type Column, Heading, Table } from '../ui/controls.tsx';
 import { Chart, MAX_GAP_MS, SPAN_MS } from './chart.tsx';
@@ -86,6 +87,20 @@ const columnsOf = (cluster: Cluster): Column<Member>[] => [
     cell: ({ clients }) => <span class="mono">{clients === EMBEDDED ? 'embedded' : clients || UNKNOWN}</span>,
   },
 ];
+
+const WARNING_POLL_MS = 5_000;
+
+/** For the other views, which report an unreachable node themselves. Shows nothing while all is well. */
+export function ClusterWarning() {
+  const { data } = useCurrent((signal) => rest<Cluster>('GET', 'cluster', { signal }), [], WARNING_POLL_MS);
+  const verdict = data && verdictOf(data);
+  if (verdict === undefined || verdict.tone === 'good') return null;
+  return (
+    <p class={`notice verdict ${verdict.tone}`} role="status">
+      <strong>{verdict.title}</strong> {verdict.text} <a href={href('cluster')}>See the cluster</a>
+    </p>
+  );
+}
 
 export function ClusterView() {
   const history = useRef<{ atMs: number; cluster?: Cluster }[]>([]);

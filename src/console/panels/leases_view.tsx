@@ -1,11 +1,10 @@
 /** The view of the leases: a page of them, or one with its keys. */
 import { type KeyName, keyOf } from '../bytes.ts';
-import { formatCount, formatSpan } from '../format.ts';
+import { counted, formatCount, formatSpan } from '../format.ts';
 import { href, type ViewProps } from '../hooks.tsx';
 import { hasCode, rest } from '../rest.tsx';
-import { Button, type Column, ErrorLine, Heading, KeyText, Table } from '../ui/controls.tsx';
+import { Button, type Column, ErrorLine, Heading, KeyList, KeyText, Table } from '../ui/controls.tsx';
 import {
-  counted,
   Figure,
   Finder,
   ItemHeading,
@@ -41,10 +40,21 @@ const Remaining = ({ ttlMs, remainingMs }: Lease) => (
   </span>
 );
 
+const SHOWN_KEYS = 8;
+
 function Loss({ lease }: Pick<Lease, 'lease'>) {
-  const { data } = useCurrent((signal) => loadLease(lease, signal), [lease], POLL_MS);
-  const keys = data ? counted(data.keys.length, 'key') : 'keys';
-  return <p>This ends the lease, deletes its {keys} and releases its locks.</p>;
+  const { data, error } = useCurrent((signal) => loadLease(lease, signal), [lease], POLL_MS);
+  const keys = data?.keys.slice(0, SHOWN_KEYS).map(keyOf) ?? [];
+  return (
+    <>
+      <p>
+        This ends the lease, deletes its {data ? counted(data.keys.length, 'key') : 'keys'} and releases its
+        locks.
+      </p>
+      {error !== undefined && <p class="notice warn">Its keys cannot be shown.</p>}
+      <KeyList keys={keys} count={data?.keys.length ?? 0} />
+    </>
+  );
 }
 
 const revoking = (lease: string): Question => ({
@@ -72,7 +82,12 @@ function LeaseList() {
       title: 'Actions',
       kind: 'actions',
       cell: ({ lease }) => (
-        <Button kind="quiet" writes aria-label={`Revoke ${lease}`} onClick={() => ask(revoking(lease))}>
+        <Button
+          kind="quiet removes"
+          writes
+          aria-label={`Revoke ${lease}`}
+          onClick={() => ask(revoking(lease))}
+        >
           Revoke
         </Button>
       ),

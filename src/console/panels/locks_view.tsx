@@ -1,23 +1,13 @@
 /** The view of locks and elections, which the store does not tell apart: who holds one, and who waits. */
 import { useRef, useState } from 'preact/hooks';
 import { escapeKey, type Key, keyOf, parseKey, showKey, unescapeKey } from '../bytes.ts';
-import { formatCount } from '../format.ts';
+import { counted, formatCount } from '../format.ts';
 import { href, pause, type ViewProps } from '../hooks.tsx';
 import { rest, send } from '../rest.tsx';
 import { Badge, type Column, Heading, KeyText, Table } from '../ui/controls.tsx';
 import { LeaseLink } from './leases_view.tsx';
 import { type Contender, type Lock, LockSearch, MAX_LOCKS, MAX_PLACES } from './lock_search.ts';
-import {
-  clockText,
-  counted,
-  Finder,
-  ItemHeading,
-  POLL_MS,
-  Problem,
-  UNKNOWN,
-  useCurrent,
-  useRows,
-} from './parts.tsx';
+import { clockText, Finder, ItemHeading, POLL_MS, Problem, UNKNOWN, useCurrent, useRows } from './parts.tsx';
 
 /** A search that spans several pages is repeated so seldom that it takes a twentieth of the time. */
 const REST_FACTOR = 20;

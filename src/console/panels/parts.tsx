@@ -6,7 +6,6 @@
 import type { ComponentChildren, ComponentProps } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { escapeKey, keyOfText } from '../bytes.ts';
-import { formatCount } from '../format.ts';
 import { href, type Loaded, useLoad } from '../hooks.tsx';
 import { hasCode } from '../rest.tsx';
 import { Button, ErrorLine } from '../ui/controls.tsx';
@@ -20,8 +19,6 @@ export const POLL_MS = 2_000;
 export const PAGE_ROWS = 20;
 export const UNKNOWN = '–';
 
-export const counted = (count: number, noun: string): string =>
-  `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`;
 export const clockText = (ms: number): string => new Date(ms).toTimeString().slice(0, 8);
 /** Makes invisible characters visible, so that no name passes for another. */
 export const nameText = (name: string): string => escapeKey(keyOfText(name));
@@ -102,6 +99,15 @@ export function Figure({ label, children }: Parent & { readonly label: string })
     </div>
   );
 }
+
+const MAX_LINE_LENGTH = 300;
+
+/** As much of a text as its cell has room for. */
+export const OneLine = ({ text = '' }: { readonly text: string | undefined }) => (
+  <bdi class="one-line mono" title={text.slice(0, MAX_LINE_LENGTH)}>
+    {text.slice(0, MAX_LINE_LENGTH)}
+  </bdi>
+);
 
 /** A field that opens a route when it is submitted. */
 export function Finder({

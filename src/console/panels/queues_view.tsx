@@ -1,25 +1,28 @@
-/** The view of the job queues: their counts, and the next and the dead jobs of one. */
-import { formatCount, formatSpan } from '../format.ts';
+/** The view of the job queues: their counts, and the jobs and schedules of one. */
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { counted, formatCount, formatRelative, formatSpan, formatTime } from '../format.ts';
 import { href, type ViewProps } from '../hooks.tsx';
-import { rest } from '../rest.tsx';
-import { Badge, Button, type Column, Heading, Table } from '../ui/controls.tsx';
+import { rest, session } from '../rest.tsx';
+import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
+import { formatJson } from '../value_formats.ts';
 import {
-  Figure,
   Finder,
   ItemHeading,
   nameText,
+  OneLine,
   PAGE_ROWS,
   Problem,
   pathOf,
+  type Question,
   Section,
   useCurrent,
   usePages,
   useQuestion,
+  useRows,
 } from './parts.tsx';
 
 /** Counting a long queue takes a while. */
 const POLL_MS = 5_000;
-const JOB_ROWS = 10;
 const STATES = [
   ['ready', 'Ready'],
   ['delayed', 'Delayed'],
@@ -27,35 +30,46 @@ const STATES = [
   ['dead', 'Dead'],
 ] as const;
 
-type Counts = { readonly name: string } & Readonly<Record<(typeof STATES)[number][0], number>>;
-interface Job {
+type State = (typeof STATES)[number][0];
+type Counts = { readonly name: string; readonly paused?: true } & Readonly<Record<State, number>>;
+interface Job extends Partial<Readonly<Record<'runAtMs' | 'claimedUntilMs' | 'failedAtMs', number>>> {
   readonly id: string;
   readonly attempts: number;
+  readonly priority: number;
   readonly payload: string;
+  readonly error?: string;
+  readonly stack?: string;
+  readonly cause?: string;
 }
-interface DeadJob extends Job {
-  readonly error: string;
-  readonly failedAtMs: number;
-}
-type Queue = Counts & { readonly waitingJobs: Job[]; readonly deadJobs: DeadJob[]; readonly cursor?: string };
-
-const SHORT_LENGTH = 60;
-
-function LongText({ text }: { readonly text: string }) {
-  if (text.length <= SHORT_LENGTH) return <bdi class="key long">{text}</bdi>;
-  return (
-    <details class="key long">
-      <summary>{text.slice(0, SHORT_LENGTH / 2)}…</summary>
-      <bdi>{text}</bdi>
-    </details>
-  );
+interface Schedule extends Partial<Readonly<Record<'everyMs' | 'nextRunMs' | 'lastRunMs', number>>> {
+  readonly name: string;
+  readonly cron?: string;
+  readonly timeZone?: string;
 }
 
-const PAYLOAD: Column<Job> = { title: 'Payload', cell: ({ payload }) => <LongText text={payload} /> };
-const DETAILS: readonly Column<Job>[] = [
-  { title: 'Job', cell: ({ id }) => <span class="mono muted">{id}</span> },
-  { title: 'Attempts', kind: 'number', cell: ({ attempts }) => attempts },
-];
+/** The title of each state's time, and what it says without jobs. */
+const TEXTS = {
+  ready: ['Due', 'No job is ready.'],
+  delayed: ['Runs', 'No job is delayed.'],
+  active: ['Claim ends', 'No job is running.'],
+  dead: ['Failed', 'No job has used up its attempts.'],
+} as const;
+const MOVES = {
+  Retry: ['POST', 'dead', 'A worker will run the job again, with no attempts used.'],
+  Delete: ['DELETE', 'dead', 'The job and its payload are removed for good.'],
+  Cancel: ['DELETE', 'jobs', 'The job and its payload are removed for good, and it does not run.'],
+} as const;
+
+const when = (ms: number | undefined) =>
+  ms ? <span title={formatTime(ms)}>{formatRelative(ms)}</span> : '–';
+
+const Details = ({ id, payload, error, stack = error, cause }: Job) => (
+  <div class="stack">
+    <p class="key muted">{nameText(id)}</p>
+    <pre class="key">{formatJson(payload) ?? payload}</pre>
+    {stack && <pre class="key failure">{cause ? `${stack}\nCaused by: ${cause}` : stack}</pre>}
+  </div>
+);
 
 function QueueList() {
   const { cursor, pager } = usePages<string>('queues');
@@ -68,10 +82,13 @@ function QueueList() {
   const columns: Column<Counts>[] = [
     {
       title: 'Queue',
-      cell: ({ name }) => (
-        <a class="key" href={href('queues', { queue: name })}>
-          {nameText(name)}
-        </a>
+      cell: ({ name, paused }) => (
+        <>
+          <a class="key" href={href('queues', { queue: name })}>
+            {nameText(name)}
+          </a>{' '}
+          {paused && <Badge tone="warn">paused</Badge>}
+        </>
       ),
     },
     ...STATES.map(
@@ -96,109 +113,230 @@ function QueueList() {
           onFind={(queue) => location.assign(href('queues', { queue }))}
         />
       </Heading>
-      <Problem error={error}>
-        You may not read the keys of all queues. Open one that you may read by its name.
-      </Problem>
+      <Problem error={error}>You may read only a part of a queue. Open another by its name.</Problem>
       <Table
         label="Queues"
         columns={columns}
         rows={data?.queues}
         id={({ name }) => name}
-        empty={cursor ? 'No more queues.' : 'No queue has jobs. Programs add them with kvorum/queue.'}
+        empty={
+          cursor
+            ? 'No more queues.'
+            : `No queue ${session.caller?.user ? 'that you may read ' : ''}has jobs. Programs add them with kvorum/queue.`
+        }
       />
       {pager(data?.cursor)}
     </>
   );
 }
 
-function OneQueue({ name }: { readonly name: string }) {
-  const { cursor, pager } = usePages<string>('dead jobs');
-  const query = { limit: JOB_ROWS, cursor };
+interface JobsProps {
+  readonly name: string;
+  readonly state: State;
+  /** Counts this view's changes. */
+  readonly changes: number;
+  ask(question: Question): void;
+}
+
+function Jobs({ name, state, changes, ask }: JobsProps) {
+  const { cursor, pager } = usePages<string>('jobs');
+  const [opened, setOpened] = useState<string>();
+  const query = { state, limit: PAGE_ROWS, cursor };
   const { data, error, reload } = useCurrent(
-    (signal) => rest<Queue>('GET', pathOf('queues', name), { query, signal }),
-    [name, cursor],
+    (signal) =>
+      rest<{ jobs: Job[]; cursor?: string }>('GET', pathOf('queues', name, 'jobs'), { query, signal }),
+    [cursor],
     POLL_MS,
   );
-  const { dialog, ask } = useQuestion(reload);
-  const button = (action: 'Retry' | 'Delete', { id, payload }: Job) => {
-    const isDanger = action === 'Delete';
-    const children = (
-      <>
-        <LongText text={payload} />
-        <p>
-          {isDanger
-            ? 'The job and its payload are removed for good.'
-            : 'A worker will run the job again, with no attempts used.'}
-        </p>
-      </>
-    );
-    const onSubmit = async () =>
-      rest(isDanger ? 'DELETE' : 'POST', pathOf('queues', name, 'dead', id, ...(isDanger ? [] : ['retry'])));
+  useEffect(() => void (data && reload()), [changes]);
+  const button = (verb: keyof typeof MOVES, job: Job) => {
+    const [method, section, effect] = MOVES[verb];
+    const isDanger = method === 'DELETE';
+    const question = {
+      title: `${verb} this job?`,
+      action: verb === 'Cancel' ? 'Cancel job' : verb,
+      isDanger,
+      children: [<OneLine key="payload" text={job.payload} />, <p key="effect">{effect}</p>],
+      onSubmit: async () =>
+        rest(method, pathOf('queues', name, section, job.id, ...(isDanger ? [] : ['retry']))),
+    };
     return (
       <Button
-        kind="quiet"
+        kind={isDanger ? 'quiet removes' : 'quiet'}
         writes
-        aria-label={`${action} ${id}`}
-        onClick={() => ask({ title: `${action} this job?`, action, isDanger, children, onSubmit })}
+        aria-label={`${verb} ${job.id}`}
+        onClick={() => ask(question)}
       >
-        {action}
+        {verb}
       </Button>
     );
   };
-  const deadColumns: Column<DeadJob>[] = [
-    PAYLOAD,
-    { title: 'Error', cell: (job) => <LongText text={job.error} /> },
-    ...DETAILS,
+  const columns: (Column<Job> | false)[] = [
     {
-      title: 'Failed',
-      kind: 'number',
-      cell: ({ failedAtMs }) => `${formatSpan(Date.now() - failedAtMs)} ago`,
+      title: 'Payload',
+      kind: 'text',
+      cell: ({ id, payload }) => (
+        <Button
+          class="opener"
+          aria-expanded={id === opened}
+          onClick={() => setOpened(id === opened ? undefined : id)}
+        >
+          <OneLine text={payload} />
+        </Button>
+      ),
     },
-    { title: 'Actions', kind: 'actions', cell: (job) => [button('Retry', job), button('Delete', job)] },
+    state === 'dead' && {
+      title: 'Error',
+      kind: 'text',
+      cell: ({ error }) => <OneLine text={String(error)} />,
+    },
+    {
+      title: 'Job',
+      kind: 'brief',
+      cell: ({ id }) => (
+        <span class="mono muted" title={id}>
+          {nameText(id)}
+        </span>
+      ),
+    },
+    data?.jobs.some(({ priority }) => priority !== 0) === true && {
+      title: 'Priority',
+      kind: 'number',
+      cell: ({ priority }) => priority,
+    },
+    { title: 'Attempts', kind: 'number', cell: ({ attempts }) => attempts },
+    {
+      title: TEXTS[state][0],
+      kind: 'number',
+      cell: (job) => when(job.runAtMs ?? job.claimedUntilMs ?? job.failedAtMs),
+    },
+    state !== 'active' && {
+      title: 'Actions',
+      kind: 'actions',
+      cell: (job) =>
+        state === 'dead' ? [button('Retry', job), button('Delete', job)] : button('Cancel', job),
+    },
   ];
   return (
     <>
-      <ItemHeading path="queues" list="Queues" name={nameText(name)} />
+      <ErrorLine error={error} />
+      <Table
+        label="Jobs"
+        columns={columns.filter((one) => one !== false)}
+        rows={data?.jobs}
+        id={({ id }) => id}
+        details={(job) => job.id === opened && <Details {...job} />}
+        empty={cursor ? 'No more jobs.' : TEXTS[state][1]}
+      />
+      {pager(data?.cursor)}
+    </>
+  );
+}
+
+function Schedules({ name }: { readonly name: string }) {
+  const { data, error } = useCurrent(
+    (signal) => rest<{ schedules: Schedule[] }>('GET', pathOf('queues', name, 'schedules'), { signal }),
+    [],
+    POLL_MS,
+  );
+  const { rows, pager } = useRows('schedules', data?.schedules);
+  const columns: Column<Schedule>[] = [
+    { title: 'Schedule', kind: 'text', cell: ({ name }) => <OneLine text={nameText(name)} /> },
+    {
+      title: 'Rule',
+      kind: 'text',
+      cell: ({ cron, timeZone = 'UTC', everyMs = 0 }) =>
+        cron ? (
+          <span>
+            <code>{cron}</code> <span class="muted">({timeZone})</span>
+          </span>
+        ) : (
+          `every ${everyMs < 1_000 ? `${everyMs} ms` : formatSpan(everyMs)}`
+        ),
+    },
+    { title: 'Last run', kind: 'number', cell: ({ lastRunMs }) => when(lastRunMs) },
+    { title: 'Next run', kind: 'number', cell: ({ nextRunMs }) => when(nextRunMs) },
+  ];
+  if (!rows?.length) return <ErrorLine error={error} />;
+  return (
+    <Section title="Schedules">
+      <Table label="Schedules" columns={columns} rows={rows} id={({ name }) => name} empty="" />
+      {pager}
+    </Section>
+  );
+}
+
+function OneQueue({ name }: { readonly name: string }) {
+  const { data, error, reload } = useCurrent(
+    (signal) => rest<Counts>('GET', pathOf('queues', name), { query: { limit: 1 }, signal }),
+    [],
+    POLL_MS,
+  );
+  const [changes, setChanges] = useState(0);
+  const { dialog, ask } = useQuestion(() => {
+    reload();
+    setChanges((count) => count + 1);
+  });
+  // The list does not change under the reader when the counts do.
+  const first = useRef<State>(undefined);
+  first.current ??= data && (['dead', 'ready', 'active', 'delayed'] as const).find((one) => data[one] > 0);
+  const [state = first.current ?? 'ready', setState] = useState<State>();
+  const button = (label: string, verb: string, title: string, effect: string) => (
+    <Button
+      writes
+      onClick={() =>
+        ask({
+          title,
+          action: label,
+          children: <p>{effect}</p>,
+          onSubmit: async () => rest('POST', pathOf('queues', name, verb)),
+        })
+      }
+    >
+      {label}
+    </Button>
+  );
+  return (
+    <>
+      <ItemHeading path="queues" list="Queues" name={nameText(name)}>
+        {data?.paused && <Badge tone="warn">Paused</Badge>}
+        {data &&
+          data.dead > 0 &&
+          button(
+            'Retry all',
+            'retry',
+            `Retry ${counted(data.dead, 'dead job')}?`,
+            'Workers will run every dead job again, with no attempts used.',
+          )}
+        {data &&
+          (data.paused
+            ? button('Resume', 'resume', 'Resume this queue?', 'Workers claim jobs again.')
+            : button(
+                'Pause',
+                'pause',
+                'Pause this queue?',
+                'No worker claims a job until you resume it. Running jobs go on.',
+              ))}
+      </ItemHeading>
       <Problem error={error}>You may not read the keys of this queue.</Problem>
       {data && (
         <>
-          <dl class="card padded figures">
-            {STATES.map(([state, title]) => (
-              <Figure key={state} label={title}>
-                {formatCount(data[state])}
-              </Figure>
+          <div class="states">
+            {STATES.map(([one, title]) => (
+              <Button
+                key={one}
+                class={one === 'dead' && data.dead > 0 ? 'alarming' : undefined}
+                aria-pressed={one === state}
+                onClick={() => setState(one)}
+              >
+                {title} <strong class="amount">{formatCount(data[one])}</strong>
+              </Button>
             ))}
-          </dl>
-          <Section
-            title="Next jobs"
-            aside={
-              data.ready > JOB_ROWS && (
-                <span class="muted">
-                  The first {JOB_ROWS} of {formatCount(data.ready)}
-                </span>
-              )
-            }
-          >
-            <Table
-              label="Next jobs"
-              columns={[PAYLOAD, ...DETAILS]}
-              rows={data.waitingJobs}
-              id={({ id }) => id}
-              empty="No job is ready."
-            />
-          </Section>
-          <Section title="Dead jobs">
-            <Table
-              label="Dead jobs"
-              columns={deadColumns}
-              rows={data.deadJobs}
-              id={({ id }) => id}
-              empty={cursor ? 'No more dead jobs.' : 'No job has used up its attempts.'}
-            />
-          </Section>
+          </div>
+          <Jobs key={state} {...{ name, state, changes, ask }} />
+          <Schedules name={name} />
         </>
       )}
-      {pager(data?.cursor)}
       {dialog}
     </>
   );

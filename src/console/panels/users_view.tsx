@@ -3,7 +3,9 @@
  *
  * Invariant: enabling authentication sets the password of root, so that it cannot lock the caller out.
  */
+
 import { useState } from 'preact/hooks';
+import { counted } from '../format.ts';
 import { href, type ViewProps } from '../hooks.tsx';
 import { changeLogin, hasCode, hasToken, rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Field, Heading, Table } from '../ui/controls.tsx';
@@ -20,7 +22,6 @@ import {
   useNames,
 } from './accounts.tsx';
 import {
-  counted,
   ItemHeading,
   nameText,
   PAGE_ROWS,

@@ -1,6 +1,7 @@
 /** The small components that all views share. style.css has their looks. */
-import type { ComponentChildren, ComponentProps } from 'preact';
+import { type ComponentChildren, type ComponentProps, Fragment } from 'preact';
 import { escapeKey, type Key, showKey } from '../bytes.ts';
+import { formatCount } from '../format.ts';
 import { href } from '../hooks.tsx';
 import { isReadOnly } from '../rest.tsx';
 
@@ -9,7 +10,7 @@ interface Parent {
 }
 
 type ButtonProps = ComponentProps<'button'> & {
-  readonly kind?: 'primary' | 'danger' | 'quiet' | undefined;
+  readonly kind?: 'primary' | 'danger' | 'quiet' | 'quiet removes' | undefined;
   /** The button changes the store, so a read-only console leaves it out. */
   readonly writes?: boolean;
 };
@@ -63,11 +64,28 @@ export function KeyText({ of, isLink }: { readonly of: Key; readonly isLink?: bo
   return isLink ? <a href={href('keys', { key: escapeKey(of) })}>{shown}</a> : shown;
 }
 
+/** The first of `count` keys. */
+export function KeyList({ keys, count }: { readonly keys: readonly Key[]; readonly count: number }) {
+  if (keys.length === 0) return null;
+  return (
+    <ul class="card key-list">
+      {keys.map((key) => (
+        <li key={key}>
+          <KeyText of={key} />
+        </li>
+      ))}
+      {count > keys.length && <li class="muted">and {formatCount(count - keys.length)} more</li>}
+    </ul>
+  );
+}
+
 export interface Column<Row> {
   readonly title: string;
   readonly cell: (row: Row) => ComponentChildren;
-  /** `number` aligns right, and `actions` also hides the title. */
-  readonly kind?: 'number' | 'actions';
+  /**
+   * `number` aligns right, and `actions` also hides the title. `text` columns share the space that is left.
+   */
+  readonly kind?: 'number' | 'actions' | 'text' | 'brief';
 }
 
 interface TableProps<Row> {
@@ -77,9 +95,11 @@ interface TableProps<Row> {
   readonly rows: readonly Row[] | undefined;
   readonly id: (row: Row) => string | number;
   readonly empty: ComponentChildren;
+  /** What to show below a row, across all columns. */
+  readonly details?: (row: Row) => ComponentChildren;
 }
 
-export function Table<Row>({ label, columns, rows, id, empty }: TableProps<Row>) {
+export function Table<Row>({ label, columns, rows, id, empty, details }: TableProps<Row>) {
   if (rows === undefined) return null;
   if (rows.length === 0) return <p class="card empty">{empty}</p>;
   return (
@@ -88,23 +108,33 @@ export function Table<Row>({ label, columns, rows, id, empty }: TableProps<Row>)
       <table>
         <thead>
           <tr>
-            {columns.map(({ title, kind }) => (
-              <th key={title} scope="col" class={kind}>
+            {columns.map(({ title, kind }, at) => (
+              <th key={at} scope="col" class={kind}>
                 <span class={kind === 'actions' ? 'unseen' : undefined}>{title}</span>
               </th>
             ))}
           </tr>
         </thead>
         <tbody>
-          {rows.map((row) => (
-            <tr key={id(row)}>
-              {columns.map(({ title, kind, cell }) => (
-                <td key={title} class={kind} data-title={title}>
-                  {cell(row)}
-                </td>
-              ))}
-            </tr>
-          ))}
+          {rows.map((row) => {
+            const more = details?.(row);
+            return (
+              <Fragment key={id(row)}>
+                <tr>
+                  {columns.map(({ title, kind, cell }, at) => (
+                    <td key={at} class={kind} data-title={title}>
+                      {cell(row)}
+                    </td>
+                  ))}
+                </tr>
+                {more && (
+                  <tr class="details">
+                    <td colSpan={columns.length}>{more}</td>
+                  </tr>
+                )}
+              </Fragment>
+            );
+          })}
         </tbody>
       </table>
     </section>

@@ -4,7 +4,7 @@
  * Invariant: JSON is formatted by its tokens and never from a parsed value, which would round large numbers,
  * reorder or drop fields, and rewrite escapes.
  */
-import { hexByte, textOf } from '../bytes.ts';
+import { hexByte, textOf } from './bytes.ts';
 
 export type Format = 'text' | 'json' | 'hex';
 
