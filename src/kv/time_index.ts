@@ -25,6 +25,18 @@ export interface TimeRows {
   readonly revisions: readonly number[];
 }
 
+/** Returns how many of the ascending numbers are at most `limit`. */
+function countUpTo(numbers: readonly number[], limit: number): number {
+  let low = 0;
+  let high = numbers.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if ((numbers[middle] as number) <= limit) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
 export class TimeIndex {
   private ms: number[] = [0];
   private revisions: number[] = [FIRST_REVISION];
@@ -53,19 +65,12 @@ export class TimeIndex {
    * that far.
    */
   at(ms: number): number | undefined {
-    let low = 0;
-    let high = this.ms.length;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if ((this.ms[middle] as number) <= ms) low = middle + 1;
-      else high = middle;
-    }
-    return low === 0 ? undefined : this.revisions[low - 1];
+    return this.revisions[countUpTo(this.ms, ms) - 1];
   }
 
   /** Returns the first recorded time at which the store had reached `revision`. */
   timeOf(revision: number): number | undefined {
-    return this.ms[this.revisions.findIndex((one) => one >= revision)] || undefined;
+    return this.ms[countUpTo(this.revisions, revision - 1)] || undefined;
   }
 
   /** Drops the rows below `revision`, which compaction has made unreadable. */

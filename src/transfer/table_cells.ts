@@ -45,7 +45,7 @@ const FORMULA = /^(?![+-]?\d+(\.\d+)?$)[\s']*[=+\-@＝＋－＠]/;
 /** For the table of a collection, which marks only formulas. Returns the cell in quotes if it needs them. */
 export function toRecordCell(text: string): string {
   const marked = `${FORMULA.test(text) ? "'" : ''}${text.replace(INNER_FORMULA, "$1'")}`;
-  return /[",;|\s]/.test(marked) ? `"${marked.replaceAll('"', '""')}"` : marked;
+  return /[",;|\\\s]/.test(marked) ? `"${marked.replaceAll('"', '""')}"` : marked;
 }
 
 export function fromRecordCell(cell: string): string {

@@ -45,7 +45,7 @@ export class TableParser implements RecordParser {
     const trim = !isCopy && named.length > 0 && named.every((cell) => cell.startsWith(' '));
     this.splitter = new RowSplitter({ delimiter, trim, quote: isCopy ? false : '"' }, true);
     this.columns = isCopy ? { ...columns, format: 'postgres' } : columns;
-    this.doubtsBackslashes = mayBeCopy && !isCopy;
+    this.doubtsBackslashes = mayBeCopy && !isCopy && columns.jsonColumns === undefined;
     this.findings.warning = warning;
     if (isCopy && format === undefined)
       this.findings.readAs = "the text of PostgreSQL's COPY, with backslash escapes; --format tsv keeps them";

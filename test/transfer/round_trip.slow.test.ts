@@ -69,7 +69,7 @@ test('gives back every byte of random keys and values, in every format', async (
 });
 
 test('gives back the records of a collection from their rows, in every format', async () => {
-  const text = fc.string({ unit: fc.constantFrom(...WORDS) });
+  const text = fc.string({ unit: fc.constantFrom(...WORDS, '\\N') });
   const record = fc.record(
     { a: text, b: fc.oneof(text, fc.integer(), fc.array(text)) },
     { noNullPrototype: true },
