@@ -19,7 +19,7 @@ export function drawSoak(panels: readonly Panel[], seconds: number): string {
     (panel, at) => `<g transform="translate(0 ${at * PANEL_HEIGHT})">${drawPanel(panel, seconds)}</g>`,
   );
   const size = `width="${WIDTH}" height="${panels.length * PANEL_HEIGHT}"`;
-  return `<svg xmlns="http://www.w3.org/2000/svg" ${size} font-family="sans-serif" font-size="12"><rect ${size} fill="#fff"/>\n${drawn.join('\n')}\n</svg>\n`;
+  return `<svg xmlns="http://www.w3.org/2000/svg" ${size} font-family="sans-serif" font-size="12"><title>Each measure over time</title><rect ${size} fill="#fff"/>\n${drawn.join('\n')}\n</svg>\n`;
 }
 
 function drawPanel({ title, lines }: Panel, seconds: number): string {

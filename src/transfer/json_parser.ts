@@ -37,6 +37,7 @@ import { lineEndsIn } from './text_input.ts';
 
 export const EXPORT_FORMAT = 1;
 const FIELDS: ReadonlySet<string> = new Set(['key', 'keyBase64', 'value', 'valueBase64', 'expiresAtMs']);
+const AS_IT_IS = 'to store the text as it is, add --format json --key-column key --value-column value';
 const COLON = 0x3a;
 /** A first object with more fields is taken for keys and values, without waiting for its end. */
 const MAX_RECORD_FIELDS = 1_000;
@@ -208,11 +209,10 @@ export class JsonParser implements RecordParser {
     this.isFirst = false;
     if (tool !== undefined) {
       if (!tool.has(object))
-        throw this.bad(
-          `the file began as ${tool.name}, and this record is not; to store the text as it is, add --format json --key-column key --value-column value`,
-        );
+        throw this.bad(`the file began as ${tool.name}, and this record is not; ${AS_IT_IS}`);
       if (tool.isUniform) this.tool = tool;
-      findings.readAs = tool.name;
+      findings.readAs ??=
+        this.tool === undefined || tool === ETCDCTL ? tool.name : `${tool.name}; ${AS_IT_IS}`;
       return tool.read(object, line, findings);
     }
     if (keyColumn !== undefined) {
@@ -225,6 +225,10 @@ export class JsonParser implements RecordParser {
     }
     for (const name in object) {
       if (FIELDS.has(name)) continue;
+      if (/^expiration(_ttl)?$/.test(name) && 'key' in object)
+        throw this.bad(
+          'in a file of wrangler, expiration is in seconds since 1970, expiration_ttl in seconds, and the value is a string',
+        );
       const hint = '_id' in object ? 'for a file of mongoexport, add --key-column _id' : COLUMNS_HINT;
       throw this.bad(`the record has the fields ${listed(Object.keys(object))}: ${hint}`);
     }

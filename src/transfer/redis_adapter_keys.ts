@@ -49,7 +49,10 @@ export class AdapterKeys {
     if (text === undefined) return { key, value, expiresAtMs };
     const { sessionPrefix, keyvNamespaces } = this.#options;
     const { sessions, keyv } = this.#unmoved;
-    if (sessionPrefix !== undefined && text.startsWith(sessionPrefix) && isSession(value)) {
+    // No id begins with a colon, which would be a forgotten end of the prefix.
+    const hasPrefix =
+      sessionPrefix !== undefined && text.startsWith(sessionPrefix) && text[sessionPrefix.length] !== ':';
+    if (hasPrefix && isSession(value)) {
       this.#sessions++;
       const session = { key: encodeTuple(['session', text.slice(sessionPrefix.length)]), value };
       return expiresAtMs === undefined ? { ...session, ttlMs: SESSION_MS } : { ...session, expiresAtMs };

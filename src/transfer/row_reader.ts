@@ -24,6 +24,8 @@ import { isBlank, NAMELESS } from './table_header.ts';
  */
 export type RowReader = (cells: string[], line: number) => TransferRecord | undefined;
 
+const LOOKS_LIKE_JSON = /^(-?[1-9]\d*|".*"|\[.*\])$/;
+
 function consistsOf(header: readonly string[], columns: readonly string[]): boolean {
   const names = header.map(plainName).filter((name) => name !== '');
   return names.length === columns.length && columns.every((name) => names.includes(plainName(name)));
@@ -92,6 +94,8 @@ export function rowReader(
       else if (!isBlank(text)) fields.push(label + jsonOf(text, names[at]!, line));
     });
     const [key, value] = [textOf(cells[keyAt]!, line) ?? '', `{${fields.join(',')}}`];
+    if (collection !== undefined && !jsonAt.has(keyAt) && LOOKS_LIKE_JSON.test(key))
+      findings.warning ??= `ids such as ${key.slice(0, 40)} are imported as text, which is another id than a number; --json-columns ${names[keyAt]} reads them as JSON`;
     if (!jsonAt.has(keyAt) || isBlank(key)) return { key, value, line };
     const source = jsonOf(key, keyColumn, line);
     const id: unknown = JSON.parse(source);
@@ -109,7 +113,10 @@ function jsonOf(cell: string, column: string, line: number): string {
     JSON.parse(source);
     return source;
   } catch {
-    throw badLine(line, `the column ${quoted(column)} holds ${quoted(cell)}, which is not JSON, such as 4.5`);
+    throw badLine(
+      line,
+      `the column ${quoted(column)} holds ${quoted(cell)}, which is not JSON, such as 4.5; leave the cell empty for no value`,
+    );
   }
 }
 

@@ -12,11 +12,15 @@ const TOO_WIDE = `the row has more than ${MAX_COLUMNS} cells`;
 const TOO_LONG = `the row is longer than ${MAX_RECORD_LENGTH} bytes, or a quote is never closed`;
 const BEGINS_WITH_QUOTE = /^\s*"/;
 
+/**
+ * `strict` refuses `"a"b`, and `lenient` only a quote that swallows rows. A quote within a cell, as in
+ * `15" monitor`, is always text.
+ */
+type Quoting = 'strict' | 'lenient' | 'unchecked';
+
 export class RowSplitter extends Parser {
   declare private readonly state: { readonly record: readonly unknown[] };
-  private readonly checksQuotes: boolean;
-  /** Programs that write TSV often know no quoting, so only a quote that swallows rows is wrong. */
-  private readonly isTsv: boolean;
+  private readonly quoting: Quoting;
   private rows: string[][] = [];
   private problem: string | undefined;
   /** The bytes from the offset `keptFrom` on, which include the unfinished row. */
@@ -25,19 +29,17 @@ export class RowSplitter extends Parser {
   private rowStart = 0;
   private length = 0;
 
-  /** @param checksQuotes Whether to refuse `"a"b`. A quote within a cell, as in `15" monitor`, is text. */
-  constructor(options: Options, checksQuotes = false) {
+  constructor(options: Options, quoting: Quoting = 'unchecked') {
     const record_delimiter = ['\r\n', '\n', '\r'];
     super({ record_delimiter, relax_column_count: true, relax_quotes: true, ...options });
-    this.checksQuotes = checksQuotes;
-    this.isTsv = options.delimiter === '\t';
+    this.quoting = quoting;
   }
 
   override push(row: string[] | null): boolean {
     if (row === null || this.problem !== undefined) return true;
     if (row.length > MAX_COLUMNS) this.problem = TOO_WIDE;
-    else if (this.checksQuotes && this.hasStrayQuote(row))
-      this.problem = this.isTsv ? NOT_CLOSED : STRAY_QUOTE;
+    else if (this.quoting !== 'unchecked' && this.hasStrayQuote(row))
+      this.problem = this.quoting === 'lenient' ? NOT_CLOSED : STRAY_QUOTE;
     else this.rows.push(row);
     this.rowStart = this.info.bytes;
     return true;
@@ -49,7 +51,7 @@ export class RowSplitter extends Parser {
     for (const cell of row) {
       const first = cell[0];
       if ((first !== '"' && first !== ' ') || !BEGINS_WITH_QUOTE.test(cell)) continue;
-      if (this.isTsv && !(cell.includes('\n') && cell.includes('\t'))) continue;
+      if (this.quoting === 'lenient' && !(cell.includes('\n') && cell.includes('\t'))) continue;
       if (this.kept.length > 1) this.kept = [Buffer.concat(this.kept)];
       source ??= this.kept[0]!.toString(
         'utf8',

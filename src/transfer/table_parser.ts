@@ -14,6 +14,7 @@ import { findHeader, isBlank, isKeyColumn } from './table_header.ts';
 import { lineEndsIn } from './text_input.ts';
 
 const TOTALS = /^\s*((grand )?totals?|sum):?\s*$/i;
+const RULE = /^\s*(:?-{3,}:?\s*)?$/;
 
 export class TableParser implements RecordParser {
   readonly findings = new Findings();
@@ -43,7 +44,9 @@ export class TableParser implements RecordParser {
     const isCopy = format === 'postgres' || (mayBeCopy && isCopyText(head));
     const named = cells.filter((cell) => !isBlank(cell)).slice(1);
     const trim = !isCopy && named.length > 0 && named.every((cell) => cell.startsWith(' '));
-    this.splitter = new RowSplitter({ delimiter, trim, quote: isCopy ? false : '"' }, true);
+    // Programs that write TSV often know no quoting. One that quotes its header does.
+    const quoting = delimiter === '\t' && head[title.length] !== '"' ? 'lenient' : 'strict';
+    this.splitter = new RowSplitter({ delimiter, trim, quote: isCopy ? false : '"' }, quoting);
     this.columns = isCopy ? { ...columns, format: 'postgres' } : columns;
     this.doubtsBackslashes = mayBeCopy && !isCopy && columns.jsonColumns === undefined;
     this.findings.warning = warning;
@@ -79,7 +82,11 @@ export class TableParser implements RecordParser {
         this.toRecord = rowReader(this.header, this.columns, line, findings);
         [this.rowsBelowHeader, this.lineBelowHeader] = [0, this.line];
       } else if (cells.length < header.length || !cells.slice(header.length).every(isBlank)) {
-        throw badLine(line, `the header has ${header.length} cells, but this row has ${cells.length}`);
+        const hasRowNames = this.rowsBelowHeader === 1 && cells.length === header.length + 1;
+        const hint = hasRowNames ? "; if R's write.table made the file, add col.names = NA there" : '';
+        throw badLine(line, `the header has ${header.length} cells, but this row has ${cells.length}${hint}`);
+      } else if (this.rowsBelowHeader === 1 && cells.every((cell) => RULE.test(cell))) {
+        throw badLine(line, 'this row is a rule, as in Markdown: save the table as CSV, or remove the row');
       } else if (header.every((name, at) => name === cells[at]!.replace('\ufeff', ''))) {
         findings.leaveOut('repeated headers');
       } else if (followsHeaderAndGap && cells.some((cell) => isKeyColumn(cell, this.columns.keyColumn))) {

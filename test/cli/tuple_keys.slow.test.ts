@@ -236,6 +236,10 @@ test('undoes one collection of a directory that no program has open', async () =
   for (const one of [users!, others!]) await one.clear();
   await store.close();
   await run(0, 'restore', '--into-cluster', '--collection', 'users', '--revision', `${revision}`, '--yes');
+  assert.match(
+    await run(1, 'restore', '--into-cluster', '--collection', 'user', '--revision', `${revision}`),
+    'no collection',
+  );
   await using again = await open({ path });
   assert.is(
     (await collection(again, 'users', { indexes: { mail: { unique: true } } }).findOne('mail', 'a'))?.id,

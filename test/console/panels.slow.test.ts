@@ -52,7 +52,7 @@ test('offers no change when the console is read-only', () =>
           await go(route);
           await see(text);
           assert.equal(
-            await page.locator('main button:not([aria-pressed])').allTextContents(),
+            await page.locator('main button:not([aria-pressed], [aria-expanded])').allTextContents(),
             route === 'leases' ? ['Open'] : [],
             route,
           );

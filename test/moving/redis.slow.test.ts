@@ -255,6 +255,12 @@ test('imports only the keys that match a pattern, and says when none does', asyn
   await redis.mset('a:1', '', 'a:2', '', 'b:1', '');
   assert.is((await imported(newDirectory(), [url, '--redis-match', 'a:*'])).written, 2);
   assert.match((await imported(newDirectory(), [url, '--redis-match', 'a:'])).notes![0]!, 'no key matches');
+  await assertRefused([url, '--redis-match', 'a:*', '--redis-match', 'b:*'], 'takes one value');
+  await redis.set('app:id', '{"cookie":{}}');
+  assert.match(
+    (await imported(newDirectory(), [url, '--redis-sessions', 'app'])).notes!.join(),
+    /0 sessions.*"app:"/,
+  );
 });
 
 test('counts keys when they vanish or change type between the scan and the read', async () => {

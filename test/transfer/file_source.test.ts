@@ -194,6 +194,7 @@ test('says which fields it leaves out, and what it doubts', async () => {
   assert.match(await said(',id\n0,7\n', BY_ID), 'left out the field "#1"');
   assert.match(await said('id\ta\n1\tx\\ny\n', BY_ID), '--format postgres');
   assert.match(await said('Exported,2026\nid,a\n1,x\n', BY_ID), 'line 2 is taken for the header');
+  assert.match(await said(CLEAN, { ...BY_ID, collection: 'c' }), 'ids such as 8 are imported as text');
   assert.is(await said(CLEAN, BY_ID), '');
 });
 
@@ -233,6 +234,10 @@ const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
   ['id,a\n1,x\n2,"y\n3,z\n', /line 3: a quote is never closed/, BY_ID],
   ['id\ta\n1\t"x\n2\t"y"\n', /line 2: a quote is never closed/, BY_ID],
   ['id,a\n1,"5" disk\n', /line 2: a cell goes on beside its quotes/, BY_ID],
+  ['"id"\t"a"\n"1"\t"15\\" disk"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
+  ['| id | a |\n|----|---|\n| 1 | x |\n', /line 2: this row is a rule/, BY_ID],
+  ['id\ta\nrow\t1\tx\n', /col.names = NA/, BY_ID],
+  ['[{"key":"a","value":"","expiration":1900000000000}]', /expiration is in seconds/],
   ['id,a\n1, "disk"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
   ['id,a\n1,"x\n2,"y"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
   [

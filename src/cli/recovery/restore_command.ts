@@ -252,7 +252,12 @@ async function restorePrefixCommand(
       }
       const options = { store, prefix, mode, clock, past: () => past.read(prefix) };
       const difference = await prefixDifference(options);
-      if (!isJson) print(differenceTable(difference, mode, flags));
+      if (flags.collection !== undefined && Object.values(difference.counts).every((count) => count === 0))
+        throw new KvError(
+          'NOT_FOUND',
+          `there is no collection ${JSON.stringify(flags.collection)}, now or at the restore point`,
+        );
+      if (!isJson) print(differenceTable(difference, mode, flags.prefix ?? ''));
       const count = countWrites(difference, mode);
       if (flags.dryRun === true || count === 0) {
         if (isJson) printJson(asJson(difference));
@@ -361,11 +366,7 @@ function countWrites({ counts }: PrefixDifference, mode: RestoreMode): number {
 }
 
 /** Formats the changes since the restore point, with the planned action for each kind. */
-function differenceTable(
-  { counts, examples }: PrefixDifference,
-  mode: RestoreMode,
-  flags: PrefixFlags,
-): string {
+function differenceTable({ counts, examples }: PrefixDifference, mode: RestoreMode, prefix: string): string {
   const deletion = mode === 'exact' ? 'are deleted' : 'stay; --exact deletes them';
   const labels: Readonly<Record<ChangeKind, readonly [string, string]>> = {
     missing: ['deleted since', 'are restored'],
@@ -380,10 +381,8 @@ function differenceTable(
     same: ['unchanged', ''],
   };
   const kinds = (Object.keys(labels) as ChangeKind[]).filter((kind) => counts[kind] > 0);
-  const { prefix, collection } = flags;
-  const nothing = collection === undefined ? 'no key has the prefix' : 'there is no collection';
   if (kinds.length === 0)
-    return `${nothing} ${JSON.stringify(collection ?? prefix)}, now or at the restore point`;
+    return `no key has the prefix ${JSON.stringify(prefix)}, now or at the restore point`;
   const rows = kinds.map((kind) => {
     const exampleKeys = kind === 'same' ? [] : examples[kind].map(readableKey);
     const more = exampleKeys.length > 0 && counts[kind] > exampleKeys.length ? ', ...' : '';

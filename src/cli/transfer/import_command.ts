@@ -1,7 +1,7 @@
 /** `kvorum import`: its flags, and the choice of the source. import_run.ts does the work. */
 import { createReadStream } from 'node:fs';
 import { addAbortSignal } from 'node:stream';
-import { type Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, Option } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { FileOptions } from '../../transfer/file_source.ts';
 import { IMPORT_FORMATS } from '../../transfer/formats.ts';
@@ -17,6 +17,11 @@ import type { RedisFlags } from './redis_import.ts';
 type ImportFlags = WriteFlags & FileOptions & RedisFlags & EtcdFlags;
 
 const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'jsonColumns', 'collection', 'encoding', 'skip'];
+
+function once(given: string, earlier: unknown): string {
+  if (earlier === undefined) return given;
+  throw new InvalidArgumentError('The flag takes one value: run an import for each.');
+}
 
 export function addImport(program: Command): void {
   program
@@ -53,10 +58,11 @@ export function addImport(program: Command): void {
     .option('--from-cacert <file>', 'CA certificate that verifies the other store')
     .option('--from-cert <file>', 'client certificate for the other store')
     .option('--from-key <file>', 'private key of --from-cert')
-    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"')
+    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"', once)
     .option(
       '--redis-sessions [prefix]',
       'move the sessions of connect-redis to kvorum/session (default prefix: sess:)',
+      once,
     )
     .option(
       '--redis-keyv <namespace>',

@@ -165,6 +165,7 @@ test(
     assert.equal(await listed(rest, 'search?contains=1', ann), ['a/1']);
     await rest.json('history?key=b/1', ann, 403);
     assert.equal(await rest.json('count', ann), { count: 4 });
+    await rest.json('count?revision=2', ann, 400);
     assert.equal(
       (await rest.json('tree?counted=1', ann)).items.map(({ keys }: { keys: number }) => keys),
       [3, 1],

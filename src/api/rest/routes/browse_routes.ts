@@ -195,6 +195,7 @@ const COUNT_ROUTE = jsonRoute({
   method: 'GET',
   path: '/v1/count',
   summary: 'Counts the keys of a range that the caller may read.',
+  isStrict: true,
   query: RANGE_QUERY,
   answer: component('Count', z.object({ count })),
   handle: async (call) => ({ count: await (await counter(call))(rangeOf(call.query)) }),
