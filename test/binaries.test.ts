@@ -51,7 +51,7 @@ test('reads the programs that a test file needs from a comment in that file', ()
   assert.equal(declaredBinaries('/** A test. */\n// needs: etcd, etcdctl\nimport x;'), ['etcd', 'etcdctl']);
   assert.equal(declaredBinaries('/**\n * A test.\n * needs: nats-server\n */'), ['nats-server']);
   assert.equal(declaredBinaries("const text = '// needs: etcd';"), []);
-  assert.throws(() => declaredBinaries('// needs: mongod'), /mongod/);
+  assert.throws(() => declaredBinaries('// needs: no-such-program'), /no-such-program/);
 });
 
 test('every test file that requires a program declares it for --install', () => {
