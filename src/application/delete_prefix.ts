@@ -3,7 +3,7 @@ import { internalsOf } from '../client/internals.ts';
 import { prefixRange } from '../client/requests/key_range.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, Store } from '../client/types/store_types.ts';
-import { KvError } from '../foundation/errors.ts';
+import { hasCode } from '../foundation/errors.ts';
 import { collectionsAround } from './collection/keys.ts';
 
 const INITIAL_BATCH_KEYS = 10_000;
@@ -23,7 +23,7 @@ export async function deletePrefix(store: Store, prefix: AnyKey): Promise<Delete
   try {
     return await store.deleteRange({ prefix });
   } catch (error) {
-    if (!isRequestTooLarge(error)) throw error;
+    if (!hasCode(error, 'REQUEST_TOO_LARGE')) throw error;
     return deleteInBatches(store, prefix);
   }
 }
@@ -40,14 +40,11 @@ async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePref
       deleted += part.deleted;
       revision = part.revision;
     } catch (error) {
-      if (!isRequestTooLarge(error) || step === 1) throw error;
+      if (!hasCode(error, 'REQUEST_TOO_LARGE') || step === 1) throw error;
       step = Math.ceil(step / 2);
     }
   }
 }
-
-const isRequestTooLarge = (error: unknown): boolean =>
-  error instanceof KvError && error.code === 'REQUEST_TOO_LARGE';
 
 /** Returns undefined, and deletes nothing, unless the prefix selects a part of a collection with indexes. */
 async function deleteRecords(store: Store, prefix: AnyKey): Promise<DeletePrefixResult | undefined> {

@@ -5,12 +5,12 @@
  */
 import { isRich } from '../client/codecs.ts';
 import { revived } from '../client/rich_codec.ts';
-import { invalidArgument, KvError } from '../foundation/errors.ts';
+import { hasCode, invalidArgument, KvError } from '../foundation/errors.ts';
 import type { Operation, TxnOp } from '../kv/model/command.ts';
 import { activeRecordOf, isValidId, partsOfText, type Range } from '../wire/queue/job_keys.ts';
 import { when } from '../wire/queue/job_moves.ts';
 import { MAX_SCHEDULE_BYTES, nextRunMs, type ScheduleRecord } from '../wire/queue/schedule_rule.ts';
-import { hasCode, type QueueLink } from './queue_link.ts';
+import type { QueueLink } from './queue_link.ts';
 import { checkArgument } from './queue_options.ts';
 import { boundsOf, type Entry, locate, rangesOf } from './queue_reads.ts';
 import type { ClearOptions, Schedule, ScheduleOptions } from './queue_types.ts';

@@ -3,13 +3,13 @@
 import type { TransactionInternals } from '../client/internals.ts';
 import { pause } from '../client/recipes/retry_backoff.ts';
 import { streamSignal } from '../client/store_streams.ts';
-import { invalidArgument, isError, KvError, shortened } from '../foundation/errors.ts';
+import { hasCode, invalidArgument, isError, KvError, shortened } from '../foundation/errors.ts';
 import { compareKeys } from '../foundation/record.ts';
 import { Warnings } from '../foundation/warnings.ts';
 import { type ActiveRecord, type Failure, NOT_JSON } from '../wire/queue/job_keys.ts';
 import { type JobAction, when } from '../wire/queue/job_moves.ts';
 import { type ClaimedJob, MAX_ERROR_LENGTH, MAX_STACK_LENGTH, singleCall } from '../wire/queue/work_codec.ts';
-import { type Change, hasCode, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
+import { type Change, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
 import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './queue_options.ts';
 import type { ClaimOptions, FailOptions, Job } from './queue_types.ts';
 

@@ -11,7 +11,7 @@ import { checkCount, valueBytes } from '../client/requests/operations.ts';
 import { richCodec, storedValueOf } from '../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../client/store_core.ts';
 import type { Codec, Store } from '../client/types/store_types.ts';
-import { KvError } from '../foundation/errors.ts';
+import { hasCode, KvError } from '../foundation/errors.ts';
 import type { Operation, TxnOp, TxnResult } from '../kv/model/command.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { type ActiveRecord, parseRecord, QueueKeys } from '../wire/queue/job_keys.ts';
@@ -42,9 +42,6 @@ export interface Answer extends WorkResponse {
 
 /** The store's time minus the wall clock, and the clocks when it was measured. */
 const offsets = new WeakMap<StoreCore, { offsetMs: number; wallMs: number; monotonicMs: number }>();
-
-export const hasCode = (error: unknown, ...codes: readonly string[]): error is KvError =>
-  error instanceof KvError && codes.includes(error.code);
 
 export class QueueLink {
   readonly name: string;

@@ -8,7 +8,7 @@
 import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { KeyEntry, Page, Store, Transaction } from '../client/types/store_types.ts';
 import { invalidArgument } from '../foundation/errors.ts';
-import { keyAfter } from '../foundation/record.ts';
+import { earlierKey, keyAfter, laterKey } from '../foundation/record.ts';
 import {
   activeRecordOf,
   attemptsOf,
@@ -87,10 +87,11 @@ export async function queueNames(
   within: readonly Range[] = [{ start: Buffer.of(), end: Buffer.of() }],
 ): Promise<{ names: string[]; cursor?: string }> {
   const names: string[] = [];
-  let [from, steps] = [afterAll('queue', '') as Uint8Array, 0];
+  const afterQueues = afterAll('queue');
+  let [from, steps] = [laterKey(afterAll('queue', ''), Buffer.from(cursor, 'base64url')), 0];
   for (const { start, end } of within) {
-    const lt = end.length > 0 && afterAll('queue').compare(end) > 0 ? end : afterAll('queue');
-    from = [from, start, Buffer.from(cursor, 'base64url')].sort(Buffer.compare).at(-1)!;
+    const lt = end.length > 0 ? earlierKey(end, afterQueues) : afterQueues;
+    from = laterKey(from, start);
     while (Buffer.compare(from, lt) < 0) {
       const [entry] = (await store.range({ gte: from, lt, limit: 1, keysOnly: true })).entries;
       if (entry === undefined) break;

@@ -11,12 +11,12 @@
 import { AsyncResource } from 'node:async_hooks';
 import { MAX_TIMER_MS } from '../client/recipes/retry_backoff.ts';
 import { onAbort } from '../client/requests/call_options.ts';
-import { KvError } from '../foundation/errors.ts';
+import { hasCode, KvError } from '../foundation/errors.ts';
 import type { TimerHandle } from '../foundation/ports.ts';
 import type { JobAction } from '../wire/queue/job_moves.ts';
 import { MAX_CALL_JOBS, newWorkerId } from '../wire/queue/work_codec.ts';
 import { Claim, failureOf, UPGRADE_POLL_MS } from './queue_claim.ts';
-import { type Answer, hasCode, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
+import { type Answer, LONG_POLL_MS, type QueueLink } from './queue_link.ts';
 import { OPTIONS } from './queue_options.ts';
 import type { CloseOptions, Job, QueueWorker, WorkOptions } from './queue_types.ts';
 

@@ -170,6 +170,9 @@ export function messageOf(thrown: unknown): string {
   return isError(thrown) ? thrown.message : String(thrown);
 }
 
+export const hasCode = (error: unknown, ...codes: readonly string[]): error is KvError =>
+  error instanceof KvError && codes.includes(error.code);
+
 /** Returns whether an error reports on-disk corruption. */
 export function isCorruptionError(error: unknown): boolean {
   return error instanceof KvError && error.code === 'CORRUPT';

@@ -116,6 +116,9 @@ export function keyAfter(key: Uint8Array): Uint8Array {
   return after;
 }
 
+export const laterKey = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) > 0 ? a : b);
+export const earlierKey = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? a : b);
+
 const NO_BYTES = new Uint8Array(0);
 
 /**

@@ -2,7 +2,13 @@
 import { badLine, quoted } from './record_parser.ts';
 
 const ESCAPES: Readonly<Record<string, string>> = {
-  ...{ '\\': '\\', b: '\b', f: '\f', n: '\n', r: '\r', t: '\t', v: '\v' },
+  '\\': '\\',
+  b: '\b',
+  f: '\f',
+  n: '\n',
+  r: '\r',
+  t: '\t',
+  v: '\v',
   0: '\0',
 };
 

@@ -22,7 +22,7 @@ export interface AdapterOptions {
 }
 
 export const SESSION_PREFIX = 'sess:';
-/** As in both stores, a session without an expiry lasts a day. */
+/** connect-redis and kvorum/session both keep a session without an expiry for a day. */
 const SESSION_MS = 86_400_000;
 const MAX_NAMED = 5;
 

@@ -14,7 +14,7 @@ import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
@@ -33,9 +33,6 @@ const CLOCK_REUSE_MS = 250;
 const BATCH_RECORDS = 200;
 /** A batch that conflicts this often is halved, so that busy writers cannot starve it. */
 const BATCH_ATTEMPTS = 2;
-
-export const hasCode = (error: unknown, ...codes: readonly string[]): error is KvError =>
-  error instanceof KvError && codes.includes(error.code);
 
 export function keysOf(store: AnyStore, name: string): CollectionKeys {
   return new CollectionKeys(name, nameOf(prefixRange(['collection', name], internalsOf(store).limits).start));

@@ -10,13 +10,13 @@ import { cancelled } from '../../client/requests/call_options.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { parseRecord } from '../../wire/queue/job_keys.ts';
 import { removeExtraEntries } from './check.ts';
 import { below, bytesOf, idAfter, RecordId } from './keys.ts';
-import { FULL, hasCode, type Link, type Tx } from './link.ts';
+import { FULL, type Link, type Tx } from './link.ts';
 import { type Indexes, isDeclaredAs, isLive, type LiveIndex, withChanged } from './registry.ts';
 import { needsSweep, type Plan } from './rules.ts';
 

@@ -294,11 +294,14 @@ async function keysOf(store: Store, role: string, key: string, flags: GrantFlags
   const { prefix, to, fromKey } = flags;
   const bytesOf = (one: AnyKey, ...more: number[]): Buffer =>
     Buffer.from([...Buffer.from(flatKey(one)), ...more]);
-  const hasGrant = async (start: Buffer, end?: Uint8Array): Promise<boolean> =>
-    (await store.auth.role(role)).grants.some(
+  let grants: readonly RoleGrant[] | undefined;
+  const hasGrant = async (start: Buffer, end?: Uint8Array): Promise<boolean> => {
+    grants ??= (await store.auth.role(role)).grants;
+    return grants.some(
       (grant) =>
         start.equals(grant.key) && (end === undefined || Buffer.from(end).equals(grant.end ?? start)),
     );
+  };
   const parse = await keyParser(
     prefix || fromKey || to !== undefined ? { prefixes: [key, to] } : { keys: [key] },
     flags,

@@ -1,7 +1,9 @@
 /**
  * `kvorum config`: validates a config file, prints the effective settings and documents the available ones.
  */
+
 import type { Command } from 'commander';
+import { counted } from '../../foundation/counted.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';
@@ -27,7 +29,7 @@ export function addConfigCommands(program: Command): void {
       const count = Object.values(given).reduce((sum, section) => sum + Object.keys(section ?? {}).length, 0);
       if (count === 0) note(`warning: ${file} holds no settings, so all defaults apply`);
       if (globals().json) printJson({ file, settings: count });
-      else print(`${file}: ${count === 1 ? '1 setting' : `${count} settings`}, valid`);
+      else print(`${file}: ${counted(count, 'settings')}, valid`);
     });
 
   withSettingOptions(config.command('print'))

@@ -8,7 +8,7 @@
  */
 import { decodeTuple, tupleText } from '../../client/requests/tuples.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
 import { parseTuple, tupleIfAny } from './tuple_syntax.ts';
@@ -65,7 +65,7 @@ export const inStore =
         if ((await store.range({ ...read, ...keys, limit: 1, keysOnly: true })).entries.length > 0)
           return true;
       } catch (error) {
-        if (!(error instanceof KvError && error.code === 'PERMISSION_DENIED')) throw error;
+        if (!hasCode(error, 'PERMISSION_DENIED')) throw error;
       }
     }
     return false;

@@ -16,7 +16,7 @@ import { flatKey } from '../../client/requests/key_range.ts';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
@@ -288,7 +288,7 @@ async function prefixOf(store: Store, past: PastKeys, flags: PrefixFlags): Promi
     try {
       for await (const _ of past.read(key)) return true;
     } catch (error) {
-      if (!(error instanceof KvError && error.code === 'PERMISSION_DENIED')) throw error;
+      if (!hasCode(error, 'PERMISSION_DENIED')) throw error;
     }
     return false;
   };

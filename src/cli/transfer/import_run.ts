@@ -9,7 +9,7 @@ import { flatKey, keyText, storedPrefixOf } from '../../client/requests/key_rang
 import { encodeTuple, isTuple } from '../../client/requests/tuples.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { realPorts } from '../../real_ports.ts';
 import { RecordWriter, type WriteCounts, type WriteOptions } from '../../transfer/record_writer.ts';
@@ -95,7 +95,7 @@ export async function runImport(
       ending = 'complete';
       if (writer.loader.refused === 0) process.exitCode = exitCode;
     } catch (error) {
-      if (error instanceof KvError && LASTING_ERRORS.includes(error.code)) ending = 'failed';
+      if (hasCode(error, ...LASTING_ERRORS)) ending = 'failed';
       if (!stop.signal.aborted || (error instanceof KvError && error.maybeApplied)) throw error;
     } finally {
       stopListening();

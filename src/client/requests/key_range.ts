@@ -7,7 +7,7 @@
  * - An empty range is `undefined`.
  */
 import { KvError } from '../../foundation/errors.ts';
-import { compareKeys, keyAfter } from '../../foundation/record.ts';
+import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { AnyKey, Key, KeyBounds, KeySelection, Store, Value } from '../types/store_types.ts';
 import {
@@ -72,7 +72,7 @@ export function prefixRange(prefix: AnyKey, scope: KeyScope): StoredRange {
   const start = boundAt(prefix, scope);
   // The key-space byte is never 0xff, so an all-0xff prefix ends at the end of the user space.
   const end = isTuple(prefix) ? Buffer.concat([start, AFTER_TUPLES]) : (prefixEnd(start) ?? USER_SPACE_END);
-  return { start, end: scope.below === undefined ? end : earlier(end, scope.below.end) };
+  return { start, end: scope.below === undefined ? end : earlierKey(end, scope.below.end) };
 }
 
 const AFTER_TUPLES = Uint8Array.of(0xff);
@@ -162,9 +162,6 @@ function boundAt(input: AnyKey, { maxKeyBytes, below }: KeyScope): Uint8Array {
   return stored;
 }
 
-const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) > 0 ? a : b);
-const earlier = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? a : b);
-
 /**
  * Intersects all bounds into one range of stored keys. Returns undefined if the range is empty.
  * @throws KvError INVALID_ARGUMENT, KEY_TOO_LARGE
@@ -175,15 +172,15 @@ export function rangeOf(bounds: KeyBounds, scope: KeyScope): StoredRange | undef
   if (bounds.prefix !== undefined) {
     const range = prefixRange(bounds.prefix, scope);
     // As in Deno KV, a tuple prefix selects only longer tuples.
-    start = later(isTuple(bounds.prefix) ? keyAfter(range.start) : range.start, start);
+    start = laterKey(isTuple(bounds.prefix) ? keyAfter(range.start) : range.start, start);
     end = range.end;
   }
-  if (bounds.start !== undefined) start = later(boundAt(bounds.start, scope), start);
-  if (bounds.end !== undefined) end = earlier(boundAt(bounds.end, scope), end);
-  if (bounds.gte !== undefined) start = later(boundAt(bounds.gte, scope), start);
-  if (bounds.gt !== undefined) start = later(keyAfter(boundAt(bounds.gt, scope)), start);
-  if (bounds.lt !== undefined) end = earlier(boundAt(bounds.lt, scope), end);
-  if (bounds.lte !== undefined) end = earlier(keyAfter(boundAt(bounds.lte, scope)), end);
+  if (bounds.start !== undefined) start = laterKey(boundAt(bounds.start, scope), start);
+  if (bounds.end !== undefined) end = earlierKey(boundAt(bounds.end, scope), end);
+  if (bounds.gte !== undefined) start = laterKey(boundAt(bounds.gte, scope), start);
+  if (bounds.gt !== undefined) start = laterKey(keyAfter(boundAt(bounds.gt, scope)), start);
+  if (bounds.lt !== undefined) end = earlierKey(boundAt(bounds.lt, scope), end);
+  if (bounds.lte !== undefined) end = earlierKey(keyAfter(boundAt(bounds.lte, scope)), end);
   return compareKeys(start, end) < 0 ? { start, end } : undefined;
 }
 

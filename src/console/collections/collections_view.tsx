@@ -60,13 +60,13 @@ interface Place {
   readonly part: Key;
 }
 
+const nameOf = (part: Key): string => escapeKey(part.slice(1, -1));
 const hrefOf = ({ view, part }: Place, record?: Key): string =>
   href('collections', {
     view: escapeKey(view) || undefined,
-    name: escapeKey(part.slice(1, -1)),
+    name: nameOf(part),
     record: record && escapeKey(record),
   });
-const nameOf = (part: Key): string => escapeKey(part.slice(1, -1));
 const sectionOf = ({ view, part }: Place, ...parts: readonly string[]): Key =>
   view + COLLECTION + part + keyOfParts(...parts);
 

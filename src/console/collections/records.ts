@@ -24,8 +24,8 @@ export function fieldsOf(json: string): Map<string, string> | undefined {
 }
 
 /**
- * Returns the encodings of a typed value: as parts, such as `42` or `"ann", true`, if it reads so, and then
- * as text.
+ * Returns the encodings to search for. Input that parses as tuple parts, such as `42` or `"ann", true`, is
+ * tried as those first. Any input is also tried as one string.
  */
 export function readingsOf(typed: string): Key[] {
   if (typed === '') return [''];

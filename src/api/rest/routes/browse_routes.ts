@@ -10,8 +10,14 @@
 import * as z from 'zod';
 import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
-import { invalidArgument, KvError } from '../../../foundation/errors.ts';
-import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
+import { hasCode, invalidArgument } from '../../../foundation/errors.ts';
+import {
+  compareKeys,
+  earlierKey,
+  keyAfter,
+  laterKey,
+  type StoredRecord,
+} from '../../../foundation/record.ts';
 import { sleep } from '../../../foundation/sleep.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
@@ -74,9 +80,6 @@ interface Walk {
   itemOf(record: StoredRecord): { readonly key: Uint8Array; readonly isFolder: boolean } | undefined;
 }
 
-const later = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? b : a);
-const earlier = (a: Uint8Array, b: Uint8Array): Uint8Array => (compareKeys(a, b) < 0 ? a : b);
-
 /** Returns a function that counts the readable keys of a range. */
 async function counter(call: Context): Promise<(range: KeyRange) => Promise<number>> {
   const { readable } = await rightsOf(call.api.service, call.options);
@@ -84,7 +87,7 @@ async function counter(call: Context): Promise<(range: KeyRange) => Promise<numb
   return async (whole) => {
     let sum = 0;
     for (const range of readable) {
-      const [start, end] = [later(range.start, whole.start), earlier(range.end, whole.end)];
+      const [start, end] = [laterKey(range.start, whole.start), earlierKey(range.end, whole.end)];
       if (compareKeys(start, end) >= 0) continue;
       sum += await store.count({
         start: userKey(start),
@@ -103,16 +106,22 @@ async function walk(
 ): Promise<z.input<typeof Listing>> {
   const none = { start: undefined, startBase64: undefined, end: undefined, endBase64: undefined };
   const whole = rangeOf({ ...query, ...none });
-  let next = later(whole.start, storedKey(query.startBase64 ?? new Uint8Array(0)));
+  let next = laterKey(whole.start, storedKey(query.startBase64 ?? new Uint8Array(0)));
   const items: z.input<typeof Listing>['items'] = [];
   let [examined, examinedBytes, minRevision] = [0, 0, 0];
   const partial = () => ({ items, examined, nextBase64: bufferOf(userKey(next)).toString('base64url') });
   for (const range of (await rightsOf(service, options)).readable) {
-    const end = earlier(range.end, whole.end);
-    for (let more = true; more && compareKeys(later(next, range.start), end) < 0; ) {
+    const end = earlierKey(range.end, whole.end);
+    for (let more = true; more && compareKeys(laterKey(next, range.start), end) < 0; ) {
       if (examined >= MAX_EXAMINED_KEYS || examinedBytes >= MAX_EXAMINED_BYTES) return partial();
       const level = minRevision === 0 ? 'linearizable' : 'sequential';
-      const request = { start: later(next, range.start), end, keysOnly, reverse: false, limit: pageRecords };
+      const request = {
+        start: laterKey(next, range.start),
+        end,
+        keysOnly,
+        reverse: false,
+        limit: pageRecords,
+      };
       const read = { level, minRevision, revision: 0, maxBytes: SCAN_BYTES } as const;
       const page = await (async () => service.scan({ ...request, ...read }, options))().catch((error) => {
         // Starting again would exceed the caller's rate at the same place.
@@ -139,8 +148,6 @@ async function walk(
   }
   return { items, examined };
 }
-
-const hasCode = (error: unknown, code: string): boolean => error instanceof KvError && error.code === code;
 
 /** Returns the length of the key's folder below a prefix of length `from`, if it has one. */
 function folderLength(key: Buffer, from: number, delimiter: Buffer): number | undefined {

@@ -1,6 +1,6 @@
 /**
- * REST routes that inspect and manage the queues of `kvorum/queue`. They run the
- * queue's own code, which is loaded on first use.
+ * REST routes that inspect and manage the queues of `kvorum/queue`. They run the queue's own code, which is
+ * loaded on first use.
  *
  * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
  */
