@@ -18,7 +18,7 @@ import { fileURLToPath } from 'node:url';
 import { connect } from 'kvorum';
 import { type AdminClient, connectAdmin } from '../src/client/cluster/admin.ts';
 import type { Store } from '../src/client/types/store_types.ts';
-import { realPorts } from '../src/real_ports.ts';
+import { realPorts } from '../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../src/wire/messages/messages.ts';
 import { eventually, freePorts, startChild, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';

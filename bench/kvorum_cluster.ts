@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect } from 'kvorum';
-import type { ConnectOptions } from '../src/client/connect.ts';
+import type { ConnectOptions } from '../src/client/connect_with.ts';
 import type { Store } from '../src/client/types/store_types.ts';
 import { eventually, freePorts, rejectOnExit, residentMb, startChild, stopChild } from './processes.ts';
 import type { BenchOptions } from './result.ts';

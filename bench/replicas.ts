@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { open } from 'kvorum';
 import { connectAdmin } from '../src/client/cluster/admin.ts';
-import { realPorts } from '../src/real_ports.ts';
+import { realPorts } from '../src/foundation/real_ports.ts';
 import { takeTurns } from './applications/turns.ts';
 import { type KvorumCluster, startKvorum } from './kvorum_cluster.ts';
 import { LatencyHistogram } from './latency.ts';

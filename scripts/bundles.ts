@@ -12,14 +12,14 @@ import { filesBelow, type Step } from './step.ts';
 
 const THREADS = [
   'build/src/storage/tables/jobs/job_worker',
-  'build/src/api/threads/reader_worker',
+  'build/src/embedded/threads/reader_worker',
   'build/src/security/bcrypt_worker',
 ];
 /** The entry points, as paths below src/. Each bundle has the name of its file. */
 export const ENTRIES = [
   ...['index', 'client', 'otel', 'readers'],
-  ...['collections', 'queue', 'limiter', 'mirror'].map((name) => `application/${name}`),
-  ...['level', 'keyv', 'unstorage', 'session', 'express_rate_limit'].map((name) => `adapters/${name}`),
+  ...['collections', 'queue', 'limiter', 'mirror'].map((name) => `layers/${name}`),
+  ...['level', 'keyv', 'unstorage', 'session', 'express_rate_limit'].map((name) => `layers/adapters/${name}`),
 ];
 const COMMAND_FOLDER = 'build/esm/cli';
 /** CommonJS bundles have no chunks, so this file keeps the web console on disk until it is asked for. */

@@ -2,13 +2,13 @@
  * Lazy wrappers for `connect`, `open` and `startServer`. Each imports its implementation on first use, so a
  * program loads only those that it calls.
  */
-import type { connect as connectToCluster } from './connect.ts';
-import type { open as openEmbedded } from './embedded.ts';
-import type { Server, ServerOptions } from './server.ts';
+import type { connect as connectToCluster } from './client/connect.ts';
+import type { open as openEmbedded } from './embedded/open.ts';
+import type { Server, ServerOptions } from './server/start_server.ts';
 
 /** Connects to a cluster. It loads and calls the `connect` that `kvorum/client` exports. */
 export const connect = (async (...args: Parameters<typeof connectToCluster>) =>
-  (await import('./connect.ts')).connect(...args)) as typeof connectToCluster;
+  (await import('./client/connect.ts')).connect(...args)) as typeof connectToCluster;
 
 /**
  * Opens an embedded store in this process. Writes are fully durable unless `config.storage.durability`
@@ -16,12 +16,12 @@ export const connect = (async (...args: Parameters<typeof connectToCluster>) =>
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
  */
 export const open = (async (...args: Parameters<typeof openEmbedded>) =>
-  (await import('./embedded.ts')).open(...args)) as typeof openEmbedded;
+  (await import('./embedded/open.ts')).open(...args)) as typeof openEmbedded;
 
 /**
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
  * unreachable)
  */
 export async function startServer(...args: [options: ServerOptions]): Promise<Server> {
-  return (await import('./server.ts')).startServer(...args);
+  return (await import('./server/start_server.ts')).startServer(...args);
 }

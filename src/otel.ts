@@ -6,7 +6,7 @@ import * as api from '@opentelemetry/api';
 import { ANY, KnownOptions } from './client/requests/known_options.ts';
 import { type OtelTracerOptions, otelTracer } from './foundation/observability/tracing/otel_tracer.ts';
 import type { Tracer } from './foundation/observability/tracing/tracer.ts';
-import { realPorts } from './real_ports.ts';
+import { realPorts } from './foundation/real_ports.ts';
 
 export type { OtelTracerOptions as TracingOptions } from './foundation/observability/tracing/otel_tracer.ts';
 export type { Span, SpanOptions, TraceContext, Tracer } from './foundation/observability/tracing/tracer.ts';

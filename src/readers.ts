@@ -3,9 +3,9 @@
  * process.
  */
 
-import type { ReaderHandle } from './api/threads/mailbox.ts';
-import { Reader } from './api/threads/reader.ts';
-import { realPorts } from './real_ports.ts';
+import type { ReaderHandle } from './embedded/threads/mailbox.ts';
+import { Reader } from './embedded/threads/reader.ts';
+import { realPorts } from './foundation/real_ports.ts';
 
 /**
  * Attaches this thread as a reader. Get `handle` from `store.readers[i].handle()` and send it by

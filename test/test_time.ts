@@ -1,6 +1,6 @@
 /** A fake clock for tests. */
 import type { Ports, TimerHandle } from '../src/foundation/ports.ts';
-import { realPorts } from '../src/real_ports.ts';
+import { realPorts } from '../src/foundation/real_ports.ts';
 
 /** A clock whose timers fire only when the test advances it. */
 export class TestTime {

@@ -11,7 +11,7 @@
  * therefore limit its write rate.
  */
 import type { Clock, Ports, TimerHandle } from '../src/foundation/ports.ts';
-import { realPorts } from '../src/real_ports.ts';
+import { realPorts } from '../src/foundation/real_ports.ts';
 
 /**
  * Virtual time per event loop turn. An in-memory message or disk operation takes a few turns, far less than a

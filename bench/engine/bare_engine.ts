@@ -4,11 +4,11 @@
  * in the log.
  */
 
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { keyAfter } from '../../src/foundation/record.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { storedKey, USER_SPACE_END, USER_SPACE_START } from '../../src/kv/model/keyspace.ts';
 import { type NodeStorage, openStorage } from '../../src/node/directory/node_storage.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import type { Dataset } from './data.ts';
 import type { ScanTotals } from './peer.ts';

@@ -15,7 +15,7 @@ import { createRequire } from 'node:module';
 import { cpus } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { probeRocksDb } from '../../src/storage/rocksdb/rocksdb_probe.ts';
 import { forkChild, stopChild } from '../processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../result.ts';

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect } from 'kvorum';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startKvorum } from '../kvorum_cluster.ts';
 import { median } from '../latency.ts';
 import { cpuTimeMs, directoryBytes, forkChild, residentMb, TICK_MS } from '../processes.ts';

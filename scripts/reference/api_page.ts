@@ -4,10 +4,10 @@ import { type Declaration, type Documented, documentedIn, exportsOf, resolve } f
 
 const ENTRIES = {
   kvorum: 'index',
-  'kvorum/collections': 'application/collections',
-  'kvorum/queue': 'application/queue',
-  'kvorum/limiter': 'application/limiter',
-  'kvorum/mirror': 'application/mirror',
+  'kvorum/collections': 'layers/collections',
+  'kvorum/queue': 'layers/queue',
+  'kvorum/limiter': 'layers/limiter',
+  'kvorum/mirror': 'layers/mirror',
   'kvorum/otel': 'otel',
   'kvorum/sim': 'sim',
 };

@@ -19,8 +19,6 @@
  *   those of a queue's jobs until their payloads come.
  */
 
-import { collectionKeyOf } from '../application/collection/keys.ts';
-import { type Item, Loader } from '../application/collection/loader.ts';
 import { internalsOf } from '../client/internals.ts';
 import { isContenderKey } from '../client/recipes/lock_queue.ts';
 import { storedPrefixOf } from '../client/requests/key_range.ts';
@@ -28,6 +26,8 @@ import type { AnyKey, KeyEntry, Store, TxnOperation } from '../client/types/stor
 import { KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import { compareKeys } from '../foundation/record.ts';
+import { collectionKeyOf } from '../layers/collections/keys.ts';
+import { type Item, Loader } from '../layers/collections/loader.ts';
 import { jobKeyOf } from '../wire/queue/job_keys.ts';
 
 const MAX_OPERATIONS = 100;

@@ -1,7 +1,8 @@
 /** Reports the records that the rules of their collection have refused in an import or a restore. */
-import type { Loader } from '../application/collection/loader.ts';
+
 import { keyText } from '../client/requests/key_range.ts';
 import { escapeJson } from '../foundation/observability/text_lines.ts';
+import type { Loader } from '../layers/collections/loader.ts';
 import { note } from './terminal/output.ts';
 
 type Refusals = Pick<Loader, 'refused' | 'refusals'>;

@@ -15,7 +15,7 @@ import type { Logger } from '../foundation/observability/logger.ts';
 import { type Config, isAddress } from '../foundation/settings/config.ts';
 import { decodeTextFile } from '../foundation/text_file.ts';
 import type { Member } from '../raft/types.ts';
-import type { Server, ServerOptions } from '../server.ts';
+import type { Server, ServerOptions } from '../server/start_server.ts';
 import { etcdVariablesWarning, refuseEtcdFlags } from './config/etcd_options.ts';
 import {
   ETCD_LISTEN,
@@ -114,7 +114,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   await warnOfUnknownVariables(command);
   // Imported lazily, so that client commands do not pay for loading the server.
   const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
-    import('../server.ts'),
+    import('../server/start_server.ts'),
     import('../foundation/observability/pino_logger.ts'),
     import('./heap_growth.ts'),
   ]);

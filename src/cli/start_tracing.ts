@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { messageOf } from '../foundation/errors.ts';
 import { type OpenTelemetry, otelTracer } from '../foundation/observability/tracing/otel_tracer.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
-import { realPorts } from '../real_ports.ts';
+import { realPorts } from '../foundation/real_ports.ts';
 
 const SDK = '@opentelemetry/sdk-node';
 const API = '@opentelemetry/api';

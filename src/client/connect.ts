@@ -1,92 +1,167 @@
-/** Opens a `Store` that is backed by a remote cluster. */
-import type { NatsOptions } from '../foundation/nats/nats_options.ts';
-import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
-import type { Ports } from '../foundation/ports.ts';
+/** The public `connect`: opens a store on a cluster, using the real clock, timers and randomness. */
+
+import { isNatsName, parseEndpoints } from '../foundation/address.ts';
+import { closeOnExit } from '../foundation/close_on_exit.ts';
+import { KvError } from '../foundation/errors.ts';
+import { ANY_NODE, addressOfNode, natsDialer } from '../foundation/nats/client_dial.ts';
+import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
+import type { Dial } from '../foundation/streams/byte_stream.ts';
+import { dialTcpUnref } from '../foundation/streams/net_streams.ts';
 import type { TlsOptions } from '../security/tls/tls_options.ts';
-import { tracedChannel } from './channel_wrappers.ts';
-import { ClusterClient, type ClusterClientOptions } from './cluster/cluster_client.ts';
-import type { ReadRouting } from './cluster/read_router.ts';
-import { TcpChannel } from './cluster/tcp_channel.ts';
-import { createStore } from './store.ts';
-import type { Store } from './types/store_types.ts';
+import { type ConnectOptions, connectWith, type NatsConnectOptions } from './connect_with.ts';
+import { type KeyForm, keyFormOf } from './requests/key_range.ts';
+import { ANY, KnownOptions } from './requests/known_options.ts';
+import { CODEC, CONNECT_TIMEOUT, FLAG, oneOf } from './requests/option_names.ts';
+import type { AnyKey, Codec, Store, Tuple, Value } from './types/store_types.ts';
 
-/** Options for reaching a cluster through NATS: the servers (HOST:PORT or URL) and their credentials. */
-export interface NatsConnectOptions extends NatsOptions {
-  /** The cluster name in NATS subjects. Must match the nodes' `nats.cluster` setting. Defaults to `main`. */
-  readonly cluster?: string | undefined;
-}
+/** Decoding options: a codec for values, and text keys. */
+type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
+type TextKeys = { readonly keys: 'utf8' };
+type AnyStore<V> = Store<Value, Uint8Array, AnyKey> | Store<V, V, AnyKey>;
+type TupleKeys = { readonly keys: 'tuple' };
 
-export interface ConnectOptions {
-  /** Seed nodes as HOST:PORT, optionally prefixed with https://. The client discovers the other nodes. */
-  readonly endpoints?: readonly string[] | undefined;
-  /**
-   * Connects through NATS instead of `endpoints`. Such a store keeps the process alive until it is closed.
-   */
-  readonly nats?: NatsConnectOptions | undefined;
-  /** Enables TLS. `true` trusts the default CAs of Node.js. An https:// endpoint implies TLS. */
-  readonly tls?: boolean | TlsOptions | undefined;
-  /** The timeout for connecting, and the default timeout for calls. Defaults to 5 seconds. */
-  readonly timeoutMs?: number | undefined;
-  /**
-   * Which nodes serve reads. With `leader`, the default, the leader serves the linearizable ones. `spread`
-   * uses all healthy members, and `nearest` the one with the shortest round trip. No guarantee changes.
-   */
-  readonly reads?: ReadRouting | undefined;
-  /** The user to authenticate as. Requires `password`. */
-  readonly user?: string | undefined;
-  /** A function is called for each login, so that the password can change while the store is open. */
-  readonly password?: string | (() => string) | undefined;
-  /**
-   * A token from a node or an external issuer, used instead of `user` and `password`. A function is called
-   * for each new connection and before the connection's token expires.
-   */
-  readonly token?: string | (() => string | Promise<string>) | undefined;
-  /** The client name that appears in the nodes' logs. */
-  readonly name?: string | undefined;
-  /** Traces every call and propagates its span to the nodes. Use `tracing()` from kvorum/otel. */
-  readonly tracer?: Tracer | undefined;
-  /** Refuses unknown options, here and in every call. By default each causes one process warning. */
-  readonly strict?: boolean | undefined;
+const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>(
+  'connect',
+  {
+    endpoints: ANY,
+    nats: ANY,
+    tls: ANY,
+    timeoutMs: CONNECT_TIMEOUT,
+    reads: oneOf('leader', 'spread', 'nearest'),
+    name: ANY,
+    user: ANY,
+    password: ANY,
+    token: ANY,
+    codec: CODEC,
+    keys: ANY,
+    tracer: ANY,
+    strict: FLAG,
+  },
+  ['address', 'security', 'effect'],
+);
+const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>(
+  'connect({ nats })',
+  {
+    servers: ANY,
+    cluster: ANY,
+    user: ANY,
+    password: ANY,
+    token: ANY,
+    nkeyFile: ANY,
+    credentialsFile: ANY,
+    passwordFile: ANY,
+    tokenFile: ANY,
+    tlsCaFile: ANY,
+    tlsCertFile: ANY,
+    tlsKeyFile: ANY,
+  },
+  ['security'],
+);
+const TLS_OPTIONS = new KnownOptions<TlsOptions>(
+  'connect({ tls })',
+  {
+    ca: ANY,
+    cert: ANY,
+    key: ANY,
+    caFile: ANY,
+    certFile: ANY,
+    keyFile: ANY,
+    serverName: ANY,
+  },
+  ['security'],
+);
+
+/**
+ * Connects to a cluster. Resolves once any node completes the handshake. An idle TCP store does not keep the
+ * process alive and is closed on exit.
+ * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
+ * INVALID_ARGUMENT
+ */
+export function connect<V>(
+  options: ConnectOptions & TextKeys & { codec: Codec<V> },
+): Promise<Store<V, V, string>>;
+export function connect<V>(
+  options: ConnectOptions & TupleKeys & { codec: Codec<V> },
+): Promise<Store<V, V, Tuple>>;
+export function connect<V>(options: ConnectOptions & { codec: Codec<V> }): Promise<Store<V, V>>;
+export function connect(options: ConnectOptions & TextKeys): Promise<Store<Value, Uint8Array, string>>;
+export function connect(options: ConnectOptions & TupleKeys): Promise<Store<Value, Uint8Array, Tuple>>;
+export function connect(options: ConnectOptions): Promise<Store>;
+export async function connect<V>(
+  input: ConnectOptions & DecodingOptions<V> = {},
+  extra?: unknown,
+): Promise<AnyStore<V>> {
+  const options = CONNECT_OPTIONS.check(input, input?.strict, extra);
+  const { codec, keys, nats, ...rest } = options;
+  const withKeyForm = keyFormOf({ keys });
+  const store = await (nats === undefined ? connectOverTcp(rest) : connectOverNats(rest, nats));
+  const withKeys = withKeyForm(store);
+  return codec === undefined ? withKeys : withKeys.withCodec(codec);
 }
 
 /**
- * Connects to a cluster. Resolves once a majority of the endpoints that respond agrees on the cluster.
- * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
- * INVALID_ARGUMENT, AUTH_FAILED
+ * Returns the node addresses and a dialer, which uses TLS if `tls` or an https:// endpoint requests it.
+ * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID
  */
-export async function connectWith(
-  options: ConnectOptions,
-  ports: Ports,
-  transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
-): Promise<Store> {
-  const { endpoints = [], timeoutMs, name, user, password, token } = options;
-  const cluster = new ClusterClient({
-    endpoints,
-    ports,
-    ...transport,
-    timeoutMs,
-    name,
-    user,
-    password,
-    token,
-  });
-  return storeOnCluster(cluster, options);
+export async function resolveTransport({
+  endpoints: given,
+  tls,
+  strict,
+}: Pick<ConnectOptions, 'endpoints' | 'tls' | 'strict'>): Promise<{
+  endpoints: readonly string[];
+  dial: Dial;
+}> {
+  const { addresses: endpoints, secure } = parseEndpoints(given);
+  const wantsTls = tls !== undefined && tls !== false;
+  if ((wantsTls && secure === false) || (tls === false && secure === true))
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      `endpoints begin with http${secure ? 's' : ''}://, which contradicts the tls option`,
+    );
+  if (!wantsTls && secure !== true) return { endpoints, dial: dialTcpUnref };
+  // The value may come from an environment variable.
+  const isSwitch = typeof tls !== 'object' && /^(undefined|true|1)$/.test(String(tls));
+  const options = isSwitch ? {} : TLS_OPTIONS.check(tls as TlsOptions, strict);
+  // Imported lazily, because plaintext clients do not need it.
+  const { tlsDialer } = await import('../security/tls/tls_dialer.ts');
+  return { endpoints, dial: tlsDialer(options) };
 }
 
-/** Like `connectWith`, on a client that the caller has made. Closes it on failure, or with the store. */
-export async function storeOnCluster(cluster: ClusterClient, options: ConnectOptions = {}): Promise<Store> {
-  const { ports, timeoutMs } = cluster;
-  try {
-    const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
-    return createStore({
-      channel: tracedChannel(new TcpChannel(cluster, options.reads ?? 'leader'), options.tracer),
-      limits: { ...limits, strict: options.strict },
-      ports,
-      maxSessionResults: limits.maxSessionResults,
-      timeoutMs,
-    });
-  } catch (error) {
-    cluster.close();
-    throw error;
-  }
+async function connectOverTcp(options: ConnectOptions): Promise<Store> {
+  const transport = await resolveTransport(options);
+  let unregister: (() => void) | undefined;
+  const store = await connectWith({ ...options, endpoints: transport.endpoints }, realPorts(), {
+    background: unrefPorts(),
+    dial: transport.dial,
+    onClose: () => unregister?.(),
+  });
+  unregister = closeOnExit({ isBusy: () => false, close: () => store.close() });
+  return store;
+}
+
+/** Connects through NATS. This is the only place where a client loads the NATS library. */
+async function connectOverNats(options: ConnectOptions, nats: NatsConnectOptions): Promise<Store> {
+  const { cluster = 'main', ...server } = NATS_OPTIONS.check(nats, options.strict);
+  if (options.tls) throw new KvError('INVALID_ARGUMENT', 'tls does not apply to nats: use nats.tlsCaFile');
+  if (options.endpoints !== undefined)
+    throw new KvError('INVALID_ARGUMENT', 'connect takes endpoints or nats, not both');
+  if (!Array.isArray(server.servers) || server.servers.length === 0)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'nats.servers must be an array of strings, each HOST:PORT or a URL',
+    );
+  if (!isNatsName(cluster))
+    throw new KvError('INVALID_ARGUMENT', 'nats.cluster must be up to 64 letters, digits, - and _');
+  const ports = realPorts();
+  const { NatsBus } = await import('../foundation/nats/nats_bus.ts');
+  const bus = new NatsBus({ ...server, name: options.name ?? 'kvorum-js', ports });
+  const { dial, close } = natsDialer(bus, cluster, ports);
+  return connectWith({ ...options, endpoints: [ANY_NODE] }, ports, {
+    dial,
+    addressOf: ({ id }) => addressOfNode(id),
+    onClose: () => {
+      close();
+      void bus.close();
+    },
+  });
 }

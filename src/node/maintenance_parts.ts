@@ -22,7 +22,7 @@ import type { Watches } from './calls/reads/watches.ts';
 import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
 import { DiskReserve } from './directory/disk_reserve.ts';
 import { largestUnitBytes } from './replication/fitted_sizes.ts';
-import type { Replica } from './replication/replica.ts';
+import type { Replica } from './replication/replicator.ts';
 
 /** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
 const WORKING_SPACE_FACTOR = 3;

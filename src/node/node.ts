@@ -1,5 +1,5 @@
 /**
- * One node: opens storage, connects the replica (replica.ts) to the service, and runs the timers.
+ * One node: opens storage, connects the replica (replicator.ts) to the service, and runs the timers.
  *
  * Invariants: there is no module state, so nodes can share a process. `stop` releases all timers, handles and
  * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
@@ -46,7 +46,7 @@ import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { QueueService } from './queues/queue_service.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
-import { Replica } from './replication/replica.ts';
+import { Replica } from './replication/replicator.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
 
 const SWEEP_MS = 100;

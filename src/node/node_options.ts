@@ -8,7 +8,7 @@ import type { Config } from '../foundation/settings/config.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
 import type { Disk } from '../storage/disk/disk.ts';
-import type { SharedReads } from '../storage/shared/shared_reads.ts';
+import type { SharedReads } from '../storage/threads/memtable_publisher.ts';
 import type { MemberReplaced } from './background/member_replacement.ts';
 import type { Identity } from './directory/identity.ts';
 import type { MetricsSource } from './health.ts';

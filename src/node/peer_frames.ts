@@ -18,7 +18,7 @@ import {
   FRAME_TIME,
 } from '../wire/peer_codec.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
-import type { Replica } from './replication/replica.ts';
+import type { Replica } from './replication/replicator.ts';
 import type { StoreClock } from './replication/store_clock.ts';
 
 interface PeerFramesOptions {

@@ -10,8 +10,7 @@
  *   keys are held until then, even if they are skipped.
  * - The keys of a collection go through its rules. Its index keys are read even if they are skipped.
  */
-import { type CollectionKey, collectionKeyOf, RecordId } from '../application/collection/keys.ts';
-import { type Item, Loader } from '../application/collection/loader.ts';
+
 import { internalsOf } from '../client/internals.ts';
 import { checkKey, keyText, storedPrefixOf } from '../client/requests/key_range.ts';
 import { checkValue } from '../client/requests/operations.ts';
@@ -19,6 +18,8 @@ import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
+import { type CollectionKey, collectionKeyOf, RecordId } from '../layers/collections/keys.ts';
+import { type Item, Loader } from '../layers/collections/loader.ts';
 import { jobKeyOf } from '../wire/queue/job_keys.ts';
 import { isExact } from './record_parser.ts';
 import type { TransferRecord } from './records.ts';

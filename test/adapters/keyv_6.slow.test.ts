@@ -13,7 +13,7 @@ test('clears and lists one namespace when instances of Keyv 6 share an adapter',
   const program = `
     import { deepStrictEqual as equal } from 'node:assert';
     import Keyv from ${JSON.stringify(found.keyv6)};
-    import { KvorumKeyv } from ${built('adapters/keyv')};
+    import { KvorumKeyv } from ${built('layers/adapters/keyv')};
     import { open } from ${built('index')};
     const opening = open({ memory: true });
     const adapter = new KvorumKeyv(opening);

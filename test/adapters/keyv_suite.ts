@@ -2,8 +2,8 @@
 import keyvSuite, { keyvIteratorTests } from '@keyv/test-suite';
 import { Keyv } from 'keyv';
 import * as vitest from 'vitest';
-import { KvorumKeyv } from '../../src/adapters/keyv.ts';
 import { open } from '../../src/index.ts';
+import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
 
 const store = await open({ memory: true });
 vitest.afterAll(() => store.close());

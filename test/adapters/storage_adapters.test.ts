@@ -2,12 +2,12 @@
 import { Keyv } from 'keyv';
 import { createStorage } from 'unstorage';
 import * as assert from 'uvu/assert';
-import { KvorumRateLimitStore } from '../../src/adapters/express_rate_limit.ts';
-import { KvorumKeyv } from '../../src/adapters/keyv.ts';
-import { KvorumLevel } from '../../src/adapters/level.ts';
-import { KvorumSessionStore } from '../../src/adapters/session.ts';
-import { kvorumDriver } from '../../src/adapters/unstorage.ts';
 import { jsonCodec, open, type Store } from '../../src/index.ts';
+import { KvorumRateLimitStore } from '../../src/layers/adapters/express_rate_limit.ts';
+import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
+import { KvorumLevel } from '../../src/layers/adapters/level.ts';
+import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
+import { kvorumDriver } from '../../src/layers/adapters/unstorage.ts';
 import { rejects, thrownBy } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';

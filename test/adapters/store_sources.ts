@@ -1,7 +1,7 @@
 /** The ways of getting a store, each of which the adapters' outside suites run on. */
 import { connect, open, type Store } from '../../src/index.ts';
 import { localBasePort, startLocal, temporaryDirectory } from '../end_to_end/processes.ts';
-import { participant } from '../shared/participants.ts';
+import { participant } from '../processes/participants.ts';
 
 /** Runs `work` with a new store, and cleans up afterwards. */
 export type StoreSource = (work: (store: Store) => Promise<void>) => Promise<void>;

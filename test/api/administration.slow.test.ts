@@ -5,14 +5,14 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
-import * as auth from '../../src/api/grpc/messages/auth.ts';
-import * as cluster from '../../src/api/grpc/messages/cluster.ts';
-import { CompactionRequest, CompactionResponse } from '../../src/api/grpc/messages/kv.ts';
-import type { MessageType } from '../../src/api/grpc/protobuf/message_type.ts';
+import * as auth from '../../src/api/etcd/messages/auth.ts';
+import * as cluster from '../../src/api/etcd/messages/cluster.ts';
+import { CompactionRequest, CompactionResponse } from '../../src/api/etcd/messages/kv.ts';
+import type { MessageType } from '../../src/api/etcd/protobuf/message_type.ts';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
+import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { ACTIONS, type AdminAction } from '../../src/wire/commands/actions.ts';
 import { requireBinaries } from '../binaries.ts';
 import { NatsServer } from '../nats/nats_server.ts';

@@ -3,8 +3,8 @@
  * keys.
  */
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { connect } from '../../src/client/connect.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { Identity } from '../../src/service/identity.ts';
 import { base64 } from '../bytes.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';

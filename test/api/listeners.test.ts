@@ -13,7 +13,7 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';

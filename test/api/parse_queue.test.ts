@@ -4,8 +4,8 @@ import { connect, constants } from 'node:http2';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import * as assert from 'uvu/assert';
-import { EtcdApi } from '../../src/api/grpc/etcd_api.ts';
-import { PutRequest } from '../../src/api/grpc/messages/kv.ts';
+import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
+import { PutRequest } from '../../src/api/etcd/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { parseInTurn } from '../../src/api/parse_queue.ts';
@@ -17,8 +17,8 @@ import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { settled, TestTime } from '../test_time.ts';
 import { turns, until } from '../waiting.ts';
+import { u32 } from './etcd/h2_server.ts';
 import { FakeService } from './fake_service.ts';
-import { u32 } from './grpc/h2_server.ts';
 
 const LARGE = 'AAAA'.repeat(SMALL_REQUEST_BYTES / 2);
 

@@ -8,8 +8,8 @@
 import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';
 import { connect as connectTcp } from 'node:net';
 import * as assert from 'uvu/assert';
-import { EtcdApi } from '../../src/api/grpc/etcd_api.ts';
-import { RangeRequest, RangeResponse } from '../../src/api/grpc/messages/kv.ts';
+import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
+import { RangeRequest, RangeResponse } from '../../src/api/etcd/messages/kv.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { ResponseBudget } from '../../src/api/response_budget.ts';

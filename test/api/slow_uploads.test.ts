@@ -3,7 +3,7 @@ import { request as requestHttp1 } from 'node:http';
 import { connect as connectHttp2 } from 'node:http2';
 import type { Writable } from 'node:stream';
 import * as assert from 'uvu/assert';
-import { EtcdApi } from '../../src/api/grpc/etcd_api.ts';
+import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';

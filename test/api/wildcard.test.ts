@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 

@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { realPorts } from '../../src/real_ports.ts';
-import { startServer } from '../../src/server.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
+import { startServer } from '../../src/server/start_server.ts';
 import { skipUnlessLoopbackRange } from '../skip.ts';
 import { test } from '../suite.ts';
 

@@ -1,7 +1,7 @@
 /** A withdrawn signing key ends its tokens in caches, on connections and in watches. */
 import * as assert from 'uvu/assert';
+import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { base64 } from '../bytes.ts';

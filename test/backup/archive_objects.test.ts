@@ -22,8 +22,8 @@ import {
 } from '../../src/backup/archive/sealed_object.ts';
 import { decodeSegment, encodeSegment } from '../../src/backup/archive/segment_codec.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Entry } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
 
 const { random } = realPorts();

@@ -6,7 +6,7 @@ import { buffer } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
 import { exchange, type HttpResponse } from '../../src/backup/targets/aws_http.ts';
 import type { Timers } from '../../src/foundation/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 

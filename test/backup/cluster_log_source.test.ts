@@ -6,7 +6,7 @@ import * as assert from 'uvu/assert';
 import { ClusterLogSource } from '../../src/backup/archiver/log_source.ts';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { withCluster } from '../client/fake_cluster.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -9,8 +9,8 @@ import {
   writeSegment,
 } from '../../src/backup/archiver/archived_log.ts';
 import { LogTail } from '../../src/backup/archiver/open_generation.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Entry } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { LogPage } from '../../src/wire/client/log_page_codec.ts';
 import { EntryBuilder } from '../../src/wire/commands/entry_codec.ts';
 import { test } from '../suite.ts';

@@ -8,8 +8,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { openTarget } from '../../src/backup/targets/open_target.ts';
-import { connect } from '../../src/connect.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { connect } from '../../src/client/connect.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import {
   Command,

@@ -7,7 +7,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createServer as createTlsServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import type { Ports } from '../../src/foundation/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 
 export const ACCESS_KEY = 'AKIDTEST';
 export const SECRET_KEY = 'secret/with+signs=';

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { probeTarget } from '../../src/backup/archiver/archiver.ts';
 import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { issueCertificate, makeAuthority } from '../../src/security/certificates/authority.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

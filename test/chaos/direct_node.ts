@@ -4,9 +4,9 @@
  */
 import { openConnection, type TcpConnection } from '../../src/client/cluster/tcp_connection.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { copyRecord, keyAfter, type StoredRecord } from '../../src/foundation/record.ts';
 import { userKey } from '../../src/kv/model/keyspace.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { readStatus } from '../../src/wire/client/client_admin_codec.ts';
 import { readBatch, readPage, writeScan, writeWatch } from '../../src/wire/client/client_codec.ts';

@@ -8,8 +8,8 @@ import { TcpChannel } from '../../src/client/cluster/tcp_channel.ts';
 import { createStore } from '../../src/client/store.ts';
 import type { Channel, ChannelOptions } from '../../src/client/types/channel.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type {
   GetRequest,

@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import {
   Command,
   killAll,

@@ -1,13 +1,13 @@
 /** Tests tuple keys: their syntax, and the key commands as processes against one node. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
-import { queue } from '../../src/application/queue.ts';
 import { shownKey, shownTuple } from '../../src/cli/keys/key_syntax.ts';
 import { parseTuple, tupleWordAt } from '../../src/cli/keys/tuple_syntax.ts';
+import { connect } from '../../src/client/connect.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
-import { connect } from '../../src/connect.ts';
-import { open } from '../../src/embedded.ts';
+import { open } from '../../src/embedded/open.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { queue } from '../../src/layers/queue.ts';
 import {
   Command,
   killAll,

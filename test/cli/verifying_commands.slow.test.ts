@@ -4,10 +4,10 @@ import * as fs from 'node:fs';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { chainedLine, FIRST_HASH } from '../../src/security/audit/chain.ts';
-import { startServer } from '../../src/server.ts';
+import { startServer } from '../../src/server/start_server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
 import {
   Command,

@@ -1,9 +1,9 @@
 /** Tests that codecs refuse what they cannot encode, and that every call names a key it cannot decode. */
 import * as assert from 'uvu/assert';
-import { AdapterView } from '../../src/adapters/adapter_view.ts';
-import { collection } from '../../src/application/collections.ts';
-import { queue } from '../../src/application/queue.ts';
 import { type Codec, connect, jsonCodec, open, type Store, stringCodec } from '../../src/index.ts';
+import { AdapterView } from '../../src/layers/adapters/adapter_view.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';

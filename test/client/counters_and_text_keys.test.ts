@@ -1,7 +1,7 @@
 /** `increment`, and stores whose keys are read as text. */
 import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
-import { type EmbeddedStore, open } from '../../src/embedded.ts';
+import { type EmbeddedStore, open } from '../../src/embedded/open.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { test } from '../suite.ts';
 

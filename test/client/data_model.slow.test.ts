@@ -5,8 +5,8 @@
 
 import * as assert from 'uvu/assert';
 import { jsonCodec } from '../../src/client/codecs.ts';
+import { connect } from '../../src/client/connect.ts';
 import type { KeyEntry, Store, TxnCompare, TxnOperation } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
 import { text } from '../bytes.ts';

@@ -2,7 +2,7 @@
  * A fake cluster for client tests. Its nodes share one store, and each sits behind a fault-injecting proxy.
  */
 import { startTcpListener, type TcpListener } from '../../src/api/tcp/listener.ts';
-import { connectWith } from '../../src/client/connect.ts';
+import { connectWith } from '../../src/client/connect_with.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import type { MemberInfo } from '../../src/wire/messages/messages.ts';

@@ -8,7 +8,7 @@ import { LeaseKeeper } from '../../src/client/locks/lease_keeper.ts';
 import type { ChannelOptions } from '../../src/client/types/channel.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { test } from '../suite.ts';
 
 const TTL_MS = 9_000;

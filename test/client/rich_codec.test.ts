@@ -4,8 +4,8 @@ import { spawnSync } from 'node:child_process';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { queue } from '../../src/application/queue.ts';
 import { open, richCodec } from '../../src/index.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
@@ -87,7 +87,7 @@ test('gives a job and a schedule their payload when the queue or its store has t
 test('warns once, and refuses nothing, when JSON turns a Date into text', () => {
   const program = `
     const { open, jsonCodec } = await import(${JSON.stringify(new URL('../../src/index.js', import.meta.url))});
-    const { queue } = await import(${JSON.stringify(new URL('../../src/application/queue.js', import.meta.url))});
+    const { queue } = await import(${JSON.stringify(new URL('../../src/layers/queue.js', import.meta.url))});
     const store = await open({ memory: true, strict: true, codec: jsonCodec() });
     await store.put('text', { at: new Date().toISOString(), url: new URL('a:b') });
     await queue(store, 'q').enqueue({ sentAt: new Date() });

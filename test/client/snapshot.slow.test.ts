@@ -6,12 +6,12 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
-import { open } from '../../src/embedded.ts';
+import { connect } from '../../src/client/connect.ts';
+import { open } from '../../src/embedded/open.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { SnapshotStream } from '../../src/service/service.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/portable_file.ts';

@@ -7,12 +7,12 @@ import { WriteSession } from '../../src/client/retries/session_channel.ts';
 import { createStore } from '../../src/client/store.ts';
 import type { Channel } from '../../src/client/types/channel.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { open } from '../../src/embedded.ts';
+import { open } from '../../src/embedded/open.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { keyAfter } from '../../src/foundation/record.ts';
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import { prefixEnd } from '../../src/kv/model/keyspace.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import type {
   GetRequest,

@@ -6,7 +6,7 @@
 import * as assert from 'uvu/assert';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { jsonCodec } from '../../src/client/codecs.ts';
-import { connectWith } from '../../src/client/connect.ts';
+import { connectWith } from '../../src/client/connect_with.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
 import { SAMPLE_ALARM, SAMPLE_HASH, SAMPLE_UPGRADE } from '../api/fake_maintenance.ts';
 import { failureOf } from '../outcomes.ts';

@@ -9,7 +9,7 @@ import {
   type TcpConnection,
 } from '../../src/client/cluster/tcp_connection.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeWelcome } from '../../src/wire/client/client_codec.ts';
 import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';

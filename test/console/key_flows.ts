@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs';
 import type { Page } from 'playwright-core';
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { formatCount } from '../../src/console/format.ts';
+import { collection } from '../../src/layers/collections.ts';
 import { text } from '../bytes.ts';
 import { until } from '../waiting.ts';
 import { type Flow, tuplesBelow, type Visit } from './browser.ts';

@@ -4,9 +4,9 @@
  */
 import type { Locator, Page } from 'playwright-core';
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
-import { queue } from '../../src/application/queue.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
 import { until } from '../waiting.ts';

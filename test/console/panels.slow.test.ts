@@ -1,9 +1,9 @@
 /** The console's views of the cluster, leases, locks, queues and users, in a browser. */
 // needs: chromium
 import * as assert from 'uvu/assert';
-import { queue } from '../../src/application/queue.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { test } from '../suite.ts';
 import { type ConsoleNode, closeBrowser, PHONE, startConsoleNode, tuplesBelow, visit } from './browser.ts';
 import { keyboardOf, PANEL_FLOWS } from './panel_flows.ts';

@@ -7,8 +7,8 @@
  * - Leases with server-chosen ids are -1000, -1001, ... in grant order.
  * - Cluster and member ids, terms, tokens, names, addresses, sizes and hashes are only checked for presence.
  */
-import type { AnyMessageType, FieldKind, GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';
-import { isZero } from '../../src/api/grpc/protobuf/message_type.ts';
+import type { AnyMessageType, FieldKind, GenericMessage } from '../../src/api/etcd/protobuf/message_type.ts';
+import { isZero } from '../../src/api/etcd/protobuf/message_type.ts';
 
 export type Plain = string | number | boolean | readonly Plain[] | { readonly [name: string]: Plain };
 

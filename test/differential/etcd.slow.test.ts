@@ -10,9 +10,9 @@
 // needs: etcd, etcd35
 
 import * as assert from 'uvu/assert';
-import { etcdMethods } from '../../src/api/grpc/services/methods.ts';
+import { etcdMethods } from '../../src/api/etcd/services/methods.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';

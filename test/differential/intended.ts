@@ -2,7 +2,7 @@
  * The table of all deliberate differences between Kvorum and etcd. Each row also appears in
  * docs/reference/etcd.md. Any other difference is a bug.
  */
-import { CODE } from '../../src/api/grpc/status.ts';
+import { CODE } from '../../src/api/etcd/status.ts';
 import type { ApiRequest, ApiResponse, Plain } from './asks.ts';
 import type { EtcdRelease } from './servers.ts';
 

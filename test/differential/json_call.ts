@@ -3,10 +3,10 @@
  * field.
  */
 import { request } from 'node:http';
-import { GATEWAY_PATHS, parseExactJson } from '../../src/api/grpc/gateway.ts';
-import type { Method } from '../../src/api/grpc/method.ts';
-import { fromJson, toJson } from '../../src/api/grpc/protobuf/json.ts';
-import type { GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';
+import { GATEWAY_PATHS, parseExactJson } from '../../src/api/etcd/gateway.ts';
+import type { Method } from '../../src/api/etcd/method.ts';
+import { fromJson, toJson } from '../../src/api/etcd/protobuf/json.ts';
+import type { GenericMessage } from '../../src/api/etcd/protobuf/message_type.ts';
 
 const UNKNOWN_FIELD = '"a_field_of_a_later_release":{"list":[1,2.5,null]}';
 const ROUTES = new Map(Object.entries(GATEWAY_PATHS).map(([route, method]) => [method, route]));

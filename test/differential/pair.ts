@@ -1,5 +1,5 @@
 /** Sends the same requests to two etcd API servers, reports differences, and shrinks a failing run. */
-import type { Method } from '../../src/api/grpc/method.ts';
+import type { Method } from '../../src/api/etcd/method.ts';
 import { type ApiRequest, type ApiResponse, type Plain, UNSHIFTED_START_REVISION } from './asks.ts';
 import { type Kind, ROOT_PASSWORD } from './generate.ts';
 import { INTENDED_DIFFERENCES, type IntendedDifference } from './intended.ts';

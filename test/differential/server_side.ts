@@ -13,10 +13,10 @@ import {
   connect,
   type IncomingHttpHeaders,
 } from 'node:http2';
-import type { Method } from '../../src/api/grpc/method.ts';
-import type { GenericMessage } from '../../src/api/grpc/protobuf/message_type.ts';
-import { WireReader } from '../../src/api/grpc/protobuf/wire_reader.ts';
-import { CODE } from '../../src/api/grpc/status.ts';
+import type { Method } from '../../src/api/etcd/method.ts';
+import type { GenericMessage } from '../../src/api/etcd/protobuf/message_type.ts';
+import { WireReader } from '../../src/api/etcd/protobuf/wire_reader.ts';
+import { CODE } from '../../src/api/etcd/status.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import {
   type ApiRequest,

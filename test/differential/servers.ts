@@ -5,7 +5,7 @@
 import { spawn } from 'node:child_process';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { startServer } from '../../src/server.ts';
+import { startServer } from '../../src/server/start_server.ts';
 import { killOnExit, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';

@@ -2,8 +2,9 @@
  * The steps of the drill, in order. Each follows the manual's procedure with the CLI and then verifies the
  * result.
  */
+
+import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
 import type { MemberInfo, NodeStatus } from '../../src/wire/messages/messages.ts';
 import { startSeaweed } from '../backup/seaweed.ts';
 import { requireBinaries } from '../binaries.ts';

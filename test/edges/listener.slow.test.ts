@@ -7,11 +7,11 @@ import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { startTcpListener, type TcpListener } from '../../src/api/tcp/listener.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Operation } from '../../src/kv/model/command.ts';
 import { USER_SPACE_END } from '../../src/kv/model/keyspace.ts';
 import { Waiters } from '../../src/node/waiters.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import {

@@ -15,10 +15,10 @@ import { parseCondition, parseOperation, splitWords } from '../../src/cli/keys/t
 import { parseMember } from '../../src/cli/serve.ts';
 import { parseAddress } from '../../src/foundation/address.ts';
 import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { type Config, isAddress, parseConfig } from '../../src/foundation/settings/config.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { crc32 } from '../../src/storage/crc32.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';

@@ -3,7 +3,7 @@
  */
 import { spawn } from 'node:child_process';
 import * as assert from 'uvu/assert';
-import { open } from '../../src/embedded.ts';
+import { open } from '../../src/embedded/open.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { killAll, serve, temporaryDirectory, UNMEASURED_INDEX } from './processes.ts';

@@ -2,8 +2,8 @@
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
 import { connect, open } from '../../src/index.ts';
+import { collection } from '../../src/layers/collections.ts';
 import {
   Command,
   killAll,
@@ -14,8 +14,8 @@ import {
   statusOf,
   temporaryDirectory,
 } from '../end_to_end/processes.ts';
+import { ownerOf } from '../processes/participants.ts';
 import { projectRoot } from '../rules/source_file.ts';
-import { ownerOf } from '../shared/participants.ts';
 import { test } from '../suite.ts';
 import { eventually, until } from '../waiting.ts';
 

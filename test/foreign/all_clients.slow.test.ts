@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url';
 import { noop } from 'cockatiel';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
-import { Etcdctl, interrupt, ThreeNodeCluster, waitForOutput } from '../api/grpc/etcdctl.ts';
+import { Etcdctl, interrupt, ThreeNodeCluster, waitForOutput } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { nodeEndpointName } from '../chaos/hello_names.ts';
 import { Links } from '../chaos/links.ts';

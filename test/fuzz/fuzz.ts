@@ -6,9 +6,9 @@
  * if a count or budget is not back at zero afterwards.
  */
 import * as assert from 'uvu/assert';
-import { etcdMethods } from '../../src/api/grpc/services/methods.ts';
+import { etcdMethods } from '../../src/api/etcd/services/methods.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { SECRET, Target } from '../hostile/target.ts';
 import { sendHttp } from '../hostile/whole_request.ts';

@@ -4,9 +4,9 @@
  */
 import { connect, type Socket } from 'node:net';
 import { gzipSync } from 'node:zlib';
-import { GATEWAY_PATHS } from '../../src/api/grpc/gateway.ts';
-import type { Method } from '../../src/api/grpc/method.ts';
-import { fromJson } from '../../src/api/grpc/protobuf/json.ts';
+import { GATEWAY_PATHS } from '../../src/api/etcd/gateway.ts';
+import type { Method } from '../../src/api/etcd/method.ts';
+import { fromJson } from '../../src/api/etcd/protobuf/json.ts';
 import { ByteOutput } from '../../src/api/http2/byte_output.ts';
 import { OPCODE_BY_CALL } from '../../src/api/nats/call.ts';
 import { ROUTE_BY_CALL } from '../../src/api/nats/json_calls.ts';
@@ -17,7 +17,7 @@ import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import { writeHello } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { literalBlock, rawFrame, rawPreface, u32 } from '../api/grpc/h2_server.ts';
+import { literalBlock, rawFrame, rawPreface, u32 } from '../api/etcd/h2_server.ts';
 import { frame } from '../api/raw_client.ts';
 import { hello } from '../hostile/peer_bytes.ts';
 import { type Inputs, MIB, PREFIX, repeated } from './inputs.ts';

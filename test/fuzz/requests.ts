@@ -2,7 +2,7 @@
  * Generates the requests of each protocol: mostly valid, so that they get past the first check, and sometimes
  * floods of tiny items. They follow the tables of routes, opcodes and methods, so a new call is included.
  */
-import type { AnyMessageType } from '../../src/api/grpc/protobuf/message_type.ts';
+import type { AnyMessageType } from '../../src/api/etcd/protobuf/message_type.ts';
 import type { Route } from '../../src/api/rest/routing/route.ts';
 import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { ByteWriter } from '../../src/wire/bytes/varint.ts';

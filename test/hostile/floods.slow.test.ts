@@ -17,7 +17,7 @@ import { writeCredentials } from '../../src/wire/client/client_auth_codec.ts';
 import { writeWatch } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { decodeError } from '../../src/wire/error_codec.ts';
-import { u32 } from '../api/grpc/h2_server.ts';
+import { u32 } from '../api/etcd/h2_server.ts';
 import { getFields, RawClient, toStoredKey } from '../api/raw_client.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';

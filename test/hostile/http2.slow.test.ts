@@ -1,12 +1,12 @@
 /**
  * Tests a running node with bad HTTP/2 and gRPC input: invalid HPACK table references, malformed requests,
  * and invalid gRPC or Protobuf messages. Framing violations are tested in
- * test/api/grpc/http2_attacks.test.ts.
+ * test/api/etcd/http2_attacks.test.ts.
  */
 import { gzipSync } from 'node:zlib';
-import { type Code, goNameOf } from '../../src/api/grpc/status.ts';
+import { type Code, goNameOf } from '../../src/api/etcd/status.ts';
 import { HeaderDecoder } from '../../src/api/http2/hpack.ts';
-import { literalBlock, RawClient, rawFrame, rawPreface } from '../api/grpc/h2_server.ts';
+import { literalBlock, RawClient, rawFrame, rawPreface } from '../api/etcd/h2_server.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { checkRows, flagLeakedSecret, type Row } from './rows.ts';

@@ -3,10 +3,10 @@
  * memtables are flushed to a tree.
  */
 
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
 import type { StateMachineLimits } from '../../src/kv/model/limits.ts';
 import { StateMachine } from '../../src/kv/state_machine.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import type { KvEngine, LoadRequest } from '../../src/storage/engine/engine_port.ts';

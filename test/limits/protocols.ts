@@ -1,7 +1,7 @@
 /** Sends the model's requests over each protocol, and converts answers and events to the model's types. */
 import { connect as connectNats } from '@nats-io/transport-node';
+import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import {
   type ApiEntry,

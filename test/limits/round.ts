@@ -10,7 +10,7 @@
  * - the node ends, stalls or logs an error
  */
 import { rmSync } from 'node:fs';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { MAX_WRITE_AMPLIFICATION_BYTES } from '../../src/kv/model/limits.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';

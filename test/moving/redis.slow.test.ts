@@ -13,11 +13,11 @@ import { Redis } from 'ioredis';
 import { Keyv } from 'keyv';
 import { createClient } from 'redis';
 import * as assert from 'uvu/assert';
-import { KvorumKeyv } from '../../src/adapters/keyv.ts';
-import { KvorumSessionStore } from '../../src/adapters/session.ts';
 import { openRedis } from '../../src/cli/transfer/redis_import.ts';
 import { open } from '../../src/index.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
+import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
+import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
 import type { RecordSource, TransferRecord } from '../../src/transfer/records.ts';
 import { requireBinaries } from '../binaries.ts';
 import {

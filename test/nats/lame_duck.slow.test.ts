@@ -2,9 +2,9 @@
 // needs: nats-server
 import { connect as connectNats } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { requireBinaries } from '../binaries.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';

@@ -5,7 +5,7 @@
 // needs: nats-server
 
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { requireBinaries } from '../binaries.ts';
 import {
   killAll,

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { inspect } from 'node:util';
 import * as assert from 'uvu/assert';
 import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';

@@ -5,10 +5,10 @@ import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { messageOf } from '../../src/foundation/errors.ts';
 import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { requireBinaries } from '../binaries.ts';
 import { type CertificateFiles, testCertificates } from '../certificates.ts';
 import { test } from '../suite.ts';
@@ -33,7 +33,7 @@ async function outcomeOf(servers: readonly string[], tlsCaFile?: string): Promis
 async function outcomeWithDefaultCa(server: string, caFile: string): Promise<string> {
   const program = `
     const { NatsBus } = await import('${new URL('../../src/foundation/nats/nats_bus.js', import.meta.url)}');
-    const { realPorts } = await import('${new URL('../../src/real_ports.js', import.meta.url)}');
+    const { realPorts } = await import('${new URL('../../src/foundation/real_ports.js', import.meta.url)}');
     const report = (message) => (console.log(message), process.exit());
     new NatsBus({ servers: ['${server}'], name: 'test', ports: realPorts(), report });`;
   const options = { env: { ...process.env, NODE_EXTRA_CA_CERTS: caFile }, timeout: 20_000 };

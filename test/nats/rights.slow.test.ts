@@ -7,11 +7,11 @@
 
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { realPorts } from '../../src/real_ports.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { requireBinaries } from '../binaries.ts';

@@ -1,9 +1,9 @@
 /** Tests that the leader refuses a costly write before it logs it, and accepts a cheap one. */
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
 import { restorePrefix } from '../../src/backup/restore_prefix.ts';
 import type { Store, TxnOperation } from '../../src/client/types/store_types.ts';
 import type { Command } from '../../src/kv/model/command.ts';
+import { collection } from '../../src/layers/collections.ts';
 import type { KvorumNode } from '../../src/node/node.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';

@@ -2,8 +2,8 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { CircuitBreaker, PeerRpc } from '../../src/node/peers/peer_rpc.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { decodeRequest, encodeResponse, PEER_WRITE } from '../../src/wire/peer_codec.ts';
 import type { Transport } from '../../transports/transport.ts';
 import { test } from '../suite.ts';

@@ -8,6 +8,7 @@
 
 import { createStore } from '../../src/client/store.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
@@ -18,7 +19,6 @@ import type { Member } from '../../src/raft/types.ts';
 import { ScryptPasswords } from '../../src/security/passwords.ts';
 import { type LossRule, MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import type { MemberAddResponse } from '../../src/wire/messages/messages.ts';
-import { EmbeddedChannel } from '../../src/wiring/embedded/embedded_channel.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 import { testPorts } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';

@@ -6,7 +6,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { open } from '../../src/embedded.ts';
+import { open } from '../../src/embedded/open.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 

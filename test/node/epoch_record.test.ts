@@ -3,12 +3,12 @@
  * state.
  */
 import * as assert from 'uvu/assert';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { EpochRecord, writeFirstRecord } from '../../src/node/directory/epoch_record.ts';
 import { openStorage } from '../../src/node/directory/node_storage.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { makeDurableDirectory } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';

@@ -23,7 +23,7 @@ session.connect();
 await session.post('Profiler.enable');
 await session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: false });
 // Loaded only now: V8 does not count the calls of functions that it has compiled before.
-const { open } = await import('../../src/embedded.ts');
+const { open } = await import('../../src/embedded/open.ts');
 const store = await open({ path: process.argv[2]! });
 for (let i = 0; i < WARM_UP_CALLS; i++) await store.put(`warm${i}`, 'value');
 

@@ -2,9 +2,9 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import { readIdentity, writeIdentity } from '../../src/node/directory/identity.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { test } from '../suite.ts';
 

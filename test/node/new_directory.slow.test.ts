@@ -1,8 +1,8 @@
 /** Tests how a restore fills its directory, with a crash or a disk error at each of its operations. */
 import * as assert from 'uvu/assert';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { restoreDirectory } from '../../src/node/offline/restore.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { saveSnapshot } from '../../src/storage/snapshot/portable_file.ts';
 import { text } from '../bytes.ts';

@@ -1,9 +1,9 @@
 /** Tests proposal metrics: each failure counts once, and a settled proposal no longer counts as pending. */
 import * as assert from 'uvu/assert';
 import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { test } from '../suite.ts';
 
 const counts = ({ pendingCount, committed, failed }: Proposals): number[] => [

@@ -1,8 +1,8 @@
 /** Tests that scans which arrive together leave the event loop its turns. */
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { TurnShare } from '../../src/foundation/turn_share.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';

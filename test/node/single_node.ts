@@ -1,14 +1,14 @@
 /** Starts a single-node cluster on a memory disk, with a store over its service. */
 import { createStore } from '../../src/client/store.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { singleNodeIdentity } from '../../src/node/directory/bootstrap.ts';
 import { KvorumNode } from '../../src/node/node.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
-import { EmbeddedChannel } from '../../src/wiring/embedded/embedded_channel.ts';
 import { MemoryNetwork } from '../../transports/memory.ts';
 
 const MIB = 1024 * 1024;

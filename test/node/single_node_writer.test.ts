@@ -5,6 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
@@ -12,7 +13,6 @@ import { StateMachine } from '../../src/kv/state_machine.ts';
 import { Applier } from '../../src/node/replication/applier.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
 import { ENTRY_COMMAND, type Entry } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';

@@ -2,12 +2,12 @@
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { offlineConfig } from '../../src/cli/config/setting_options.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import type { Command } from '../../src/kv/model/command.ts';
 import { type OfflineConfig, OfflineStore } from '../../src/node/offline/offline_store.ts';
 import { scanPrefix } from '../../src/node/offline/past_store.ts';
 import { ENTRY_COMMAND } from '../../src/raft/types.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { EntryBuilder, encodeLimits } from '../../src/wire/commands/entry_codec.ts';

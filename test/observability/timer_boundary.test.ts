@@ -3,7 +3,7 @@ import { renameSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { withTimerBoundary } from '../../src/foundation/observability/timer_boundary.ts';
-import { type Server, type ServerOptions, startServer } from '../../src/server.ts';
+import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import { testCertificates } from '../certificates.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { rejects } from '../outcomes.ts';

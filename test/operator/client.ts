@@ -2,7 +2,7 @@
  * A real client whose answers go into the ledger. The test learns from the bytes on the wire which machine
  * served a call, and so to which history the answer belongs.
  */
-import { connectWith } from '../../src/client/connect.ts';
+import { connectWith } from '../../src/client/connect_with.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Dial } from '../../src/foundation/streams/byte_stream.ts';

@@ -5,12 +5,12 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
+import { startEmbeddedNode } from '../../src/embedded/embedded_node.ts';
+import { keepProcessAlive } from '../../src/foundation/close_on_exit.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect, open, type Store } from '../../src/index.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { keepProcessAlive } from '../../src/wiring/embedded/close_on_exit.ts';
-import { startEmbeddedNode } from '../../src/wiring/embedded/embedded_node.ts';
 import { killAll, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { codeOf } from '../outcomes.ts';

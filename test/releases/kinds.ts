@@ -2,7 +2,7 @@
  * Defines the kinds of data directory fixtures for each release, and their settings. The cluster runs in one
  * process on in-memory disks, so its members need no ports.
  */
-import type { EmbeddedStore, OpenOptions } from '../../src/embedded.ts';
+import type { EmbeddedStore, OpenOptions } from '../../src/embedded/open.ts';
 import type { Disk } from '../../src/storage/disk/disk.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 

@@ -18,7 +18,7 @@ const { outputFiles } = await build({
   entryPoints: {
     main: 'build/src/cli/main.js',
     index: 'build/src/index.js',
-    collections: 'build/src/application/collections.js',
+    collections: 'build/src/layers/collections.js',
   },
   bundle: true,
   splitting: true,

@@ -3,7 +3,7 @@
  * addresses.
  */
 import { type AdminClient, connectAdmin } from '../../src/client/cluster/admin.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { DirectNode, type StoredEntry, type StoredEvent } from '../chaos/direct_node.ts';
 import { type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';

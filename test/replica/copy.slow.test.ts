@@ -4,13 +4,13 @@ import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync, writeF
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
-import { resolveTransport } from '../../src/connect.ts';
+import { resolveTransport } from '../../src/client/connect.ts';
+import { ApplicationReplica } from '../../src/embedded/replica/application_replica.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { type CopyProgress, open, silentLogger, startServer } from '../../src/index.ts';
-import { Replica } from '../../src/node/replication/replica.ts';
+import { Replica } from '../../src/node/replication/replicator.ts';
 import { levelCommand, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
-import { realPorts } from '../../src/real_ports.ts';
-import { ApplicationReplica } from '../../src/replica/application_replica.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { codeOf, rejects } from '../outcomes.ts';

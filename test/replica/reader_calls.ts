@@ -1,5 +1,5 @@
 /** Runs on a reader thread, and makes the call that the test names. */
-import type { Reader } from '../../src/api/threads/reader.ts';
+import type { Reader } from '../../src/embedded/threads/reader.ts';
 import { text } from '../bytes.ts';
 
 const textOf = (value: Uint8Array | undefined): string | undefined => value && text(value);

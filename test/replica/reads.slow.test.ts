@@ -1,9 +1,9 @@
 /** Tests what a replica's reads see, where they are served, and the layers on top of a replica. */
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
-import { mirror } from '../../src/application/mirror.ts';
-import { queue } from '../../src/application/queue.ts';
 import { internalsOf } from '../../src/client/internals.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { mirror } from '../../src/layers/mirror.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { codeOf, codeOfSync, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { pending, until } from '../waiting.ts';

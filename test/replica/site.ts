@@ -1,6 +1,8 @@
 /** A node in this process, which replicas reach only through a proxy that a test can freeze. */
 import { join } from 'node:path';
 import { createStore } from '../../src/client/store.ts';
+import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import {
   type ConfigInput,
@@ -13,8 +15,6 @@ import {
   startServer,
   stringCodec,
 } from '../../src/index.ts';
-import { realPorts } from '../../src/real_ports.ts';
-import { EmbeddedChannel } from '../../src/wiring/embedded/embedded_channel.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePort } from '../free_ports.ts';
 import { test } from '../suite.ts';

@@ -3,7 +3,7 @@
  * folders. Each check returns its violations as text.
  */
 import { isBuiltin } from 'node:module';
-import { importProblem, layerOf, packageOf, packageProblem } from './layers.ts';
+import { importProblem, layerOf, packageOf, packageProblem } from './modules.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
 /** Returns imports that the layer table forbids, and relative imports of missing files. */
@@ -11,7 +11,7 @@ export function layerProblems(files: readonly SourceFile[]): string[] {
   const known = new Set(files.map((file) => file.path));
   const problems: string[] = [];
   for (const file of files) {
-    if (layerOf(file.path) === undefined) problems.push(`${file.path}: in no layer of test/rules/layers.ts`);
+    if (layerOf(file.path) === undefined) problems.push(`${file.path}: in no layer of test/rules/modules.ts`);
     for (const { specifier, typeOnly, line } of file.imports) {
       const target = resolveImport(file.path, specifier);
       if (target !== undefined && !known.has(target)) {

@@ -11,7 +11,7 @@ import {
   unreachableFolders,
   unshippedImports,
 } from './import_rules.ts';
-import { importProblem, LAYERS, layerOf, packageProblem } from './layers.ts';
+import { importProblem, LAYERS, layerOf, packageProblem } from './modules.ts';
 import { projectRoot, readSources, type SourceFile, sourceFile } from './source_file.ts';
 
 const product = readSources(['src', 'transports']);
@@ -21,15 +21,14 @@ const ROOTS = [
   'src/client.ts',
   'src/otel.ts',
   'src/sim.ts',
-  'src/application/',
-  'src/adapters/',
+  'src/layers/',
   'src/cli/',
   'src/console/main.tsx',
   'src/sim/',
 ];
 /** Entry points of worker threads. They are loaded by URL, not imported. */
 const WORKERS = [
-  'src/api/threads/reader_worker.ts',
+  'src/embedded/threads/reader_worker.ts',
   'src/storage/tables/jobs/job_worker.ts',
   'src/security/bcrypt_worker.ts',
 ];
@@ -119,7 +118,7 @@ test('the import checker detects a forbidden import, including a type import', (
     'src/node/c.ts: node may not import transports/tcp.ts (line 1)',
     'src/node/c.ts: node may not import package pino (line 2)',
     'src/client/d.ts: client may import src/kv/b.ts by `import type` only (line 1)',
-    'src/elsewhere/e.ts: in no layer of test/rules/layers.ts',
+    'src/elsewhere/e.ts: in no layer of test/rules/modules.ts',
     'src/wire/f.ts:1: imports ./gone.ts, which is no source of the project',
   ]);
 });
@@ -156,7 +155,7 @@ test('the import checker applies the most specific layering rule', () => {
   assert.is(layerOf('src/nowhere.ts'), undefined);
   assert.is(importProblem('src/api/tcp/listener.ts', 'src/node/node.ts', false), undefined);
   assert.ok(importProblem('src/service/service.ts', 'src/node/node.ts', true));
-  assert.ok(importProblem('src/node/node.ts', 'src/real_ports.ts', false));
+  assert.ok(importProblem('src/node/node.ts', 'src/foundation/real_ports.ts', false));
   assert.is(packageProblem('src/storage/rocksdb/tree.ts', 'level-rocksdb/binding'), undefined);
   assert.ok(packageProblem('src/storage/log.ts', 'lmdb'));
 });

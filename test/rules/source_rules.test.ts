@@ -133,7 +133,13 @@ test('lint flags time and randomness that bypass the injected interfaces', () =>
   ];
   for (const path of ['src/node/x.ts', 'src/storage/x.ts', 'src/client/x.ts', 'transports/x.ts'])
     assertFlags(portsOnly, path, bad);
-  for (const path of ['src/real_ports.ts', 'src/cli/x.ts', 'src/index.ts', 'test/x.ts', 'bench/x.ts'])
+  for (const path of [
+    'src/foundation/real_ports.ts',
+    'src/cli/x.ts',
+    'src/index.ts',
+    'test/x.ts',
+    'bench/x.ts',
+  ])
     assertAllows(portsOnly, path, bad);
   assertAllows(portsOnly, 'transports/x.ts', ['socket.setTimeout(5);', 'new Date(record.expiresAtMs);']);
 });
@@ -150,7 +156,12 @@ test('lint flags code that would make simulations nondeterministic', () => {
   ];
   for (const path of ['src/node/x.ts', 'src/storage/x.ts', 'src/client/x.ts', 'src/sim/x.ts'])
     assertFlags(deterministicOnly, path, bad);
-  for (const path of ['src/cli/x.ts', 'src/real_ports.ts', 'src/sim/core/scheduler.ts', 'test/x.ts'])
+  for (const path of [
+    'src/cli/x.ts',
+    'src/foundation/real_ports.ts',
+    'src/sim/core/scheduler.ts',
+    'test/x.ts',
+  ])
     assertAllows(deterministicOnly, path, bad);
   assertAllows(deterministicOnly, 'src/sim/x.ts', [
     "import type { Socket } from 'node:net';",

@@ -2,7 +2,7 @@
  * Source rules that the compiler and the linter do not enforce. Each rule takes one source and returns its
  * violations as `path:line: why`. source_rules.test.ts tests each rule and runs them all over the project.
  */
-import { layerOf } from './layers.ts';
+import { layerOf } from './modules.ts';
 import { lineAt, type SourceFile } from './source_file.ts';
 
 export const MAX_LINES = 800;
@@ -33,7 +33,7 @@ const TIME_AND_RANDOMNESS =
 /** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
 const REAL_PORTS = new Set([
   'src/foundation/observability/pino_logger.ts',
-  'src/real_ports.ts',
+  'src/foundation/real_ports.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/disk/directory_lock.ts',
 ]);
@@ -73,39 +73,42 @@ const NOT_SIMULATED = [
   'src/backup/',
   'src/security/certificates/',
   'src/cli/',
-  'src/connect.ts',
-  'src/embedded.ts',
-  'src/wiring/embedded/',
-  'src/wiring/shared/',
+  'src/client/connect.ts',
+  'src/embedded/embedded_backup.ts',
+  'src/embedded/embedded_node.ts',
+  'src/embedded/open.ts',
+  'src/embedded/open_alone.ts',
+  'src/embedded/replica/open_replica.ts',
+  'src/foundation/close_on_exit.ts',
+  'src/embedded/processes/',
   'src/index.ts',
   'src/api/http/http1.ts',
   'src/foundation/nats/nats_bus.ts',
   'src/foundation/nats/nats_connection.ts',
   'src/foundation/streams/net_streams.ts',
   'src/foundation/observability/pino_logger.ts',
-  'src/foundation/observability/pino_logger.ts',
   'src/readers.ts',
-  'src/real_ports.ts',
+  'src/foundation/real_ports.ts',
   'src/security/bcrypt.ts',
   'src/security/bcrypt_worker.ts',
   'src/security/jwt/',
-  'src/server.ts',
-  'src/wiring/server/security/client_tls.ts',
-  'src/wiring/server/metrics/process_metrics.ts',
-  'src/wiring/server/probes.ts',
-  'src/etcd/etcd_client.ts',
-  'src/etcd/live_import.ts',
+  'src/server/start_server.ts',
+  'src/server/security/client_tls.ts',
+  'src/server/metrics/process_metrics.ts',
+  'src/server/probes.ts',
+  'src/transfer/etcd/etcd_client.ts',
+  'src/transfer/etcd/live_import.ts',
   'src/sim/main.ts',
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/node_disk.ts',
   'src/storage/process_memory.ts',
-  'src/transfer/text_input.ts',
+  'src/transfer/files/text_input.ts',
   'src/storage/rocksdb/',
   'src/storage/tables/jobs/job_worker.ts',
   'src/storage/tables/jobs/thread_output.ts',
   'src/storage/tables/jobs/worker_runner.ts',
-  'src/api/threads/',
+  'src/embedded/threads/',
   'src/security/tls/',
   // The only simulator file that uses the real event loop.
   'src/sim/core/scheduler.ts',

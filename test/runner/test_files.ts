@@ -8,8 +8,8 @@ export const projectRoot = fileURLToPath(new URL('../../..', import.meta.url));
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
   // Installations, walk-throughs of the manual, other runtimes and other people's systems.
-  'api/grpc/etcdctl_members.slow.test.js',
-  'api/grpc/etcdctl_users.slow.test.js',
+  'api/etcd/etcdctl_members.slow.test.js',
+  'api/etcd/etcdctl_users.slow.test.js',
   'console/panels_at_scale.slow.test.js',
   'deploy/pods.slow.test.js',
   'transfer/other_tools.slow.test.js',
@@ -39,8 +39,8 @@ export const LONG_FILES: readonly string[] = [
   'threads/readers_stress.slow.test.js',
   // A minute of load, or hundreds of megabytes.
   'console/million.slow.test.js',
-  'api/grpc/etcdctl_leader_death.slow.test.js',
-  'api/grpc/long_ranges.slow.test.js',
+  'api/etcd/etcdctl_leader_death.slow.test.js',
+  'api/etcd/long_ranges.slow.test.js',
   'node/slow_disk.slow.test.js',
   'releases/rolling.slow.test.js',
   'server/memory_limit.slow.test.js',

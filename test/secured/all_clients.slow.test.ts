@@ -12,7 +12,7 @@ import { promisify } from 'node:util';
 import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { Etcdctl } from '../api/grpc/etcdctl.ts';
+import { Etcdctl } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll, kvorum } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -5,9 +5,9 @@
 import { generateKeyPairSync, type KeyObject } from 'node:crypto';
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { ConnectOptions } from '../../src/client/connect.ts';
+import { connect } from '../../src/client/connect.ts';
+import type { ConnectOptions } from '../../src/client/connect_with.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
 import {
   type CertificateAndKey,
   issueCertificate,

@@ -8,7 +8,7 @@ import { Etcd3 } from 'etcd3';
 import * as assert from 'uvu/assert';
 import { KvError, messageOf } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { Middleware } from '../../src/service/pipeline.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';

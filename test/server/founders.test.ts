@@ -1,8 +1,8 @@
 /** Tests what a list of founders does to a directory that has members already. */
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { startServer } from '../../src/server.ts';
-import type { Founders } from '../../src/wiring/server/founders.ts';
+import type { Founders } from '../../src/server/founders.ts';
+import { startServer } from '../../src/server/start_server.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { RecordedLogger } from '../recorded_logger.ts';

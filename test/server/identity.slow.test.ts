@@ -2,12 +2,12 @@
 import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { connect } from '../../src/client/connect.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { connect } from '../../src/connect.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { recoverDirectory } from '../../src/node/offline/recover.ts';
-import { realPorts } from '../../src/real_ports.ts';
-import { type Server, type ServerOptions, startServer } from '../../src/server.ts';
+import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { text } from '../bytes.ts';

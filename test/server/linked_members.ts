@@ -2,7 +2,7 @@
 import { connect, createServer, type Socket } from 'node:net';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';

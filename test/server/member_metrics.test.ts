@@ -1,8 +1,8 @@
 /** Tests that the leader's metrics report unresponsive members by id. */
 import * as assert from 'uvu/assert';
 import { MetricsRegistry, prometheusText } from '../../src/foundation/observability/metrics/registry.ts';
+import { addMemberMetrics } from '../../src/server/metrics/raft_metrics.ts';
 import { memberHealthMetrics, priorityMetrics } from '../../src/service/member_metrics.ts';
-import { addMemberMetrics } from '../../src/wiring/server/metrics/raft_metrics.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { test } from '../suite.ts';
 import { Scrape } from './scrape.ts';

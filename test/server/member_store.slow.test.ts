@@ -2,11 +2,11 @@
 // waits: for elections
 import { readdirSync, readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { connect, KvError, type Server, silentLogger, startServer, stringCodec } from '../../src/index.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { MemberStore } from '../../src/server/member_store.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
-import { MemberStore } from '../../src/wiring/server/member_store.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';

@@ -7,7 +7,7 @@
 import { spawnSync } from 'node:child_process';
 import * as assert from 'uvu/assert';
 import { connect } from '../../src/index.ts';
-import { ThreeNodeCluster } from '../api/grpc/etcdctl.ts';
+import { ThreeNodeCluster } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

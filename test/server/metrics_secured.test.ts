@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { connect } from '../../src/index.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import { testCertificates } from '../certificates.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';

@@ -10,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
-import { type Server, type ServerOptions, startServer } from '../../src/server.ts';
+import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import { testCertificates } from '../certificates.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';

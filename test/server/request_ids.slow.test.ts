@@ -4,7 +4,7 @@ import { connect } from 'node:http2';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { startServer } from '../../src/server.ts';
+import { startServer } from '../../src/server/start_server.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 

@@ -2,12 +2,12 @@
 import * as assert from 'uvu/assert';
 import { BoundedWarnings } from '../../src/foundation/observability/logger.ts';
 import { SlowWrites } from '../../src/node/replication/proposals.ts';
+import { SlowCalls } from '../../src/server/call_observers.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { withMiddleware } from '../../src/service/pipeline.ts';
 import type { CallOptions } from '../../src/service/service.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
-import { SlowCalls } from '../../src/wiring/server/call_observers.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

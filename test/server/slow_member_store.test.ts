@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { ATTEMPT_TIMEOUT_MS } from '../../src/client/cluster/call.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { MemberStore } from '../../src/wiring/server/member_store.ts';
+import { MemberStore } from '../../src/server/member_store.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { text } from '../bytes.ts';
 import { test } from '../suite.ts';

@@ -1,7 +1,7 @@
 /** Tests that scans jump over deleted keys, at a cost that does not grow, and never miss a live key. */
 import * as assert from 'uvu/assert';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { ScanPage, ScanRequest, StoredRecord } from '../../src/foundation/record.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { DeadRanges } from '../../src/storage/engine/dead_ranges.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';

@@ -1,6 +1,7 @@
 /** Compares the storage engine with a reference model, on both a synchronous and an asynchronous tree. */
 
 import * as assert from 'uvu/assert';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import {
   copyRecord,
   copyWithoutValue,
@@ -10,7 +11,6 @@ import {
   type ScanRequest,
   type StoredRecord,
 } from '../../src/foundation/record.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';

@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { compareRecords, type StoredRecord } from '../../src/foundation/record.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import {
   type LevelBatch,
   type LevelDatabase,

@@ -6,7 +6,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { KvError } from '../../src/foundation/errors.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import type { LevelOpen } from '../../src/storage/rocksdb/level_binding.ts';
 import { loadRocksDb, RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';

@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { Disk } from '../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';

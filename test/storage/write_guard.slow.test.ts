@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { type EmbeddedStore, open } from '../../src/embedded.ts';
+import { type EmbeddedStore, open } from '../../src/embedded/open.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';

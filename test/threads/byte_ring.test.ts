@@ -2,7 +2,7 @@
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { ByteRing, RING_COUNTERS_BYTES } from '../../src/api/threads/byte_ring.ts';
+import { ByteRing, RING_COUNTERS_BYTES } from '../../src/embedded/threads/byte_ring.ts';
 import { test } from '../suite.ts';
 
 function ring(sizeBytes: number): ByteRing {
@@ -112,7 +112,7 @@ for (let i = 0; i < workerData.frames; ) {
 test('passes frames through the ring buffer while two threads write and read concurrently', async () => {
   const buffer = new SharedArrayBuffer(RING_COUNTERS_BYTES + 4096);
   const frames = 20_000;
-  const module = new URL('../../src/api/threads/byte_ring.js', import.meta.url).href;
+  const module = new URL('../../src/embedded/threads/byte_ring.js', import.meta.url).href;
   const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(PRODUCER_SOURCE)}`), {
     workerData: { buffer, frames, module },
   });

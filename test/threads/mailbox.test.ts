@@ -3,12 +3,12 @@
  */
 import { MessageChannel } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
-import { Doorbell, Mailbox, REQUEST, type ReaderHandle } from '../../src/api/threads/mailbox.ts';
-import { MailboxClient } from '../../src/api/threads/mailbox_client.ts';
-import { MailboxServer } from '../../src/api/threads/mailbox_server.ts';
+import { Doorbell, Mailbox, REQUEST, type ReaderHandle } from '../../src/embedded/threads/mailbox.ts';
+import { MailboxClient } from '../../src/embedded/threads/mailbox_client.ts';
+import { MailboxServer } from '../../src/embedded/threads/mailbox_server.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { CommandResult } from '../../src/kv/model/command.ts';
-import { realPorts } from '../../src/real_ports.ts';
 import type { LocalService } from '../../src/service/service.ts';
 import { decodeResult } from '../../src/wire/commands/result_codec.ts';
 import { failureOf, failureOfSync } from '../outcomes.ts';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import type { KeyEntry } from '../../src/client/types/store_types.ts';
-import { type EmbeddedStore, open } from '../../src/embedded.ts';
+import { type EmbeddedStore, open } from '../../src/embedded/open.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { attachReader } from '../../src/readers.ts';

@@ -5,8 +5,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ReaderThread } from '../../src/api/threads/reader_thread.ts';
-import { type EmbeddedStore, open } from '../../src/embedded.ts';
+import { type EmbeddedStore, open } from '../../src/embedded/open.ts';
+import type { ReaderThread } from '../../src/embedded/threads/reader_thread.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import type { StressArgs } from './stress_reader.ts';

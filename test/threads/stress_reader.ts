@@ -3,7 +3,7 @@
  * wrong result.
  */
 
-import type { Reader, ReaderSnapshot } from '../../src/api/threads/reader.ts';
+import type { Reader, ReaderSnapshot } from '../../src/embedded/threads/reader.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { checkValue, keyOf, newestRevisionOf, PAIRS, WORD } from './stress_schedule.ts';
 

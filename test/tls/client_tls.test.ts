@@ -5,8 +5,8 @@
 import * as assert from 'uvu/assert';
 import { effectiveSettings, environmentSettings } from '../../src/cli/config/effective_settings.ts';
 import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
-import { clientTlsMode } from '../../src/wiring/server/security/client_tls.ts';
-import { warnOfInsecurePorts } from '../../src/wiring/server/security/server_security.ts';
+import { clientTlsMode } from '../../src/server/security/client_tls.ts';
+import { warnOfInsecurePorts } from '../../src/server/security/server_security.ts';
 import { failureOf } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';

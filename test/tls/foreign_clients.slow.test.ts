@@ -12,7 +12,7 @@ import { connect as connectTls } from 'node:tls';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { startTestServer } from '../api/conformance/one_server.ts';
-import { Etcdctl, waitForOutput } from '../api/grpc/etcdctl.ts';
+import { Etcdctl, waitForOutput } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
 import { killAll } from '../end_to_end/processes.ts';

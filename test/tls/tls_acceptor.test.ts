@@ -4,7 +4,7 @@ import { type AddressInfo, connect as connectPlain, createServer, type Socket } 
 import { type ConnectionOptions, connect, TLSSocket } from 'node:tls';
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { TlsAcceptor } from '../../src/security/tls/tls_acceptor.ts';
 import { TlsCredentials } from '../../src/security/tls/tls_credentials.ts';
 import { testCertificates } from '../certificates.ts';

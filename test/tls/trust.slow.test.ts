@@ -11,7 +11,7 @@ import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { connect } from '../../src/index.ts';
 import { issueRevocationList } from '../../src/security/certificates/revocation_list.ts';
 import type { TlsOptions } from '../../src/security/tls/tls_options.ts';
-import { type Server, type ServerOptions, startServer } from '../../src/server.ts';
+import { type Server, type ServerOptions, startServer } from '../../src/server/start_server.ts';
 import { requireBinaries } from '../binaries.ts';
 import { testCertificates } from '../certificates.ts';
 import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';

@@ -8,11 +8,11 @@ import { connect as connectNats, headers as natsHeaders } from '@nats-io/transpo
 import { context, trace } from '@opentelemetry/api';
 import { NodeSDK } from '@opentelemetry/sdk-node';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/connect.ts';
+import { connect } from '../../src/client/connect.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { TraceContext } from '../../src/foundation/observability/tracing/tracer.ts';
 import { tracing } from '../../src/otel.ts';
-import { type Server, startServer } from '../../src/server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import { requireBinaries } from '../binaries.ts';
 import { base64 } from '../bytes.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';

@@ -4,9 +4,9 @@ import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from '
 import { open as openFile } from 'node:fs/promises';
 import { gunzipSync } from 'node:zlib';
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
-import { connect } from '../../src/connect.ts';
-import { open } from '../../src/embedded.ts';
+import { connect } from '../../src/client/connect.ts';
+import { open } from '../../src/embedded/open.ts';
+import { collection } from '../../src/layers/collections.ts';
 import {
   Command,
   killAll,

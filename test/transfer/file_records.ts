@@ -1,5 +1,5 @@
 /** Reads files that a test holds in memory. */
-import { type FileOptions, fileSource } from '../../src/transfer/file_source.ts';
+import { type FileOptions, fileSource } from '../../src/transfer/files/file_source.ts';
 import type { RecordSource, TransferRecord } from '../../src/transfer/records.ts';
 
 export function sourceOf(

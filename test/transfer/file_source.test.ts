@@ -2,12 +2,12 @@
 import { gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { type FileOptions, HEAD_LENGTH } from '../../src/transfer/file_source.ts';
+import { type FileOptions, HEAD_LENGTH } from '../../src/transfer/files/file_source.ts';
+import { JsonParser } from '../../src/transfer/files/json_parser.ts';
+import { TableParser } from '../../src/transfer/files/table_parser.ts';
 import { formatOfName } from '../../src/transfer/formats.ts';
-import { JsonParser } from '../../src/transfer/json_parser.ts';
 import { MAX_RECORD_LENGTH, type RecordParser } from '../../src/transfer/record_parser.ts';
 import type { TransferRecord } from '../../src/transfer/records.ts';
-import { TableParser } from '../../src/transfer/table_parser.ts';
 import { failureIfAnySync, failureOfSync, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { groupsOf, pairsOf, sourceOf } from './file_records.ts';

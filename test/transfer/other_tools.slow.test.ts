@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import * as assert from 'uvu/assert';
-import type { FileOptions } from '../../src/transfer/file_source.ts';
+import type { FileOptions } from '../../src/transfer/files/file_source.ts';
 import { requireBinaries } from '../binaries.ts';
 import { startEtcd } from '../differential/servers.ts';
 import { killAll, killOnExit, temporaryDirectory } from '../end_to_end/processes.ts';

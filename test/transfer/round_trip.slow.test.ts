@@ -2,13 +2,13 @@
 import { parse } from 'csv-parse/sync';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { collection } from '../../src/application/collections.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { open } from '../../src/embedded.ts';
+import { open } from '../../src/embedded/open.ts';
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from '../../src/kv/model/limits.ts';
-import { collectionRows } from '../../src/transfer/collection_rows.ts';
-import { type ExportOptions, exportText } from '../../src/transfer/export_text.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { collectionRows } from '../../src/transfer/files/collection_rows.ts';
+import { type ExportOptions, exportText } from '../../src/transfer/files/export_text.ts';
 import { FORMATS } from '../../src/transfer/formats.ts';
 import { RecordWriter, type WriteOptions } from '../../src/transfer/record_writer.ts';
 import type { TransferRecord } from '../../src/transfer/records.ts';

@@ -2,7 +2,7 @@
 
 import * as assert from 'uvu/assert';
 import type { Ports } from '../../src/foundation/ports.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { MemoryNetwork, type MemoryNetworkOptions } from '../../transports/memory.ts';
 import type { Transport } from '../../transports/transport.ts';
 import { test } from '../suite.ts';

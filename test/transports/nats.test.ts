@@ -2,7 +2,7 @@
 // needs: nats-server
 
 import { NatsBus } from '../../src/foundation/nats/nats_bus.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { NatsConnector } from '../../transports/nats.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { requireBinaries } from '../binaries.ts';

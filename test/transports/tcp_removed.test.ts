@@ -4,7 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { FAST_RETRY_OPTIONS, tcpTransport } from './tcp_lab.ts';

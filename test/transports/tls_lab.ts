@@ -1,6 +1,6 @@
 /** Peer TLS fixtures for the transport tests. */
 import { type Logger, silentLogger } from '../../src/foundation/observability/logger.ts';
-import { realPorts } from '../../src/real_ports.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { TlsCredentials } from '../../src/security/tls/tls_credentials.ts';
 import type { PeerCertificateRules } from '../../transports/peer_certificate.ts';
 import { TlsSockets } from '../../transports/tls_sockets.ts';

@@ -1,7 +1,7 @@
 /** Tests the bounds on the values of a request in JSON and in protobuf. */
 import * as assert from 'uvu/assert';
-import { TxnRequest } from '../../src/api/grpc/messages/kv.ts';
-import { WireReader } from '../../src/api/grpc/protobuf/wire_reader.ts';
+import { TxnRequest } from '../../src/api/etcd/messages/kv.ts';
+import { WireReader } from '../../src/api/etcd/protobuf/wire_reader.ts';
 import { maxCommandItems, maxRequestValues, measureJson } from '../../src/wire/bytes/request_size.ts';
 import { test } from '../suite.ts';
 

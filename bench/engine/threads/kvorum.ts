@@ -5,7 +5,7 @@
 
 import { attachReader } from 'kvorum/readers';
 import { z } from 'zod';
-import type { ReaderHandle } from '../../../src/api/threads/mailbox.ts';
+import type { ReaderHandle } from '../../../src/embedded/threads/mailbox.ts';
 import { MAX_THREADS, type ThreadedPeer } from './threaded_peer.ts';
 import { WRITE_WINDOW_SIZE, WriteWindow } from './write_window.ts';
 

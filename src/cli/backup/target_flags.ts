@@ -3,7 +3,7 @@
 import type { Command } from 'commander';
 import { readEncryptionKey } from '../../backup/archive/sealed_object.ts';
 import type { OpenedArchive } from '../../backup/archived_past.ts';
-import { realPorts } from '../../real_ports.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 
 export interface TargetFlags {
   readonly to: string;

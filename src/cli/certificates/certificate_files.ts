@@ -21,8 +21,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
-import { realPorts } from '../../real_ports.ts';
 import { namesOf } from '../../security/certificates/names.ts';
 import { pemBlocks, pemOf } from '../../security/certificates/pem.ts';
 import { CRL_PEM_LABEL, readRevocationList } from '../../security/certificates/revocation_list.ts';

@@ -8,8 +8,8 @@ import { join } from 'node:path';
 import { isWildcard, parseAddress } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { type Founders, withOwnId } from '../../server/founders.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
-import { type Founders, withOwnId } from '../../wiring/server/founders.ts';
 import { isForHost, kvorumNameOf } from '../certificates/certificate_folder.ts';
 import {
   authorityFiles,

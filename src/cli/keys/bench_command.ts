@@ -1,7 +1,7 @@
 /** `kvorum bench`: measures put and get throughput and latency on a running cluster. */
 import { randomBytes } from 'node:crypto';
 import type { Command } from 'commander';
-import { deletePrefix } from '../../application/delete_prefix.ts';
+import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { note, print, printJson, table } from '../terminal/output.ts';
 import { runInterruptible } from './lock_command.ts';

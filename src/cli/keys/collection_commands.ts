@@ -1,8 +1,8 @@
 /** `kvorum collection`: shows, checks and drops the indexes of `kvorum/collections`. */
 import type { Command } from 'commander';
-import { type Collection, collection } from '../../application/collections.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
+import { type Collection, collection } from '../../layers/collections.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { type KeyFlags, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';

@@ -1,12 +1,12 @@
 /** `kvorum put get del incr watch`: reading and writing data from the command line. */
 
 import type { Command } from 'commander';
-import { deletePrefix } from '../../application/delete_prefix.ts';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { revisionSuffix } from '../../kv/model/revision_keys.ts';
+import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';
 import { deleteAliases, displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';

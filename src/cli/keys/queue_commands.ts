@@ -1,11 +1,11 @@
 /** `kvorum queue`: inspects and manages the queues of `kvorum/queue`. */
 import type { Command } from 'commander';
-import { type JobInfo, type JobState, type Queue, queue } from '../../application/queue.ts';
-import { queueNames } from '../../application/queue_reads.ts';
 import { counted } from '../../foundation/counted.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { queueNames } from '../../layers/queue/reads.ts';
+import { type JobInfo, type JobState, type Queue, queue } from '../../layers/queue.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { isConfirmed, standardInput } from '../terminal/input.ts';
 import { EXIT_ABSENT, note, print, printJson, table } from '../terminal/output.ts';

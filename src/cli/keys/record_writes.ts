@@ -1,10 +1,11 @@
 /** Sends the key commands through a collection's rules, which are loaded only for a key of one. */
-import { collectionKeyOf, collectionsAround } from '../../application/collection/keys.ts';
-import type { Item } from '../../application/collection/loader.ts';
+
 import { internalsOf } from '../../client/internals.ts';
 import { keyText, prefixRange, storedKeyOf } from '../../client/requests/key_range.ts';
 import { checkValue } from '../../client/requests/operations.ts';
 import type { AnyKey, Store, Value } from '../../client/types/store_types.ts';
+import { collectionKeyOf, collectionsAround } from '../../layers/collections/keys.ts';
+import type { Item } from '../../layers/collections/loader.ts';
 import { note } from '../terminal/output.ts';
 
 /**
@@ -21,7 +22,7 @@ export async function writeRecord(
   const place = collectionKeyOf(key);
   if (place === undefined) return undefined;
   if (value !== undefined) checkValue(value, limits.maxValueBytes);
-  const { writeOne } = await import('../../application/collection/loader.ts');
+  const { writeOne } = await import('../../layers/collections/loader.ts');
   const { revision, old } = await writeOne(core, {
     place,
     key,

@@ -7,8 +7,8 @@
 
 import type { Command } from 'commander';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
-import { realPorts } from '../../real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';
 import type { GlobalOptions } from '../endpoints.ts';

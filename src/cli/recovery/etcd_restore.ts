@@ -1,9 +1,10 @@
 /** `kvorum restore` of a snapshot that etcd saved. */
-import { isBoltFile } from '../../etcd/bolt_file.ts';
-import { readEtcdSnapshot, wholeImport } from '../../etcd/etcd_snapshot.ts';
+
 import type { ImportStep } from '../../kv/model/import_types.ts';
 import { type RestoreOptions, restoreImported } from '../../node/offline/restore.ts';
 import { asStorageError } from '../../node/stop_reason.ts';
+import { isBoltFile } from '../../transfer/etcd/bolt_file.ts';
+import { readEtcdSnapshot, wholeImport } from '../../transfer/etcd/etcd_snapshot.ts';
 import { note, print, printJson, progressReporter } from '../terminal/output.ts';
 
 /**

@@ -6,8 +6,8 @@
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { KvError } from '../../foundation/errors.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import type { Survivor } from '../../node/offline/survivor.ts';
-import { realPorts } from '../../real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';
 import { type GlobalOptions, positiveInteger } from '../endpoints.ts';

@@ -17,10 +17,10 @@ import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
-import { realPorts } from '../../real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { sharesPast } from '../../wire/messages/lineage.ts';
 import { openArchive } from '../backup/target_flags.ts';
@@ -194,7 +194,7 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
   const [{ DEFAULT_BUMP_REVISION }, { parseConfig }, { checkFounders }] = await Promise.all([
     import('../../node/offline/raised_revision.ts'),
     import('../../foundation/settings/config.ts'),
-    import('../../wiring/server/founders.ts'),
+    import('../../server/founders.ts'),
   ]);
   const { bumpRevision, cluster, data = '', listen, peerListen, tree, id = '1' } = flags;
   const members =

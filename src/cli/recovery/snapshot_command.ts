@@ -2,7 +2,7 @@
 
 import { dirname, resolve } from 'node:path';
 import type { Command } from 'commander';
-import { realPorts } from '../../real_ports.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';

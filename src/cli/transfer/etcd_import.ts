@@ -1,8 +1,9 @@
 /** `kvorum import --from etcd://...` and `kvorum import --finish`: their flags, signals and messages. */
-import { EtcdClient } from '../../etcd/etcd_client.ts';
-import { finishImport, LiveImport } from '../../etcd/live_import.ts';
+
 import { invalidArgument } from '../../foundation/errors.ts';
-import { realPorts } from '../../real_ports.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
+import { EtcdClient } from '../../transfer/etcd/etcd_client.ts';
+import { finishImport, LiveImport } from '../../transfer/etcd/live_import.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { flagOf, note, print, printJson, progressReporter } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';

@@ -3,7 +3,7 @@ import { createReadStream } from 'node:fs';
 import { addAbortSignal } from 'node:stream';
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
-import type { FileOptions } from '../../transfer/file_source.ts';
+import type { FileOptions } from '../../transfer/files/file_source.ts';
 import { IMPORT_FORMATS } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
@@ -118,8 +118,8 @@ async function sourceOfFile(file: string | undefined, flags: FileOptions): Promi
       'the file is a URL: download it first or pipe it in; for etcd, use --from etcd://HOST:PORT',
     );
   if (/^\w+:\/\//.test(file ?? '')) throw invalidArgument('the file is a URL: give it with --from');
-  const { CHUNK_BYTES } = await import('../../transfer/text_input.ts');
-  const { fileSource } = await import('../../transfer/file_source.ts');
+  const { CHUNK_BYTES } = await import('../../transfer/files/text_input.ts');
+  const { fileSource } = await import('../../transfer/files/file_source.ts');
   if (file === undefined || file === '-') {
     const input = inputStream();
     return fileSource('standard input', (signal) => addAbortSignal(signal, input), flags);

@@ -11,7 +11,7 @@ import type { Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
-import { realPorts } from '../../real_ports.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import { RecordWriter, type WriteCounts, type WriteOptions } from '../../transfer/record_writer.ts';
 import type { RecordSource, TransferRecord } from '../../transfer/records.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
@@ -130,7 +130,7 @@ export async function runImport(
       if (!dryRun || globals.data === undefined || error?.code !== 'NOT_FOUND') throw error;
       if (!globals.json) note(`${globals.data} has no store yet: the import would create one`);
       offsetMs = 0;
-      await using empty = await (await import('../../embedded.ts')).open({ memory: true });
+      await using empty = await (await import('../../embedded/open.ts')).open({ memory: true });
       await write(empty, groups());
     });
   } finally {

@@ -2,10 +2,10 @@
 import { isIP } from 'node:net';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { realPorts } from '../../real_ports.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
 import type { RecordSource } from '../../transfer/records.ts';
-import { SESSION_PREFIX } from '../../transfer/redis_adapter_keys.ts';
-import { RedisSource } from '../../transfer/redis_source.ts';
+import { SESSION_PREFIX } from '../../transfer/redis/adapter_keys.ts';
+import { RedisSource } from '../../transfer/redis/redis_source.ts';
 import { displayKey, note } from '../terminal/output.ts';
 import { parseSourceUrl, type SourceFlags } from './source_url.ts';
 

@@ -25,7 +25,7 @@ import type { SnapshotFile, SnapshotKey } from '../../storage/snapshot/snapshot_
 import { encodeJson, PEER_SNAPSHOT, PEER_SNAPSHOT_READ, type PeerOperation } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
 /**

@@ -1,7 +1,7 @@
 /** Decides when an embedded store's node may sleep (periodic_tasks.ts), and for how long. */
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { DiskReserve } from '../directory/disk_reserve.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import type { KeyExpiry } from './expiry.ts';
 import type { Sleeper } from './periodic_tasks.ts';
 

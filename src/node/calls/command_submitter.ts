@@ -22,7 +22,7 @@ import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';

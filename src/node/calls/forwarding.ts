@@ -44,7 +44,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;

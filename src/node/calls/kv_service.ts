@@ -47,7 +47,7 @@ import type {
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Repair } from '../background/repair.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { NodeAuthService } from './auth_service.ts';

@@ -16,7 +16,7 @@ import type {
   LeasesResponse,
   LeaseTimeToLiveResponse,
 } from '../../wire/messages/messages.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 

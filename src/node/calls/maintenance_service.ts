@@ -26,7 +26,7 @@ import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 import type { Forwarding } from './forwarding.ts';
 import { hashRange } from './reads/key_hash.ts';

@@ -20,7 +20,7 @@ import type {
   MembersResponse,
 } from '../../wire/messages/messages.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { type AuthGate, resolveAdminIdentity } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';

@@ -14,7 +14,7 @@ import { tooManyDeletes } from '../../kv/txn_plan.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 
 /**
  * Each range may also visit what the writes in flight add. A command with more ranges waits for those writes,

@@ -8,7 +8,7 @@ import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
 import type { SessionUsage } from '../../kv/sessions.ts';
 import { heapLimitBytes } from '../../storage/process_memory.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 
 /** An eviction frees this share of the results' memory, so that evictions are rare. */
 const FREED_SHARE = 0.1;

@@ -9,7 +9,7 @@ import { FRAME_RAFT, FRAME_TIME } from '../../wire/peer_codec.ts';
 import type { EpochRecord } from '../directory/epoch_record.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { StatusResponders } from '../peers/status_queries.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { ForkCheck } from './fork_check.ts';
 import { HashCheck, type HashCheckOptions } from './hash_check.ts';
 import { StartCheck } from './start_check.ts';

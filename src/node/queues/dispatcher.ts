@@ -16,7 +16,7 @@ import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { WatchHandle } from '../../service/service.ts';
 import type { WorkRequest, WorkResponse } from '../../wire/queue/work_codec.ts';
 import type { Watches } from '../calls/reads/watches.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { DueMoves, isRefusal } from './due_moves.ts';
 import { MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
 import { findEarlierClaims, nameOf, Step, type Turn, wantsJobs } from './step.ts';

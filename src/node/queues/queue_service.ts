@@ -34,7 +34,7 @@ import { type AuthGate, authorizeWrite } from '../calls/auth/auth_gate.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Watches } from '../calls/reads/watches.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
 import { QueueStore } from './queue_store.ts';

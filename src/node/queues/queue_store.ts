@@ -19,7 +19,7 @@ import {
 import { JobMoves } from '../../wire/queue/job_moves.ts';
 import { MAX_SCHEDULE_BYTES } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
-import type { Replica } from '../replication/replica.ts';
+import type { Replica } from '../replication/replicator.ts';
 
 const PAGE_RECORDS = 256;
 const PAGE_BYTES = 256 * 1024;

@@ -6,13 +6,14 @@
  * - Nothing else writes a key under `APPLICATION_PREFIX`.
  * - A client waits only on its own timers, so after a crash it does nothing further.
  */
-import { mirror } from '../../application/mirror.ts';
-import type { Job, Queue } from '../../application/queue.ts';
+
 import { jsonCodec, stringCodec } from '../../client/codecs.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
+import { mirror } from '../../layers/mirror.ts';
+import type { Job, Queue } from '../../layers/queue.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { APPLICATION_PREFIX } from '../history/events/observations.ts';
 import { ApplicationRecord } from '../history/guarantees/application_check.ts';

@@ -6,12 +6,13 @@
  * Audits compare an index with the records of the same snapshot, through the collection's finds and also in
  * the stored keys, because a find hides stale entries.
  */
-import { type Collection, collection, type IndexOptions } from '../../application/collections.ts';
+
 import { restorePrefix } from '../../backup/restore_prefix.ts';
 import { jsonCodec } from '../../client/codecs.ts';
 import { internalsOf } from '../../client/internals.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
 import type { KeyEntry, Store, Tuple } from '../../client/types/store_types.ts';
+import { type Collection, collection, type IndexOptions } from '../../layers/collections.ts';
 import { RecordWriter } from '../../transfer/record_writer.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { APPLICATION_PREFIX } from '../history/events/observations.ts';

@@ -8,11 +8,11 @@
 import { createStore } from '../../client/store.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import type { Store } from '../../client/types/store_types.ts';
+import { ApplicationReplica } from '../../embedded/replica/application_replica.ts';
+import { ReplicaChannel } from '../../embedded/replica/replica_channel.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { ApplicationReplica } from '../../replica/application_replica.ts';
 import type { LossRule } from '../../storage/disk/memory_disk.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
-import { ReplicaChannel } from '../../wiring/embedded/replica_channel.ts';
 import type { ReplicaEnd } from '../history/guarantees/replica_check.ts';
 import { describeRecord, forEachRecord } from '../invariants/equal_state.ts';
 import { SimDisk } from '../machines/sim_disk.ts';

@@ -4,12 +4,13 @@
  *
  * The jobs of the queue `counted` end only in a transaction that counts them, and never die.
  */
-import { type Job, type Queue, type QueueWorker, queue } from '../../application/queue.ts';
+
 import { jsonCodec } from '../../client/codecs.ts';
 import type { Store, TxnOperation } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
+import { type Job, type Queue, type QueueWorker, queue } from '../../layers/queue.ts';
 import { timeText } from '../../wire/queue/job_keys.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import type { ApplicationRecord } from '../history/guarantees/application_check.ts';

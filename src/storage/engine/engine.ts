@@ -27,7 +27,7 @@ import {
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import { MemtablePool } from '../memtable/memtable.ts';
-import type { SharedReads } from '../shared/shared_reads.ts';
+import type { SharedReads } from '../threads/memtable_publisher.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { DeadRanges } from './dead_ranges.ts';
 import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers } from './engine_layers.ts';

@@ -10,7 +10,7 @@
  * A dropped memtable returns to the pool only when:
  * - No scan in progress has it pinned.
  * - The current event loop turn has ended, because record views are valid for one turn.
- * - Every reader thread has left the epoch in which it was visible (shared/epochs.ts).
+ * - Every reader thread has left the epoch in which it was visible (threads/reclamation.ts).
  */
 
 import { asError, KvError } from '../../foundation/errors.ts';
@@ -19,7 +19,7 @@ import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { DiskError } from '../disk/disk.ts';
 import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
-import type { SharedReads } from '../shared/shared_reads.ts';
+import type { SharedReads } from '../threads/memtable_publisher.ts';
 import type { Run, Tree } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
 import type { MemtableRetention } from './memtable_retention.ts';

@@ -43,7 +43,7 @@ import {
   totalFileBytes,
 } from './format/levels.ts';
 import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
-import { SharedTables } from './lookup/shared_tables.ts';
+import { SharedTables } from './lookup/reader_tables.ts';
 import type { TableSetStats } from './lookup/table_set.ts';
 import { RunPins } from './merge/open_scan.ts';
 import { TableScanner } from './merge/scan.ts';

@@ -6,7 +6,7 @@
 
 import { connect as connectNats, type NatsConnection } from '@nats-io/transport-node';
 import * as assert from 'uvu/assert';
-import { connect } from '../../../src/connect.ts';
+import { connect } from '../../../src/client/connect.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { NatsServer } from '../../nats/nats_server.ts';
 import { test } from '../../suite.ts';

@@ -2,7 +2,7 @@
  * Conformance adapter for the etcd door over any transport. Converts etcd's messages and errors to the
  * suite's types.
  */
-import { ETCD_ERRORS, toGrpcError } from '../../../src/api/grpc/etcd_errors.ts';
+import { ETCD_ERRORS, toGrpcError } from '../../../src/api/etcd/etcd_errors.ts';
 import {
   CompactionRequest,
   CompactionResponse,
@@ -21,7 +21,7 @@ import {
   type ResponseOp,
   TxnRequest,
   TxnResponse,
-} from '../../../src/api/grpc/messages/kv.ts';
+} from '../../../src/api/etcd/messages/kv.ts';
 import {
   LeaseGrantRequest,
   LeaseGrantResponse,
@@ -33,9 +33,9 @@ import {
   LeaseRevokeResponse,
   LeaseTimeToLiveRequest,
   LeaseTimeToLiveResponse,
-} from '../../../src/api/grpc/messages/lease.ts';
-import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/grpc/messages/watch.ts';
-import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
+} from '../../../src/api/etcd/messages/lease.ts';
+import { WatchCreateRequest, WatchRequest, WatchResponse } from '../../../src/api/etcd/messages/watch.ts';
+import type { MessageType } from '../../../src/api/etcd/protobuf/message_type.ts';
 import type { KeySelection } from '../../../src/client/types/store_types.ts';
 import { type ErrorCode, KvError } from '../../../src/foundation/errors.ts';
 import { prefixEnd } from '../../../src/kv/model/keyspace.ts';

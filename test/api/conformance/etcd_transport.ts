@@ -1,9 +1,9 @@
 /** Transports for etcd messages: gRPC over `node:http2`, and JSON through the gateway. */
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { connect, type IncomingHttpHeaders } from 'node:http2';
-import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway.ts';
-import { fromJson, toJson } from '../../../src/api/grpc/protobuf/json.ts';
-import type { MessageType } from '../../../src/api/grpc/protobuf/message_type.ts';
+import { GATEWAY_PATHS } from '../../../src/api/etcd/gateway.ts';
+import { fromJson, toJson } from '../../../src/api/etcd/protobuf/json.ts';
+import type { MessageType } from '../../../src/api/etcd/protobuf/message_type.ts';
 import { ByteOutput } from '../../../src/api/http2/byte_output.ts';
 
 /** An error response with its gRPC status and etcd message. */

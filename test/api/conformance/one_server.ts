@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createStore } from '../../../src/client/store.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
+import { EmbeddedChannel } from '../../../src/embedded/embedded_channel.ts';
 import { type Logger, silentLogger } from '../../../src/foundation/observability/logger.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { type ConfigInput, parseConfig } from '../../../src/foundation/settings/config.ts';
-import { realPorts } from '../../../src/real_ports.ts';
-import { type Server, startServer } from '../../../src/server.ts';
-import { EmbeddedChannel } from '../../../src/wiring/embedded/embedded_channel.ts';
+import { type Server, startServer } from '../../../src/server/start_server.ts';
 
 export interface TestServer {
   readonly server: Server;

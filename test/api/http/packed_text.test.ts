@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { BodyWriter } from '../../../src/api/http/body_writer.ts';
 import { PackedText } from '../../../src/api/http/packed_text.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 

@@ -1,7 +1,7 @@
 /** Runs the manual's configuration for clients in another NATS account. */
 // needs: nats-server
 import * as assert from 'uvu/assert';
-import { connect } from '../../../src/connect.ts';
+import { connect } from '../../../src/client/connect.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { blocksOf } from '../../docs/blocks.ts';
 import { test } from '../../suite.ts';

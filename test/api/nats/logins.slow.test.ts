@@ -1,7 +1,7 @@
 /** The limit on failed logins applies over NATS, where all clients count as one address. */
 // needs: nats-server
 import * as assert from 'uvu/assert';
-import { connect } from '../../../src/connect.ts';
+import { connect } from '../../../src/client/connect.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { base64 } from '../../bytes.ts';
 import { test } from '../../suite.ts';

@@ -1,7 +1,7 @@
 /** Answers that can be divided fit the NATS server's `max_payload`, however small it is. */
 // needs: nats-server
 import * as assert from 'uvu/assert';
-import { connect } from '../../../src/connect.ts';
+import { connect } from '../../../src/client/connect.ts';
 import { storedKey, userKey } from '../../../src/kv/model/keyspace.ts';
 import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
 import { readPage, writeScan } from '../../../src/wire/client/client_codec.ts';

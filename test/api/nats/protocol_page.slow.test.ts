@@ -11,7 +11,7 @@ import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { OPCODE_BY_CALL } from '../../../src/api/nats/call.ts';
 import { ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
-import { connect as connectStore } from '../../../src/connect.ts';
+import { connect as connectStore } from '../../../src/client/connect.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { blocksOf, ROOT, textOf } from '../../docs/blocks.ts';
 import { test } from '../../suite.ts';

@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { ResponseOutput } from '../../../src/api/nats/responses.ts';
 import { ResponseBudget } from '../../../src/api/response_budget.ts';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { test } from '../../suite.ts';
 
 test('leaves no NATS response buffered when one is published during a flush', async () => {

@@ -1,10 +1,10 @@
 /** The tree, the search and the history over REST, and `whoami`. */
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
-import { collection } from '../../../src/application/collections.ts';
 import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../../src/foundation/settings/config.ts';
+import { collection } from '../../../src/layers/collections.ts';
 import { test } from '../../suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';
 import { RestClient } from './rest_client.ts';

@@ -1,8 +1,8 @@
 /** Tests the REST routes that show the cluster, leases, locks and queues in bounded pages. */
 import * as assert from 'uvu/assert';
-import { queue } from '../../../src/application/queue.ts';
 import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
+import { queue } from '../../../src/layers/queue.ts';
 import { REPLICA_READER } from '../../../src/wire/client/log_page_codec.ts';
 import { test } from '../../suite.ts';
 import { startTestServer, type TestServer } from '../conformance/one_server.ts';

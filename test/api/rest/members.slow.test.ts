@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
-import { type Server, startServer } from '../../../src/server.ts';
+import { type Server, startServer } from '../../../src/server/start_server.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
 import { eventually } from '../../waiting.ts';

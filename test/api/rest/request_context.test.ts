@@ -2,7 +2,7 @@
 import * as assert from 'uvu/assert';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
-import { type Server, startServer } from '../../../src/server.ts';
+import { type Server, startServer } from '../../../src/server/start_server.ts';
 import type { ServiceCall } from '../../../src/service/pipeline.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';

@@ -1,8 +1,8 @@
 /** Tests the REST door of a real node with `fetch`. */
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { connect } from '../../../src/connect.ts';
-import { open } from '../../../src/embedded.ts';
+import { connect } from '../../../src/client/connect.ts';
+import { open } from '../../../src/embedded/open.ts';
 import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { freePorts } from '../../free_ports.ts';
 import { test } from '../../suite.ts';

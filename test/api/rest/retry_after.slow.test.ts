@@ -1,7 +1,7 @@
 /** Tests the `Retry-After` header of retryable error responses. */
 import * as assert from 'uvu/assert';
 import { silentLogger } from '../../../src/foundation/observability/logger.ts';
-import { startServer } from '../../../src/server.ts';
+import { startServer } from '../../../src/server/start_server.ts';
 import { temporaryDirectory } from '../../end_to_end/processes.ts';
 import { test } from '../../suite.ts';
 import { startTestServer } from '../conformance/one_server.ts';

@@ -1,11 +1,11 @@
 /** Sends requests to the REST routes and the JSON gateway of a world, without sockets. */
 
-import { gateway } from '../../../src/api/grpc/gateway.ts';
-import { etcdMethods } from '../../../src/api/grpc/services/methods.ts';
+import { gateway } from '../../../src/api/etcd/gateway.ts';
+import { etcdMethods } from '../../../src/api/etcd/services/methods.ts';
 import { type HttpResponse, splitUrl } from '../../../src/api/http/exchange.ts';
 import { restApi } from '../../../src/api/rest/rest_api.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { maxRequestValues } from '../../../src/wire/bytes/request_size.ts';
 import type { World } from './world.ts';
 

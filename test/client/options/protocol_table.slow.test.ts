@@ -4,14 +4,14 @@
  */
 
 import * as assert from 'uvu/assert';
-import { GATEWAY_PATHS } from '../../../src/api/grpc/gateway.ts';
+import { GATEWAY_PATHS } from '../../../src/api/etcd/gateway.ts';
 import { jsonRequest, ROUTE_BY_CALL } from '../../../src/api/nats/json_calls.ts';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
 import type { Route } from '../../../src/api/rest/routing/route.ts';
 import { synonymsOf } from '../../../src/client/requests/vocabulary.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import type { BusMessage } from '../../../src/foundation/nats/bus.ts';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { codeOf, codeOfSync, failureOf, rejects } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { until } from '../../waiting.ts';
@@ -139,7 +139,7 @@ for (const route of ROUTES)
       );
       // This store has no queue. api/rest/inspection.test.ts pages through some.
       if (route.path.startsWith('/v1/queues')) continue;
-      // It has no collection either. application/collection_tools.slow.test.ts writes to one.
+      // It has no collection either. layers/collection_tools.slow.test.ts writes to one.
       if (name === 'keepIndexes') continue;
       if (name === 'wait') {
         assert.match(await observed(route, { wait: '0' }), /^TIMEOUT/);

@@ -1,7 +1,7 @@
 /** Runs on a reader thread: crosses the reader's calls with every option name. */
 import * as assert from 'uvu/assert';
-import type { Reader } from '../../../src/api/threads/reader.ts';
 import type { KeyEntry } from '../../../src/client/types/store_types.ts';
+import type { Reader } from '../../../src/embedded/threads/reader.ts';
 import { rejects } from '../../outcomes.ts';
 import { SAMPLES } from './sites.ts';
 import { knownWords, ownName } from './words.ts';

@@ -10,7 +10,7 @@ import { test } from '../../suite.ts';
 const ROOT = fileURLToPath(new URL('../../../../', import.meta.url));
 const HEAD = [
   `import type { AnyStore, KeyEntry, RangeOptions, ScanOptions, Store } from ${JSON.stringify(join(ROOT, 'build/src/client.js'))};`,
-  `import { type Collection, collection, type FindRangeOptions, type IndexOptions } from ${JSON.stringify(join(ROOT, 'build/src/application/collections.js'))};`,
+  `import { type Collection, collection, type FindRangeOptions, type IndexOptions } from ${JSON.stringify(join(ROOT, 'build/src/layers/collections.js'))};`,
   `import { z } from ${JSON.stringify(join(ROOT, 'node_modules/zod/index.js'))};`,
   'declare const store: Store;',
   'interface User { email: string; age: number; home?: { city: string }; lines: { n: number }[]; boss?: User }',

@@ -9,15 +9,15 @@ const TYPE_FILES = ['store', 'call', 'lease', 'auth', 'maintenance'].map(
 );
 /** Interfaces outside those files, by source file. */
 const OTHER_TYPES: Readonly<Record<string, readonly string[]>> = {
-  'src/wiring/embedded/open_options.ts': ['OpenOptions', 'BackupOptions', 'EmbeddedStore'],
-  'src/wiring/embedded/replica_options.ts': ['ReplicaOptions'],
-  'src/client/connect.ts': ['ConnectOptions', 'NatsConnectOptions'],
+  'src/embedded/open_options.ts': ['OpenOptions', 'BackupOptions', 'EmbeddedStore'],
+  'src/embedded/replica/replica_options.ts': ['ReplicaOptions'],
+  'src/client/connect_with.ts': ['ConnectOptions', 'NatsConnectOptions'],
   'src/foundation/nats/nats_options.ts': ['NatsOptions'],
   'src/security/tls/tls_options.ts': ['TlsOptions'],
   'src/foundation/observability/tracing/otel_tracer.ts': ['OtelTracerOptions'],
-  'src/server.ts': ['ServerOptions'],
-  'src/wiring/server/founders.ts': ['Founders'],
-  'src/api/threads/reader.ts': ['ReaderPutOptions', 'ReaderSnapshot'],
+  'src/server/start_server.ts': ['ServerOptions'],
+  'src/server/founders.ts': ['Founders'],
+  'src/embedded/threads/reader.ts': ['ReaderPutOptions', 'ReaderSnapshot'],
 };
 /** Words of Redis, etcd, Deno KV, Cloudflare KV, LevelDB, Consul and S3, spelt as they are there. */
 const FOREIGN =

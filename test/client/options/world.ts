@@ -2,12 +2,12 @@
 import { createStore } from '../../../src/client/store.ts';
 import type { Channel } from '../../../src/client/types/channel.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
+import { EmbeddedChannel } from '../../../src/embedded/embedded_channel.ts';
 import { KvError } from '../../../src/foundation/errors.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../../src/foundation/settings/config.ts';
-import { realPorts } from '../../../src/real_ports.ts';
 import type { LocalService } from '../../../src/service/service.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
-import { EmbeddedChannel } from '../../../src/wiring/embedded/embedded_channel.ts';
 import { startSingleNode } from '../../node/single_node.ts';
 
 export const LEASE = 7n;

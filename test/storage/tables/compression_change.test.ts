@@ -1,6 +1,6 @@
 /** Tests merges of compressed tables after compression was turned off. */
 import * as assert from 'uvu/assert';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { bytes } from '../../bytes.ts';

@@ -7,7 +7,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import type { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';

@@ -5,8 +5,8 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import type { StoredRecord } from '../../../src/foundation/record.ts';
-import { realPorts } from '../../../src/real_ports.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { InlineRunner, type JobRunner } from '../../../src/storage/tables/jobs/job_runner.ts';
 import type { TablesTree } from '../../../src/storage/tables/tables_tree.ts';

@@ -2,13 +2,13 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { Ports } from '../../../src/foundation/ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import {
   type AppliedState,
   compareRecords,
   copyRecord,
   type StoredRecord,
 } from '../../../src/foundation/record.ts';
-import { realPorts } from '../../../src/real_ports.ts';
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
 import { CompactedRun } from '../../../src/storage/engine/engine_layers.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';

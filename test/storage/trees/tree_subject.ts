@@ -6,7 +6,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Ports } from '../../../src/foundation/ports.ts';
-import { realPorts } from '../../../src/real_ports.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { type Disk, DiskError } from '../../../src/storage/disk/disk.ts';
 import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';

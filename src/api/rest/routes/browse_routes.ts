@@ -220,7 +220,7 @@ const DELETE_ROUTE = jsonRoute({
   async handle(call) {
     const prefix = bytesOf(call.query, 'prefix');
     if (!prefix?.length) throw invalidArgument('missing query parameter: add ?prefix=...');
-    const { deletePrefix } = await import('../../../application/delete_prefix.ts');
+    const { deletePrefix } = await import('../../../layers/delete_prefix.ts');
     const { deleted, revision } = await deletePrefix(await storeAs(call), prefix);
     return { deleted, revision };
   },

@@ -3,13 +3,13 @@
  * or query lists keys.
  */
 import * as z from 'zod';
-import { collectionKeyOf } from '../../../application/collection/keys.ts';
-import type { Item } from '../../../application/collection/loader.ts';
 import { internalsOf } from '../../../client/internals.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey } from '../../../kv/model/keyspace.ts';
+import { collectionKeyOf } from '../../../layers/collections/keys.ts';
+import type { Item } from '../../../layers/collections/loader.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
 import { sendBody } from '../../http/body_writer.ts';
@@ -356,7 +356,7 @@ async function writeRecord(
   const { 'if-match': match, 'if-none-match': none = [] } = call.headers;
   const holds = (revision = 0): boolean =>
     (match === undefined || matches(match, revision)) && !matches(none, revision);
-  const { writeOne } = await import('../../../application/collection/loader.ts');
+  const { writeOne } = await import('../../../layers/collections/loader.ts');
   const { core } = internalsOf(await storeAs(call));
   const { revision, old, isAccepted } = await writeOne(core, {
     place,

@@ -5,12 +5,12 @@
  * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
  */
 import * as z from 'zod';
-import type { Queue } from '../../../application/queue.ts';
 import type { Store } from '../../../client/types/store_types.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import { copyRecord, copyWithValue, type StoredRecord } from '../../../foundation/record.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
+import type { Queue } from '../../../layers/queue.ts';
 import { jobKeyOf } from '../../../wire/queue/job_keys.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import { component, count } from '../routing/components.ts';
@@ -66,7 +66,7 @@ export function storeOf(call: Request): Promise<Store> {
 }
 
 async function queueOf(call: Request, name: string) {
-  const { queue } = await import('../../../application/queue.ts');
+  const { queue } = await import('../../../layers/queue.ts');
   return queue<string | undefined>(await storeOf(call), name);
 }
 
@@ -143,7 +143,7 @@ export const QUEUE_ROUTES: readonly Route[] = [
     answer: component('Queues', z.object({ queues: z.array(Counts), cursor })),
     async handle(call) {
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
-      const { queueNames } = await import('../../../application/queue_reads.ts');
+      const { queueNames } = await import('../../../layers/queue/reads.ts');
       const { readable } = await rightsOf(call.api.service, call.options);
       const within = readable.map(({ start, end }) => ({ start: userKey(start), end: userKey(end) }));
       const { names, cursor } = await queueNames(await storeOf(call), limit, after, within);

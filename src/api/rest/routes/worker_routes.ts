@@ -155,8 +155,8 @@ export const WORKER_ROUTES: readonly Route[] = [
       checkValue(call.request.body, call.api.limits.maxValueBytes);
       const payload = Buffer.from(await jsonDocument(call.request.body, call.api, call.answer));
       const [{ QueueLink }, { additionOf, addJobs }] = await Promise.all([
-        import('../../../application/queue_link.ts'),
-        import('../../../application/queue_enqueue.ts'),
+        import('../../../layers/queue/link.ts'),
+        import('../../../layers/queue/enqueue.ts'),
       ]);
       const queue = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
       const addition = additionOf(queue, payload, { id, rememberMs, delayMs, priority }, call.api.service);

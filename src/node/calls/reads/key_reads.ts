@@ -25,7 +25,7 @@ import type {
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
-import type { Replica } from '../../replication/replica.ts';
+import type { Replica } from '../../replication/replicator.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 

@@ -14,7 +14,7 @@ import {
   MAX_READER_LENGTH,
   REPLICA_READER,
 } from '../../../wire/client/log_page_codec.ts';
-import type { Replica } from '../../replication/replica.ts';
+import type { Replica } from '../../replication/replicator.ts';
 
 /** Page size limit. A single larger entry may exceed it. */
 const MAX_PAGE_BYTES = 1024 * 1024;

@@ -10,7 +10,7 @@
 import { copyBytes } from '../../../foundation/byte_views.ts';
 import type { ScanRequest, StoredRecord } from '../../../foundation/record.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
-import type { EpochReader } from '../../shared/epochs.ts';
+import type { EpochReader } from '../../threads/reclamation.ts';
 import {
   DESCRIPTOR_BYTES,
   INPUT,

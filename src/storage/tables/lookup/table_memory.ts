@@ -6,7 +6,7 @@
  *     0         65536    69632                                           end
  *     | statics | header | arena: units of 256 B   |
  *
- * The header holds the epoch words (shared/epochs.ts). The published version is the u32 at header offset 4.
+ * The header holds the epoch words (threads/reclamation.ts), and at offset 4 the published version (u32).
  *
  * Reclamation is epoch-based. A reader enters an epoch and then loads the published version. Retired memory
  * is reused only when no reader can still see it. The writer needs an epoch only for a range, which loads
@@ -20,7 +20,7 @@
 import { KvError } from '../../../foundation/errors.ts';
 import { PendingMap } from '../../../foundation/pending_map.ts';
 import { CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
-import { EpochReader, Epochs, epochWords } from '../../shared/epochs.ts';
+import { EpochReader, Epochs, epochWords } from '../../threads/reclamation.ts';
 import {
   createWasmMemory,
   instantiateWasm,

@@ -1,0 +1,92 @@
+/** Opens a `Store` that is backed by a remote cluster. */
+import type { NatsOptions } from '../foundation/nats/nats_options.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { TlsOptions } from '../security/tls/tls_options.ts';
+import { tracedChannel } from './channel_wrappers.ts';
+import { ClusterClient, type ClusterClientOptions } from './cluster/cluster_client.ts';
+import type { ReadRouting } from './cluster/read_router.ts';
+import { TcpChannel } from './cluster/tcp_channel.ts';
+import { createStore } from './store.ts';
+import type { Store } from './types/store_types.ts';
+
+/** Options for reaching a cluster through NATS: the servers (HOST:PORT or URL) and their credentials. */
+export interface NatsConnectOptions extends NatsOptions {
+  /** The cluster name in NATS subjects. Must match the nodes' `nats.cluster` setting. Defaults to `main`. */
+  readonly cluster?: string | undefined;
+}
+
+export interface ConnectOptions {
+  /** Seed nodes as HOST:PORT, optionally prefixed with https://. The client discovers the other nodes. */
+  readonly endpoints?: readonly string[] | undefined;
+  /**
+   * Connects through NATS instead of `endpoints`. Such a store keeps the process alive until it is closed.
+   */
+  readonly nats?: NatsConnectOptions | undefined;
+  /** Enables TLS. `true` trusts the default CAs of Node.js. An https:// endpoint implies TLS. */
+  readonly tls?: boolean | TlsOptions | undefined;
+  /** The timeout for connecting, and the default timeout for calls. Defaults to 5 seconds. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Which nodes serve reads. With `leader`, the default, the leader serves the linearizable ones. `spread`
+   * uses all healthy members, and `nearest` the one with the shortest round trip. No guarantee changes.
+   */
+  readonly reads?: ReadRouting | undefined;
+  /** The user to authenticate as. Requires `password`. */
+  readonly user?: string | undefined;
+  /** A function is called for each login, so that the password can change while the store is open. */
+  readonly password?: string | (() => string) | undefined;
+  /**
+   * A token from a node or an external issuer, used instead of `user` and `password`. A function is called
+   * for each new connection and before the connection's token expires.
+   */
+  readonly token?: string | (() => string | Promise<string>) | undefined;
+  /** The client name that appears in the nodes' logs. */
+  readonly name?: string | undefined;
+  /** Traces every call and propagates its span to the nodes. Use `tracing()` from kvorum/otel. */
+  readonly tracer?: Tracer | undefined;
+  /** Refuses unknown options, here and in every call. By default each causes one process warning. */
+  readonly strict?: boolean | undefined;
+}
+
+/**
+ * Connects to a cluster. Resolves once a majority of the endpoints that respond agrees on the cluster.
+ * @throws KvError UNAVAILABLE (with each endpoint's reason), CLUSTER_MISMATCH, UNSUPPORTED_VERSION,
+ * INVALID_ARGUMENT, AUTH_FAILED
+ */
+export async function connectWith(
+  options: ConnectOptions,
+  ports: Ports,
+  transport: Pick<ClusterClientOptions, 'background' | 'dial' | 'addressOf' | 'onClose'> = {},
+): Promise<Store> {
+  const { endpoints = [], timeoutMs, name, user, password, token } = options;
+  const cluster = new ClusterClient({
+    endpoints,
+    ports,
+    ...transport,
+    timeoutMs,
+    name,
+    user,
+    password,
+    token,
+  });
+  return storeOnCluster(cluster, options);
+}
+
+/** Like `connectWith`, on a client that the caller has made. Closes it on failure, or with the store. */
+export async function storeOnCluster(cluster: ClusterClient, options: ConnectOptions = {}): Promise<Store> {
+  const { ports, timeoutMs } = cluster;
+  try {
+    const { limits } = await cluster.firstWelcome(ports.clock.monotonicMs() + timeoutMs);
+    return createStore({
+      channel: tracedChannel(new TcpChannel(cluster, options.reads ?? 'leader'), options.tracer),
+      limits: { ...limits, strict: options.strict },
+      ports,
+      maxSessionResults: limits.maxSessionResults,
+      timeoutMs,
+    });
+  } catch (error) {
+    cluster.close();
+    throw error;
+  }
+}

@@ -1,0 +1,166 @@
+/**
+ * The continuous backup of an embedded store: an archiver that reads the node in this process.
+ *
+ * Invariants:
+ * - It does not keep the process alive.
+ * - `stop` archives every write made before it, or reports an error: at a failure, or after `STALL_MS`
+ *   without progress.
+ */
+
+import { statSync } from 'node:fs';
+import { hostname } from 'node:os';
+import { sep } from 'node:path';
+import { readEncryptionKey } from '../backup/archive/sealed_object.ts';
+import { pause } from '../backup/archiver/archive_maintenance.ts';
+import { ARCHIVER_DEFAULTS, Archiver, archiveIdOf } from '../backup/archiver/archiver.ts';
+import type { LogSource } from '../backup/archiver/log_source.ts';
+import { openTarget } from '../backup/targets/open_target.ts';
+import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_options.ts';
+import { FLAG, wholeFrom } from '../client/requests/option_names.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import { unrefPorts } from '../foundation/real_ports.ts';
+import type { KvorumNode } from '../node/node.ts';
+import { INTERNAL_IDENTITY } from '../service/identity.ts';
+import { EmbeddedChannel } from './embedded_channel.ts';
+import type { BackupOptions, OpenSettings } from './open_options.ts';
+
+const STALL_MS = 30_000;
+const POLL_MS = 10;
+const TRUSTED = { identity: INTERNAL_IDENTITY };
+
+const TEXT: ValueRule = { allowed: 'a string', accepts: (value) => typeof value === 'string' };
+const SECOND_OR_MORE = wholeFrom(1_000);
+const BACKUP_OPTIONS = new KnownOptions<BackupOptions>('open({ backup })', {
+  to: ANY,
+  everyMs: SECOND_OR_MORE,
+  keepMs: {
+    allowed: `${SECOND_OR_MORE.allowed}, or Infinity`,
+    accepts: (value) => value === Number.POSITIVE_INFINITY || SECOND_OR_MORE.accepts(value),
+  },
+  logEveryMs: wholeFrom(1),
+  compress: FLAG,
+  encryptKeyFile: TEXT,
+});
+
+export interface EmbeddedBackup {
+  start(node: KvorumNode): void;
+  /** REQUIRES: the node still runs, and the caller keeps the process alive. */
+  stop(): Promise<void>;
+}
+
+/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, or the error of creating the backup's directory */
+export async function prepareBackup(given: BackupOptions, settings: OpenSettings): Promise<EmbeddedBackup> {
+  const options = BACKUP_OPTIONS.check(given, settings.options.strict);
+  const { to, encryptKeyFile, keepMs = ARCHIVER_DEFAULTS.keepMs } = options;
+  // An unset variable must not turn the encryption off.
+  if (encryptKeyFile === undefined && 'encryptKeyFile' in given)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'backup.encryptKeyFile is undefined: name a key file, or omit it for a plaintext backup',
+    );
+  if (typeof to !== 'string')
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'backup.to is missing, allowed: a directory, or s3://BUCKET/PREFIX',
+    );
+  if (settings.options.memory)
+    throw new KvError('INVALID_ARGUMENT', 'an in-memory store cannot have a backup');
+  const ports = unrefPorts();
+  const key = encryptKeyFile === undefined ? undefined : readEncryptionKey(encryptKeyFile);
+  const { displayName } = await openTarget(to, { ports, env: process.env });
+  if (`${displayName}${sep}`.startsWith(`${settings.path}${sep}`))
+    throw new KvError('INVALID_ARGUMENT', `backup.to is ${to}, allowed: a place outside the data directory`);
+  const target = await openTarget(to, { ports, env: process.env, create: true });
+  const logger = settings.options.logger ?? withWarningsAsErrors(settings.logger);
+  const stopping = new AbortController();
+  /** Returns when `isDone` holds, or when `position` has not changed for `STALL_MS`. */
+  const whileProgressing = async (isDone: () => boolean, position: () => number): Promise<void> => {
+    let last = { position: position(), atMs: ports.clock.monotonicMs() };
+    while (!isDone() && ports.clock.monotonicMs() < last.atMs + STALL_MS) {
+      await pause(ports, POLL_MS, stopping.signal);
+      if (position() !== last.position) last = { position: position(), atMs: ports.clock.monotonicMs() };
+    }
+  };
+  let finish = async (): Promise<void> => target.close();
+  return {
+    start(node) {
+      const source = new NodeLogSource(node, archiveIdOf(target));
+      const directoryId = `${node.identity.clusterId}-${statSync(settings.path).ino}-`;
+      const archiver = new Archiver({
+        ...ARCHIVER_DEFAULTS,
+        target,
+        source,
+        ports,
+        logger,
+        snapshotEveryMs: options.everyMs ?? ARCHIVER_DEFAULTS.snapshotEveryMs,
+        logEveryMs: options.logEveryMs ?? ARCHIVER_DEFAULTS.logEveryMs,
+        keepMs: Number.isFinite(keepMs) ? keepMs : undefined,
+        seal: { compress: Boolean(options.compress), key, random: ports.random },
+        id: directoryId + Buffer.from(ports.random.bytes(8)).toString('hex'),
+        // The directory lock proves that earlier archivers in this directory have ended, and excludes others.
+        endedIdPrefix: directoryId,
+        lock: async () => ({ signal: new AbortController().signal, release: async () => undefined }),
+        holder: `${hostname()}:${process.pid}`,
+      });
+      const running = archiver.run(stopping.signal).catch((error: unknown) => {
+        logger.error(`the backup to ${displayName} has stopped`, { error });
+      });
+      finish = async () => {
+        const { applier, log } = node.parts.replication;
+        // Writes that were made without being awaited. Later entries are no progress: they may never end.
+        const lastIndex = log.lastIndex();
+        await whileProgressing(
+          () => !node.pending,
+          () => Math.min(applier.appliedIndex, lastIndex),
+        );
+        const { appliedIndex } = applier;
+        const hasSnapshot = (): boolean => !!archiver.progress?.snapshotIndex;
+        const isFetched = (): boolean => source.nextIndex > appliedIndex && hasSnapshot();
+        const isWorking = (): boolean => ['starting', 'archiving'].includes(archiver.state);
+        await whileProgressing(
+          () => isFetched() || !isWorking() || archiver.problem !== '',
+          // A snapshot takes as long as the store is large. A request of it that stalls becomes a `problem`.
+          () => (source.hasBegunSnapshot && !hasSnapshot() ? ports.clock.monotonicMs() : source.nextIndex),
+        );
+        if (!isFetched() && archiver.state !== 'standby')
+          logger.error(`closing the store before its last writes are in the backup at ${displayName}`);
+        stopping.abort();
+        await running;
+      };
+    },
+    stop: () => finish(),
+  };
+}
+
+/** The default logger drops warnings, but a backup must not fail in silence. */
+function withWarningsAsErrors(logger: Logger): Logger {
+  return { ...logger, warn: (message, facts) => logger.error(`backup: ${message}`, facts) };
+}
+
+class NodeLogSource implements LogSource {
+  /** The archiver has fetched the entries before this index. */
+  nextIndex = 0;
+  hasBegunSnapshot = false;
+  readonly #node: KvorumNode;
+  readonly #reader: string;
+
+  constructor(node: KvorumNode, reader: string) {
+    this.#node = node;
+    this.#reader = reader;
+  }
+
+  readonly page: LogSource['page'] = (request) => {
+    // A request for one byte only probes the history.
+    if (request.maxBytes > 1) this.nextIndex = request.from;
+    // The archiver polls, because a call that waits in the node would keep the store open at exit.
+    return this.#node.service.archiveLog({ ...request, waitMs: 0, reader: this.#reader }, TRUSTED);
+  };
+
+  readonly snapshot: LogSource['snapshot'] = (signal) => {
+    this.hasBegunSnapshot = true;
+    return new EmbeddedChannel(this.#node.service, async () => undefined).snapshot({ signal });
+  };
+
+  readonly statuses = () => this.#node.service.clusterStatus(TRUSTED);
+}

@@ -1,0 +1,94 @@
+/**
+ * Starts the single node of an embedded store.
+ *
+ * Invariant: the node's own timers do not keep the process alive; those of pending calls do.
+ */
+
+import { MemoryNetwork } from '../../transports/memory.ts';
+import type { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
+import type { Clock } from '../foundation/ports.ts';
+import { unrefPorts } from '../foundation/real_ports.ts';
+import type { Config } from '../foundation/settings/config.ts';
+import { VERSION } from '../foundation/version.ts';
+import { singleNodeIdentity } from '../node/directory/bootstrap.ts';
+import { KvorumNode, refuseMember } from '../node/node.ts';
+import { hasNoPeers } from '../raft/configuration.ts';
+import type { Disk } from '../storage/disk/disk.ts';
+import type { SharedReads } from '../storage/threads/memtable_publisher.ts';
+import type { EmbeddedBackup } from './embedded_backup.ts';
+import type { OpenSettings } from './open_options.ts';
+
+/** `open` fails after this long without progress. */
+export const OPEN_STALL_MS = 60_000;
+const ADDRESS = 'embedded:0';
+
+export interface EmbeddedNodeOptions {
+  readonly path: string;
+  readonly disk: Disk;
+  readonly config: Config;
+  readonly logger: Logger;
+  /** Replaces the system's clock. */
+  readonly clock?: Clock | undefined;
+  /** The memory shared with reader threads. */
+  readonly shared?: SharedReads | undefined;
+  /** Also refuses a sole voter that has learners, and a node whose log adds members. */
+  readonly refusesMember?: boolean | undefined;
+}
+
+/**
+ * Resolves once the node leads and has applied its log.
+ * @throws KvError LOCKED, CORRUPT, NO_SPACE, TREE_UNAVAILABLE
+ */
+export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<KvorumNode> {
+  const { path, disk, config, logger, shared } = options;
+  const ports = { ...unrefPorts(), ...(options.clock && { clock: options.clock }) };
+  let fatalError: KvError | undefined;
+  const node = await KvorumNode.start({
+    path,
+    config,
+    ports,
+    guardedTimers: withTimerBoundary(ports, logger).timers,
+    disk,
+    logger,
+    version: VERSION,
+    pid: process.pid,
+    rssBytes: () => process.memoryUsage.rss(),
+    create: async () =>
+      singleNodeIdentity(ports.random, { peerAddress: ADDRESS, clientAddress: ADDRESS }, config.storage.tree),
+    transport: (identity) => new MemoryNetwork({ ports }).transport(identity.nodeId),
+    endpoints: [],
+    batching: 'turn',
+    embedded: true,
+    shared,
+    onEnd: (error) => {
+      fatalError = error;
+    },
+  });
+  try {
+    if (options.refusesMember) await replayAlone(node);
+    await node.whenApplied(OPEN_STALL_MS);
+    await node.beginExpiry();
+    // Reader threads read the tables directly, and would see the expired keys.
+    if (shared !== undefined) await node.expiryBacklog;
+  } catch (error) {
+    await node.stop();
+    throw fatalError ?? error;
+  }
+  return node;
+}
+
+/** Imports the archiver only for a store that has a backup. @throws KvError as `prepareBackup` */
+export async function backupOf(settings: OpenSettings): Promise<EmbeddedBackup | undefined> {
+  const { backup } = settings.options;
+  if (backup === undefined) return undefined;
+  return (await import('./embedded_backup.ts')).prepareBackup(backup, settings);
+}
+
+/** Resolves when the node has replayed its log alone. The log may add members, so this checks throughout. */
+async function replayAlone(node: KvorumNode): Promise<void> {
+  const { raft } = node.parts.replication;
+  await node.whenApplied(OPEN_STALL_MS, () => !hasNoPeers(raft.status().configuration, raft.id));
+  refuseMember(raft.status().configuration, raft.id, hasNoPeers);
+}

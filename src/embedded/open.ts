@@ -1,0 +1,73 @@
+/**
+ * The embedded store: a node in this process, with the same interface as the cluster client.
+ *
+ * Invariant: without `shared`, `open` fails with LOCKED if any process, including this one, already has the
+ * directory open.
+ */
+
+import { ANY, KnownOptions, type Rules } from '../client/requests/known_options.ts';
+import { CODEC, FLAG } from '../client/requests/option_names.ts';
+import type { Codec, Tuple } from '../client/types/store_types.ts';
+import { keepProcessAlive } from '../foundation/close_on_exit.ts';
+import { openAlone } from './open_alone.ts';
+import {
+  type AnyOptions,
+  type AnyStore,
+  type BackupOptions,
+  type EmbeddedStore,
+  type OpenOptions,
+  settingsOf,
+} from './open_options.ts';
+import { isReplica, REPLICA_RULES } from './replica/replica_options.ts';
+
+export type { BackupOptions, EmbeddedStore, OpenOptions };
+
+type TextKeys = { readonly keys: 'utf8' };
+type TupleKeys = { readonly keys: 'tuple' };
+
+const OPEN_RULES: Rules<AnyOptions> = {
+  path: ANY,
+  memory: FLAG,
+  shared: FLAG,
+  backup: ANY,
+  config: ANY,
+  readers: ANY,
+  logger: ANY,
+  keys: ANY,
+  codec: CODEC,
+  tracer: ANY,
+  strict: FLAG,
+  ...REPLICA_RULES,
+};
+const OPEN_TOPICS = ['place', 'settings', 'membership', 'effect'] as const;
+const OPEN_OPTIONS = new KnownOptions('open', OPEN_RULES, OPEN_TOPICS);
+/** A replica must not connect without the TLS or the credentials that belong in `joinAs`. */
+const REPLICA_OPTIONS = new KnownOptions('open', OPEN_RULES, [...OPEN_TOPICS, 'security']);
+
+/**
+ * Opens a store in this process. It is fully durable unless `config.storage.durability` says otherwise. An
+ * idle store does not keep the process alive and is closed on exit.
+ * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, TREE_UNAVAILABLE
+ */
+export function open<V>(
+  options: OpenOptions & TextKeys & { codec: Codec<V> },
+): Promise<EmbeddedStore<string, V, V>>;
+export function open<V>(
+  options: OpenOptions & TupleKeys & { codec: Codec<V> },
+): Promise<EmbeddedStore<Tuple, V, V>>;
+export function open<V>(options: OpenOptions & { codec: Codec<V> }): Promise<EmbeddedStore<Uint8Array, V, V>>;
+export function open(options: OpenOptions & TextKeys): Promise<EmbeddedStore<string>>;
+export function open(options: OpenOptions & TupleKeys): Promise<EmbeddedStore<Tuple>>;
+export function open(options: OpenOptions): Promise<EmbeddedStore>;
+export async function open(input: AnyOptions, extra?: unknown): Promise<AnyStore> {
+  const known = input?.join === undefined ? OPEN_OPTIONS : REPLICA_OPTIONS;
+  const settings = settingsOf(known.check(input, input?.strict, extra));
+  if (isReplica(settings.options))
+    return keepProcessAlive(async () => (await import('./replica/open_replica.ts')).openReplica(settings));
+  // The store's background timers do not keep the process alive, so hold it open during startup.
+  return keepProcessAlive(async () =>
+    settings.options.shared
+      ? (await import('./processes/open_shared.ts')).openShared(settings)
+      : openAlone(settings),
+  );
+}

@@ -1,0 +1,61 @@
+/**
+ * Opens a store whose single node serves only this process.
+ *
+ * Invariant: fails with LOCKED if any process, including this one, already has the directory open.
+ */
+
+import { internalsOf } from '../client/internals.ts';
+import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
+import { KvError } from '../foundation/errors.ts';
+import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
+import { MemoryDisk } from '../storage/disk/memory_disk.ts';
+import { NodeDisk } from '../storage/disk/node_disk.ts';
+import { EmbeddedChannel } from './embedded_channel.ts';
+import { backupOf, startEmbeddedNode } from './embedded_node.ts';
+import type { AnyStore, OpenSettings } from './open_options.ts';
+import { storeView } from './store_view.ts';
+import { TestTime } from './test_time.ts';
+import { StoreReaders, sharedReadsFor } from './threads/store_readers.ts';
+
+export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
+  const { options, path, config, logger } = settings;
+  const shared = sharedReadsFor(options.readers);
+  const disk = options.memory ? new MemoryDisk() : new NodeDisk();
+  const backup = await backupOf(settings);
+  const time = options.memory ? new TestTime(realPorts().clock) : undefined;
+  const node = await startEmbeddedNode({ path, disk, config, logger, shared, clock: time?.clock }).catch(
+    explainLocked,
+  );
+  backup?.start(node);
+  const readers = shared && new StoreReaders(shared, node, config, unrefPorts(), options.strict);
+  const stop = (): Promise<void> => {
+    unregister();
+    return keepProcessAlive(async () => {
+      await readers?.close();
+      await backup?.stop();
+      await node.stop(!options.memory);
+    });
+  };
+  const channel = new EmbeddedChannel(node.service, stop, realPorts().timers);
+  const store = storeView(settings, channel, readers, time?.clock);
+  if (time !== undefined)
+    store.advanceTime = async (ms) => {
+      internalsOf(store).core.checkOpen();
+      time.advance(ms);
+      await keepProcessAlive(() => node.followClock());
+    };
+  const unregister = closeOnExit({
+    isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
+    close: () => store.close(),
+  });
+  return store;
+}
+
+function explainLocked(error: unknown): never {
+  if (!(error instanceof KvError) || error.code !== 'LOCKED') throw error;
+  const reloaded = error.details['heldByThisProcess']
+    ? ', or keep the store on `globalThis` if its module is loaded more than once'
+    : '';
+  const message = `${error.message}: pass \`shared: true\` to every open of this directory${reloaded}`;
+  throw new KvError('LOCKED', message, { cause: error.cause, details: error.details });
+}

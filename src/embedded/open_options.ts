@@ -1,0 +1,110 @@
+/**
+ * The options of `open`, and the type of the store that it returns.
+ *
+ * Invariant: `settingsOf` refuses wrong options before anything is created on disk.
+ */
+
+import { resolve } from 'node:path';
+import { type KeyForm, keyFormOf } from '../client/requests/key_range.ts';
+import type { Codec, Store, Value } from '../client/types/store_types.ts';
+import { KvError } from '../foundation/errors.ts';
+import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import { type Config, type ConfigInput, parseConfig } from '../foundation/settings/config.ts';
+import { refuseEmptyPath } from '../storage/disk/foreign_directory.ts';
+import { processMemory } from '../storage/process_memory.ts';
+import type { ReplicaOptions } from './replica/replica_options.ts';
+import type { ReaderThread } from './threads/reader_thread.ts';
+
+/** A continuous backup, as `kvorum backup start` makes it. */
+export interface BackupOptions {
+  /** A directory, or `s3://BUCKET/PREFIX`. */
+  readonly to: string;
+  /** The interval between snapshots. Defaults to 6 hours. */
+  readonly everyMs?: number | undefined;
+  /** The retention period. Defaults to 7 days. `Infinity` deletes nothing. */
+  readonly keepMs?: number | undefined;
+  /** The longest delay before a write is archived. Defaults to 5 seconds. */
+  readonly logEveryMs?: number | undefined;
+  /** Compresses with gzip. */
+  readonly compress?: boolean | undefined;
+  /** A file with the encryption key. */
+  readonly encryptKeyFile?: string;
+}
+
+export interface OpenOptions extends KeyForm, ReplicaOptions {
+  /** The data directory, which is created if it is missing. Cannot be combined with `memory`. */
+  readonly path?: string;
+  /** Keeps all data in memory and discards it on close. Intended for tests. */
+  readonly memory?: boolean;
+  /**
+   * Lets any number of processes open the directory. One serves the others, and another takes over when it
+   * ends. Cannot be combined with `memory` or `readers`.
+   */
+  readonly shared?: boolean | undefined;
+  /** Backs the store up continuously while it is open. */
+  readonly backup?: BackupOptions | undefined;
+  /** Settings that differ from the defaults (config.ts). */
+  readonly config?: ConfigInput;
+  /** The number of reader threads, from 0 (the default) to 60. An unused thread costs only address space. */
+  readonly readers?: number;
+  /**
+   * Receives the store's log messages. By default only errors are reported, as process warnings
+   * (`process.on('warning')`, stderr).
+   */
+  readonly logger?: Logger;
+  /** Traces every call. Use `tracing()` from kvorum/otel. */
+  readonly tracer?: Tracer;
+  /** Refuses unknown options, here and in every call. By default each causes one process warning. */
+  readonly strict?: boolean | undefined;
+}
+
+/** An in-process store with optional reader threads. */
+export interface EmbeddedStore<K = Uint8Array, In = Value, Out = Uint8Array> extends Store<In, Out, K> {
+  /** `getMany` divides its keys among those that are running. Each starts on its first `run`. */
+  readonly readers: readonly ReaderThread[];
+  /**
+   * Moves the time of a store in memory forward, for tests. When it resolves, the keys, leases and windows
+   * that are due have ended, and due jobs can be claimed. `Date` and timers are not affected.
+   * @throws KvError UNSUPPORTED for any other store
+   */
+  advanceTime(ms: number): Promise<void>;
+}
+
+export type AnyOptions = OpenOptions & { readonly codec?: Codec<unknown> | undefined };
+export type AnyStore = EmbeddedStore<unknown, unknown, unknown>;
+
+/** The checked options, with their defaults. */
+export interface OpenSettings {
+  readonly options: AnyOptions;
+  /** Absolute. */
+  readonly path: string;
+  readonly config: Config;
+  readonly logger: Logger;
+  readonly withKeyForm: ReturnType<typeof keyFormOf>;
+}
+
+/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID */
+export function settingsOf(options: AnyOptions): OpenSettings {
+  return {
+    options,
+    withKeyForm: keyFormOf(options),
+    path: pathOf(options),
+    logger: options.logger ?? processWarnings,
+    config: parseConfig(options.config, processMemory().limitBytes),
+  };
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+function pathOf({ path, memory = false }: OpenOptions): string {
+  if (memory && path === undefined) return '/memory';
+  if (memory) throw new KvError('INVALID_ARGUMENT', 'an in-memory store cannot have a path');
+  if (typeof path !== 'string')
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'open needs a directory, open({ path }), or open({ memory: true })',
+    );
+  refuseEmptyPath(path);
+  // Resolve the path now, because the working directory may change later.
+  return resolve(path);
+}

@@ -1,0 +1,58 @@
+/**
+ * Serves a directory's socket: Kvorum's own protocol, and HTTP for `kvorum console`.
+ *
+ * Invariant: a process loads its HTTP server only when the first HTTP connection arrives.
+ */
+import { ConnectionCounts, RejectionLog } from '../../api/connection_limits.ts';
+import type { Http1 } from '../../api/http/exchange.ts';
+import { sharePort } from '../../api/port_multiplexer.ts';
+import { startTcpListener } from '../../api/tcp/listener.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import type { DirectoryOptions } from './directory_rest.ts';
+import type { DirectorySocket } from './directory_socket.ts';
+
+const MAX_HTTP_CONNECTIONS = 256;
+
+export async function serveDirectory(
+  socket: DirectorySocket,
+  options: DirectoryOptions,
+  logger: Logger,
+): Promise<{ close(): Promise<void> }> {
+  const { ports, config } = options;
+  const streams = new Set<ByteStream>();
+  let loading: Promise<void> | undefined;
+  let http: Http1 | undefined;
+  let isClosed = false;
+  const acceptHttp = async (stream: ByteStream): Promise<void> => {
+    if (streams.size >= MAX_HTTP_CONNECTIONS) return void stream.destroy();
+    streams.add(stream);
+    stream.on('close', () => streams.delete(stream));
+    loading ??= import('./directory_rest.ts').then(
+      ({ directoryRest }) => {
+        if (!isClosed) http = directoryRest(options, logger);
+      },
+      (error: unknown) => logger.error('cannot load the REST API for `kvorum console`', { error }),
+    );
+    await loading;
+    if (http === undefined) stream.destroy();
+    else if (streams.has(stream)) http.accept(stream);
+  };
+  const listen = sharePort({
+    listen: socket.listen,
+    others: acceptHttp,
+    ports,
+    maxWaiting: config.maxConnections,
+    addresses: new ConnectionCounts(config.maxConnections),
+    bounds: options.bounds ?? new RejectionLog(ports, undefined),
+  });
+  const listener = await startTcpListener({ ...options, listen });
+  return {
+    close() {
+      isClosed = true;
+      http?.destroy();
+      for (const stream of streams) stream.destroy();
+      return listener.close();
+    },
+  };
+}

@@ -1,0 +1,140 @@
+/**
+ * `open({ path, shared: true })`: a store that any number of processes have open at once.
+ *
+ * Invariants:
+ * - A guest's writes carry a session, so one that is sent again to the next owner is applied once.
+ * - `close` lets this store's writes end, as it does for a store that is not shared.
+ * - The backup runs in the owner.
+ */
+
+import { ClusterClient } from '../../client/cluster/cluster_client.ts';
+import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
+import { withSessions } from '../../client/retries/session_channel.ts';
+import type { Channel } from '../../client/types/channel.ts';
+import { closeOnExit, keepProcessAlive } from '../../foundation/close_on_exit.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
+import { EmbeddedChannel } from '../embedded_channel.ts';
+import { backupOf, OPEN_STALL_MS } from '../embedded_node.ts';
+import type { AnyStore, OpenSettings } from '../open_options.ts';
+import { storeView } from '../store_view.ts';
+import { lastHeartbeatMs } from './directory_socket.ts';
+import type { Owner } from './owner.ts';
+import { identityIn, Seat } from './seat.ts';
+import { SharedChannel } from './shared_channel.ts';
+
+export async function openShared(settings: OpenSettings): Promise<AnyStore> {
+  await refuseUnshareable(settings);
+  const { path, config, logger } = settings;
+  const backup = await backupOf(settings);
+  const seat = await Seat.take({ path, config, logger, takesOver: true });
+  let direct: EmbeddedChannel | undefined;
+  let isClosing = false;
+  const own = ({ node }: Owner): EmbeddedChannel => {
+    backup?.start(node);
+    direct = new EmbeddedChannel(node.service, async () => undefined, realPorts().timers);
+    return direct;
+  };
+  const guest = seat.owner === undefined ? await joinOwner(seat, settings) : undefined;
+  const channel = new SharedChannel(guest?.channel ?? own(seat.owner!), () => {
+    unregister();
+    return keepProcessAlive(async () => {
+      await channel.idle();
+      isClosing = true;
+      await seat.settle();
+      await guest?.channel.close();
+      await direct?.close();
+      await seat.owner?.stopServing();
+      await backup?.stop();
+      await seat.close();
+    });
+  });
+  if (backup !== undefined && seat.owner === undefined) {
+    const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
+    // The default logger drops warnings.
+    if (settings.options.logger) logger.warn(warning);
+    else process.emitWarning(warning, { type: 'KvorumWarning', code: 'KVORUM_BACKUP_OF_GUEST' });
+  }
+  if (guest !== undefined) {
+    const promote = async (owner: Owner): Promise<void> => {
+      // The handshake shows that the directory still holds the history that this store has seen.
+      await welcomeOfOwner(guest.client, path);
+      if (!isClosing) channel.switchTo(own(owner));
+    };
+    seat.onOwned = (owner) => {
+      promote(owner).catch((error: unknown) => {
+        if (!isClosing) logger.error(`cannot use ${path} after taking it over`, { error });
+      });
+    };
+    if (seat.owner !== undefined) seat.onOwned(seat.owner);
+  }
+  const store = storeView(settings, channel);
+  const unregister = closeOnExit({
+    isBusy: () => channel.busy || direct?.busy === true || seat.owner?.node.expiryBacklog !== undefined,
+    close: () => store.close(),
+  });
+  return store;
+}
+
+/** @throws KvError UNAVAILABLE if the owner does not answer */
+async function joinOwner(
+  seat: Seat,
+  { config, path }: OpenSettings,
+): Promise<{ readonly client: ClusterClient; readonly channel: Channel }> {
+  const ports = realPorts();
+  const timeoutMs = config.node.requestTimeoutMs;
+  const client = new ClusterClient({ ...seat.transport, ports, background: unrefPorts(), timeoutMs });
+  seat.onServed = () => client.endpoints.redial();
+  try {
+    const { clusterId, limits } = await welcomeOfOwner(client, path);
+    seat.joined(clusterId);
+    // A later owner may have this process's settings.
+    const maxSessionResults = Math.min(limits.maxSessionResults, config.limits.maxSessionResults);
+    return { client, channel: withSessions(new TcpChannel(client), { ports, maxSessionResults, timeoutMs }) };
+  } catch (error) {
+    client.close();
+    await seat.close();
+    throw error;
+  }
+}
+
+/** Waits for as long as an owner is starting. @throws KvError as `firstWelcome` */
+async function welcomeOfOwner(
+  client: ClusterClient,
+  path: string,
+): ReturnType<ClusterClient['firstWelcome']> {
+  for (;;) {
+    const heartbeatMs = lastHeartbeatMs(path);
+    try {
+      return await client.firstWelcome(realPorts().clock.monotonicMs() + OPEN_STALL_MS);
+    } catch (error) {
+      if (lastHeartbeatMs(path) === heartbeatMs) throw error;
+    }
+  }
+}
+
+/** Refuses in a guest, too, what would fail only when it takes over. */
+async function refuseUnshareable({ options, path, config }: OpenSettings): Promise<void> {
+  if (options.memory)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'an in-memory store cannot be shared: use a path, or omit `shared`',
+    );
+  if (options.readers)
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      '`readers` cannot be combined with `shared`: omit it, and open the shared store in each worker thread',
+    );
+  const { durability, tree } = config.storage;
+  if (durability === 'relaxed')
+    throw new KvError(
+      'CONFIG_INVALID',
+      'storage.durability is "relaxed", allowed with `shared`: fsync, os. A killed owner would lose writes that other processes have seen',
+    );
+  const created = (await identityIn(path))?.tree ?? tree;
+  if (created !== tree)
+    throw new KvError(
+      'CONFIG_INVALID',
+      `storage.tree is "${tree}", but ${path} was created with "${created}"`,
+    );
+}

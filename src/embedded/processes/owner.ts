@@ -1,0 +1,120 @@
+/**
+ * The owner of a shared directory: it holds the lock, runs the node, and serves the guests.
+ *
+ * Invariants:
+ * - The socket exists for as long as the lock is held, also while the node starts and stops. A locked
+ *   directory without it therefore belongs to a process that does not share.
+ * - Guests have full permissions, like the owner, which any of them may become.
+ * - Guests do not keep the owner's process alive.
+ */
+
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import type { TimerHandle } from '../../foundation/ports.ts';
+import { unrefPorts } from '../../foundation/real_ports.ts';
+import type { KvorumNode } from '../../node/node.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
+import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { type EmbeddedNodeOptions, startEmbeddedNode } from '../embedded_node.ts';
+import { serveDirectory } from './directory_listener.ts';
+import { DirectorySocket } from './directory_socket.ts';
+import { SOCKET_FILE } from './socket_kind.ts';
+
+/** Guests send their unanswered calls again to the next owner, so there is little to wait for. */
+const CLOSE_TIMEOUT_MS = 1_000;
+const EXIT_CHANCE_MS = 250;
+const IDLE_POLL_MS = 1;
+const MAX_IDLE_POLLS = 25;
+/** What the node's own work shows as, and the standard streams, which show even while they are idle. */
+const INCONCLUSIVE_RESOURCE = /^(FSReq|CloseReq|Immediate|MessagePort|PipeWrap|TTYWrap|.*WriteWrap)/;
+
+export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger'>;
+
+export interface Owner {
+  readonly node: KvorumNode;
+  /** Sends the guests away. They wait until `stop` has released the lock. */
+  stopServing(): Promise<void>;
+  stop(): Promise<void>;
+}
+
+/** @throws KvError as `startEmbeddedNode` */
+export async function startOwner({ path, config, logger }: OwnerOptions): Promise<Owner> {
+  const disk = new SharedDisk();
+  const node = await startEmbeddedNode({ path, config, logger, disk, refusesMember: true });
+  const { socket, failure } = disk;
+  if (socket === undefined) {
+    await node.stop();
+    const message = `cannot create the socket ${path}/${SOCKET_FILE}, which sharing needs: ${messageOf(failure)}`;
+    throw new KvError('STORAGE_FAILED', message, { cause: failure });
+  }
+  const protocol = {
+    service: node.service,
+    config: config.server,
+    limits: config.limits,
+    ports: unrefPorts(),
+    closeTimeoutMs: CLOSE_TIMEOUT_MS,
+    identity: INTERNAL_IDENTITY,
+    batchesWrites: true,
+  };
+  const listener = await serveDirectory(socket, protocol, logger);
+  const chances = offerExit(node, socket);
+  const stopServing = (): Promise<void> => {
+    chances.cancel();
+    return listener.close();
+  };
+  return {
+    node,
+    stopServing,
+    async stop() {
+      await stopServing();
+      await node.stop();
+    },
+  };
+}
+
+/** A disk whose directory lock comes with the socket. */
+class SharedDisk extends NodeDisk {
+  socket: DirectorySocket | undefined;
+  /** Why there is no socket. The node starts anyway, because on a full disk that frees space. */
+  failure: unknown;
+
+  override async lock(path: string, guardsWrites?: boolean): Promise<{ release(): Promise<void> }> {
+    const lock = await super.lock(path, guardsWrites);
+    const socket = await DirectorySocket.bind(path, 'program').catch((error: unknown) => {
+      this.failure = error;
+      return undefined;
+    });
+    this.socket = socket;
+    return {
+      async release() {
+        try {
+          socket?.remove();
+        } finally {
+          // The guests that wait on the socket try the lock as soon as it closes.
+          await lock.release().finally(() => socket?.close());
+        }
+      },
+    };
+  }
+}
+
+/**
+ * Busy guests always have a write on its way to the disk, so the event loop of a finished program would never
+ * empty. Unless the program evidently goes on, this lets the node run dry from time to time.
+ */
+function offerExit(node: KvorumNode, socket: DirectorySocket): TimerHandle {
+  const { timers } = unrefPorts();
+  return timers.every(EXIT_CHANCE_MS, () => {
+    if (!process.getActiveResourcesInfo().every((name) => INCONCLUSIVE_RESOURCE.test(name))) return;
+    const resume = socket.pause();
+    let polls = 0;
+    let wasIdle = false;
+    const poll = timers.every(IDLE_POLL_MS, () => {
+      // The program's own writes may keep the node busy for good.
+      if (wasIdle || ++polls > MAX_IDLE_POLLS) {
+        poll.cancel();
+        resume();
+      }
+      wasIdle = !node.pending;
+    });
+  });
+}

@@ -1,0 +1,254 @@
+/**
+ * A replica inside an application: serves reads from its copy, once the copy is as current as a read needs.
+ *
+ * Invariants:
+ * - A linearizable read waits for a proof that was asked for after the read began (log_follower.ts).
+ * - A weaker read needs a proof that is at most `maxStaleMs` old.
+ * - Every read sees the writes that `sawWrite` has reported.
+ */
+import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
+import { SeenRevisions } from '../../client/types/seen_revisions.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { elapsedMs } from '../../foundation/moment.ts';
+import type { TimerHandle } from '../../foundation/ports.ts';
+import { type MaybePromise, ownedRecord } from '../../foundation/record.ts';
+import { checkedRevision } from '../../node/calls/reads/key_reads.ts';
+import { RangeReads } from '../../node/calls/reads/range_reads.ts';
+import { asStorageError } from '../../node/stop_reason.ts';
+import type { CallOptions, LocalService } from '../../service/service.ts';
+import type {
+  GetRequest,
+  GetResponse,
+  ReadLevel,
+  ReadOptions,
+  ScanPageRequest,
+  ScanPageResponse,
+} from '../../wire/messages/messages.ts';
+import { type CopyOptions, LocalCopy } from './local_copy.ts';
+import { type CopyProgress, fetchPage, LogFollower } from './log_follower.ts';
+import { openReplicaDirectory } from './replica_directory.ts';
+
+const SWEEP_MS = 50;
+const SWEEPS_PER_SECOND = 1_000 / SWEEP_MS;
+/** How long a write waits to show in the copy. After that it returns, and the reads wait instead. */
+const OWN_WRITE_MS = 500;
+
+export interface ApplicationReplicaOptions extends CopyOptions {
+  /** A connected client. The caller closes it after the replica. */
+  readonly cluster: ClusterClient;
+  readonly maxStaleMs: number;
+  readonly onProgress?: ((progress: CopyProgress) => void) | undefined;
+}
+
+export class ApplicationReplica {
+  readonly copy: LocalCopy;
+  readonly seen = new SeenRevisions();
+  readonly range: LocalService['range'];
+  readonly #options: ApplicationReplicaOptions;
+  readonly #follower: LogFollower;
+  readonly #sweeper: TimerHandle;
+
+  /**
+   * Resolves when the copy has caught up with the cluster, however long that takes while it makes progress.
+   * @throws KvError LOCKED, INVALID_ARGUMENT, PERMISSION_DENIED, UNSUPPORTED(_VERSION), NO_SPACE, TIMEOUT
+   */
+  static async open(options: ApplicationReplicaOptions): Promise<ApplicationReplica> {
+    const directory = await openReplicaDirectory(options, await fetchPage(options.cluster)).catch((error) => {
+      throw asStorageError(error);
+    });
+    const copy = new LocalCopy(options, directory);
+    const replica = new ApplicationReplica(options, copy, new LogFollower({ ...options, copy, directory }));
+    try {
+      await replica.#caughtUp(1);
+      // The first question is as old as the download.
+      await replica.#caughtUp(replica.#follower.requestProof());
+      // A copy that was kept may have needed no entry.
+      await copy.checkLevel();
+    } catch (error) {
+      await replica.close();
+      throw error;
+    }
+    return replica;
+  }
+
+  private constructor(options: ApplicationReplicaOptions, copy: LocalCopy, follower: LogFollower) {
+    const { ports, config } = options;
+    this.#options = options;
+    this.copy = copy;
+    this.#follower = follower;
+    const ranges = new RangeReads(this, copy.stateMachine.writer, ports, config.node);
+    this.range = (request, call) => ranges.range(request, call);
+    copy.onChange = () => {
+      follower.checkProofs();
+      this.#publishFreshness();
+    };
+    let sweeps = 0;
+    this.#sweeper = ports.timers.every(SWEEP_MS, () => {
+      copy.sweep(ports.clock.monotonicMs());
+      this.#publishFreshness();
+      if (++sweeps % SWEEPS_PER_SECOND === 0) copy.engine.releaseIdleMemory();
+    });
+  }
+
+  /** The revision after which a watch starts, which is below that of every later write. */
+  get revision(): number {
+    return Math.max(this.copy.stateMachine.revision, this.seen.written);
+  }
+
+  getValue(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
+    if (level !== 'linearizable' && this.#isReadable(this.seen.minRevision(level))) return this.#value(key);
+    return this.#valueLater(key, level);
+  }
+
+  /** A separate method, so that a read within the call allocates no closure context. */
+  #valueLater(key: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined> {
+    const minRevision = this.seen.minRevision(level);
+    return this.whenReadable({ level, minRevision, revision: 0 }, undefined, () => this.#value(key));
+  }
+
+  #value(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
+    const { engine, stateMachine } = this.copy;
+    const found = engine.get(key, stateMachine.revision, true);
+    return found instanceof Promise ? found.then((one) => one && ownedRecord(one).value) : found?.value;
+  }
+
+  get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
+    return this.whenReadable(request, options, () => {
+      const { engine, stateMachine } = this.copy;
+      const { revision } = stateMachine;
+      const found = engine.get(request.key, checkedRevision(request.revision, stateMachine));
+      return found instanceof Promise
+        ? found.then((record) => ({ revision, record }))
+        : { revision, record: found };
+    });
+  }
+
+  scan(request: ScanPageRequest, options?: CallOptions): MaybePromise<ScanPageResponse> {
+    return this.whenReadable(request, options, () => {
+      const { engine, stateMachine } = this.copy;
+      const revision = checkedRevision(request.revision, stateMachine);
+      const { start, end, reverse, limit, maxBytes, keysOnly } = request;
+      const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
+      return page instanceof Promise ? page.then((read) => ({ ...read, revision })) : { ...page, revision };
+    });
+  }
+
+  readonly watch: LocalService['watch'] = async (request, sink) => {
+    if (this.copy.failure !== undefined) throw this.copy.failure;
+    return this.copy.watches.start(request, sink);
+  };
+
+  /**
+   * Runs `read` as soon as the copy is current enough for the request.
+   * @throws KvError STALE, TIMEOUT, or the error that has ended the replica
+   */
+  whenReadable<T>(
+    { level, minRevision, revision }: ReadOptions,
+    options: CallOptions | undefined,
+    read: () => MaybePromise<T>,
+  ): MaybePromise<T> {
+    const { copy } = this;
+    // A past revision that the copy has reads the same everywhere. Only the cluster knows if a later exists.
+    const isAhead = revision > copy.stateMachine.revision;
+    const needsProof = isAhead || (level === 'linearizable' && revision === 0);
+    if (!needsProof && this.#isReadable(minRevision)) return read();
+    if (copy.failure !== undefined) throw copy.failure;
+    const { cluster, ports } = this.#options;
+    const follower = this.#follower;
+    const question = needsProof || this.#freshForMs() < 0 ? follower.requestProof() : 0;
+    const isReady = (): boolean =>
+      (!needsProof && this.#isReadable(minRevision)) ||
+      (question > 0 && follower.provenQuestion >= question && this.#hasRevision(minRevision));
+    const isCutOff = (): boolean => !needsProof && follower.error !== undefined && this.#freshForMs() < 0;
+    const deadlineMs = ports.clock.monotonicMs() + (options?.timeoutMs ?? cluster.timeoutMs);
+    const error = (): KvError => this.#behindError(needsProof);
+    const attempt = (): MaybePromise<T> => {
+      if (isReady()) return read();
+      if (isCutOff()) throw error();
+      return copy.waiters.until(() => isReady() || isCutOff(), deadlineMs, error).then(attempt);
+    };
+    follower.hurry();
+    return attempt();
+  }
+
+  /** Resolves when later reads are sure to see a write that the cluster has acknowledged. Never rejects. */
+  async sawWrite(revision: number): Promise<void> {
+    const { stateMachine, waiters } = this.copy;
+    if (stateMachine.revision >= revision) return;
+    this.#follower.hurry();
+    const deadlineMs = this.#options.ports.clock.monotonicMs() + OWN_WRITE_MS;
+    const isOver = (): boolean =>
+      stateMachine.revision >= revision || this.seen.written > stateMachine.revision;
+    // The write has succeeded, whatever has become of the copy.
+    await Promise.allSettled([waiters.until(isOver, deadlineMs, () => this.#behindError(true))]);
+    if (stateMachine.revision >= revision) return;
+    this.seen.wrote(revision);
+    this.#publishFreshness();
+  }
+
+  async close(): Promise<void> {
+    const { copy } = this;
+    // A copy that waits for disk space would never let the follower stop.
+    const watchSpace = this.#options.ports.timers.every(SWEEP_MS, () => {
+      if (copy.engine.noSpace) copy.end(new KvError('CLOSED', 'the store was closed'));
+    });
+    try {
+      await this.#follower.stop();
+      await copy.close();
+    } finally {
+      watchSpace.cancel();
+      this.#sweeper.cancel();
+    }
+  }
+
+  /** Waits for a proof. Outlasts failures of the follower for as long as a call would. */
+  async #caughtUp(question: number): Promise<void> {
+    const { cluster, ports } = this.#options;
+    const follower = this.#follower;
+    const { waiters, engine } = this.copy;
+    const isCurrent = (): boolean => follower.provenQuestion >= question;
+    const error = (): KvError => follower.error ?? this.#behindError(true);
+    while (!isCurrent()) {
+      const isStuck = (): boolean => follower.error !== undefined || engine.noSpace;
+      await waiters.until(() => isCurrent() || isStuck(), Number.POSITIVE_INFINITY, error);
+      const deadlineMs = ports.clock.monotonicMs() + cluster.timeoutMs;
+      await waiters.until(() => isCurrent() || !isStuck(), deadlineMs, error);
+    }
+  }
+
+  #isReadable(minRevision: number): boolean {
+    return this.#hasRevision(minRevision) && this.#freshForMs() >= 0;
+  }
+
+  #hasRevision(minRevision: number): boolean {
+    const { blocked, failure, stateMachine } = this.copy;
+    const { revision } = stateMachine;
+    return !blocked && failure === undefined && revision >= minRevision && revision >= this.seen.written;
+  }
+
+  /** Negative if the copy is stale. */
+  #freshForMs(): number {
+    const { ports, maxStaleMs } = this.#options;
+    return maxStaleMs - elapsedMs(ports.clock, this.#follower.provenAt);
+  }
+
+  #publishFreshness(): void {
+    const { shared, ports } = this.#options;
+    if (shared === undefined) return;
+    const untilMs = this.#hasRevision(0) ? ports.clock.wallMs() + this.#freshForMs() : 0;
+    shared.publishFreshUntil(untilMs);
+  }
+
+  #behindError(needsProof: boolean): KvError {
+    const { maxStaleMs, path } = this.#options;
+    const cause = this.copy.engine.noSpace
+      ? new KvError('NO_SPACE', `not enough disk space for the replica in ${path}`)
+      : this.#follower.error;
+    const why = cause === undefined ? '' : ` (${cause.code}: ${cause.message})`;
+    const staleMs = Math.round(maxStaleMs - this.#freshForMs());
+    if (needsProof || !(staleMs > maxStaleMs))
+      return new KvError('TIMEOUT', `timed out waiting for the replica to catch up${why}`, { cause });
+    const message = `the replica was last known to be current ${staleMs} ms ago, but maxStaleMs is ${maxStaleMs}${why}`;
+    return new KvError('STALE', message, { cause, details: { staleMs } });
+  }
+}

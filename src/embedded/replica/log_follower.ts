@@ -1,0 +1,279 @@
+/**
+ * Keeps a replica's copy current, as a client of the cluster: one loop fetches committed entries, or a
+ * snapshot when the log no longer has them, and another asks how far the cluster is.
+ *
+ * An answer to that question is a proof: once the copy has reached its index, it holds every write that was
+ * acknowledged before the question was asked. Linearizable reads and the staleness bound both rest on proofs.
+ *
+ * Invariants:
+ * - The nodes keep nothing for a particular replica, so one that is slow or gone holds nothing back.
+ * - One question is in flight at a time, and all reads that arrive meanwhile share the next.
+ * - A copy that is no longer a past state of the cluster ends with CLUSTER_MISMATCH.
+ */
+import { plainCall } from '../../client/cluster/call.ts';
+import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
+import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
+import { pause } from '../../client/recipes/retry_backoff.ts';
+import { KvError } from '../../foundation/errors.ts';
+import { type Moment, momentOf } from '../../foundation/moment.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Timers } from '../../foundation/ports.ts';
+import { asStorageError } from '../../node/stop_reason.ts';
+import { OPCODE } from '../../wire/client/client_frames.ts';
+import {
+  type LogPage,
+  REPLICA_READER,
+  readLogPage,
+  writeLogPageRequest,
+} from '../../wire/client/log_page_codec.ts';
+import { EMPTY_LINEAGE, type Lineage, termAt } from '../../wire/messages/lineage.ts';
+import type { LocalCopy } from './local_copy.ts';
+import type { ReplicaDirectory } from './replica_directory.ts';
+
+const PAGE_BYTES = 1024 * 1024;
+const LONG_POLL_MS = 1_000;
+/** After this long without a response, another node is asked. */
+const RESPONSE_MS = 2_000;
+/** The pause between two pages while no call waits, so that a node answers for many entries at once. */
+const BATCH_MS = 10;
+const MAX_PROOF_INTERVAL_MS = 1_000;
+const MAX_PROOFS = 64;
+const MIN_BACKOFF_MS = 100;
+const MAX_BACKOFF_MS = 5_000;
+/** No node has this entry, so the request is answered after a read barrier, with the applied index. */
+const BEYOND_THE_LOG = Number.MAX_SAFE_INTEGER;
+/** Other errors may pass, also a denied permission and a full disk. */
+const FINAL_CODES: readonly string[] = [
+  'CLUSTER_MISMATCH',
+  'UNSUPPORTED_VERSION',
+  'STORAGE_FAILED',
+  'INTERNAL',
+];
+
+/** The progress of a replica's download of the cluster's data. */
+export interface CopyProgress {
+  readonly bytes: number;
+  readonly totalBytes: number;
+}
+
+interface FollowerOptions {
+  readonly cluster: ClusterClient;
+  readonly copy: LocalCopy;
+  readonly directory: ReplicaDirectory;
+  readonly logger: Logger;
+  readonly maxStaleMs: number;
+  readonly onProgress?: ((progress: CopyProgress) => void) | undefined;
+}
+
+/** @throws KvError PERMISSION_DENIED, UNSUPPORTED, or as any call */
+export async function fetchPage(
+  cluster: ClusterClient,
+  from = BEYOND_THE_LOG,
+  signal?: AbortSignal,
+): Promise<LogPage & { readonly lineage: Lineage }> {
+  const waitMs = from === BEYOND_THE_LOG ? 0 : LONG_POLL_MS;
+  const request = { from, archived: 0, maxBytes: PAGE_BYTES, waitMs, reader: REPLICA_READER };
+  const call = plainCall({
+    opcode: OPCODE.ARCHIVE_LOG,
+    preferLeader: true,
+    attemptTimeoutMs: waitMs + RESPONSE_MS,
+    write: (writer) => writeLogPageRequest(writer, request),
+    read: (reader) => readLogPage(reader, from),
+  });
+  try {
+    const page = await cluster.call(call, { signal, timeoutMs: waitMs + cluster.timeoutMs });
+    return { ...page, lineage: page.lineage ?? EMPTY_LINEAGE };
+  } catch (cause) {
+    if (!(cause instanceof KvError && ['UNSUPPORTED', 'INVALID_ARGUMENT'].includes(cause.code)))
+      throwNodeError(cause);
+    const message = 'a replica needs nodes of release 0.3.0 or later: upgrade the cluster';
+    throw new KvError('UNSUPPORTED', message, { cause });
+  }
+}
+
+/** A node's own failure must not end the replica, as the same code from the replica's disk would. */
+function throwNodeError(cause: unknown): never {
+  if (!(cause instanceof KvError && ['STORAGE_FAILED', 'INTERNAL'].includes(cause.code))) throw cause;
+  throw new KvError('UNAVAILABLE', `a node of the cluster has failed: ${cause.message}`, { cause });
+}
+
+async function* fromNode(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  try {
+    yield* chunks;
+  } catch (error) {
+    throwNodeError(error);
+  }
+}
+
+export class LogFollower {
+  /** The number of the newest question whose proof holds. */
+  provenQuestion = 0;
+  /** When that question was asked. */
+  provenAt: Moment = { monotonicMs: Number.NEGATIVE_INFINITY, wallMs: Number.NEGATIVE_INFINITY };
+  readonly #options: FollowerOptions;
+  readonly #stop = new AbortController();
+  readonly #betweenPages: Nap;
+  readonly #betweenQuestions: Nap;
+  readonly #loops: Promise<unknown>;
+  readonly #proofs: { readonly question: number; readonly askedAt: Moment; readonly index: number }[] = [];
+  readonly #errors: { pages?: KvError | undefined; questions?: KvError | undefined } = {};
+  #questions = 0;
+  #isQuestionWanted = false;
+
+  constructor(options: FollowerOptions) {
+    const { timers } = options.cluster.ports;
+    this.#options = options;
+    this.#betweenPages = new Nap(timers);
+    this.#betweenQuestions = new Nap(timers);
+    this.#loops = Promise.all([
+      this.#repeat('pages', () => this.#follow()),
+      this.#repeat('questions', () => this.#ask()),
+    ]);
+  }
+
+  /** Why the replica cannot follow at the moment, if it cannot. */
+  get error(): KvError | undefined {
+    return this.#errors.pages ?? this.#errors.questions;
+  }
+
+  /** Returns the number of a question that is asked after this call. */
+  requestProof(): number {
+    this.#isQuestionWanted = true;
+    this.#betweenQuestions.end();
+    return this.#questions + 1;
+  }
+
+  /** Fetches new entries now, because a call waits for them. */
+  hurry(): void {
+    this.#betweenPages.end();
+  }
+
+  /** Call it after every change of the copy. */
+  checkProofs(): void {
+    const { copy } = this.#options;
+    while (!copy.blocked && (this.#proofs[0]?.index ?? Number.POSITIVE_INFINITY) <= copy.index)
+      ({ question: this.provenQuestion, askedAt: this.provenAt } = this.#proofs.shift()!);
+  }
+
+  /** Resolves when nothing changes the copy any more, which on a full disk takes until the copy has ended. */
+  async stop(): Promise<void> {
+    this.#stop.abort();
+    this.#betweenPages.end();
+    this.#betweenQuestions.end();
+    await this.#loops;
+  }
+
+  async #repeat(loop: 'pages' | 'questions', step: () => Promise<void>): Promise<void> {
+    const { cluster, copy, logger } = this.#options;
+    const { signal } = this.#stop;
+    for (let failures = 0; !signal.aborted && copy.failure === undefined; ) {
+      try {
+        await step();
+        failures = 0;
+      } catch (thrown) {
+        const error = asStorageError(thrown);
+        if (signal.aborted) return;
+        if (!(error instanceof KvError) || FINAL_CODES.includes(error.code)) return copy.end(error);
+        if (this.error === undefined)
+          logger.warn('the replica cannot follow the cluster; retrying', { error });
+        this.#errors[loop] = error;
+        copy.waiters.check();
+        // A timeout has taken long enough. A failed download may have been expensive.
+        const limitMs = error.code === 'TIMEOUT' ? MIN_BACKOFF_MS : MAX_BACKOFF_MS;
+        const backoffMs = Math.min(limitMs, MIN_BACKOFF_MS * 2 ** failures++);
+        await pause(cluster.ports, (backoffMs * (1 + cluster.ports.random.next())) / 2, signal);
+      }
+    }
+  }
+
+  async #follow(): Promise<void> {
+    const { copy, directory } = this.#options;
+    if (copy.needsSnapshot) return this.#copyAll();
+    const from = copy.index + 1;
+    const page = await this.#fetch(from);
+    if (page.firstIndex > from) return this.#copyAll();
+    await directory.record(page.lineage);
+    this.#errors.pages = undefined;
+    if (page.entries.length === 0) return;
+    await copy.apply(page.entries);
+    if (copy.index >= page.appliedIndex && !copy.waiters.pending && this.#proofs.length === 0)
+      await this.#nap(this.#betweenPages, BATCH_MS);
+  }
+
+  async #ask(): Promise<void> {
+    const { cluster, copy, maxStaleMs } = this.#options;
+    const question = ++this.#questions;
+    const askedAt = momentOf(cluster.ports.clock);
+    this.#isQuestionWanted = false;
+    const { appliedIndex: index } = await this.#fetch(BEYOND_THE_LOG);
+    this.#errors.questions = undefined;
+    // A later proof implies an earlier one.
+    if (this.#proofs.length >= MAX_PROOFS) this.#proofs.pop();
+    this.#proofs.push({ question, askedAt, index });
+    if (index > copy.index) this.hurry();
+    copy.onChange();
+    copy.waiters.check();
+    if (!this.#isQuestionWanted)
+      await this.#nap(this.#betweenQuestions, Math.min(maxStaleMs / 4, MAX_PROOF_INTERVAL_MS));
+  }
+
+  async #nap(nap: Nap, delayMs: number): Promise<void> {
+    if (!this.#stop.signal.aborted) await nap.take(delayMs);
+  }
+
+  async #fetch(from: number): ReturnType<typeof fetchPage> {
+    const { cluster, copy } = this.#options;
+    const { index, term } = copy;
+    const page = await fetchPage(cluster, from, this.#stop.signal);
+    if (page.appliedIndex >= index && (termAt(page.lineage, index)?.term ?? term) === term) return page;
+    throw new KvError(
+      'CLUSTER_MISMATCH',
+      `the cluster no longer has log entry ${index}, which the replica has applied: it lost writes or was rolled back; reopen the replica`,
+    );
+  }
+
+  async #copyAll(): Promise<void> {
+    const { cluster, copy, logger, onProgress } = this.#options;
+    const { sizeBytes, chunks } = await snapshotOfCluster(cluster, { signal: this.#stop.signal }).catch(
+      throwNodeError,
+    );
+    logger.info("copying the cluster's data", { sizeBytes });
+    async function* reported(): AsyncGenerator<Uint8Array> {
+      let bytes = 0;
+      let report = onProgress;
+      for await (const chunk of fromNode(chunks)) {
+        yield chunk;
+        bytes += chunk.length;
+        try {
+          report?.({ bytes, totalBytes: sizeBytes });
+        } catch (error) {
+          report = undefined;
+          logger.error('onProgress threw, and is not called again during this download', { error });
+        }
+      }
+    }
+    await copy.install({ sizeBytes, chunks: reported() });
+    this.#errors.pages = undefined;
+    logger.info("copied the cluster's data", { revision: copy.stateMachine.revision });
+  }
+}
+
+/** A pause that others can end early. */
+class Nap {
+  end: () => void = () => undefined;
+  readonly #timers: Timers;
+
+  constructor(timers: Timers) {
+    this.#timers = timers;
+  }
+
+  take(delayMs: number): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = this.#timers.after(delayMs, resolve);
+      this.end = () => {
+        timer.cancel();
+        resolve();
+      };
+    });
+  }
+}

@@ -1,0 +1,464 @@
+/**
+ * Reads a store from another thread. Memtables and shared tables are read directly. Other reads go through
+ * the store's thread.
+ *
+ * Consistency:
+ * - A read sees every write acknowledged before it began. In a replica, a synchronous read is `sequential`.
+ * - The revisions that a reader sees never decrease.
+ * - Transactions become visible atomically.
+ * - Reads at one revision (`snapshot`, `at`) see the same state.
+ *
+ * Invariants: returned values are copies. A read accesses memtables only between `enter` and `leave`, and
+ * never blocks there.
+ */
+import { threadId } from 'node:worker_threads';
+import { checkKey, flatKey, KeyBuffer } from '../../client/requests/key_range.ts';
+import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
+import { checkRevision, checkTtl, checkValue } from '../../client/requests/operations.ts';
+import {
+  DELETES,
+  GETS,
+  PUTS,
+  SCAN_VIEW,
+  SCANS,
+  SELECTION,
+  TIMEOUT,
+} from '../../client/requests/option_names.ts';
+import { readArguments, type ScanPlan, scanPlan } from '../../client/requests/ranges.ts';
+import { createStore } from '../../client/store.ts';
+import type {
+  AnyKey,
+  KeyEntry,
+  KeySelection,
+  PutOptions,
+  ScanView,
+  Store,
+  Value,
+} from '../../client/types/store_types.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { copyRecord, FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../foundation/record.ts';
+import type { MemtableReads } from '../../storage/memtable/memtable_reads.ts';
+import { DEFER_TO_MAIN, TableReader } from '../../storage/tables/lookup/table_reader.ts';
+import { SharedView } from '../../storage/threads/reader_view.ts';
+import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import { decodeResult } from '../../wire/commands/result_codec.ts';
+import type { GetResponse, ScanPageRequest } from '../../wire/messages/messages.ts';
+import { REQUEST, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
+import { MailboxChannel } from './mailbox_channel.ts';
+import { MailboxClient } from './mailbox_client.ts';
+
+export interface ReaderPutOptions {
+  /** The key expires this many milliseconds after the write. */
+  readonly ttlMs?: number | undefined;
+  /** Default: the store's node.requestTimeoutMs. */
+  readonly timeoutMs?: number | undefined;
+}
+
+const PUT_OPTIONS = new KnownOptions<ReaderPutOptions>('putSync', { ttlMs: ANY, timeoutMs: TIMEOUT }, PUTS);
+const DELETE_OPTIONS = new KnownOptions('deleteSync', { timeoutMs: TIMEOUT }, DELETES);
+const READ_OPTIONS = new KnownOptions("a reader's get, at or snapshot", [], GETS);
+
+/** A read-only view of the store at one revision. */
+export interface ReaderSnapshot {
+  readonly revision: number;
+  /**
+   * @throws KvError COMPACTED if the revision has been compacted; CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE,
+   * INVALID_ARGUMENT.
+   */
+  get(key: AnyKey): Uint8Array | undefined;
+  getEntry(key: AnyKey): KeyEntry | undefined;
+  scan(...args: ReaderScanArguments): IterableIterator<KeyEntry>;
+}
+
+export class Reader {
+  /**
+   * The promise-based store API for this thread. Point reads run locally, and other calls go through the
+   * store's thread. `watch` and `range` fail with UNSUPPORTED. Closing this store closes the reader.
+   */
+  readonly store: Store;
+  readonly #view: SharedView;
+  /** Undefined if the tree is not shared. Memtable misses then go to the store's thread. */
+  readonly #tables: TableReader | undefined;
+  readonly #clock: Ports['clock'];
+  readonly #client: MailboxClient;
+  readonly #handle: ReaderHandle;
+  readonly #requestTimeoutMs: number;
+  readonly #keyBuffer = new KeyBuffer();
+  #closed = false;
+
+  /** Use `attachReader` to create a reader. */
+  constructor(handle: ReaderHandle, ports: Ports) {
+    this.#clock = ports.clock;
+    if (handle.storeThread === threadId) {
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        'a reader cannot run in the thread that opened the store: use it in a worker thread',
+      );
+    }
+    this.#handle = handle;
+    this.#client = new MailboxClient(handle, ports.clock, () => this.#closed || this.#view.closed);
+    this.#view = new SharedView(handle.shared, this.#client.nextMemory);
+    this.#tables = handle.shared.tree === undefined ? undefined : new TableReader(handle.shared.tree);
+    this.#client.onMemory = (message) => this.#view.applyMessage(message);
+    const { limits } = handle;
+    this.#requestTimeoutMs = limits.requestTimeoutMs;
+    const channel = new MailboxChannel(
+      this.#client,
+      (key, revision) => this.#response(key, revision),
+      () => this.close(),
+      () => this.#view.freshUntilMs !== 0,
+    );
+    this.store = createStore({
+      channel,
+      limits,
+      ports,
+      maxSessionResults: 1,
+      timeoutMs: limits.requestTimeoutMs,
+    });
+    handle.port.on('message', (message: unknown) => this.#client.handleMessage(message));
+    handle.port.on('close', () => this.#client.close());
+    handle.port.unref();
+  }
+
+  /** The latest revision visible to reads. It never decreases. */
+  get revision(): number {
+    return this.#view.visibleRevision;
+  }
+
+  /**
+   * Returns a copy of the value, or undefined if the key does not exist. Reads locally if possible, and
+   * otherwise blocks until the store's thread responds.
+   * @throws KvError CLOSED, TIMEOUT, CORRUPT, KEY_TOO_LARGE, INVALID_ARGUMENT
+   */
+  get(key: AnyKey): Uint8Array | undefined;
+  get(key: AnyKey, options?: object, list?: unknown): Uint8Array | undefined {
+    this.#checkNoOptions(options, list);
+    return this.#read(key, 0, copyOfValue, valueOfRecord);
+  }
+
+  /** Like `get`, but also returns the key's metadata. */
+  getEntry(key: AnyKey): KeyEntry | undefined;
+  getEntry(key: AnyKey, options?: object, list?: unknown): KeyEntry | undefined {
+    this.#checkNoOptions(options, list);
+    return this.#read(key, 0, entryOfMemtable, entryOfRecord);
+  }
+
+  /**
+   * Iterates over keys in order, at the revision that is current when iteration starts. Pages are fetched
+   * from the store's thread on demand.
+   * @throws KvError, with the same codes as `get`.
+   */
+  scan(...args: ReaderScanArguments): IterableIterator<KeyEntry> {
+    return scanPages(this.#client, this.#handle.limits, args, () => this.#checkOpen().visibleRevision);
+  }
+
+  /** Returns a snapshot at the current revision. */
+  snapshot(): ReaderSnapshot;
+  snapshot(options?: object): ReaderSnapshot {
+    this.#checkNoOptions(options);
+    return this.#snapshotAt(this.#checkOpen().visibleRevision);
+  }
+
+  /**
+   * Returns a snapshot at a past revision.
+   * @throws KvError COMPACTED, FUTURE_REVISION, INVALID_ARGUMENT
+   */
+  at(revision: number): ReaderSnapshot;
+  at(revision: number, options?: object, list?: unknown): ReaderSnapshot {
+    this.#checkNoOptions(options, list);
+    checkRevision(revision, 'revision');
+    const { visibleRevision, compactRevision } = this.#checkOpen();
+    if (revision > visibleRevision) {
+      throw new KvError(
+        'FUTURE_REVISION',
+        `revision ${revision} does not exist yet; the current revision is ${visibleRevision}`,
+      );
+    }
+    if (revision < compactRevision || revision === 0) throw compactedError(revision, compactRevision);
+    return this.#snapshotAt(revision);
+  }
+
+  /**
+   * Writes a key through the store's thread. One reader's writes execute in order.
+   * @throws KvError, with the same codes as `Store.put`.
+   */
+  put(
+    ...args: [key: AnyKey, value: Value, options?: PutOptions | undefined]
+  ): Promise<{ readonly revision: number }> {
+    return this.store.put(...args);
+  }
+
+  /** Like `put`, but blocks until the write completes. */
+  putSync(
+    key: AnyKey,
+    value: Value,
+    input: ReaderPutOptions = {},
+    extra?: never,
+  ): { readonly revision: number } {
+    const { limits } = this.#handle;
+    const options = PUT_OPTIONS.check(input, limits.strict, extra);
+    this.#checkOpen();
+    const flat = flatKey(key);
+    checkKey(flat, limits.maxKeyBytes);
+    checkValue(value, limits.maxValueBytes);
+    const command = encodePut(flat, value, checkTtl(options.ttlMs), 0, 0, 0);
+    return { revision: this.#writeSync(command, options.timeoutMs).revision };
+  }
+
+  /** Deletes a key and blocks until the write completes. */
+  deleteSync(
+    key: AnyKey,
+    input: { readonly timeoutMs?: number | undefined } = {},
+    extra?: never,
+  ): { readonly revision: number; readonly deleted: boolean } {
+    const options = DELETE_OPTIONS.check(input, this.#handle.limits.strict, extra);
+    this.#checkOpen();
+    const stored = new Uint8Array(this.#storedKey(key));
+    const operation = { type: 'delete', key: stored, end: undefined, prevKv: false } as const;
+    const command = encodeCommand({ type: 'write', id: NO_WRITE_ID, operation });
+    const result = this.#writeSync(command, options.timeoutMs);
+    return { revision: result.revision, deleted: result.type === 'delete' && result.deleted > 0 };
+  }
+
+  /** Closes the reader and frees its slot. The store stays open. */
+  close(): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#client.close();
+    this.#tables?.close();
+    this.#handle.port.close();
+  }
+
+  #checkOpen(): SharedView {
+    if (this.#closed) throw new KvError('CLOSED', 'the reader was closed');
+    if (this.#view.closed) throw new KvError('CLOSED', 'the store was closed');
+    const { freshUntilMs } = this.#view;
+    if (freshUntilMs !== 0 && this.#clock.wallMs() > freshUntilMs)
+      throw new KvError(
+        'STALE',
+        'the replica is behind the cluster by more than maxStaleMs or an own write, or its copy is being replaced',
+      );
+    return this.#view;
+  }
+
+  /** `keys.map(snapshot.get)` passes an index and the list, which are no options. */
+  #checkNoOptions(options: object | undefined, list?: unknown): void {
+    if (options !== undefined && !Array.isArray(list))
+      READ_OPTIONS.check(options, this.#handle.limits.strict);
+  }
+
+  #snapshotAt(revision: number): ReaderSnapshot {
+    return {
+      revision,
+      get: (key, options?: object, list?: unknown) => {
+        this.#checkNoOptions(options, list);
+        return this.#read(key, revision, copyOfValue, valueOfRecord);
+      },
+      getEntry: (key, options?: object, list?: unknown) => {
+        this.#checkNoOptions(options, list);
+        return this.#read(key, revision, entryOfMemtable, entryOfRecord);
+      },
+      scan: (...args) => scanPages(this.#client, this.#handle.limits, args, () => revision),
+    };
+  }
+
+  #writeSync(command: Uint8Array, timeoutMs = this.#requestTimeoutMs) {
+    const result = this.#client.callSync(REQUEST.WRITE, command, decodeResult, timeoutMs);
+    if (result.type === 'failed') throw new KvError(result.code, result.message);
+    return result;
+  }
+
+  /** A `revision` of 0 reads the latest revision. */
+  #read<T>(
+    key: AnyKey,
+    revision: number,
+    fromMemtable: (memtable: MemtableReads, handle: number, stored: Uint8Array) => T,
+    fromRecord: (record: StoredRecord) => T,
+  ): T | undefined {
+    const stored = this.#storedKey(key);
+    const view = this.#checkOpen();
+    for (;;) {
+      let at = revision;
+      view.enter();
+      try {
+        // Load the revision before the memtable list, so that the list covers every write up to it.
+        if (at === 0) at = view.visibleRevision;
+        const memtables = view.memtables();
+        for (let i = 0; i < memtables.length; i++) {
+          const memtable = memtables[i]!;
+          const handle = memtable.findAt(stored, at);
+          if (handle !== 0)
+            return memtable.isTombstone(handle) ? undefined : fromMemtable(memtable, handle, stored);
+        }
+      } finally {
+        view.leave();
+      }
+      const record = this.#readTree(stored, at, revision === 0);
+      if (record !== RETRY) return record === undefined ? undefined : fromRecord(record);
+    }
+  }
+
+  /**
+   * Looks up a key after a memtable miss. Returns `RETRY` if the revision of a latest-value read has been
+   * compacted in the meantime.
+   */
+  #readTree(
+    stored: Uint8Array,
+    revision: number,
+    isLatest: boolean,
+  ): StoredRecord | undefined | typeof RETRY {
+    // Read the tables after the memtable list. Any memtable missing from that list was already flushed to
+    // them.
+    const record =
+      this.#tables?.get(stored, revision) ?? (this.#tables === undefined ? DEFER_TO_MAIN : undefined);
+    if (record === DEFER_TO_MAIN) return this.#readViaStoreThread(stored, revision, isLatest);
+    // Check again: the store sets its closed flag before it unpublishes the tables, so this catches a false
+    // miss.
+    this.#checkOpen();
+    const { compactRevision } = this.#view;
+    if (compactRevision > revision) {
+      if (isLatest) return RETRY;
+      throw compactedError(revision, compactRevision);
+    }
+    return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
+  }
+
+  /** Delegates the read to the store's thread. */
+  #readViaStoreThread(
+    stored: Uint8Array,
+    revision: number,
+    isLatest: boolean,
+  ): StoredRecord | undefined | typeof RETRY {
+    try {
+      return this.#client.get(stored, revision, this.#requestTimeoutMs).record;
+    } catch (error) {
+      if (isLatest && error instanceof KvError && error.code === 'COMPACTED') return RETRY;
+      throw error;
+    }
+  }
+
+  #response(key: Uint8Array, revision: number): GetResponse {
+    const { visibleRevision } = this.#checkOpen();
+    const record = this.#read(key.subarray(1), revision, recordOfMemtable, withCopiedKey);
+    return { revision: visibleRevision, record };
+  }
+
+  /** Returns the key's stored encoding, valid until the next call. */
+  #storedKey(key: AnyKey): Uint8Array {
+    return this.#keyBuffer.storedKey(key, this.#handle.limits.maxKeyBytes);
+  }
+}
+
+const RETRY = Symbol('read again');
+
+function compactedError(revision: number, compactRevision: number): KvError {
+  return new KvError(
+    'COMPACTED',
+    `revision ${revision} has been compacted; the oldest available revision is ${compactRevision}`,
+    { details: { compactRevision } },
+  );
+}
+
+function copyOfValue(memtable: MemtableReads, handle: number): Uint8Array {
+  return memtable.valueCopy(handle);
+}
+
+function valueOfRecord(record: StoredRecord): Uint8Array {
+  return record.value;
+}
+
+function entryOfMemtable(memtable: MemtableReads, handle: number, stored: Uint8Array): KeyEntry {
+  return toKeyEntry(recordOfMemtable(memtable, handle, stored));
+}
+
+/** Copies the key, because it may point into the reused key buffer. */
+function entryOfRecord(record: StoredRecord): KeyEntry {
+  return toKeyEntry(withCopiedKey(record));
+}
+
+function recordOfMemtable(memtable: MemtableReads, handle: number, stored: Uint8Array): StoredRecord {
+  return copyRecord(memtable.recordOf(stored, handle));
+}
+
+function withCopiedKey(record: StoredRecord): StoredRecord {
+  return { ...record, key: new Uint8Array(record.key) };
+}
+
+export interface ReaderScanOptions extends KeySelection, ScanView {}
+type ReaderScanArguments =
+  | [options?: ReaderScanOptions | AnyKey | undefined]
+  | [prefix: AnyKey, options: Omit<ReaderScanOptions, 'key' | 'prefix'>];
+
+const SCAN_OPTIONS = new KnownOptions<ReaderScanOptions>(
+  "a reader's scan",
+  { ...SELECTION, ...SCAN_VIEW },
+  SCANS,
+);
+const PAGE_RECORDS = 500;
+/** Sized so that a page fits the reply ring, unless individual values are large. */
+const PAGE_BYTES = 64 * 1024;
+
+/** Converts a record to a `KeyEntry` without copying. The caller must own the record's bytes. */
+function toKeyEntry(record: StoredRecord): KeyEntry {
+  const { value, createRevision, modRevision, version, expiresAtMs, lease } = record;
+  return {
+    key: record.key.subarray(1),
+    value,
+    createRevision,
+    modRevision,
+    version,
+    expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+    lease: lease === 0n ? undefined : lease,
+  };
+}
+
+/**
+ * Scans on a reader thread. Each page is fetched on demand with a blocking call to the store's thread.
+ *
+ * Invariant: all pages of a scan are read at the same revision.
+ *
+ * Returns a lazy scan iterator. Calls `revision` when iteration starts.
+ * @throws KvError immediately for invalid options, or during iteration if a read fails.
+ */
+function scanPages(
+  client: MailboxClient,
+  limits: ReaderLimits,
+  args: ReaderScanArguments,
+  revision: () => number,
+): IterableIterator<KeyEntry> {
+  const options = readArguments<ReaderScanOptions>(SCAN_OPTIONS, args, limits.strict);
+  return iterateEntries(client, limits.requestTimeoutMs, scanPlan(options, limits), revision);
+}
+
+function* iterateEntries(
+  client: MailboxClient,
+  timeoutMs: number,
+  { range, reverse, keysOnly, limit, select, recordsToRead }: ScanPlan,
+  revision: () => number,
+): Generator<KeyEntry, void, undefined> {
+  if (range === undefined) return;
+  let left = limit;
+  let request: ScanPageRequest = {
+    ...range,
+    level: 'eventual',
+    minRevision: 0,
+    revision: revision(),
+    reverse,
+    keysOnly,
+    limit: 0,
+    maxBytes: PAGE_BYTES,
+  };
+  for (;;) {
+    const page = client.scan({ ...request, limit: Math.min(recordsToRead(left), PAGE_RECORDS) }, timeoutMs);
+    const records = select(page.records, left);
+    // Copy the key before the caller owns it.
+    const lastKey = page.records.at(-1)?.key;
+    const last = lastKey && new Uint8Array(lastKey);
+    for (const record of records) yield toKeyEntry(record);
+    left -= records.length;
+    if (!page.more || left === 0 || last === undefined) return;
+    request = reverse ? { ...request, end: last } : { ...request, start: keyAfter(last) };
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * The reader threads of an in-process store.
+ *
+ * Invariant: they are closed before the node stops, because they read its memory and tables.
+ */
+
+import { KvError } from '../../foundation/errors.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import { SharedReads } from '../../storage/threads/memtable_publisher.ts';
+import type { ReaderService } from './mailbox_server.ts';
+import { ReaderHub } from './reader_hub.ts';
+import { ReaderThread } from './reader_thread.ts';
+
+/** Returns the memory that the node shares with `readers` threads, or undefined if there are none. */
+export function sharedReadsFor(readers: number | undefined): SharedReads | undefined {
+  if (readers === undefined || readers === 0) return undefined;
+  const shared = new SharedReads(readers);
+  if (process.versions['bun'] !== undefined)
+    throw new KvError('UNSUPPORTED', 'Bun crashes when a reader thread ends: omit `readers`, or use Node.js');
+  return shared;
+}
+
+/** A node or a replica. */
+interface ReadersSource {
+  readonly service: ReaderService & { status(): { revision: number; compactRevision: number } };
+}
+
+export class StoreReaders {
+  readonly threads: readonly ReaderThread[];
+  readonly #hub: ReaderHub;
+
+  constructor(
+    shared: SharedReads,
+    node: ReadersSource,
+    config: Config,
+    ports: Ports,
+    strict: boolean | undefined,
+  ) {
+    // Publish the initial revisions. The engine publishes only when it applies an entry, and log replay may
+    // have applied none.
+    const { revision, compactRevision } = node.service.status();
+    shared.publishRevision(revision);
+    shared.publishCompacted(compactRevision);
+    const limits = { ...config.limits, requestTimeoutMs: config.node.requestTimeoutMs, strict };
+    this.#hub = new ReaderHub({ shared, service: node.service, timers: ports.timers, limits });
+    this.threads = Array.from({ length: shared.readers }, (_, index) => new ReaderThread(this.#hub, index));
+  }
+
+  async close(): Promise<void> {
+    this.#hub.close();
+    await Promise.all(this.threads.map((thread) => thread.terminate()));
+  }
+}

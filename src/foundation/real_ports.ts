@@ -1,0 +1,48 @@
+/** The production implementation of `Ports`: the system clock, Node.js timers and real randomness. */
+import { performance } from 'node:perf_hooks';
+import type { Ports } from './ports.ts';
+
+/** The longest delay that Node.js timers support (about 24 days). A longer one would fire immediately. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
+const resolvedPromise = Promise.resolve();
+const CLOCK: Ports['clock'] = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
+
+/** Loads node:crypto on first use, because a plain client never needs it. */
+const randomBytes = (count: number): Uint8Array => process.getBuiltinModule('node:crypto').randomBytes(count);
+
+export function realPorts(): Ports {
+  return portsWith((timer) => timer);
+}
+
+/**
+ * Returns ports for background work. Their timers are unreferenced, so they do not keep the process alive.
+ */
+export function unrefPorts(): Ports {
+  const ports = portsWith((timer) => timer.unref());
+  // The fake timers of test frameworks stop `setImmediate` but not this, so an embedded store works in tests.
+  const { scheduler } = process.getBuiltinModule('node:timers/promises');
+  const afterIo = (run: () => void): void => void scheduler.yield().then(run);
+  return { ...ports, timers: { ...ports.timers, afterIo }, background: true };
+}
+
+function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): Ports {
+  // Periodic work outlives a test's fake timers, so it stays with the timers that are in force now.
+  const { setInterval, clearInterval } = globalThis;
+  return {
+    clock: CLOCK,
+    timers: {
+      after(delayMs, run) {
+        const timer = configureTimer(setTimeout(run, Math.min(delayMs, MAX_TIMER_MS)));
+        return { cancel: () => clearTimeout(timer) };
+      },
+      every(intervalMs, run) {
+        const timer = configureTimer(setInterval(run, intervalMs));
+        return { cancel: () => clearInterval(timer) };
+      },
+      // A microtask without the bookkeeping of queueMicrotask.
+      soon: (run) => void resolvedPromise.then(run),
+      afterIo: (run) => void setImmediate(run),
+    },
+    random: { next: () => Math.random(), bytes: randomBytes },
+  };
+}

@@ -1,0 +1,65 @@
+/**
+ * Gives an adapter its own keys in a store, whatever the codec and key form of the caller's view.
+ *
+ * Invariant: calls that are made before a promised store is open run in their order once it is.
+ */
+import { exactCodec } from '../../client/codecs.ts';
+import { type AnyStore, internalsOf } from '../../client/internals.ts';
+import { storedKeyOf } from '../../client/requests/key_range.ts';
+import { readOptionsOf } from '../../client/requests/ranges.ts';
+import { TRANSIENT } from '../../client/store_core.ts';
+import { KeyRequest } from '../../client/store_reads.ts';
+import type { Codec, Store, Tuple } from '../../client/types/store_types.ts';
+import { bufferOf } from '../../foundation/byte_views.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
+
+/** CommonJS cannot await a store at the top of a module. */
+export type StoreOrPromise = AnyStore | PromiseLike<AnyStore>;
+
+const LATEST = readOptionsOf({});
+export const bufferCodec: Codec<Buffer> = { encode: (value) => value, decode: bufferOf };
+
+const isPromised = (store: StoreOrPromise): store is PromiseLike<AnyStore> =>
+  typeof Object(store).then === 'function';
+
+/**
+ * Whether an adapter's unknown options are refused. @throws KvError INVALID_ARGUMENT if `store` is no store
+ */
+export const isStrict = (store: StoreOrPromise): boolean | undefined =>
+  !isPromised(store) && internalsOf(store).limits.strict;
+
+export class AdapterView<V> {
+  /** Undefined until the store is open. */
+  opened: Store<V, V, Tuple> | undefined;
+  readonly #opening: Promise<Store<V, V, Tuple>> | undefined;
+
+  /** @throws KvError INVALID_ARGUMENT if `given` is neither a store nor a promise */
+  constructor(given: StoreOrPromise, prefix: Tuple, codec: Codec<V>) {
+    const open = (store: AnyStore): Store<V, V, Tuple> => {
+      internalsOf(store);
+      this.opened = store.withPrefix(prefix).withTupleKeys().withCodec(exactCodec(codec));
+      return this.opened;
+    };
+    if (isPromised(given)) this.#opening = Promise.resolve(given).then(open);
+    else open(given);
+    // Every call reports the failure.
+    this.#opening?.catch(() => undefined);
+  }
+
+  /** Runs `work` within this call if the store is open. */
+  use<T>(work: (view: Store<V, V, Tuple>) => Promise<T>): Promise<T> {
+    return this.opened === undefined ? this.#opening!.then(work) : work(this.opened);
+  }
+}
+
+/** Reads a key without the copies and the decoded key that `getEntry` owes its caller. */
+export async function readRecord(view: AnyStore, key: Tuple): Promise<StoredRecord | undefined> {
+  const { core, limits } = internalsOf(view);
+  core.checkOpen();
+  const { revision, record } = await core.channel.get(
+    new KeyRequest(storedKeyOf(key, limits), LATEST),
+    TRANSIENT,
+  );
+  core.observeRevision(revision);
+  return record;
+}

@@ -1,0 +1,230 @@
+/**
+ * `kvorum/session`: a session store for express-session and @fastify/session.
+ *
+ * Invariants:
+ * - A session is the JSON at ['session', id], and always has a TTL.
+ * - `touch` shortens a session only if its request has changed the cookie's lifetime, so a slow request
+ *   cannot undo a newer one.
+ */
+import expressSession from 'express-session';
+import { jsonCodec } from '../../client/codecs.ts';
+import { internalsOf } from '../../client/internals.ts';
+import { KnownOptions } from '../../client/requests/known_options.ts';
+import { wholeFrom } from '../../client/requests/option_names.ts';
+import type { Store, Tuple } from '../../client/types/store_types.ts';
+import { asError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
+import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
+import { deleteKeys } from './delete_keys.ts';
+
+export interface SessionStoreOptions {
+  /** The lifetime of a session whose cookie has no expiry. Defaults to one day. */
+  readonly ttlMs?: number | undefined;
+}
+/** What the store needs to know of a session of either framework. */
+export interface StoredSession {
+  readonly cookie?: {
+    expires?: Date | string | null | undefined;
+    readonly originalMaxAge?: number | null | undefined;
+  };
+}
+type Callback<T = void> = (error: Error | null, result?: T) => void;
+
+type View = Store<Uint8Array, Uint8Array, Tuple>;
+
+/** The stored session that a request began with. */
+interface Origin {
+  readonly bytes: Uint8Array;
+  readonly lifetimeMs: number;
+}
+
+interface Save {
+  readonly expected: string;
+  readonly generation: string;
+  readonly bytes: Uint8Array;
+  readonly session: StoredSession;
+  settle(error?: unknown): void;
+}
+
+const OPTIONS = new KnownOptions<SessionStoreOptions>('KvorumSessionStore', { ttlMs: wholeFrom(1) });
+const DAY_MS = 86_400_000;
+/** express-session computes a cookie's lifetime anew from two readings of the clock. */
+const LIFETIME_DRIFT_MS = 50;
+
+/** As in the frameworks' own stores, whatever JSON makes of a value is stored. */
+const encoded = (session: object): Buffer => Buffer.from(JSON.stringify(session));
+const { decode: decoded } = jsonCodec<StoredSession>();
+const lifetimeOf = ({ cookie }: StoredSession): number => cookie?.originalMaxAge ?? Number.MAX_SAFE_INTEGER;
+const originOf = ({ value }: StoredRecord, session = decoded(value)): Origin => ({
+  bytes: value,
+  lifetimeMs: lifetimeOf(session),
+});
+const generationOf = (session: unknown, id: string): string =>
+  Object(session).__fastifySessionMetadata?.generation ?? id;
+const nowMsOf = (view: View): number => internalsOf(view).core.ports.clock.wallMs();
+
+/** Keeps sessions below `['session']`. */
+export class KvorumSessionStore extends expressSession.Store {
+  readonly #view: AdapterView<Uint8Array>;
+  readonly #ttlMs: number;
+  readonly #origins = new WeakMap<object, Origin>();
+  /** The saves that wait for a running one, by session. */
+  readonly #saves = new Map<string, Save[]>();
+
+  /** @throws KvError INVALID_ARGUMENT */
+  constructor(store: StoreOrPromise, options: SessionStoreOptions = {}) {
+    super();
+    this.#ttlMs = OPTIONS.check(options, isStrict(store)).ttlMs ?? DAY_MS;
+    this.#view = new AdapterView<Uint8Array>(store, ['session'], bufferCodec);
+  }
+
+  /** Each framework has its own type of session, which `never` satisfies. */
+  get(id: string, callback: Callback<never>): void {
+    this.#answer(callback as Callback<StoredSession | null>, async (view) => {
+      const entry = await readRecord(view, [id]);
+      if (entry === undefined) return null;
+      const session = decoded(entry.value);
+      // A touch leaves the stored cookie behind. Saved again with that expiry, the session would end early.
+      if (session.cookie?.originalMaxAge && entry.expiresAtMs !== 0)
+        session.cookie.expires = new Date(entry.expiresAtMs).toISOString();
+      this.#origins.set(session, originOf(entry, session));
+      return session;
+    });
+  }
+
+  /** express-session calls this with the result of `get`. */
+  override createSession(
+    ...args: Parameters<expressSession.Store['createSession']>
+  ): ReturnType<expressSession.Store['createSession']> {
+    const session = super.createSession(...args);
+    const origin = this.#origins.get(args[1]);
+    if (origin !== undefined) this.#origins.set(session, origin);
+    return session;
+  }
+
+  set(id: string, session: StoredSession, callback?: Callback): void {
+    this.#answer(callback, async (view) => {
+      const ttlMs = this.#ttlMsOf(view, session);
+      const bytes = encoded(session);
+      await (ttlMs <= 0 ? view.delete([id]) : view.put([id], bytes, { ttlMs }));
+      if (this.#origins.has(session)) this.#origins.set(session, { bytes, lifetimeMs: lifetimeOf(session) });
+    });
+  }
+
+  /** For Fastify: replaces a session unless it was destroyed or regenerated, which fails with ENOENT. */
+  compareAndSet(id: string, generation: string, session: StoredSession, callback?: Callback): void {
+    this.#answer(
+      callback,
+      (view) =>
+        new Promise<void>((resolve, reject) => {
+          const bytes = encoded(session);
+          const settle = (error: unknown): void => (error === undefined ? resolve() : reject(error));
+          const save = {
+            expected: generation,
+            generation: generationOf(decoded(bytes), id),
+            bytes,
+            session,
+            settle,
+          };
+          if (this.#saves.get(id)?.push(save) === undefined) void this.#saveAll(view, id, [save]);
+        }),
+    );
+  }
+
+  /** Parallel requests of one visitor would conflict, so those that have waited share a transaction. */
+  async #saveAll(view: View, id: string, first: Save[]): Promise<void> {
+    for (let saves = first; saves.length > 0; saves = this.#saves.get(id)!) {
+      this.#saves.set(id, []);
+      const errors = await view
+        .transaction(async (tx) => {
+          const stored = await tx.get([id]);
+          let generation = stored && generationOf(decoded(stored), id);
+          return saves.map((save) => {
+            if (generation !== save.expected)
+              return Object.assign(new Error('the session was destroyed or regenerated'), { code: 'ENOENT' });
+            try {
+              const ttlMs = this.#ttlMsOf(view, save.session);
+              if (ttlMs <= 0) tx.delete([id]);
+              else tx.put([id], save.bytes, { ttlMs });
+              generation = ttlMs <= 0 ? undefined : save.generation;
+              return undefined;
+            } catch (error) {
+              return error;
+            }
+          });
+        })
+        .catch((error: unknown) => saves.map(() => error));
+      for (const [at, { settle }] of saves.entries()) settle(errors[at]);
+    }
+    this.#saves.delete(id);
+  }
+
+  override touch(id: string, session: StoredSession, callback?: Callback): void {
+    this.#answer(callback, async (view) => {
+      const key = [id];
+      const ttlMs = this.#ttlMsOf(view, session);
+      const extend = async ({ bytes }: Origin): Promise<boolean> =>
+        (await view.txn({ compare: [{ key, value: bytes }], then: [{ type: 'touch', key, ttlMs }] }))
+          .succeeded;
+      const keepsLifetime = ({ lifetimeMs }: Origin): boolean =>
+        ttlMs > 0 && Math.abs(lifetimeOf(session) - lifetimeMs) <= LIFETIME_DRIFT_MS;
+      const known = this.#origins.get(session);
+      if (known !== undefined && keepsLifetime(known) && (await extend(known))) return;
+      const entry = await readRecord(view, key);
+      if (entry === undefined) return;
+      const present = originOf(entry);
+      if (!keepsLifetime(known ?? present)) await this.#replaceCookie(view, key, session, ttlMs);
+      // If the comparison fails, a newer request has set the expiry or ended the session.
+      else if (keepsLifetime(present) && nowMsOf(view) + ttlMs > entry.expiresAtMs) await extend(present);
+    });
+  }
+
+  /** Later requests take their lifetime from the stored cookie. */
+  #replaceCookie(view: View, key: Tuple, { cookie }: StoredSession, ttlMs: number): Promise<void> {
+    return view.transaction(async (tx) => {
+      const stored = await tx.get(key);
+      if (stored === undefined) return;
+      if (ttlMs <= 0) tx.delete(key);
+      else tx.put(key, encoded({ ...decoded(stored), cookie }), { ttlMs });
+    });
+  }
+
+  destroy(id: string, callback?: Callback): void {
+    this.#answer(callback, async (view) => void (await view.delete([id])));
+  }
+
+  /** Returns every session by its id, as express-session's own store does. */
+  override all(callback: Callback<never>): void {
+    this.#answer(callback as Callback<object>, async (view) => {
+      const sessions: Record<string, StoredSession> = Object.create(null);
+      for await (const { key, value } of view.scan()) sessions[String(key[0])] = decoded(value);
+      return sessions;
+    });
+  }
+
+  override length(callback: Callback<number>): void {
+    this.#answer(callback, (view) => view.count());
+  }
+
+  override clear(callback?: Callback): void {
+    this.#answer(callback, deleteKeys);
+  }
+
+  #ttlMsOf(view: View, { cookie }: StoredSession): number {
+    if (!cookie?.expires) return this.#ttlMs;
+    // A framework's cookie tells what is left by its own clock, which `advanceTime` does not move.
+    const leftMs = Object.hasOwn(cookie, 'maxAge') ? undefined : Object(cookie).maxAge;
+    return Math.ceil(
+      typeof leftMs === 'number' ? leftMs : new Date(cookie.expires).getTime() - nowMsOf(view),
+    );
+  }
+
+  /** Calls back once, even if the callback throws. Without a callback, an error becomes a process warning. */
+  #answer<T>(callback: Callback<T> | undefined, work: (view: View) => Promise<T>): void {
+    const report: Callback<T> = callback ?? ((error) => error && process.emitWarning(error));
+    this.#view.use(work).then(
+      (result) => report(null, result),
+      (error: unknown) => report(asError(error)),
+    );
+  }
+}

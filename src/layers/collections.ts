@@ -1,0 +1,383 @@
+/**
+ * `kvorum/collections`: validated records with unique, plain and compound indexes
+ * (docs/guide/collections.md).
+ *
+ * This file checks arguments, and passes each call on with the application's transaction, if it has one.
+ */
+import { isRich } from '../client/codecs.ts';
+import {
+  type AnyStore,
+  type AnyTransaction,
+  internalsOf,
+  transactionInternalsOf,
+} from '../client/internals.ts';
+import { ANY, KnownOptions, type ValueRule, withDeferredError } from '../client/requests/known_options.ts';
+import { CALL, FLAG, wholeFrom } from '../client/requests/option_names.ts';
+import { describe, isPlain, LAYER_CODEC } from '../client/rich_codec.ts';
+import { NO_OPTIONS } from '../client/store_core.ts';
+import type { CallOptions, Store, Transaction, Tuple } from '../client/types/store_types.ts';
+import { invalidArgument } from '../foundation/errors.ts';
+import { isObject } from '../foundation/is_object.ts';
+import { clear, drop, migrate } from './collections/bulk.ts';
+import { check } from './collections/check.ts';
+import { type Bounds, Finds } from './collections/finds.ts';
+import type { PartsByIndex } from './collections/index_types.ts';
+import { byFields, type Declaration } from './collections/indexes.ts';
+import { below, bytesOf, MAX_PARTS, RecordId } from './collections/keys.ts';
+import { keysOf, Link } from './collections/link.ts';
+import { fieldsOf, MAX_INDEXES } from './collections/registry.ts';
+import type {
+  AnyId,
+  Collection,
+  CollectionCalls,
+  CollectionOptions,
+  IdPrefix,
+  IndexOptions,
+  ListOptions,
+  RecordEvent,
+} from './collections/types.ts';
+import { Upkeep, waitFor } from './collections/upkeep.ts';
+import { RECORD_CODEC, Validator } from './collections/validator.ts';
+import { Writes } from './collections/writes.ts';
+
+export type { IndexBounds, IndexPart, IndexValue } from './collections/index_types.ts';
+export type {
+  AnyId,
+  CheckOptions,
+  CheckResult,
+  Collection,
+  CollectionCalls,
+  CollectionOptions,
+  CollectionRecord,
+  FindRangeOptions,
+  Id,
+  IdPrefix,
+  IndexInfo,
+  IndexOptions,
+  IndexProblem,
+  ListOptions,
+  MigrateOptions,
+  MigrateResult,
+  RecordCondition,
+  RecordEntry,
+  RecordEvent,
+  RecordPutOptions,
+  RecordWatchOptions,
+  StandardSchema,
+} from './collections/types.ts';
+
+const isName = (name: unknown): name is string => typeof name === 'string' && name !== '';
+const SCHEMA: ValueRule = {
+  allowed: 'a Standard Schema, such as one of zod',
+  accepts: (value) => typeof Object(value)['~standard']?.validate === 'function',
+};
+const COLLECTION = new KnownOptions('collection', {
+  schema: SCHEMA,
+  codec: LAYER_CODEC,
+  indexes: { allowed: 'an object such as { email: { unique: true } }', accepts: isObject },
+});
+const INDEX = new KnownOptions<IndexOptions<unknown>>('an index', {
+  unique: FLAG,
+  fields: {
+    allowed: `an array of 1 to ${MAX_PARTS} names of fields`,
+    accepts: (value) =>
+      Array.isArray(value) && value.length > 0 && value.length <= MAX_PARTS && value.every(isName),
+  },
+  by: {
+    allowed: 'a function; for a list of fields, use fields',
+    accepts: (value) => typeof value === 'function',
+  },
+});
+const LIST = { limit: wholeFrom(1), cursor: ANY, reverse: FLAG };
+const BOUNDS = { prefix: ANY, gte: ANY, gt: ANY, lt: ANY, lte: ANY };
+const ID_PREFIX = {
+  prefix: { allowed: "an array with the first parts of ids, such as ['acme']", accepts: Array.isArray },
+};
+const CONDITION = { ifRevision: wholeFrom(0) };
+
+function knownOptions(common: object, where: string) {
+  const known = (call: string, rules = {}): KnownOptions =>
+    new KnownOptions(`${call} of a collection${where}`, { ...rules, ...common });
+  return {
+    plain: known('this call'),
+    put: known('put', { ttlMs: wholeFrom(0), ifAbsent: FLAG, ...CONDITION }),
+    update: known('update', CONDITION),
+    delete: known('delete', CONDITION),
+    list: known('list', { ...ID_PREFIX, ...LIST }),
+    count: known('count', ID_PREFIX),
+    find: known('find', LIST),
+    findRange: known('findRange', { ...BOUNDS, ...LIST }),
+    check: known('check', { repair: FLAG }),
+    migrate: known('migrate', { name: { allowed: 'text', accepts: isName } }),
+    watch: known('watch', { ...ID_PREFIX, fromRevision: wholeFrom(0) }),
+    clear: known('clear', ID_PREFIX),
+  };
+}
+const ALONE = knownOptions(CALL, '');
+const IN_TRANSACTION = knownOptions({}, ' in a transaction');
+const COUNTED = new KnownOptions('the range of count', BOUNDS);
+
+type Untyped = Collection<unknown, unknown, string, unknown, AnyId>;
+type Calls = CollectionCalls<unknown, unknown, string, CallOptions, unknown, AnyId>;
+/** Lets the compiler infer what each index declares. */
+interface Inferred<Out, By, Fields> {
+  readonly indexes?:
+    | ({
+        readonly [Name in keyof By]: {
+          readonly by?: ((value: NoInfer<Out>) => By[Name]) | undefined;
+          readonly unique?: unknown;
+        };
+      } & {
+        readonly [Name in keyof Fields]: { readonly fields?: Fields[Name]; readonly unique?: unknown };
+      })
+    | undefined;
+}
+
+interface Parts {
+  readonly link: Link;
+  /** The records, by their ids. */
+  readonly view: Store<unknown, unknown, Tuple>;
+  readonly validator: Validator;
+  readonly writes: Writes;
+  readonly finds: Finds;
+}
+
+/**
+ * Returns the named collection of a store or view. It reads and writes nothing until its first call.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function collection<
+  In = unknown,
+  Out = In,
+  Index extends string = string,
+  By = unknown,
+  const Fields = unknown,
+>(
+  store: AnyStore,
+  name: string,
+  options?: CollectionOptions<In, Out, Index> & (unknown extends By ? unknown : Inferred<Out, By, Fields>),
+): Collection<In, Out, Index, PartsByIndex<Out, Index, By, Fields>>;
+export function collection(
+  store: AnyStore,
+  name: string,
+  options: CollectionOptions<unknown, unknown, string> = {},
+): unknown {
+  const { core, form } = internalsOf(store);
+  // Always strict, because an ignored option here would be a constraint that is not enforced.
+  const { schema, codec = form, indexes = {} } = COLLECTION.check(options, true);
+  const link = new Link(core, keysOf(store, checkedName(name, 'a collection')), declarationsOf(indexes));
+  const view = store.withPrefix(['collection', name, 'record']).withCodec(RECORD_CODEC).withTupleKeys();
+  const validator = new Validator(name, schema, isRich(codec), core.limits.maxValueBytes);
+  const upkeep = new Upkeep(link);
+  const parts = {
+    link,
+    view,
+    validator,
+    writes: new Writes(link, upkeep, validator),
+    finds: new Finds(link, upkeep),
+  };
+  /** For a call whose every option changes its result. */
+  const exact = <O extends object>(known: KnownOptions, input: O): O => {
+    core.checkOpen();
+    return known.check(input, true);
+  };
+  const handle: Untyped = {
+    ...callsOf(parts, undefined),
+    ready: async (input = {}) =>
+      waitFor(link, () => upkeep.ready(), core.checked(ALONE.plain, input, undefined)),
+    async indexes(input = {}) {
+      const { all } = await link.transaction((tx) => link.indexes(tx), exact(ALONE.plain, input));
+      return all.flatMap((one) =>
+        one.state === 'dropped'
+          ? []
+          : { name: one.name, unique: one.unique, fields: fieldsOf(one)?.slice(), state: one.state },
+      );
+    },
+    async dropIndex(index, input = {}) {
+      const call = core.checked(ALONE.plain, input, undefined);
+      return { dropped: await upkeep.drop(checkedName(index, 'an index'), call) };
+    },
+    async check(input = {}) {
+      const { repair, ...call } = exact(ALONE.check, input);
+      return check(link, Boolean(repair), call);
+    },
+    async migrate(change, input = {}) {
+      if (typeof change !== 'function')
+        throw invalidArgument('migrate takes a function from the old value to the new');
+      return migrate(parts, change as (value: unknown) => unknown, exact(ALONE.migrate, input));
+    },
+    watch: (input = {}) =>
+      withDeferredError(() => {
+        const known = exact(ALONE.watch, input);
+        return recordEvents(view.watch({ ...known, prefix: idPrefixOf(known), prevKv: true }));
+      }),
+    async clear(input = {}) {
+      const known = exact(ALONE.clear, input);
+      // `prefix: user?.tenant` must not clear all records.
+      if ('prefix' in known && !known.prefix?.length)
+        throw invalidArgument('the prefix is empty: omit it to clear all records');
+      const start =
+        link.keys.records + (known.prefix ? RecordId.checked(known.prefix, 'the prefix').encoded : '');
+      return { deleted: (await clear(link, below(start), known)).deleted };
+    },
+    drop: async (input = {}) => ({ deleted: await drop(link, upkeep, exact(ALONE.plain, input)) }),
+    in(tx: AnyTransaction) {
+      transactionInternalsOf(tx);
+      return callsOf(parts, tx.join(view));
+    },
+    withIds: () => handle as never,
+  };
+  return handle;
+}
+
+function checkedName(name: unknown, what: string): string {
+  if (isName(name)) return name;
+  throw invalidArgument(`the name of ${what} is ${name === '' ? 'empty' : describe(name)}, allowed: text`);
+}
+
+function declarationsOf(
+  indexes: Readonly<Record<string, IndexOptions<unknown> | undefined>>,
+): Map<string, Declaration> {
+  const declared = new Map<string, Declaration>();
+  for (const [name, options] of Object.entries(indexes)) {
+    const { unique, by, fields: given } = INDEX.check(options!, true);
+    if (by !== undefined && given !== undefined)
+      throw invalidArgument(`the index ${name} takes fields or by, not both`);
+    const fields = by === undefined ? [...(given ?? [name])] : undefined;
+    declared.set(checkedName(name, 'an index'), {
+      name,
+      unique: Boolean(unique),
+      fields,
+      by: by ?? byFields(fields!),
+    });
+  }
+  if (declared.size <= MAX_INDEXES) return declared;
+  throw invalidArgument(`${declared.size} indexes in a collection, allowed: at most ${MAX_INDEXES}`);
+}
+
+const idOfKey = (key: Tuple): AnyId => RecordId.checked(key, 'the id of a stored record').id;
+const idPrefixOf = ({ prefix }: IdPrefix): Tuple | undefined =>
+  prefix?.length ? [RecordId.checked(prefix, 'the prefix').id].flat() : undefined;
+
+async function* recordEvents(
+  events: ReturnType<Parts['view']['watch']>,
+): AsyncGenerator<RecordEvent<unknown, AnyId>> {
+  for await (const { type, key, value, revision, previous } of events) {
+    const change = { id: idOfKey(key), revision, previous: previous?.value };
+    yield type === 'put' ? { type, value, ...change } : { type, value: undefined, ...change };
+  }
+}
+
+/** @param tx The application's transaction. Without it, each call is atomic by itself. */
+function callsOf(
+  { link, view, validator, writes, finds }: Parts,
+  tx: Transaction<unknown, unknown, Tuple> | undefined,
+): Calls {
+  const { core, keys } = link;
+  const joined = tx && transactionInternalsOf(tx);
+  const known = tx === undefined ? ALONE : IN_TRANSACTION;
+  const reader = tx ?? view;
+
+  /** Checks the options, and makes a transaction fail that does not await the call. */
+  function call<O extends object, T>(
+    names: KnownOptions,
+    input: O,
+    run: (options: O) => T | Promise<T>,
+  ): Promise<T> {
+    let result: Promise<T>;
+    try {
+      result = Promise.resolve(run(core.checked(names, input, undefined)));
+    } catch (error) {
+      result = Promise.reject(error);
+    }
+    return joined === undefined ? result : joined.tracked(result);
+  }
+
+  function count(
+    first: unknown = NO_OPTIONS,
+    value?: unknown,
+    input: CallOptions = NO_OPTIONS,
+  ): Promise<number> {
+    if (typeof first !== 'string')
+      // An option that is ignored may have been meant as a filter.
+      return call(known.plain, NO_OPTIONS, () => {
+        const options = known.count.check(first as IdPrefix, true);
+        return reader.count({ ...options, prefix: idPrefixOf(options) });
+      });
+    return call(known.plain, input, (options) => {
+      const index = finds.index(first);
+      const range = isPlain(value)
+        ? finds.rangeOfBounds(index, COUNTED.check(value, true))
+        : finds.rangeOfValue(index, value);
+      return finds.count(joined, index, range, options);
+    });
+  }
+
+  return {
+    get: (id, input = NO_OPTIONS) =>
+      call(known.plain, input, (options) => {
+        const key = keys.record(RecordId.checked(id));
+        const decoded = (value: Uint8Array | undefined): unknown =>
+          value && validator.decode({ key: bytesOf(key), value });
+        if (joined !== undefined) return Promise.resolve(joined.read(bytesOf(key))).then(validator.decode);
+        const value = link.value(key, options);
+        return value instanceof Promise ? value.then(decoded) : decoded(value);
+      }),
+    getEntry: (id, input = NO_OPTIONS) =>
+      call(known.plain, input, async (options) => {
+        const checked = RecordId.checked(id).id;
+        const entry = await reader.getEntry([checked].flat(), options);
+        return (
+          entry && {
+            id: checked,
+            value: entry.value,
+            revision: entry.modRevision,
+            expiresAtMs: entry.expiresAtMs,
+          }
+        );
+      }),
+    put: (id, value, input = NO_OPTIONS) =>
+      call(known.put, input, async (options) => {
+        const checked = RecordId.checked(id);
+        const output = validator.output(value);
+        const stored = output instanceof Promise ? await output : output;
+        await writes.put(joined, checked, stored, options);
+        return stored.value;
+      }),
+    update: (id, change, input = NO_OPTIONS) =>
+      call(known.update, input, (options) => {
+        if (typeof change !== 'function')
+          throw invalidArgument('update takes a function from the old value to the new');
+        return writes.update(joined, RecordId.checked(id), change, options);
+      }),
+    delete: (id, input = NO_OPTIONS) =>
+      call(known.delete, input, async (options) => ({
+        deleted: await writes.delete(joined, RecordId.checked(id), options),
+      })),
+    count,
+    list: (input = {}) =>
+      call(known.list, input, async (options) => {
+        const { entries, cursor } = await reader.page({ ...options, prefix: idPrefixOf(options) });
+        return { entries: entries.map(({ key, value }) => ({ id: idOfKey(key), value })), cursor };
+      }),
+    findOne: (name, value, input = NO_OPTIONS) =>
+      call(known.plain, input, (options) => {
+        const index = finds.index(name);
+        const range = finds.rangeOfValue(index, value);
+        const first = async () =>
+          (await finds.page(joined, index, range, { ...options, limit: 1 })).entries[0];
+        const found = joined === undefined ? finds.lookUp(index, range, options) : undefined;
+        return found instanceof Promise ? found.then((one) => one ?? first()) : (found ?? first());
+      }),
+    find: (name, value, input = NO_OPTIONS) =>
+      call(known.find, input, (options) => {
+        const index = finds.index(name);
+        return finds.page(joined, index, finds.rangeOfValue(index, value), options);
+      }),
+    findRange: (name: string, input: Bounds & ListOptions & CallOptions = {}) =>
+      call(known.findRange, input, (options) => {
+        const index = finds.index(name);
+        return finds.page(joined, index, finds.rangeOfBounds(index, options), options);
+      }),
+  };
+}

@@ -1,0 +1,74 @@
+/** Deletes the keys of a prefix for a tool: however many they are, and through the rules of a collection. */
+import { internalsOf } from '../client/internals.ts';
+import { prefixRange } from '../client/requests/key_range.ts';
+import { nameOf } from '../client/transactions/write_buffer.ts';
+import type { AnyKey, Store } from '../client/types/store_types.ts';
+import { hasCode } from '../foundation/errors.ts';
+import { collectionsAround } from './collections/keys.ts';
+
+const INITIAL_BATCH_KEYS = 10_000;
+
+interface DeletePrefixResult {
+  readonly deleted: number;
+  /** The revision of the last batch. */
+  readonly revision: number;
+}
+
+/**
+ * The delete is atomic if no index is involved and the server accepts its size. Otherwise it runs in batches.
+ */
+export async function deletePrefix(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
+  const ofRecords = await deleteRecords(store, prefix);
+  if (ofRecords !== undefined) return ofRecords;
+  try {
+    return await store.deleteRange({ prefix });
+  } catch (error) {
+    if (!hasCode(error, 'REQUEST_TOO_LARGE')) throw error;
+    return deleteInBatches(store, prefix);
+  }
+}
+
+async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
+  let [deleted, revision, step] = [0, 0, INITIAL_BATCH_KEYS];
+  for (;;) {
+    const keys: Uint8Array[] = [];
+    for await (const { key } of store.scan({ prefix, keysOnly: true, limit: step })) keys.push(key);
+    const [first, last] = [keys.at(0), keys.at(-1)];
+    if (first === undefined) return { deleted, revision };
+    try {
+      const part = await store.deleteRange({ gte: first, lte: last });
+      deleted += part.deleted;
+      revision = part.revision;
+    } catch (error) {
+      if (!hasCode(error, 'REQUEST_TOO_LARGE') || step === 1) throw error;
+      step = Math.ceil(step / 2);
+    }
+  }
+}
+
+/** Returns undefined, and deletes nothing, unless the prefix selects a part of a collection with indexes. */
+async function deleteRecords(store: Store, prefix: AnyKey): Promise<DeletePrefixResult | undefined> {
+  const { core, limits } = internalsOf(store);
+  const { start, end } = prefixRange(prefix, limits);
+  for (const [keys, [section]] of collectionsAround(start)) {
+    if (!['record', 'index', 'indexes', 'pending'].includes(String(section))) continue;
+    const [{ clear }, { Link }, { derivedKeys }, { parseRegistry }] = await Promise.all([
+      import('./collections/bulk.ts'),
+      import('./collections/link.ts'),
+      import('./collections/loader.ts'),
+      import('./collections/registry.ts'),
+    ]);
+    const link = new Link(core, keys);
+    const registry = await link.value(keys.registry, {});
+    if (registry === undefined || parseRegistry(registry) === undefined) continue;
+    if (section !== 'record') throw derivedKeys(keys);
+    // A tuple prefix selects only longer tuples.
+    const result = await clear(
+      link,
+      { start: nameOf(start) + (Array.isArray(prefix) ? '\0' : ''), end: nameOf(end) },
+      {},
+    );
+    return { ...result, revision: result.revision || core.seen.highest };
+  }
+  return undefined;
+}

@@ -1,0 +1,147 @@
+/**
+ * `kvorum/queue`: durable job queues with delays, retries, schedules and dead letters (docs/guide/queues.md).
+ *
+ * This file checks arguments and passes each call on. A handle holds no timer and no call unless a claim is
+ * waiting or a worker is open.
+ */
+import { isRich } from '../client/codecs.ts';
+import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/internals.ts';
+import type { KnownOptions } from '../client/requests/known_options.ts';
+import { invalidArgument } from '../foundation/errors.ts';
+import { isValidId } from '../wire/queue/job_keys.ts';
+import { DEFAULT_RULES } from '../wire/queue/job_moves.ts';
+import * as admin from './queue/admin.ts';
+import { Claim, claimOne } from './queue/claim.ts';
+import { addInTransaction, additionOf, addJobs } from './queue/enqueue.ts';
+import { QueueLink } from './queue/link.ts';
+import { OPTIONS, shown } from './queue/options.ts';
+import * as reads from './queue/reads.ts';
+import type { EnqueueOptions, Queue, QueueOptions } from './queue/types.ts';
+import { WorkLoop } from './queue/worker.ts';
+
+export type {
+  ClaimOptions,
+  ClearOptions,
+  CloseOptions,
+  DeadLetter,
+  DeadLetterOptions,
+  EnqueueOptions,
+  FailOptions,
+  Job,
+  JobInfo,
+  JobState,
+  JobToEnqueue,
+  ListOptions,
+  Queue,
+  QueueInTransaction,
+  QueueLength,
+  QueueOptions,
+  QueueWorker,
+  Schedule,
+  ScheduleOptions,
+  WaitingJob,
+  WorkOptions,
+} from './queue/types.ts';
+
+/**
+ * Returns the named queue, whose keys lie below `['queue', name]`. Payloads are stored as JSON by default.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function queue<T = unknown>(store: AnyStore, name: string, options: QueueOptions = {}): Queue<T> {
+  const { core, form } = internalsOf(store);
+  if (typeof name !== 'string' || name === '')
+    throw invalidArgument(`the name of a queue must be a non-empty string; got ${shown(name)}`);
+  const checked = <O extends object>(known: KnownOptions, given: O): O =>
+    core.checked(known, given, undefined);
+  /** For a call whose every option changes its result. */
+  const exact = <O extends object>(known: KnownOptions, given: O): O => {
+    core.checkOpen();
+    return known.check(given, true);
+  };
+  const { visibilityMs, maxAttempts, backoffMs, concurrency, codec = form } = checked(OPTIONS.queue, options);
+  const link = new QueueLink(
+    store,
+    name,
+    {
+      visibilityMs: Math.ceil(visibilityMs ?? DEFAULT_RULES.visibilityMs),
+      maxAttempts: Math.min(Number(maxAttempts ?? DEFAULT_RULES.maxAttempts), Number.MAX_SAFE_INTEGER),
+      backoffMs: Math.ceil(backoffMs ?? DEFAULT_RULES.backoffMs),
+      concurrency: Number(concurrency ?? DEFAULT_RULES.concurrency),
+    },
+    isRich(codec),
+  );
+  const { view } = link;
+  const addition = (payload: unknown, given: EnqueueOptions) => {
+    if (Object(given).jobId !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
+    const known = checked(OPTIONS.enqueue, given);
+    return additionOf(link, link.encode(payload), known);
+  };
+  /** No job has an id that is not valid. */
+  const mayExist = (id: unknown, subject = 'the id of a job'): boolean => {
+    core.checkOpen();
+    if (typeof id !== 'string') throw invalidArgument(`${subject} must be a string; got ${shown(id)}`);
+    return isValidId(id);
+  };
+
+  const handle: Queue<unknown> = {
+    async enqueue(payload, given = {}) {
+      const one = addition(payload, given);
+      await addJobs(link, [one]);
+      return one.id;
+    },
+    async enqueueMany(jobs) {
+      core.checkOpen();
+      if (!Array.isArray(jobs) || !jobs.every((job) => Object(job).payload !== undefined))
+        throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
+      const additions = jobs.map((job) => {
+        const known = exact(OPTIONS.enqueueMany, job);
+        return additionOf(link, link.encode(known.payload), known);
+      });
+      await addJobs(link, additions);
+      return additions.map(({ id }) => id);
+    },
+    in(tx) {
+      const attempt = transactionInternalsOf(tx);
+      tx.join(view);
+      return {
+        enqueue(payload, given = {}) {
+          attempt.checkOpen();
+          const one = addition(payload, given);
+          addInTransaction(link, attempt, one);
+          return one.id;
+        },
+        ack(job) {
+          attempt.checkOpen();
+          Claim.ackInTransaction(link, attempt, job);
+        },
+      };
+    },
+    claim: async (given = {}) => claimOne(link, checked(OPTIONS.claim, given)),
+    work(handler, given = {}) {
+      if (typeof handler !== 'function')
+        throw invalidArgument(`work takes a function as its first argument; got ${shown(handler)}`);
+      return new WorkLoop(link, handler, { ...checked(OPTIONS.work, given) });
+    },
+    length: () => reads.lengthOf(link),
+    lagMs: () => reads.lagOf(link),
+    peek: async (given = {}) => reads.peek(link, Number(checked(OPTIONS.peek, given).limit ?? 10)),
+    get: async (id) => (mayExist(id) ? reads.get(link, id) : undefined),
+    list: async (given) => reads.list(link, exact(OPTIONS.list, given ?? {})),
+    cancel: async (id) => mayExist(id) && admin.cancel(link, id),
+    clear: async (given = {}) => admin.clear(link, exact(OPTIONS.clear, given)),
+    pause: async () => void (await view.put(['paused'], true)),
+    resume: async () => void (await view.delete(['paused'])),
+    isPaused: async () => (await view.getEntry(['paused'])) !== undefined,
+    deadLetters: async (given = {}) => reads.deadLetters(link, checked(OPTIONS.deadLetters, given)),
+    retryDead: async (id) => mayExist(id) && admin.retryDead(link, id),
+    retryAllDead: () => admin.retryAllDead(link),
+    deleteDead: async (id) => mayExist(id) && admin.deleteDead(link, id),
+    schedule: async (name, payload, given) =>
+      admin.schedule(link, name, payload, exact(OPTIONS.schedule, given ?? {})),
+    unschedule: async (name) =>
+      mayExist(name, 'the name of a schedule') && (await view.delete(['schedule', name])).deleted,
+    schedules: () => admin.schedules(link),
+  };
+  // Payloads are not validated when they are read, as with `jsonCodec`.
+  return handle as Queue<T>;
+}

@@ -1,0 +1,252 @@
+/** One claim of a job, and the `Job` through which the application ends it. */
+
+import type { TransactionInternals } from '../../client/internals.ts';
+import { pause } from '../../client/recipes/retry_backoff.ts';
+import { streamSignal } from '../../client/store_streams.ts';
+import { hasCode, invalidArgument, isError, KvError, shortened } from '../../foundation/errors.ts';
+import { compareKeys } from '../../foundation/record.ts';
+import { Warnings } from '../../foundation/warnings.ts';
+import { type ActiveRecord, type Failure, NOT_JSON } from '../../wire/queue/job_keys.ts';
+import { type JobAction, when } from '../../wire/queue/job_moves.ts';
+import {
+  type ClaimedJob,
+  MAX_ERROR_LENGTH,
+  MAX_STACK_LENGTH,
+  singleCall,
+} from '../../wire/queue/work_codec.ts';
+import { type Change, LONG_POLL_MS, type QueueLink } from './link.ts';
+import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './options.ts';
+import type { ClaimOptions, FailOptions, Job } from './types.ts';
+
+const MAX_CAUSES = 5;
+/** How often a node of an earlier release is asked again. */
+export const UPGRADE_POLL_MS = 1_000;
+/** Registered, because each CommonJS entry point holds its own copy of this file. */
+const CLAIM = Symbol.for('kvorum.claim');
+const warnings = new Warnings('KVORUM_QUEUE_ERROR');
+
+export class Claim {
+  readonly queue: QueueLink;
+  readonly id: string;
+  readonly fence: number;
+  readonly record: ActiveRecord;
+  readonly job: Job<unknown>;
+  /** Set if the payload is no JSON. The job must not run. */
+  readonly refusal: JobAction | undefined;
+  /** When the claim runs out as far as this process knows, on the monotonic clock. */
+  untilMs: number;
+  /** The application has ended the job itself. */
+  isEnded = false;
+  /** A write that ends the job is on its way, or has an unknown outcome. */
+  doubts = 0;
+  /** Resolves when the application's own attempts to end the job have settled. */
+  ending: Promise<void> | undefined;
+  #controller: AbortController | undefined;
+
+  /** @param nowMs The store's time. */
+  constructor(queue: QueueLink, { id, fence, record, payload }: ClaimedJob, nowMs: number) {
+    this.queue = queue;
+    this.id = id;
+    this.fence = fence;
+    this.record = record;
+    this.untilMs = queue.core.ports.clock.monotonicMs() + Number(record.until) - nowMs;
+    let value: unknown;
+    try {
+      value = queue.payloads.decode(payload);
+    } catch {
+      // The dead letter reports it.
+      this.refusal = { type: 'fail', failure: NOT_JSON, isFinal: true };
+    }
+    this.job = new HeldJob(this, value);
+  }
+
+  /** Made on first use, because most handlers need none. */
+  get controller(): AbortController {
+    this.#controller ??= new AbortController();
+    return this.#controller;
+  }
+
+  change(action: JobAction): Change {
+    return { id: this.id, fence: this.fence, record: this.record, action };
+  }
+
+  /** Notes that the claim has ended elsewhere, and returns the error for that. */
+  lose(): KvError {
+    const { id, fence, queue } = this;
+    const message =
+      `job ${id} of the queue ${JSON.stringify(queue.name)} is already finished, or was taken back ` +
+      `after its visibility timeout: extend a long job, or raise visibilityMs (${queue.rules.visibilityMs})`;
+    const error = new KvError('JOB_LOST', message, { details: { id, fence } });
+    if (!this.isEnded) this.controller.abort(error);
+    return error;
+  }
+
+  /** @throws KvError JOB_LOST, or as any write */
+  async write(action: JobAction): Promise<void> {
+    const startMs = this.queue.core.ports.clock.monotonicMs();
+    const writing = this.#send(action);
+    if (action.type !== 'extend') this.#ends(writing);
+    if (!(await writing)) throw this.lose();
+    if (action.type === 'extend') this.untilMs = startMs + action.ms;
+  }
+
+  async #send(action: JobAction): Promise<boolean> {
+    const { queue, id, fence, record } = this;
+    if (action.type === 'ack')
+      return queue.commitOne(when([queue.moves.isHeld(id, fence)], queue.moves.ack(id, record)));
+    const question = {
+      ...singleCall(queue.core.ports.random),
+      limit: 0,
+      waitMs: 0,
+      changes: [this.change(action)],
+    };
+    const { applied, wasRepeated } = await queue.ask(question);
+    return applied[0] === true || (wasRepeated && action.type !== 'extend');
+  }
+
+  #ends(outcome: Promise<boolean>): void {
+    this.doubts++;
+    const ending = outcome.then(
+      (hasEnded) => {
+        this.doubts--;
+        this.isEnded ||= hasEnded;
+      },
+      // The caller gets the error.
+      (error: unknown) => {
+        if (!(error instanceof KvError && error.maybeApplied)) this.doubts--;
+      },
+    );
+    this.ending = Promise.all([this.ending, ending]).then(() => undefined);
+  }
+
+  /** @throws KvError INVALID_ARGUMENT */
+  static ackInTransaction(queue: QueueLink, tx: TransactionInternals, job: unknown): void {
+    const claim: Claim | undefined = Object(job)[CLAIM];
+    if (claim === undefined || compareKeys(claim.queue.keys.prefix, queue.keys.prefix) !== 0)
+      throw invalidArgument(`ack takes a claimed job of the queue ${JSON.stringify(queue.name)}`);
+    claim.joinTransaction(tx);
+  }
+
+  joinTransaction(tx: TransactionInternals): void {
+    const { moves } = this.queue;
+    tx.write(moves.ack(this.id, this.record));
+    tx.require({
+      compare: moves.isHeld(this.id, this.fence),
+      error: () => this.lose(),
+      onCommit: (outcome) => this.#ends(outcome),
+    });
+  }
+}
+
+/** Its methods are own properties, so that they can be passed as callbacks. */
+class HeldJob implements Job<unknown> {
+  readonly id: string;
+  readonly payload: unknown;
+  readonly attempt: number;
+  readonly fence: number;
+  readonly #claim: Claim;
+
+  constructor(claim: Claim, payload: unknown) {
+    this.id = claim.id;
+    this.payload = payload;
+    this.attempt = claim.record.attempt;
+    this.fence = claim.fence;
+    this.#claim = claim;
+  }
+
+  get [CLAIM](): Claim {
+    return this.#claim;
+  }
+
+  get signal(): AbortSignal {
+    return this.#claim.controller.signal;
+  }
+
+  readonly ack = (): Promise<void> => this.#claim.write({ type: 'ack' });
+
+  readonly fail = async (error?: unknown, options: FailOptions = {}): Promise<void> => {
+    // The general check takes `retries: false` for a default.
+    if (Object(options).retries !== undefined) throw invalidArgument('fail has no option retries: use retry');
+    if (Object.is(options, false))
+      throw invalidArgument('the second argument of fail is an object, such as { retry: false }');
+    const { retry = true } = typeof options === 'object' ? OPTIONS.fail.check(options ?? {}, true) : {};
+    return this.#claim.write({ type: 'fail', failure: failureOf(error), isFinal: !retry });
+  };
+
+  readonly postpone = async (ms = 0): Promise<void> => {
+    checkArgument('the argument of postpone', duration(0, MIN_TIME_MS), ms);
+    return this.#claim.write({ type: 'postpone', ms: Math.ceil(ms) });
+  };
+
+  readonly extend = async (ms?: number): Promise<void> => {
+    const lengthMs = ms === undefined ? this.#claim.queue.rules.visibilityMs : ms;
+    checkArgument('the argument of extend', duration(1), lengthMs);
+    return this.#claim.write({ type: 'extend', ms: Math.ceil(lengthMs) });
+  };
+}
+
+/** The signal does not cancel a claim that the node has made, which would leave a job with nobody. */
+export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise<Job<unknown> | undefined> {
+  const { core } = queue;
+  const { waitMs = 0, signal } = options;
+  const endMs = core.ports.clock.monotonicMs() + waitMs;
+  const leftMs = (): number => Math.max(0, Math.ceil(endMs - core.ports.clock.monotonicMs()));
+  for (let mayRetry = true; !signal?.aborted; mayRetry = leftMs() > 0) {
+    if (!mayRetry) return undefined;
+    const question = { ...singleCall(queue.core.ports.random), limit: 1, changes: [] };
+    try {
+      for (;;) {
+        const answer = await queue.ask({ ...question, waitMs: Math.min(leftMs(), LONG_POLL_MS) }, signal);
+        if (answer.jobs.length === 0) break;
+        const claim = new Claim(queue, answer.jobs[0]!, answer.nowMs);
+        if (claim.refusal === undefined) return claim.job;
+        await claim.write(claim.refusal);
+      }
+    } catch (error) {
+      if (signal?.aborted) break;
+      if (!hasCode(error, 'UNSUPPORTED') || leftMs() <= UPGRADE_POLL_MS) throw error;
+      warnings.warnOnce('release', error.message);
+      await pause(core.ports, UPGRADE_POLL_MS, streamSignal(core, signal));
+    }
+  }
+  throw new KvError('CANCELLED', 'the claim was cancelled', { cause: signal?.reason });
+}
+
+/** Describes whatever a handler has thrown. */
+export function failureOf(thrown: unknown): Failure {
+  try {
+    const { stack } = Object(thrown);
+    const causes: string[] = [];
+    for (
+      let cause = causeOf(thrown);
+      cause !== undefined && causes.length < MAX_CAUSES;
+      cause = causeOf(cause)
+    )
+      causes.push(isError(cause) ? `${cause.name}: ${textOf(cause)}` : textOf(cause));
+    return {
+      error: shortened(textOf(thrown ?? 'no reason given'), MAX_ERROR_LENGTH),
+      stack: typeof stack === 'string' ? shortened(stack, MAX_STACK_LENGTH) : undefined,
+      cause: causes.length > 0 ? shortened(causes.join('\n'), MAX_STACK_LENGTH) : undefined,
+    };
+  } catch {
+    // A getter or a proxy has thrown.
+    return { error: 'an error that cannot be converted to a string' };
+  }
+}
+
+/** An AggregateError, as from a refused connection, has its reasons in `errors`. */
+const causeOf = (error: unknown): unknown => Object(error).cause ?? Object(error).errors?.[0] ?? undefined;
+
+/** Leaves out nested objects, which may hold a request with its credentials. */
+function textOf(thrown: unknown): string {
+  if (typeof thrown !== 'object' || thrown === null) return String(thrown);
+  const { message, name, code, status }: Record<string, unknown> = Object(thrown);
+  if (isError(thrown)) return String(message || code || name);
+  if (typeof message === 'string' && message !== '')
+    return status ? `${message} (status ${status})` : message;
+  const fields = Object.entries(thrown).map(([key, value]) => [
+    key,
+    Object(value) === value ? '...' : String(value),
+  ]);
+  return fields.length > 0 ? fields.map((field) => field.join(': ')).join(', ') : String(thrown);
+}

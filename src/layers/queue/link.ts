@@ -1,0 +1,190 @@
+/**
+ * What the parts of a queue's handle share: its keys, the store's time, and the calls to the node.
+ *
+ * Invariant: a call with an unknown outcome is repeated under its own name, so it returns the same jobs.
+ */
+import { exactCodec, jsonCodec } from '../../client/codecs.ts';
+import { type AnyStore, internalsOf } from '../../client/internals.ts';
+import { pause } from '../../client/recipes/retry_backoff.ts';
+import { onAbort } from '../../client/requests/call_options.ts';
+import { checkCount, valueBytes } from '../../client/requests/operations.ts';
+import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
+import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
+import type { Codec, Store } from '../../client/types/store_types.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
+import type { Operation, TxnOp, TxnResult } from '../../kv/model/command.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import { type ActiveRecord, parseRecord, QueueKeys } from '../../wire/queue/job_keys.ts';
+import { type JobChange, JobMoves, type QueueRules, when } from '../../wire/queue/job_moves.ts';
+import { stopOf, type WorkRequest, type WorkResponse } from '../../wire/queue/work_codec.ts';
+
+/** A waiting call is renewed after this long, which bounds what a vanished worker can still claim. */
+export const LONG_POLL_MS = 10_000;
+/** How long a call may take beside its wait, and for how long it is repeated. */
+const CALL_MS = 5_000;
+const RETRY_MS = 100;
+/** How long a call may take to end once it is stopped. */
+const STOP_MS = 1_000;
+const OFFSET_LIFE_MS = 10_000;
+/** Clocks that differ by less count as equal. */
+const CLOCK_TOLERANCE_MS = 100;
+
+export interface Change extends JobChange {
+  readonly record: ActiveRecord;
+}
+export type Question = Omit<WorkRequest, 'prefix' | 'rules' | 'isRetry' | 'stops' | 'changes'> & {
+  readonly changes: readonly Change[];
+};
+export interface Answer extends WorkResponse {
+  /** An earlier attempt may have applied the changes. */
+  readonly wasRepeated: boolean;
+}
+
+/** The store's time minus the wall clock, and the clocks when it was measured. */
+const offsets = new WeakMap<StoreCore, { offsetMs: number; wallMs: number; monotonicMs: number }>();
+
+export class QueueLink {
+  readonly name: string;
+  readonly core: StoreCore;
+  /** Reads a value that is no JSON as undefined. */
+  readonly view: Store<unknown, unknown, string>;
+  readonly keys: QueueKeys;
+  readonly moves: JobMoves;
+  readonly rules: QueueRules;
+  readonly payloads: Codec<unknown>;
+
+  constructor(store: AnyStore, name: string, rules: QueueRules, isRich = false) {
+    this.payloads = isRich ? richCodec() : exactCodec(jsonCodec());
+    const { encode } = this.payloads;
+    const decode = isRich ? (value: Uint8Array) => storedValueOf({ value }) : parseRecord;
+    this.name = name;
+    this.view = store.withPrefix(['queue', name]).withCodec({ encode, decode }).withTextKeys();
+    const { core, limits } = internalsOf(this.view);
+    this.core = core;
+    this.keys = new QueueKeys(limits.below!.start);
+    this.moves = new JobMoves(this.keys);
+    this.rules = rules;
+  }
+
+  /** @throws KvError INVALID_ARGUMENT, VALUE_TOO_LARGE */
+  encode(payload: unknown): Uint8Array {
+    const { form, limits } = internalsOf(this.view);
+    return valueBytes(payload, form, limits);
+  }
+
+  /** The store's time, by the last `syncClock`, or else the wall clock. */
+  nowMs(): number {
+    return Math.floor(this.core.ports.clock.wallMs() + (offsets.get(this.core)?.offsetMs ?? 0));
+  }
+
+  get isClockSynced(): boolean {
+    const { clock } = this.core.ports;
+    const last = offsets.get(this.core);
+    if (last === undefined) return false;
+    const ageMs = clock.monotonicMs() - last.monotonicMs;
+    return ageMs < OFFSET_LIFE_MS && Math.abs(clock.wallMs() - last.wallMs - ageMs) < CLOCK_TOLERANCE_MS;
+  }
+
+  /** Returns the store's time. With a node of an earlier release, that is the wall clock. */
+  async syncClock(): Promise<number> {
+    const { core } = this;
+    core.checkOpen();
+    if (this.isClockSynced) return this.nowMs();
+    const { clock } = core.ports;
+    const [wallMs, monotonicMs] = [clock.wallMs(), clock.monotonicMs()];
+    const storeMs = await core.channel.call?.('storeTime', [], NO_OPTIONS).catch((error: unknown) => {
+      if (!hasCode(error, 'UNSUPPORTED')) throw error;
+      return undefined;
+    });
+    const aheadMs = (storeMs ?? wallMs) - wallMs;
+    const tookMs = clock.monotonicMs() - monotonicMs;
+    const isEqual = aheadMs > -CLOCK_TOLERANCE_MS && aheadMs < tookMs + CLOCK_TOLERANCE_MS;
+    offsets.set(core, { offsetMs: isEqual ? 0 : aheadMs, wallMs, monotonicMs });
+    return this.nowMs();
+  }
+
+  /** Writes the operations in one transaction. Returns for each whether it took effect. */
+  async commit(success: readonly Operation[]): Promise<boolean[]> {
+    const { results } = await this.#write(when([], success));
+    return results.map((result) => result.type !== 'txn' || result.succeeded);
+  }
+
+  async commitOne(move: TxnOp): Promise<boolean> {
+    return (await this.#write(move)).succeeded;
+  }
+
+  async #write({ compares, success, failure }: TxnOp): Promise<TxnResult> {
+    const { core } = this;
+    core.checkOpen();
+    checkCount(success.length, core.limits);
+    const command = { type: 'txn', id: NO_WRITE_ID, compares, success, failure } as const;
+    return core.accept('txn', await core.write(command, NO_OPTIONS));
+  }
+
+  /**
+   * Reports changes and claims jobs.
+   * @param stop Ends the wait. The call may still return jobs.
+   * @throws KvError UNSUPPORTED if it has no changes, and the node runs an earlier release
+   */
+  async ask(question: Question, stop?: AbortSignal): Promise<Answer> {
+    const { core, rules } = this;
+    const { clock, random } = core.ports;
+    // A spread would cost several times as much.
+    let request: WorkRequest = Object.assign(
+      { prefix: this.keys.prefix, rules, isRetry: false, stops: false },
+      question,
+    );
+    for (let endMs: number | undefined; ; ) {
+      try {
+        const { nowMs, applied, jobs } = await this.#call(request, stop);
+        // Weak reads of a handler must show what was written together with its job.
+        for (const { fence } of jobs) core.seen.wrote(fence);
+        return { nowMs, applied, jobs, wasRepeated: request.isRetry };
+      } catch (error) {
+        core.checkOpen();
+        if (hasCode(error, 'UNSUPPORTED')) return this.#askEarlierRelease(question, request.isRetry, error);
+        if (!(error instanceof KvError)) throw error;
+        const isPassing = error.retryable || (error.maybeApplied && error.code === 'UNAUTHENTICATED');
+        if (!error.maybeApplied && !request.isRetry) throw error;
+        endMs ??= clock.monotonicMs() + CALL_MS;
+        if (!isPassing || stop?.aborted || clock.monotonicMs() > endMs)
+          throw new KvError(error.code, error.message, { maybeApplied: true, cause: error });
+        await pause(core.ports, RETRY_MS * random.next(), core.closeController.signal);
+        request = { ...request, isRetry: true, waitMs: 0 };
+      }
+    }
+  }
+
+  async #call(request: WorkRequest, stop: AbortSignal | undefined): Promise<WorkResponse> {
+    const { core } = this;
+    const { call } = core.channel;
+    core.checkOpen();
+    if (call === undefined) throw new KvError('INVALID_ARGUMENT', 'the store of a reader cannot claim jobs');
+    if (request.waitMs === 0) return call('work', [request], NO_OPTIONS);
+    const giveUp = new AbortController();
+    const answer = call('work', [request], { timeoutMs: request.waitMs + CALL_MS, signal: giveUp.signal });
+    const endWait = (): void => {
+      const limit = core.ports.timers.after(STOP_MS, () => giveUp.abort());
+      // The caller gets the answer, or CANCELLED if the node did not take the stop.
+      const stopping = call('work', [stopOf(request)], { signal: giveUp.signal });
+      void Promise.allSettled([answer, stopping]).then(() => limit.cancel());
+    };
+    if (stop?.aborted) endWait();
+    const releases = [onAbort(core.closeController.signal, () => giveUp.abort())];
+    if (stop !== undefined) releases.push(onAbort(stop, endWait));
+    return answer.finally(() => {
+      for (const release of releases) release();
+    });
+  }
+
+  /** Results need no dispatcher, so a worker can finish its jobs under any leader. */
+  async #askEarlierRelease({ changes }: Question, wasRepeated: boolean, cause: KvError): Promise<Answer> {
+    if (changes.length === 0) {
+      const message = `jobs can be claimed only from release 0.4.0 on: upgrade the nodes, or the owner of a shared store (${cause.message})`;
+      throw new KvError('UNSUPPORTED', message, { cause });
+    }
+    const nowMs = this.nowMs();
+    const moves = changes.map((change) => this.moves.change(change, change.record, this.rules, nowMs));
+    return { nowMs, applied: await this.commit(moves), jobs: [], wasRepeated };
+  }
+}

@@ -1,0 +1,113 @@
+/** The options and arguments of a queue's calls. */
+import { ANY, KnownOptions, type ValueRule } from '../../client/requests/known_options.ts';
+import { oneOf, SIGNAL, wholeFrom } from '../../client/requests/option_names.ts';
+import { LAYER_CODEC } from '../../client/rich_codec.ts';
+import { invalidArgument } from '../../foundation/errors.ts';
+import {
+  isOwnId,
+  MAX_CONCURRENCY,
+  MAX_DURATION_MS,
+  MAX_ID_LENGTH,
+  MAX_PRIORITY,
+} from '../../wire/queue/job_keys.ts';
+import type {
+  ClaimOptions,
+  ClearOptions,
+  CloseOptions,
+  DeadLetterOptions,
+  EnqueueOptions,
+  FailOptions,
+  JobToEnqueue,
+  ListOptions,
+  QueueOptions,
+  ScheduleOptions,
+  WorkOptions,
+} from './types.ts';
+
+const MAX_LISTED_JOBS = 1_000;
+/** A smaller number is a time in seconds, or a duration. */
+export const MIN_TIME_MS = 1e11;
+
+export const duration = (min: number, max = MAX_DURATION_MS): ValueRule => ({
+  allowed: `milliseconds from ${min} to ${max}`,
+  accepts: (value) => typeof value === 'number' && value >= min && value <= max,
+});
+const whole = (min: number, max: number): ValueRule => ({
+  allowed: `whole numbers from ${min} to ${max}`,
+  accepts: (value) => Number.isInteger(value) && Number(value) >= min && Number(value) <= max,
+});
+const ofType = (type: string): ValueRule => ({
+  allowed: `a ${type}`,
+  accepts: (value) => typeof value === type,
+});
+
+const PRIORITY = whole(-MAX_PRIORITY, MAX_PRIORITY);
+const LIMIT = whole(1, MAX_LISTED_JOBS);
+const UNLIMITED = Number.POSITIVE_INFINITY;
+const JOB = {
+  delayMs: duration(0),
+  runAt: {
+    allowed: 'a Date, or milliseconds since 1970; a number below 1e11 would be seconds or a delay',
+    accepts: (value: unknown) =>
+      value instanceof Date ? duration(0).accepts(value.getTime()) : duration(MIN_TIME_MS).accepts(value),
+  },
+  priority: PRIORITY,
+  id: {
+    allowed: `a string of 1 to ${MAX_ID_LENGTH} characters without control characters, other than . and ..`,
+    accepts: isOwnId,
+  },
+  rememberMs: duration(0),
+};
+
+export const OPTIONS = {
+  queue: new KnownOptions<QueueOptions>('queue', {
+    visibilityMs: duration(1),
+    maxAttempts: wholeFrom(1),
+    backoffMs: duration(0),
+    codec: LAYER_CODEC,
+    concurrency: whole(1, MAX_CONCURRENCY),
+  }),
+  enqueue: new KnownOptions<EnqueueOptions>('enqueue', JOB),
+  enqueueMany: new KnownOptions<JobToEnqueue<unknown>>('a job of enqueueMany', { payload: ANY, ...JOB }),
+  claim: new KnownOptions<ClaimOptions>('claim', { waitMs: duration(0, UNLIMITED), signal: SIGNAL }),
+  work: new KnownOptions<WorkOptions<unknown>>('work', {
+    concurrency: whole(1, MAX_CONCURRENCY),
+    timeoutMs: duration(1, UNLIMITED),
+    onError: ofType('function'),
+  }),
+  close: new KnownOptions<CloseOptions>('close', { timeoutMs: duration(0, UNLIMITED) }),
+  fail: new KnownOptions<FailOptions>('fail', { retry: ofType('boolean') }),
+  peek: new KnownOptions('peek', { limit: LIMIT }),
+  deadLetters: new KnownOptions<DeadLetterOptions>('deadLetters', { limit: LIMIT, cursor: ANY }),
+  list: new KnownOptions<ListOptions>('list', {
+    state: oneOf('ready', 'delayed', 'active', 'dead'),
+    limit: LIMIT,
+    cursor: ofType('string'),
+  }),
+  clear: new KnownOptions<ClearOptions>('clear', {
+    state: {
+      allowed: 'ready, delayed, dead',
+      accepts: (state) => state === 'ready' || state === 'delayed' || state === 'dead',
+    },
+  }),
+  schedule: new KnownOptions<ScheduleOptions>('schedule', {
+    everyMs: whole(1, MAX_DURATION_MS),
+    cron: ofType('string'),
+    timeZone: {
+      allowed: 'a name such as Europe/Berlin',
+      accepts: (name) => typeof name === 'string' && name !== '',
+    },
+    priority: PRIORITY,
+  }),
+};
+
+export function shown(value: unknown): string {
+  if (typeof value === 'number') return String(value);
+  if (typeof value !== 'string') return `a value of type ${typeof value}`;
+  return value === '' ? "''" : `a string of ${value.length} characters`;
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+export function checkArgument(subject: string, rule: ValueRule, value: unknown): void {
+  if (!rule.accepts(value)) throw invalidArgument(`${subject} is ${shown(value)}, allowed: ${rule.allowed}`);
+}

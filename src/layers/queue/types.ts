@@ -1,0 +1,182 @@
+/** The public types of `kvorum/queue`. */
+import type { AnyTransaction } from '../../client/internals.ts';
+import type { Codec, Page } from '../../client/types/store_types.ts';
+
+/** Settings are not stored, so give every process the same ones. */
+export interface QueueOptions {
+  /** `richCodec()` lets payloads hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
+  readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
+  /** How long a claim lasts unless it is extended. Defaults to 30,000. */
+  readonly visibilityMs?: number | undefined;
+  /** How often a job is claimed before it becomes a dead letter. Defaults to 5. */
+  readonly maxAttempts?: number | undefined;
+  /** The delay after the first failure, which doubles with each further one. Defaults to 1,000. */
+  readonly backoffMs?: number | undefined;
+  /** The most jobs that are claimed at once, in all processes together. Default: no limit. */
+  readonly concurrency?: number | undefined;
+}
+export interface EnqueueOptions {
+  /** The job cannot be claimed for this long. */
+  readonly delayMs?: number | undefined;
+  /** The job cannot be claimed before this time. */
+  readonly runAt?: Date | number | undefined;
+  /** From -1,000 to 1,000. Higher runs first. Defaults to 0. */
+  readonly priority?: number | undefined;
+  /** Nothing is added while the queue has a job with this id, in any state. */
+  readonly id?: string | undefined;
+  /** Keeps `id` taken for this long from now, even if the job ends sooner. */
+  readonly rememberMs?: number | undefined;
+}
+export interface JobToEnqueue<T> extends EnqueueOptions {
+  readonly payload: T;
+}
+export interface ClaimOptions {
+  /** How long to wait for a job. Defaults to 0, and may be `Infinity`. */
+  readonly waitMs?: number | undefined;
+  /** Ends the wait with CANCELLED. */
+  readonly signal?: AbortSignal | undefined;
+}
+export interface WorkOptions<T> {
+  /** The most jobs that this worker runs at once. Defaults to 1. */
+  readonly concurrency?: number | undefined;
+  /** A job that runs longer fails with TIMEOUT, and its signal aborts. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+  /** Receives the errors of the handler and of the store. Default: a process warning. */
+  readonly onError?: ((error: unknown, job: Job<T> | undefined) => void) | undefined;
+}
+export interface CloseOptions {
+  /** Jobs that still run after this long are aborted and given back, without using an attempt. */
+  readonly timeoutMs?: number | undefined;
+}
+export interface FailOptions {
+  /** With false, the job becomes a dead letter at once. */
+  readonly retry?: boolean | undefined;
+}
+export interface DeadLetterOptions {
+  /** Defaults to 100. */
+  readonly limit?: number | undefined;
+  readonly cursor?: string | undefined;
+}
+export type JobState = 'ready' | 'delayed' | 'active' | 'dead';
+export interface ListOptions extends DeadLetterOptions {
+  readonly state: JobState;
+}
+export interface ClearOptions {
+  /** By default, the ready and the delayed jobs. */
+  readonly state?: Exclude<JobState, 'active'> | undefined;
+}
+/** Give either `everyMs` or `cron`. */
+export interface ScheduleOptions {
+  readonly everyMs?: number | undefined;
+  /** Five fields, or six with leading seconds. */
+  readonly cron?: string | undefined;
+  /** An IANA name, for `cron`. Defaults to UTC. */
+  readonly timeZone?: string | undefined;
+  readonly priority?: number | undefined;
+}
+export interface Schedule<T> extends ScheduleOptions {
+  readonly name: string;
+  readonly payload: T;
+  /** Absent if the pattern has no further run. */
+  readonly nextRunMs?: number | undefined;
+  /** When the last job that it added was due. */
+  readonly lastRunMs?: number | undefined;
+}
+
+/** A claimed job. Its methods fail with JOB_LOST once it is finished or has been taken back. */
+export interface Job<T> {
+  readonly id: string;
+  readonly payload: T;
+  /** 1 for the first claim. */
+  readonly attempt: number;
+  /** The revision of the claim, which is greater than that of every earlier claim of this job. */
+  readonly fence: number;
+  /** Aborts when the claim is found to be lost, the job times out, or its worker gives it up. */
+  readonly signal: AbortSignal;
+  /** Deletes the job. */
+  ack(): Promise<void>;
+  /** Schedules a retry, or makes the job a dead letter after its last attempt. */
+  fail(error?: unknown, options?: FailOptions): Promise<void>;
+  /** Gives the job back for `ms`, by default 0, without using an attempt. */
+  postpone(ms?: number): Promise<void>;
+  /** Makes the claim last `ms` from now, by default `visibilityMs`. */
+  extend(ms?: number): Promise<void>;
+}
+export interface WaitingJob<T> {
+  readonly id: string;
+  readonly payload: T;
+  /** How often the job has been claimed. */
+  readonly attempts: number;
+}
+export interface DeadLetter<T> extends WaitingJob<T> {
+  /** The message of the last failure. */
+  readonly error: string;
+  readonly stack?: string | undefined;
+  /** The error's causes, one a line. */
+  readonly cause?: string | undefined;
+  readonly failedAtMs: number;
+}
+export type JobInfo<T> = { readonly priority: number } & (
+  | (WaitingJob<T> & { readonly state: 'ready' | 'delayed'; readonly runAtMs: number })
+  | (WaitingJob<T> & { readonly state: 'active'; readonly claimedUntilMs: number })
+  | (DeadLetter<T> & { readonly state: 'dead' })
+);
+export interface QueueLength {
+  readonly ready: number;
+  readonly delayed: number;
+  readonly active: number;
+  readonly dead: number;
+}
+export interface QueueWorker extends AsyncDisposable {
+  /** Stops claiming, and waits until the running jobs have ended and their results are written. */
+  close(options?: CloseOptions): Promise<void>;
+}
+
+/** The calls of a queue that take effect if and when a transaction commits. */
+export interface QueueInTransaction<T> {
+  enqueue(payload: T, options?: EnqueueOptions): string;
+  /** Ends the job with the transaction, which fails with JOB_LOST unless the claim is still held. */
+  ack(job: Job<T>): void;
+}
+
+/** A durable queue that delivers each job at least once. */
+export interface Queue<T> {
+  /** Adds a job and returns its id. */
+  enqueue(payload: T, options?: EnqueueOptions): Promise<string>;
+  /** Adds all of the jobs or none, and returns their ids. */
+  enqueueMany(jobs: readonly JobToEnqueue<T>[]): Promise<string[]>;
+  in(tx: AnyTransaction): QueueInTransaction<T>;
+  /** Claims a job, or returns undefined if there is none within `waitMs`. */
+  claim(options?: ClaimOptions): Promise<Job<T> | undefined>;
+  /** Runs `handler` for each job. The job is acknowledged if it returns, and failed if it throws. */
+  work(handler: (job: Job<T>) => unknown, options?: WorkOptions<T>): QueueWorker;
+  /** Counts the jobs at one revision. */
+  length(): Promise<QueueLength>;
+  /** Returns how long the oldest ready job has waited, or 0 if none is ready. */
+  lagMs(): Promise<number>;
+  /** Returns the next ready jobs, by default 10, without claiming them. */
+  peek(options?: { readonly limit?: number | undefined }): Promise<WaitingJob<T>[]>;
+  /** Returns undefined if the job has been acknowledged, or never existed. */
+  get(id: string): Promise<JobInfo<T> | undefined>;
+  list(options: ListOptions): Promise<Page<JobInfo<T>>>;
+  /** Deletes a job and frees its id. Returns false if there is none, or it is running. */
+  cancel(id: string): Promise<boolean>;
+  /** Deletes jobs in batches, and returns their number. */
+  clear(options?: ClearOptions): Promise<number>;
+  /** Stops the claims of all workers. Running jobs go on. */
+  pause(): Promise<void>;
+  resume(): Promise<void>;
+  isPaused(): Promise<boolean>;
+  deadLetters(options?: DeadLetterOptions): Promise<Page<DeadLetter<T>>>;
+  /** Makes a dead letter ready, with no attempts counted. Returns false if there is none with this id. */
+  retryDead(id: string): Promise<boolean>;
+  /** Makes the dead letters ready in batches, and returns their number. */
+  retryAllDead(): Promise<number>;
+  /** Returns false if there is no dead letter with this id. */
+  deleteDead(id: string): Promise<boolean>;
+  /** Creates or changes a schedule. Every process may make this call at its start. */
+  schedule(name: string, payload: T, options: ScheduleOptions): Promise<void>;
+  /** Returns false if there is no such schedule. */
+  unschedule(name: string): Promise<boolean>;
+  schedules(): Promise<Schedule<T>[]>;
+}

@@ -1,0 +1,99 @@
+/** Validates the list of initial members and finds this node in it. */
+
+import {
+  isPeerAddress,
+  isSameAddress,
+  isWildcard,
+  parseAddress,
+  splitPeerAddress,
+} from '../foundation/address.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import { isAddress } from '../foundation/settings/config.ts';
+import type { Member } from '../raft/types.ts';
+
+const ADDRESS_FORMAT = 'HOST:PORT, an IPv6 host in brackets';
+
+/**
+ * Checks that the initial members can connect to each listed address.
+ * @throws KvError CONFIG_INVALID if an address is malformed or unusable for peers
+ */
+export function checkFounders(members: readonly Member[]): void {
+  for (const { id, peerAddress, clientAddress } of members) {
+    if (!isAddress(clientAddress) || parseAddress(clientAddress).port === 0)
+      throw invalidAddressError(id, clientAddress, ADDRESS_FORMAT);
+    if (!isPeerAddress(peerAddress))
+      throw invalidAddressError(id, peerAddress, `${ADDRESS_FORMAT}, or nats://NAME`);
+    for (const address of [peerAddress, clientAddress]) {
+      if (members.length > 1 && isWildcard(address))
+        throw new KvError(
+          'CONFIG_INVALID',
+          `node ${id} is listed at ${address}, which peers cannot connect to: list its machine's address, and listen on it with --listen and --peer-listen`,
+        );
+    }
+  }
+}
+
+export interface Founders {
+  /** This node's id in the list. Default: the id of the member that has this node's peer address. */
+  readonly id?: number | undefined;
+  readonly members: readonly Member[];
+}
+
+/**
+ * Infers a missing node id from this node's peer address, for machines that all start with the same
+ * arguments.
+ */
+export function withOwnId(
+  founders: Founders | undefined,
+  peerAddress: string | undefined,
+): Founders | undefined {
+  if (founders === undefined || founders.id !== undefined || peerAddress === undefined) return founders;
+  const own = splitPeerAddress(peerAddress);
+  const isOwn = (member: Member): boolean =>
+    splitPeerAddress(member.peerAddress).some((place) => own.some((one) => isSameAddress(one, place)));
+  const found = founders.members.filter(isOwn);
+  return found.length === 1 ? { ...founders, id: found[0]!.id } : founders;
+}
+
+/** @throws KvError CONFIG_INVALID if this node is not in the list */
+export function requireOwnId({ id, members }: Founders): number {
+  if (id === undefined) {
+    throw new KvError(
+      'CONFIG_INVALID',
+      'this node is not an initial member: --cluster needs --id, or a --peer-advertise address from the list; use --join to join a running cluster',
+    );
+  }
+  if (!members.some((member) => member.id === id))
+    throw new KvError('CONFIG_INVALID', `node ${id} is not in the list of initial members`);
+  return id;
+}
+
+/** A directory keeps its members, so an operator who adds a list or --join gets no replicas. */
+export function warnIfAlone(
+  { founders, join }: { readonly founders?: Founders | undefined; readonly join?: string | undefined },
+  members: readonly Member[],
+  logger: Logger,
+): void {
+  if (members.length !== 1) return;
+  if (join !== undefined)
+    logger.warn(
+      'this node is standalone, and its data is not replicated: --join requires an empty directory',
+      {
+        correctWith: 'start it with an empty directory to join, or without --join to keep this store',
+      },
+    );
+  if (founders === undefined || founders.members.length === 1) return;
+  logger.warn(
+    'this node is standalone, and its data is not replicated: --cluster only bootstraps new clusters',
+    {
+      listed: founders.members.length,
+      correctWith: 'start the other nodes with --join and empty directories, without --id and --cluster',
+    },
+  );
+}
+
+function invalidAddressError(id: number, address: string, allowed: string): KvError {
+  const message = `node ${id} is listed at ${JSON.stringify(address)}, allowed: ${allowed}`;
+  return new KvError('CONFIG_INVALID', message);
+}

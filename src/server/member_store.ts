@@ -1,0 +1,221 @@
+/**
+ * The `Store` of a member, for the process that runs it (`startServer(...).store`).
+ *
+ * Its calls take the way of a client's, through the middleware, but without a connection. They have full
+ * permissions, because the process can read and change the data directory anyway.
+ *
+ * Invariants:
+ * - A write is applied once: it is retried, as after a change of leader, only with its session.
+ * - Once a write has returned, every read at every level sees it.
+ * - No call is retried after its deadline, or once the store is closed or the node has ended.
+ */
+import { tracedChannel } from '../client/channel_wrappers.ts';
+import { ATTEMPT_TIMEOUT_MS, transferMs } from '../client/cluster/call.ts';
+import { refusalOfAttempt } from '../client/cluster/tcp_channel.ts';
+import { pause } from '../client/recipes/retry_backoff.ts';
+import { cancelled } from '../client/requests/call_options.ts';
+import { isRetryableElsewhere, retryPauseMs } from '../client/retries/retry_policy.ts';
+import { createStore } from '../client/store.ts';
+import type { CallByName, Channel, ChannelOptions } from '../client/types/channel.ts';
+import { SeenRevisions } from '../client/types/seen_revisions.ts';
+import type { Store } from '../client/types/store_types.ts';
+import { EmbeddedChannel } from '../embedded/embedded_channel.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { MaybePromise } from '../foundation/record.ts';
+import type { Config } from '../foundation/settings/config.ts';
+import type { CommandResult } from '../kv/model/command.ts';
+import { callerOf } from '../service/caller.ts';
+import { CALLS, type CallName, methodOf, tcpCallOf } from '../service/calls.ts';
+import type { CallOptions, LocalService, Service } from '../service/service.ts';
+import type { ReadOptions } from '../wire/messages/messages.ts';
+
+export interface MemberStoreOptions {
+  /** The service that the listeners use, with its middleware. */
+  readonly service: Service;
+  readonly config: Config;
+  readonly ports: Ports;
+  readonly tracer: Tracer | undefined;
+  readonly strict: boolean | undefined;
+  /** Resolves when the node stops on its own. */
+  readonly ended: Promise<unknown>;
+}
+
+export class MemberStore {
+  readonly #options: MemberStoreOptions;
+  #store: Store | undefined;
+  #closing: Promise<void> | undefined;
+
+  constructor(options: MemberStoreOptions) {
+    this.#options = options;
+  }
+
+  get store(): Store {
+    if (this.#store !== undefined) return this.#store;
+    const { config, ports, tracer, strict } = this.#options;
+    this.#store = createStore({
+      channel: tracedChannel(new MemberChannel(this.#options), tracer),
+      limits: { ...config.limits, strict },
+      ports,
+      maxSessionResults: config.limits.maxSessionResults,
+      timeoutMs: config.node.requestTimeoutMs,
+    });
+    // A store without a session closes without a call, so this cannot fail.
+    if (this.#closing !== undefined) void this.#store.close();
+    return this.#store;
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#store?.close() ?? Promise.resolve();
+    return this.#closing;
+  }
+}
+
+class MemberChannel implements Channel {
+  readonly needsSession = true;
+  readonly seen = new SeenRevisions();
+  readonly #local: EmbeddedChannel;
+  readonly #ports: Ports;
+  readonly #timeoutMs: number;
+  #isClosed = false;
+  #hasEnded = false;
+
+  constructor({ service, ports, config, ended }: MemberStoreOptions) {
+    this.#local = new EmbeddedChannel(withCaller(service), async () => undefined, ports.timers);
+    this.#ports = ports;
+    this.#timeoutMs = config.node.requestTimeoutMs;
+    void ended.then(() => {
+      this.#hasEnded = true;
+    });
+  }
+
+  async write(command: Uint8Array, options: ChannelOptions): Promise<CommandResult> {
+    // A leader that has vanished never responds, so an attempt must leave time for the next one.
+    let limitMs = ATTEMPT_TIMEOUT_MS + transferMs(command.length);
+    const attempt = async ({
+      signal,
+      timeoutMs = this.#timeoutMs,
+    }: ChannelOptions): Promise<CommandResult> => {
+      let result: CommandResult;
+      try {
+        result = await this.#local.write(command, { signal, timeoutMs: Math.min(limitMs, timeoutMs) });
+      } catch (error) {
+        // The cluster may just be slow.
+        if (error instanceof KvError && error.code === 'TIMEOUT') limitMs *= 2;
+        throw error;
+      }
+      const refusal = refusalOfAttempt(result);
+      if (refusal !== undefined) throw refusal;
+      return result;
+    };
+    const result = await this.#retried(attempt, options, true);
+    this.seen.wrote(result.revision);
+    return result;
+  }
+
+  readonly get: Channel['get'] = (request, options) =>
+    this.#retried((call) => this.#local.get(this.#afterOwnWrites(request), call), options, true);
+
+  readonly scan: Channel['scan'] = (request, options) =>
+    this.#retried((call) => this.#local.scan(this.#afterOwnWrites(request), call), options, true);
+
+  readonly range: Channel['range'] = async (request, options) =>
+    this.#retried((call) => this.#local.range(this.#afterOwnWrites(request), call), options, true);
+
+  readonly call: CallByName = (name, args, options) => {
+    const isRepeatable = tcpCallOf(name).changes !== true;
+    return Promise.resolve(
+      this.#retried((call) => this.#local.call(name, args, call), options, isRepeatable),
+    );
+  };
+
+  readonly watch: Channel['watch'] = (request, options) => this.#local.watch(request, options);
+
+  readonly snapshot: NonNullable<Channel['snapshot']> = (options) => this.#local.snapshot(options);
+
+  startRevision(): number {
+    return this.#local.startRevision();
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    return this.#local.close();
+  }
+
+  /**
+   * A follower waits only for a second to apply a write that it has forwarded. Then its reads must wait, but
+   * a node ignores the `minRevision` of an `eventual` read.
+   */
+  #afterOwnWrites<R extends ReadOptions>(request: R): R {
+    if (request.level !== 'eventual' || this.#local.startRevision() >= request.minRevision) return request;
+    return { ...request, level: 'sequential' };
+  }
+
+  /** Returns a local read's response without a promise. */
+  #retried<T>(
+    attempt: (options: ChannelOptions) => MaybePromise<T>,
+    options: ChannelOptions,
+    isRepeatable: boolean,
+  ): MaybePromise<T> {
+    const deadlineMs = this.#ports.clock.monotonicMs() + (options.timeoutMs ?? this.#timeoutMs);
+    const retry = async (first: unknown): Promise<T> => {
+      const { clock, random } = this.#ports;
+      // Derived, because many calls that listen to one signal would trigger Node's leak warning.
+      const signal = AbortSignal.any(options.signal === undefined ? [] : [options.signal]);
+      let maybeApplied = false;
+      for (let attempts = 1, error = first; ; attempts++) {
+        if (!(error instanceof KvError)) throw error;
+        maybeApplied ||= error.maybeApplied;
+        const { code, message, details, cause } = error;
+        if (!isPassing(error) || this.#hasEnded || (maybeApplied && !isRepeatable))
+          throw new KvError(code, message, { maybeApplied, details, cause });
+        const pauseMs = retryPauseMs(error, attempts, () => random.next());
+        await pause(this.#ports, Math.max(0, Math.min(pauseMs, deadlineMs - clock.monotonicMs())), signal);
+        if (signal.aborted) throw cancelled(maybeApplied);
+        if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed', { maybeApplied });
+        const timeoutMs = deadlineMs - clock.monotonicMs();
+        if (timeoutMs < 1) {
+          const why = `request timed out; the last attempt failed with ${code}: ${message}`;
+          throw new KvError('TIMEOUT', why, { maybeApplied, cause: error });
+        }
+        try {
+          return await attempt({ signal, timeoutMs });
+        } catch (next) {
+          error = next;
+        }
+      }
+    };
+    try {
+      const response = attempt(options);
+      return response instanceof Promise ? response.catch(retry) : response;
+    } catch (error) {
+      return retry(error);
+    }
+  }
+}
+
+/** USER_EMPTY means that authentication was enabled between this node's check and the write's apply. */
+const isPassing = (error: KvError): boolean =>
+  isRetryableElsewhere(error, 'call') || error.code === 'USER_EMPTY';
+
+const CALLER = callerOf('process', {});
+
+type Method = (...args: unknown[]) => unknown;
+
+/** Marks every call as this process's, which tells it from the node's own calls in logs and in the audit. */
+function withCaller(service: Service): LocalService {
+  const marked: Record<string, Method | Record<string, Method>> = {};
+  for (const name of Object.keys(CALLS) as CallName[]) {
+    const { optionsAt } = CALLS[name];
+    const method = methodOf(service, name) as Method;
+    const run: Method = (...args) => {
+      if (optionsAt !== undefined) args[optionsAt] = { ...(args[optionsAt] as CallOptions), caller: CALLER };
+      return method(...args);
+    };
+    const [first, second] = name.split('.') as [string, string?];
+    marked[first] = second === undefined ? run : { ...marked[first], [second]: run };
+  }
+  // The table has a row for every method but `getValue`, which bypasses the middleware and is not used here.
+  return marked as unknown as LocalService;
+}

@@ -1,0 +1,91 @@
+/** Sets up a server's peer transports (TCP, NATS) and the addresses that it advertises on them. */
+
+import type { PeerConnector } from '../../transports/connector.ts';
+import { NatsConnector } from '../../transports/nats.ts';
+import type { ServerAddresses } from '../../transports/server_addresses.ts';
+import { TcpConnector } from '../../transports/tcp.ts';
+import { natsAddress, natsNameOf, splitPeerAddress } from '../foundation/address.ts';
+import { messageOf } from '../foundation/errors.ts';
+import type { Bus } from '../foundation/nats/bus.ts';
+import { NatsBus } from '../foundation/nats/nats_bus.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import { BoundedWarnings } from '../foundation/observability/logger.ts';
+import type { Ports } from '../foundation/ports.ts';
+import { checkPrivateFile } from '../foundation/private_file.ts';
+import type { Config } from '../foundation/settings/config.ts';
+import { VERSION } from '../foundation/version.ts';
+import type { Identity } from '../node/directory/identity.ts';
+import type { PeerTls } from './security/server_security.ts';
+
+/** Connects to the configured NATS servers. Returns undefined if there are none. */
+export function openBus({ nats }: Config, ports: Ports, logger: Logger): NatsBus | undefined {
+  const servers = nats.servers
+    .split(',')
+    .map((server) => server.trim())
+    .filter((server) => server !== '');
+  if (servers.length === 0) return undefined;
+  for (const file of [nats.tlsKeyFile, nats.nkeyFile, nats.credentialsFile]) warnIfShared(file, logger);
+  // Rate-limit the warnings: anyone who may publish to this node can trigger them.
+  const warnings = new BoundedWarnings(logger, ports.clock);
+  const report = (message: string, facts: Readonly<Record<string, unknown>>): void =>
+    'error' in facts ? warnings.warn(message, facts) : logger.info(message, facts);
+  return new NatsBus({ ...nats, servers, name: `kvorum ${VERSION}`, ports, report });
+}
+
+/**
+ * Warns if other users can read a credentials file. This is not an error, because releases before 0.3
+ * accepted such files.
+ */
+function warnIfShared(file: string | undefined, logger: Logger): void {
+  try {
+    if (file !== undefined) checkPrivateFile(file);
+  } catch (error) {
+    logger.warn(messageOf(error));
+  }
+}
+
+export interface NetworkOptions {
+  readonly config: Config;
+  readonly addresses: ServerAddresses;
+  readonly bus: Bus | undefined;
+  /** Undefined if peers connect without TLS. */
+  readonly peerTls: PeerTls | undefined;
+  readonly ports: Ports;
+}
+
+/** @param natsName This node's name in NATS subjects. */
+export function peerWays(
+  { config, addresses, bus, peerTls, ports }: NetworkOptions,
+  natsName: string,
+): PeerConnector[] {
+  const ways: PeerConnector[] = [];
+  const { peerListen } = addresses;
+  if (peerListen !== undefined)
+    ways.push(new TcpConnector({ listen: peerListen, sockets: peerTls?.sockets() }));
+  const { cluster } = config.nats;
+  if (bus !== undefined) ways.push(new NatsConnector({ bus, cluster, name: natsName, ports }));
+  return ways;
+}
+
+/** Returns this node's configured peer addresses, comma-separated, in order of preference. */
+export function ownPeerAddresses(
+  { peerAdvertise, peerListen }: ServerAddresses,
+  natsName: string | undefined,
+): string {
+  if (peerAdvertise !== undefined) return peerAdvertise;
+  const tcpAddresses = peerListen === undefined ? [] : [peerListen];
+  return [...tcpAddresses, ...(natsName === undefined ? [] : [natsAddress(natsName)])].join(',');
+}
+
+/** Extracts the NATS node name from a peer address, if it has one. */
+export function natsNameIn(peerAddress: string | undefined): string | undefined {
+  return splitPeerAddress(peerAddress ?? '')
+    .map(natsNameOf)
+    .find((name) => name !== undefined);
+}
+
+/** Returns this node's NATS name: the configured one, else the one it joined with, else `node-ID`. */
+export function natsNameOfNode({ nats, server }: Config, { nodeId, configuration }: Identity): string {
+  const own = configuration.members.find(({ id }) => id === nodeId);
+  return nats.node ?? natsNameIn(server.peerAdvertise) ?? natsNameIn(own?.peerAddress) ?? `node-${nodeId}`;
+}

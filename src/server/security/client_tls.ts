@@ -1,0 +1,231 @@
+/**
+ * TLS for the client ports, configured by the `tls` section.
+ *
+ * Invariant: settings that would leave a port less protected than they suggest are rejected.
+ */
+import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import { ConnectionCounts, PendingConnections, RejectionLog } from '../../api/connection_limits.ts';
+import { ByteOutput } from '../../api/http2/byte_output.ts';
+import { REASON, writeGoAway, writeSettings } from '../../api/http2/frames.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import type { Listen } from '../../foundation/streams/byte_stream.ts';
+import { listenTcp, peek } from '../../foundation/streams/net_streams.ts';
+import {
+  type CertificateCheck,
+  type ClientCertificates,
+  checkClientCertificate,
+  TlsAcceptor,
+} from '../../security/tls/tls_acceptor.ts';
+import { TlsCredentials } from '../../security/tls/tls_credentials.ts';
+import { ByteWriter } from '../../wire/bytes/varint.ts';
+import { beginFrame, endFrame, OPCODE } from '../../wire/client/client_frames.ts';
+import { encodeError } from '../../wire/error_codec.ts';
+
+const HANDSHAKE_TIMEOUT_MS = 5_000;
+/** The ALPN protocols. gRPC clients require h2; native clients request none. */
+const ALPN_PROTOCOLS = ['h2', 'http/1.1'];
+
+export interface ClientTlsMode {
+  readonly mode: 'off' | 'both' | 'require';
+  readonly clientCertificates: ClientCertificates;
+}
+
+/**
+ * Resolves the defaults that depend on other settings, and validates the combination.
+ * @throws KvError CONFIG_INVALID
+ */
+export function clientTlsMode(tls: Config['tls']): ClientTlsMode {
+  const { certFile, keyFile, trustedCaFile, crlFile } = tls;
+  const hasCertificate = certFile !== undefined || keyFile !== undefined;
+  const mode = tls.mode ?? (hasCertificate ? 'require' : 'off');
+  const clientCertificates = tls.clientCertAuth ?? (trustedCaFile === undefined ? 'no' : 'yes');
+  const configError = (problem: string, setting: string): KvError =>
+    new KvError('CONFIG_INVALID', `wrong configuration: ${problem}`, { details: { setting } });
+  if (mode !== 'off' && !hasCertificate)
+    throw configError(`tls.mode is ${mode}, which needs tls.certFile and tls.keyFile`, 'tls.mode');
+  // Without TLS, client certificates would silently never be requested.
+  if (tls.mode === undefined && mode === 'off' && clientCertificates !== 'no')
+    throw configError(
+      'client certificates are verified over TLS only: set tls.certFile and tls.keyFile',
+      tls.clientCertAuth === undefined ? 'tls.trustedCaFile' : 'tls.clientCertAuth',
+    );
+  // Without an explicit CA, any public CA could issue a certificate in any user's name.
+  if (mode !== 'off' && clientCertificates !== 'no' && trustedCaFile === undefined)
+    throw configError(
+      `tls.clientCertAuth is ${clientCertificates}, which needs tls.trustedCaFile`,
+      'tls.clientCertAuth',
+    );
+  if (mode !== 'off' && crlFile !== undefined && clientCertificates === 'no')
+    throw configError('tls.crlFile is set, but client certificates are not requested', 'tls.crlFile');
+  return { mode, clientCertificates };
+}
+
+/** `name` is what the certificate claims, which nobody may have verified. */
+export type OnRefusedCertificate = (name: string, address: string | undefined, reason: string) => void;
+
+export interface ClientTls {
+  /** Listens on TCP. Accepts TLS connections and, if allowed, plaintext ones. */
+  readonly listen: Listen;
+  /** Undefined if TLS is off. */
+  readonly credentials: TlsCredentials | undefined;
+  /** Counts and logs client rejections. Shared by all components that reject clients. */
+  readonly bounds: RejectionLog;
+  /** Calls `listener` after each change of certificates, authorities or revocation lists. */
+  onChange(listener: () => void): void;
+  /** Sets the listener for certificates that are refused, or revoked while in use. */
+  onRefused(listener: OnRefusedCertificate): void;
+  close(): void;
+}
+
+/** @throws KvError CONFIG_INVALID */
+export function openClientTls(config: Config, ports: Ports, logger: Logger): ClientTls {
+  const { mode, clientCertificates } = clientTlsMode(config.tls);
+  const bounds = new RejectionLog(ports, (message, details) => logger.warn(message, details));
+  if (mode === 'off')
+    return {
+      bounds,
+      listen: listenTcp,
+      credentials: undefined,
+      onChange: () => undefined,
+      onRefused: () => undefined,
+      close: () => undefined,
+    };
+  const { certFile, keyFile, trustedCaFile: caFile, crlFile } = config.tls;
+  const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
+  const { maxConnections: maxWaiting, maxConnectionsPerAddress } = config.server;
+  const addresses = new ConnectionCounts(maxConnectionsPerAddress);
+  const authenticated = new Set<TLSSocket>();
+  let onRefused: OnRefusedCertificate | undefined;
+  const recordRefusal = ({ remoteAddress }: Socket, { name, refusal }: CertificateCheck): void => {
+    if (refusal === undefined) return;
+    // The log has one line a minute for each summary, so other refusals must not hide a revoked client.
+    const isRevoked = refusal.details['reason'] === 'certificateRevoked';
+    const summary = isRevoked ? 'its certificate was revoked' : 'its connection is not secure enough';
+    bounds.record('tls', summary, remoteAddress, refusal.message);
+    if (name !== undefined) onRefused?.(name, remoteAddress, refusal.message);
+  };
+  // The listeners ask clients to reconnect, which a revoked one need not do.
+  credentials.onChange(() => {
+    for (const socket of authenticated) {
+      if (!credentials.material.revocations.includesPeerOf(socket)) continue;
+      recordRefusal(socket, checkClientCertificate(socket, clientCertificates, 'CERT_REVOKED'));
+      socket.destroy();
+    }
+  });
+  const checkCertificate = (socket: TLSSocket): CertificateCheck => {
+    const invalid = credentials.material.revocations.problemOf(socket, ports.clock.wallMs());
+    if (invalid === undefined) {
+      authenticated.add(socket);
+      socket.on('close', () => authenticated.delete(socket));
+    }
+    return checkClientCertificate(socket, clientCertificates, invalid);
+  };
+  return {
+    bounds,
+    credentials,
+    onChange: (listener) => void credentials.onChange(listener),
+    onRefused(listener) {
+      onRefused = listener;
+    },
+    close: () => credentials.close(),
+    async listen(address, events) {
+      const pending = new PendingConnections({ ports, maxWaiting, addresses, bounds });
+      const pendingSlots = new WeakMap<object, { release(): void }>();
+      const acceptor = new TlsAcceptor({
+        credentials,
+        clientCertificates: clientCertificates === 'no' ? 'no' : 'judged',
+        // Accept plaintext even if TLS is required, so that the client receives the reason for its rejection.
+        acceptsPlain: true,
+        handshakeTimeoutMs: HANDSHAKE_TIMEOUT_MS,
+        protocols: ALPN_PROTOCOLS,
+        accept(stream, rawStream) {
+          const { name, refusal } =
+            stream instanceof TLSSocket ? checkCertificate(stream) : checkPlaintext(mode);
+          if (refusal === undefined) {
+            pendingSlots.get(rawStream)?.release();
+            events.accept(Object.assign(stream, { certificateName: name }));
+            return;
+          }
+          recordRefusal(stream, { name, refusal });
+          rejectConnection(stream, refusal);
+        },
+        onRejected: (reason, remote) => bounds.record('tls', 'its TLS handshake failed', remote, reason),
+      });
+      const accept = (stream: Parameters<typeof events.accept>[0]): void => {
+        const slot = pending.track(stream);
+        if (slot === undefined) return;
+        pendingSlots.set(stream, slot);
+        acceptor.handleConnection(stream);
+      };
+      const listener = await listenTcp(address, { accept, failed: (error) => events.failed(error) });
+      return {
+        address: listener.address,
+        async close() {
+          const closed = listener.close();
+          pending.close();
+          await closed;
+          acceptor.close();
+        },
+      };
+    },
+  };
+}
+
+function checkPlaintext(mode: ClientTlsMode['mode']): CertificateCheck {
+  const refusal =
+    mode === 'require'
+      ? new KvError(
+          'UNSUPPORTED',
+          'the node accepts connections over TLS only: connect with tls or https://, on the command line with --certs-dir or --cacert',
+        )
+      : undefined;
+  return { name: undefined, refusal };
+}
+
+/**
+ * Sends the rejection and closes the connection. It stays in `PendingConnections`, which enforces a timeout.
+ */
+function rejectConnection(stream: Socket, refusal: KvError): void {
+  stream.on('error', () => stream.destroy());
+  peek(stream, HEAD_BYTES, (head) => {
+    // Drain the input: closing with unread bytes resets the connection and discards the response.
+    stream.resume();
+    stream.end(encodeRejection(head, refusal));
+  });
+}
+
+/** The number of initial bytes needed to detect a connection's protocol. */
+export const HEAD_BYTES = 4;
+const HTTP2_PREFIX = 'PRI ';
+const HTTP_METHOD_PATTERN = /^[A-Z]{3}/;
+
+/**
+ * Builds the response that rejects a client connection before it reaches an API, in the client's own
+ * protocol.
+ * @param head the first bytes that the client has sent
+ */
+function encodeRejection(head: Uint8Array, error: KvError): Uint8Array {
+  const text = Buffer.from(head).toString('latin1');
+  if (text.startsWith(HTTP2_PREFIX)) {
+    const out = new ByteOutput();
+    writeSettings(out, []);
+    writeGoAway(out, 0, REASON.INADEQUATE_SECURITY, error.message);
+    return out.view();
+  }
+  if (HTTP_METHOD_PATTERN.test(text)) {
+    const body = `${error.message}\n`;
+    return Buffer.from(
+      `HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+      'latin1',
+    );
+  }
+  const writer = new ByteWriter();
+  const start = beginFrame(writer, OPCODE.ERROR, 0);
+  encodeError(writer, error);
+  endFrame(writer, start);
+  return writer.view();
+}

@@ -1,0 +1,168 @@
+/**
+ * Opens a server's security components (client TLS, peer TLS, JWT) before the node starts, and warns of
+ * what is left unprotected.
+ */
+
+import { statSync } from 'node:fs';
+import { checkPeerCertificate, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
+import type { SocketLayer } from '../../../transports/tcp.ts';
+import { TlsSockets } from '../../../transports/tls_sockets.ts';
+import { isLoopback } from '../../foundation/address.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { shellQuote } from '../../foundation/private_file.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import { parseTokenSetting } from '../../foundation/settings/token_setting.ts';
+import type { NodeId } from '../../raft/types.ts';
+import type { JwtTokens } from '../../security/jwt/jwt_port.ts';
+import { TlsCredentials } from '../../security/tls/tls_credentials.ts';
+import { type ClientTls, clientTlsMode, openClientTls } from './client_tls.ts';
+
+export interface ServerSecurity {
+  readonly tls: ClientTls;
+  /** Undefined if peers connect without TLS. */
+  readonly peerTls: PeerTls | undefined;
+  /** Undefined if only simple tokens are used. */
+  readonly jwt: JwtTokens | undefined;
+  close(): void;
+}
+
+/** @throws KvError CONFIG_INVALID; nothing is left open */
+export async function openSecurity(config: Config, ports: Ports, logger: Logger): Promise<ServerSecurity> {
+  const opened: { close(): void }[] = [];
+  const track = <T extends { close(): void } | undefined>(component: T): T => {
+    if (component !== undefined) opened.unshift(component);
+    return component;
+  };
+  const close = (): void => {
+    for (const component of opened) component.close();
+  };
+  try {
+    const tls = track(openClientTls(config, ports, logger));
+    const peerTls = track(openPeerTls(config, ports, logger));
+    return { tls, peerTls, jwt: track(await openJwt(config, ports, logger)), close };
+  } catch (error) {
+    close();
+    throw error;
+  }
+}
+
+/**
+ * Loads the JWT library lazily, only if JSON Web Tokens are configured.
+ *
+ * Returns undefined if only simple tokens are configured.
+ * @throws KvError CONFIG_INVALID
+ */
+async function openJwt({ auth }: Config, ports: Ports, logger: Logger): Promise<JwtTokens | undefined> {
+  if (auth.jwks === undefined && parseTokenSetting(auth.token) === undefined) return undefined;
+  const { openJwtTokens } = await import('../../security/jwt/jwt_tokens.ts');
+  return openJwtTokens(auth, ports, logger);
+}
+
+/**
+ * Mutual TLS between nodes, configured by the `peerTls` section.
+ *
+ * Invariant: both ends always present certificates. The operator must name a CA, because a public CA would
+ * issue a certificate to anyone.
+ */
+export interface PeerTls {
+  /** Creates the TLS socket layer for one transport. */
+  sockets(): SocketLayer;
+  readonly credentials: TlsCredentials;
+  /**
+   * Logs an error if peers would reject this node's certificate. Checks now and after each certificate
+   * change.
+   */
+  checkOwnCertificate(id: NodeId): void;
+  close(): void;
+}
+
+/**
+ * Returns undefined if peer TLS is off.
+ * @throws KvError CONFIG_INVALID
+ */
+function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): PeerTls | undefined {
+  const { certFile, keyFile, trustedCaFile: caFile, crlFile } = peerTls;
+  const mode = peerTls.mode ?? (certFile === undefined && keyFile === undefined ? 'off' : 'require');
+  if (mode === 'off') {
+    if (
+      peerTls.mode === undefined &&
+      (caFile ?? crlFile ?? peerTls.allowedCn ?? peerTls.allowedHostname) !== undefined
+    )
+      throw missingSettingError('certFile', 'other peerTls settings are set and have no effect without it');
+    return undefined;
+  }
+  for (const name of ['certFile', 'keyFile', 'trustedCaFile'] as const)
+    if (peerTls[name] === undefined) throw missingSettingError(name, 'it is required for TLS between nodes');
+  const credentials = new TlsCredentials({ files: { certFile, keyFile, caFile, crlFile }, ports, logger });
+  const rules: PeerCertificateRules = peerTls;
+  return {
+    sockets: () => new TlsSockets({ credentials, rules, allowsPlain: mode === 'both', ports }),
+    credentials,
+    checkOwnCertificate(id) {
+      const check = (): void => {
+        const { certificate, revocations } = credentials.material;
+        const invalid = certificate && revocations.includes(certificate.raw) ? 'CERT_REVOKED' : undefined;
+        const refusal = checkPeerCertificate({ certificate, invalid }, { id, places: [] }, rules);
+        if (refusal !== undefined)
+          logger.error(`other nodes will refuse this node: ${refusal.message}`, { certificate: certFile });
+      };
+      check();
+      credentials.onChange(check);
+    },
+    close: () => credentials.close(),
+  };
+}
+
+function missingSettingError(name: string, why: string): KvError {
+  const setting = `peerTls.${name}`;
+  return new KvError('CONFIG_INVALID', `wrong configuration: ${setting} is missing: ${why}`, {
+    details: { setting },
+  });
+}
+
+/** The addresses that the node actually listens on. */
+export interface ListenAddresses {
+  readonly clientListen: string;
+  readonly peerListen: string | undefined;
+}
+
+/**
+ * Warns if a client or peer port is reachable from other machines without TLS, which exposes passwords and
+ * data to eavesdroppers.
+ */
+export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, logger: Logger): void {
+  const { server, peerTls } = config;
+  if (server.insecure === 'yes') return;
+  const hasPeerTls = (peerTls.mode ?? peerTls.certFile ?? 'off') !== 'off';
+  const forClients = clientTlsMode(config.tls).mode === 'off' ? [listen.clientListen, server.etcdListen] : [];
+  const forPeers = hasPeerTls ? [] : [listen.peerListen];
+  const exposed = [...forClients, ...forPeers].filter(
+    (address) => address !== undefined && address !== 'none' && !isLoopback(address),
+  );
+  if (exposed.length === 0) return;
+  logger.warn(
+    `other machines can connect without TLS to ${exposed.join(', ')}: configure certificates (--cert-file, --peer-cert-file), or pass --insecure if the network is trusted`,
+  );
+}
+
+const GROUP_OTHER_BITS = 0o077;
+
+/**
+ * Warns at startup if other users of the machine can read the data directory. The node still uses it.
+ *
+ * Directories and files that the node creates are accessible only to their owner. Windows has no such mode
+ * bits.
+ */
+export function warnIfReadable(directory: string, logger: Logger): void {
+  const isWindows = process.geteuid === undefined;
+  if (isWindows) return;
+  const mode = statSync(directory, { throwIfNoEntry: false })?.mode ?? 0;
+  if ((mode & GROUP_OTHER_BITS) === 0) return;
+  logger.warn('other users of this machine can read the data directory', {
+    directory,
+    mode: (mode & 0o777).toString(8).padStart(4, '0'),
+    correctWith: `chmod 700 ${shellQuote(directory)}`,
+  });
+}

@@ -1,0 +1,410 @@
+/**
+ * Runs a server in this process: a node, its peer transport, and the listeners for clients.
+ *
+ * A new data directory starts as a single-node cluster, as one of several initial members, or by joining a
+ * running cluster. An existing directory already has an identity, so those options are ignored.
+ *
+ * Invariants:
+ * - The server listens on loopback by default.
+ * - `stop` first reports the node as not ready, then transfers leadership, then closes the listeners, then
+ *   everything else.
+ */
+
+import { resolve } from 'node:path';
+import {
+  resolveHost,
+  resolveListenAddresses,
+  type ServerAddresses,
+} from '../../transports/server_addresses.ts';
+import { StreamTransport } from '../../transports/stream_transport.ts';
+import { ANY, KnownOptions } from '../client/requests/known_options.ts';
+import { FLAG } from '../client/requests/option_names.ts';
+import type { Store } from '../client/types/store_types.ts';
+import { KvError } from '../foundation/errors.ts';
+import type { Logger } from '../foundation/observability/logger.ts';
+import { BoundedWarnings, processWarnings } from '../foundation/observability/logger.ts';
+import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
+import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
+import { realPorts } from '../foundation/real_ports.ts';
+import { type Config, type ConfigInput, parseConfig } from '../foundation/settings/config.ts';
+import { VERSION } from '../foundation/version.ts';
+import type { KvService } from '../node/calls/kv_service.ts';
+import { AddressReconciler } from '../node/directory/address_reconciler.ts';
+import { initialMemberIdentity, singleNodeIdentity } from '../node/directory/bootstrap.ts';
+import type { Identity } from '../node/directory/identity.ts';
+import { joinedConfiguration, startAutoPromotion } from '../node/directory/joining.ts';
+import { KvorumNode } from '../node/node.ts';
+import { CallActivity } from '../service/call_activity.ts';
+import { CallerRateLimiter } from '../service/limits/caller_rates.ts';
+import { FailedLogins } from '../service/limits/failed_logins.ts';
+import { QuotaRateLimiter } from '../service/limits/quota_rate_limiter.ts';
+import { type Middleware, withMiddleware } from '../service/pipeline.ts';
+import { refuseEmptyPath } from '../storage/disk/foreign_directory.ts';
+import { NodeDisk } from '../storage/disk/node_disk.ts';
+import { processMemory } from '../storage/process_memory.ts';
+import { maxCommandItems } from '../wire/bytes/request_size.ts';
+import type { MemberAddRequest } from '../wire/messages/messages.ts';
+import { type AuditTrail, openAuditTrail } from './audit_trail.ts';
+import { SlowCalls, TraceCalls } from './call_observers.ts';
+import { checkFounders, type Founders, requireOwnId, warnIfAlone, withOwnId } from './founders.ts';
+import { type JoinOptions, joinCluster } from './join.ts';
+import { openListeners } from './listeners.ts';
+import { MemberStore } from './member_store.ts';
+import { serverMetrics } from './metrics/server_metrics.ts';
+import { PeerEventLogger } from './peer_event_logger.ts';
+import {
+  type NetworkOptions,
+  natsNameIn,
+  natsNameOfNode,
+  openBus,
+  ownPeerAddresses,
+  peerWays,
+} from './peer_ways.ts';
+import { openProbes, type Probes } from './probes.ts';
+import {
+  openSecurity,
+  type ServerSecurity,
+  warnIfReadable,
+  warnOfInsecurePorts,
+} from './security/server_security.ts';
+
+export interface ServerOptions {
+  readonly path: string;
+  readonly config?: ConfigInput | undefined;
+  /** Receives the log messages. By default only errors are reported, as process warnings. */
+  readonly logger?: Logger | undefined;
+  /**
+   * Bootstraps a multi-node cluster. Pass the same member list to every initial member, along with that
+   * node's id.
+   */
+  readonly founders?: Founders | undefined;
+  /** Joins a running cluster through the client address (HOST:PORT) of a member. Overrides `founders`. */
+  readonly join?: string | undefined;
+  /**
+   * Where clients of etcd are served as well if that is free, unless `server.etcdListen` says where they are
+   * in any case.
+   */
+  readonly etcdListenIfFree?: string | undefined;
+  /**
+   * Credentials and TLS options for joining. If authentication is enabled, the user needs the `members`
+   * action.
+   */
+  readonly joinAs?: JoinOptions['joinAs'];
+  /** Middleware that wraps every call from an API, for example for limits, metrics or tracing. */
+  readonly middleware?: readonly Middleware[] | undefined;
+  /** Records spans for calls that belong to a sampled trace. Use `tracing()` from kvorum/otel. */
+  readonly tracer?: Tracer | undefined;
+  /** Stay a learner after joining instead of becoming a voter. */
+  readonly learner?: boolean | undefined;
+  /** Refuses unknown options, here and in requests. By default each causes one process warning. */
+  readonly strict?: boolean | undefined;
+}
+
+type CheckedOptions = ServerOptions & { readonly logger: Logger };
+
+const SERVER_OPTIONS = new KnownOptions<ServerOptions>(
+  'startServer',
+  {
+    path: ANY,
+    config: ANY,
+    logger: ANY,
+    founders: ANY,
+    join: ANY,
+    joinAs: ANY,
+    learner: FLAG,
+    etcdListenIfFree: ANY,
+    middleware: ANY,
+    tracer: ANY,
+    strict: FLAG,
+  },
+  ['place', 'settings', 'listen', 'membership', 'security', 'effect'],
+);
+const FOUNDERS = new KnownOptions<Founders>('founders', { id: ANY, members: ANY }, []);
+const FOUNDER = new KnownOptions('a founder', ['id', 'peerAddress', 'clientAddress'], []);
+const JOIN_AS = new KnownOptions('joinAs', ['tls', 'user', 'password'], ['security']);
+
+/** @throws KvError INVALID_ARGUMENT */
+function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {
+  const options = SERVER_OPTIONS.check(given, given?.strict, extra);
+  const { strict } = options;
+  if (typeof options.path !== 'string')
+    throw new KvError('INVALID_ARGUMENT', 'startServer needs a directory: startServer({ path })');
+  refuseEmptyPath(options.path);
+  const founders = options.founders && FOUNDERS.check(options.founders, strict);
+  return {
+    ...options,
+    logger: options.logger ?? processWarnings,
+    founders: founders && { ...founders, members: founders.members.map((one) => FOUNDER.check(one, strict)) },
+    joinAs: options.joinAs && JOIN_AS.check(options.joinAs, strict),
+  };
+}
+
+export interface Server {
+  readonly nodeId: number;
+  readonly clusterId: string;
+  readonly clientAddress: string;
+  readonly peerAddress: string;
+  /** The additional address for etcd clients, or undefined if they are served only on `clientAddress`. */
+  readonly etcdAddress: string | undefined;
+  readonly service: KvService;
+  /**
+   * This member's store, without a connection and with root's permissions. Writes go to the leader, and reads
+   * and watches use this member's data. `stop` closes it.
+   */
+  readonly store: Store;
+  /**
+   * Resolves when the server stops on its own: with the failure, or with undefined if it was removed from the
+   * cluster.
+   */
+  readonly ended: Promise<KvError | undefined>;
+  whenLed(timeoutMs: number): Promise<void>;
+  stop(): Promise<void>;
+}
+
+/**
+ * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address taken, cluster to join not
+ * reachable)
+ */
+export async function startServer(given: ServerOptions, extra?: never): Promise<Server> {
+  const input = checkedOptions(given, extra);
+  const ports = withTimerBoundary(realPorts(), input.logger);
+  const config = parseConfig(input.config, processMemory().limitBytes);
+  const addresses = await resolveListenAddresses(config.server);
+  const founders = withOwnId(input.founders, addresses.peerAdvertise ?? addresses.peerListen);
+  const options = { ...input, founders };
+  const bus = openBus(config, ports, options.logger);
+  if (addresses.peerListen === undefined && bus === undefined)
+    throw new KvError(
+      'CONFIG_INVALID',
+      'server.peerListen is none and nats.servers is not set: peers cannot reach this node',
+    );
+  let guards: ServerSecurity | undefined;
+  let probes: Probes | undefined;
+  try {
+    probes = await openProbes(config.probes, ports, options.logger);
+    guards = await openSecurity(config, ports, options.logger);
+    warnOfInsecurePorts(config, addresses, options.logger);
+    return await startNodeAndListeners(
+      { config, addresses, bus, peerTls: guards.peerTls, ports },
+      options,
+      guards,
+      probes,
+    );
+  } catch (error) {
+    await probes?.close();
+    guards?.close();
+    await bus?.close();
+    throw error;
+  }
+}
+
+async function startNodeAndListeners(
+  base: NetworkOptions,
+  options: CheckedOptions,
+  guards: ServerSecurity,
+  probes: Probes,
+): Promise<Server> {
+  const { config, addresses, bus, peerTls, ports } = base;
+  let end: (error: KvError | undefined) => void = () => undefined;
+  const ended = new Promise<KvError | undefined>((resolve) => {
+    end = resolve;
+  });
+  const activity = new CallActivity(ports.clock);
+  let onReplaced: AuditTrail['recordReplacement'] = () => undefined;
+  // Resolve the path now, because the application may change its working directory.
+  const path = resolve(options.path);
+  const node = await KvorumNode.start({
+    path,
+    config,
+    ports: realPorts(),
+    guardedTimers: ports.timers,
+    disk: new NodeDisk(),
+    logger: options.logger,
+    version: VERSION,
+    pid: process.pid,
+    rssBytes: () => process.memoryUsage.rss(),
+    create: () => {
+      const create = (): Promise<Identity> => createIdentity(options, base);
+      return options.join === undefined ? create() : probes.lifecycle.during('membership', create);
+    },
+    transport: (identity) => makeTransport(identity, base, options),
+    endpoints: [addresses.client],
+    batching: 'io',
+    jwt: guards.jwt,
+    metrics: activity.metrics,
+    onReplaced: (change) => onReplaced(change),
+    onEnd: (error) => {
+      if (error !== undefined) probes.lifecycle.failed(`${error.code}: ${error.message}`);
+      end(error);
+    },
+    tracer: options.tracer,
+  });
+  probes.opened(node);
+  peerTls?.checkOwnCertificate(node.identity.nodeId);
+  warnIfReadable(path, options.logger);
+  warnIfAlone(options, node.service.knownMembers(), options.logger);
+  const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
+  const own = ownAddressesOf(options, node.identity.nodeId, addresses, natsName);
+  const ownAddresses = new AddressReconciler({
+    node,
+    addresses: own,
+    ports,
+    logger: options.logger,
+    resolve: resolveHost,
+  });
+  await ownAddresses.start();
+  const metrics = serverMetrics(node, guards, ports, options.logger);
+  const rates = new QuotaRateLimiter(
+    () => node.service.quotas.inForce(),
+    ports.clock,
+    node.service.mayAccess,
+  );
+  const stopNode = async (error: unknown): Promise<never> => {
+    ownAddresses.stop();
+    metrics.close();
+    await node.stop();
+    throw error;
+  };
+  const { logger, tracer } = options;
+  const { clock } = ports;
+  const observers: Middleware[] = [];
+  const { slowCallMs } = config.log;
+  if (slowCallMs > 0)
+    observers.push(
+      new SlowCalls(slowCallMs, new BoundedWarnings(logger, clock), () => node.service.summary()),
+    );
+  if (tracer !== undefined) observers.push(new TraceCalls(tracer, node.service.summary().nodeId));
+  const audit = await openAuditTrail(config.audit, { ports, logger, bus, ...node.identity }).catch(stopNode);
+  onReplaced = audit.recordReplacement;
+  guards.tls.onRefused(audit.recordRefusedCertificate);
+  const logins = new FailedLogins(config.rates);
+  const limits = [logins, new CallerRateLimiter(config.rates), rates];
+  audit.addMetrics(metrics.registry);
+  const counters = [metrics.calls, activity, ...observers];
+  const middlewareChain = [...counters, ...audit.middleware, ...(options.middleware ?? []), ...limits];
+  const warnings = new BoundedWarnings(logger, clock);
+  const pipeline = withMiddleware(node.service, clock, middlewareChain, {
+    maxItems: maxCommandItems(config.limits),
+    onError: (error) => warnings.warn('middleware failed after a call', { error }),
+  });
+  const service = activity.wrapService(audit.wrapService(logins.wrapService(pipeline, clock)));
+  const traces = tracer !== undefined;
+  const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
+  const listeners = await openListeners({ ...options, path }, base, parts).catch(async (error) => {
+    await audit.close();
+    return stopNode(error);
+  });
+  probes.serve(listeners.pages);
+  const promotion = startAutoPromotion(node, ports, options.logger);
+  const member = new MemberStore({ service, config, ports, tracer, strict: options.strict, ended });
+  return {
+    nodeId: node.identity.nodeId,
+    clusterId: node.identity.clusterId,
+    clientAddress: addresses.client,
+    peerAddress: own.peerAddress,
+    etcdAddress: listeners.etcdAddress,
+    service: node.service,
+    get store() {
+      return member.store;
+    },
+    ended,
+    whenLed: (timeoutMs) => node.whenLed(timeoutMs),
+    async stop() {
+      await probes.drain(node);
+      promotion.stop();
+      ownAddresses.stop();
+      try {
+        await Promise.all([member.close(), listeners.close()]);
+      } finally {
+        await audit.close();
+        metrics.close();
+        await node.stop();
+        guards.close();
+        await bus?.close();
+        await probes.close();
+      }
+    },
+  };
+}
+
+async function createIdentity(options: CheckedOptions, base: NetworkOptions): Promise<Identity> {
+  const { join, joinAs, learner, founders, logger } = options;
+  const { config, addresses, bus, ports } = base;
+  const { tree } = config.storage;
+  // A joining node has no id yet, so it gets a random name.
+  const defaultName =
+    join === undefined ? 'node-1' : `node-${Buffer.from(ports.random.bytes(4)).toString('hex')}`;
+  const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? defaultName;
+  const own = ownAddressesOf(options, founders?.id, addresses, bus === undefined ? undefined : natsName);
+  if (join !== undefined) {
+    const ways = peerWays(base, natsName);
+    try {
+      const added = await joinCluster({ endpoint: join, joinAs, own, ways, ports, logger });
+      const { clusterId, id: nodeId } = added;
+      return {
+        clusterId,
+        nodeId,
+        tree,
+        configuration: joinedConfiguration(added),
+        promote: learner !== true,
+      };
+    } finally {
+      await Promise.all(ways.map((way) => way.close()));
+    }
+  }
+  if (founders === undefined && learner === true)
+    throw new KvError('CONFIG_INVALID', 'a learner needs a cluster to join: use --join');
+  if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
+  const id = requireOwnId(founders);
+  checkFounders(founders.members);
+  return initialMemberIdentity(ports.random, id, founders.members, tree);
+}
+
+/**
+ * Returns the addresses to advertise. Precedence: the advertise settings, the initial member list, the
+ * listen addresses.
+ */
+function ownAddressesOf(
+  { founders }: ServerOptions,
+  nodeId: number | undefined,
+  addresses: ServerAddresses,
+  natsName: string | undefined,
+): MemberAddRequest {
+  const listed = founders?.members.find(({ id }) => id === nodeId);
+  return {
+    peerAddress: addresses.peerAdvertise ?? listed?.peerAddress ?? ownPeerAddresses(addresses, natsName),
+    clientAddress: addresses.clientAdvertise ?? listed?.clientAddress ?? addresses.clientListen,
+  };
+}
+
+function makeTransport(
+  identity: Identity,
+  base: NetworkOptions,
+  { founders, logger }: CheckedOptions,
+): StreamTransport {
+  const { config, ports } = base;
+  // The list supplies the current addresses in case all members have moved at once.
+  const listed = new Map<number, string>(founders?.members.map(({ id, peerAddress }) => [id, peerAddress]));
+  return new StreamTransport({
+    id: identity.nodeId,
+    clusterId: identity.clusterId,
+    connectors: peerWays(base, natsNameOfNode(config, identity)),
+    maxFrameBytes: peerFrameBytes(config),
+    ports,
+    listed,
+    onEvent: new PeerEventLogger(logger, ports.clock).onEvent,
+  });
+}
+
+/**
+ * Returns the peer frame size limit. It must fit one append message, including entry headers and a command
+ * larger than `maxAppendBytes`.
+ */
+function peerFrameBytes(config: Config): number {
+  const largest = Math.max(
+    config.raft.maxAppendBytes,
+    config.limits.maxCommandBytes,
+    config.raft.snapshotChunkBytes,
+  );
+  return largest * 2 + 1024 * 1024;
+}

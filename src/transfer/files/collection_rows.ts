@@ -1,0 +1,123 @@
+/**
+ * Writes the records of a collection as rows, in the forms that an import into a collection reads.
+ *
+ * Invariants:
+ * - All records are read at one revision. A table reads them twice, first for its columns.
+ * - Every row has its record's id in the key column.
+ * - Fields keep their source, so no number is rounded.
+ */
+
+import { storedPrefixOf, tupleKey } from '../../client/requests/key_range.ts';
+import type { KeyEntry, Store } from '../../client/types/store_types.ts';
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { escapeJson } from '../../foundation/observability/text_lines.ts';
+import { RecordId } from '../../layers/collections/keys.ts';
+import { parseRecord } from '../../wire/queue/job_keys.ts';
+import type { Format } from '../formats.ts';
+import { quoted } from '../record_parser.ts';
+import type { ExportCounts } from './export_text.ts';
+import { fieldsOf, sourceOf } from './json_scanner.ts';
+import { mongoIdOf } from './other_tools.ts';
+import { MAX_COLUMNS } from './row_splitter.ts';
+import { toRecordCell } from './table_cells.ts';
+import { CHUNK_BYTES } from './text_input.ts';
+
+export interface RowOptions {
+  readonly format: Format;
+  readonly collection: string;
+  readonly keyColumn: string;
+  readonly leased?: boolean | undefined;
+}
+
+/** What the rows do not say about their records. */
+export interface RowFindings {
+  /** The columns of a table whose cells are JSON. */
+  readonly jsonColumns: Set<string>;
+  expiring: number;
+  /** Records with a date, map, set, bigint or bytes. */
+  rich: number;
+}
+
+/** The source of each field, by its name. */
+type Row = Map<string, string>;
+
+const CONTROL = /[^\P{Cc}\t\n]/u;
+const onOneLine = (json: string): string => escapeJson(json.replace(/[\t\r\n]\s*/g, ''));
+
+/** @throws KvError INVALID_ARGUMENT */
+function rowOf({ key, value }: KeyEntry, keyColumn: string): { row: Row; isRich: boolean } {
+  const { id, json } = RecordId.checked(tupleKey(storedPrefixOf(key)), 'the id of a stored record');
+  const record = parseRecord(value);
+  if (record === undefined)
+    throw invalidArgument(`the record ${json} is not JSON: export without --collection`);
+  const isRich = Object(record).$kvorum === 'rich/1';
+  const stored = Buffer.from(value).toString().trim();
+  const source = isRich ? sourceOf(stored, 'json') : stored;
+  const row: Row = new Map(
+    source[0] === '{'
+      ? Array.from(fieldsOf(source), ([name, one]) => [JSON.parse(name), one])
+      : [['value', source]],
+  );
+  if (!row.has(keyColumn)) return { row: new Map([[keyColumn, json], ...row]), isRich };
+  const own: unknown = JSON.parse(row.get(keyColumn)!);
+  if (JSON.stringify(own) === json || mongoIdOf(own)?.key === String(id)) return { row, isRich };
+  throw invalidArgument(
+    `the field ${quoted(keyColumn)} of the record ${json} is not its id: name another column for the id with --key-column`,
+  );
+}
+
+/**
+ * Yields the rows in pieces, and keeps `counts` and `findings` up to date.
+ * @param view The store or view that holds the collection.
+ * @throws KvError NOT_FOUND, INVALID_ARGUMENT, or one of the store
+ */
+export async function* collectionRows(
+  view: Store,
+  { format, collection, keyColumn, leased }: RowOptions,
+  counts: ExportCounts,
+  findings: RowFindings,
+): AsyncIterable<string> {
+  const { revision, entries } = await view.range(['collection', collection], { limit: 1, keysOnly: true });
+  if (entries.length === 0) throw new KvError('NOT_FOUND', `there is no collection ${quoted(collection)}`);
+  counts.revision = revision;
+  const records = view.withPrefix(['collection', collection, 'record']);
+  const isKept = ({ lease }: KeyEntry): boolean => lease === undefined || leased === true;
+  const isTable = format === 'csv' || format === 'tsv';
+  const columns = new Set([keyColumn]);
+  for await (const entry of isTable ? records.scan({ revision }) : []) {
+    for (const [name, source] of isKept(entry) ? rowOf(entry, keyColumn).row : []) {
+      const isText = source === 'null' || (source[0] === '"' && !CONTROL.test(JSON.parse(source)));
+      if (!isText) findings.jsonColumns.add(name);
+      if (name !== name.trim() || name === '' || /\p{Cc}/u.test(name) || columns.add(name).size > MAX_COLUMNS)
+        throw invalidArgument(`a table cannot have the column ${quoted(name)}: export JSON lines instead`);
+    }
+  }
+  const line = (cells: readonly string[]): string =>
+    `${cells.map(toRecordCell).join(format === 'csv' ? ',' : '\t')}\r\n`;
+  const cellOf = (name: string, source = ''): string => {
+    if (source === '' || findings.jsonColumns.has(name)) return onOneLine(source);
+    return JSON.parse(source) ?? '';
+  };
+  let text = isTable ? `\ufeff${line([...columns])}` : format === 'json' ? '[' : '';
+  for await (const entry of records.scan({ revision })) {
+    if (!isKept(entry)) {
+      counts.leased++;
+      continue;
+    }
+    const { row, isRich } = rowOf(entry, keyColumn);
+    if (isRich) findings.rich++;
+    if (entry.expiresAtMs !== undefined) findings.expiring++;
+    if (isTable) text += line(Array.from(columns, (name) => cellOf(name, row.get(name))));
+    else {
+      const object = onOneLine(
+        `{${Array.from(row, ([name, one]) => `${JSON.stringify(name)}:${one}`).join()}}`,
+      );
+      text += format === 'json' ? `${counts.records === 0 ? '' : ','}\n${object}` : `${object}\n`;
+    }
+    counts.records++;
+    if (text.length < CHUNK_BYTES) continue;
+    yield text;
+    text = '';
+  }
+  yield format === 'json' ? `${text}\n]\n` : text;
+}
