@@ -1,5 +1,5 @@
 /**
- * Serves Kvorum's own protocol and HTTP on one port. The TCP listener listens through `sharePort`.
+ * Serves Kvorum's own protocol and HTTP on one port. The TCP listener listens through `multiplexPort`.
  *
  * The first four bytes identify the protocol. In Kvorum's protocol they are the length of the HELLO frame.
  * Every HTTP version starts with three capital letters, which as a length would be over four million, far
@@ -15,7 +15,7 @@ const HEAD_BYTES = 4;
 const FIRST_LETTER = 0x41;
 const LAST_LETTER = 0x5a;
 
-export interface SharedPortOptions extends PendingOptions {
+export interface MultiplexOptions extends PendingOptions {
   /** Receives the connections that do not use Kvorum's own protocol. */
   readonly others: (stream: ByteStream) => void;
   /** Default: listen on TCP. */
@@ -23,7 +23,7 @@ export interface SharedPortOptions extends PendingOptions {
 }
 
 /** Returns a `Listen` for the TCP listener that diverts HTTP connections to `others`. */
-export function sharePort({ others, listen = listenTcp, ...bounds }: SharedPortOptions): Listen {
+export function multiplexPort({ others, listen = listenTcp, ...bounds }: MultiplexOptions): Listen {
   return async (address, events) => {
     const pending = new PendingConnections(bounds);
     const accept = (stream: ByteStream): void => {

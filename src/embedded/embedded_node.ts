@@ -16,7 +16,7 @@ import { singleNodeIdentity } from '../node/directory/bootstrap.ts';
 import { KvorumNode, refuseMember } from '../node/node.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
 import type { Disk } from '../storage/disk/disk.ts';
-import type { SharedReads } from '../storage/threads/memtable_publisher.ts';
+import type { MemtablePublisher } from '../storage/threads/memtable_publisher.ts';
 import type { EmbeddedBackup } from './embedded_backup.ts';
 import type { OpenSettings } from './open_options.ts';
 
@@ -32,7 +32,7 @@ export interface EmbeddedNodeOptions {
   /** Replaces the system's clock. */
   readonly clock?: Clock | undefined;
   /** The memory shared with reader threads. */
-  readonly shared?: SharedReads | undefined;
+  readonly publisher?: MemtablePublisher | undefined;
   /** Also refuses a sole voter that has learners, and a node whose log adds members. */
   readonly refusesMember?: boolean | undefined;
 }
@@ -42,7 +42,7 @@ export interface EmbeddedNodeOptions {
  * @throws KvError LOCKED, CORRUPT, NO_SPACE, TREE_UNAVAILABLE
  */
 export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<KvorumNode> {
-  const { path, disk, config, logger, shared } = options;
+  const { path, disk, config, logger, publisher } = options;
   const ports = { ...unrefPorts(), ...(options.clock && { clock: options.clock }) };
   let fatalError: KvError | undefined;
   const node = await KvorumNode.start({
@@ -61,7 +61,7 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
     endpoints: [],
     batching: 'turn',
     embedded: true,
-    shared,
+    publisher,
     onEnd: (error) => {
       fatalError = error;
     },
@@ -71,7 +71,7 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
     await node.whenApplied(OPEN_STALL_MS);
     await node.beginExpiry();
     // Reader threads read the tables directly, and would see the expired keys.
-    if (shared !== undefined) await node.expiryBacklog;
+    if (publisher !== undefined) await node.expiryBacklog;
   } catch (error) {
     await node.stop();
     throw fatalError ?? error;

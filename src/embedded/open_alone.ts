@@ -15,19 +15,19 @@ import { backupOf, startEmbeddedNode } from './embedded_node.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { storeView } from './store_view.ts';
 import { TestTime } from './test_time.ts';
-import { StoreReaders, sharedReadsFor } from './threads/store_readers.ts';
+import { publisherFor, StoreReaders } from './threads/store_readers.ts';
 
 export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const { options, path, config, logger } = settings;
-  const shared = sharedReadsFor(options.readers);
+  const publisher = publisherFor(options.readers);
   const disk = options.memory ? new MemoryDisk() : new NodeDisk();
   const backup = await backupOf(settings);
   const time = options.memory ? new TestTime(realPorts().clock) : undefined;
-  const node = await startEmbeddedNode({ path, disk, config, logger, shared, clock: time?.clock }).catch(
+  const node = await startEmbeddedNode({ path, disk, config, logger, publisher, clock: time?.clock }).catch(
     explainLocked,
   );
   backup?.start(node);
-  const readers = shared && new StoreReaders(shared, node, config, unrefPorts(), options.strict);
+  const readers = publisher && new StoreReaders(publisher, node, config, unrefPorts(), options.strict);
   const stop = (): Promise<void> => {
     unregister();
     return keepProcessAlive(async () => {

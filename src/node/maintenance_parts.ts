@@ -1,6 +1,6 @@
 /**
  * Constructs a node's background tasks (background/) and its disk reserve. Each of them knows only the few
- * figures and actions that it needs, and gets them here from the replica.
+ * figures and actions that it needs, and gets them here from the replicator.
  */
 
 import { keepsAllHistory } from '../kv/compaction.ts';
@@ -22,17 +22,17 @@ import type { Watches } from './calls/reads/watches.ts';
 import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
 import { DiskReserve } from './directory/disk_reserve.ts';
 import { largestUnitBytes } from './replication/fitted_sizes.ts';
-import type { Replica } from './replication/replicator.ts';
+import type { Replicator } from './replication/replicator.ts';
 
 /** Required working space, as a multiple of the largest unit in which disk space is allocated and freed. */
 const WORKING_SPACE_FACTOR = 3;
 /** Timeout for a replacement. A joint change takes two log entries and blocks no other calls. */
 const REPLACE_TIMEOUT_MS = 10_000;
 
-export function makeDiskReserve(replica: Replica): DiskReserve {
+export function makeDiskReserve(replicator: Replicator): DiskReserve {
   const { config, logger, ports, engine, log, stateMachine, health, applier, raft, readyLoop, waiters } =
-    replica;
-  const { disk, path } = replica.options;
+    replicator;
+  const { disk, path } = replicator.options;
   const { storage } = config;
   const reserve = new DiskReserve({
     disk,
@@ -72,7 +72,7 @@ export function makeDiskReserve(replica: Replica): DiskReserve {
 }
 
 export function makeArchiveHold(
-  { options, config, clock, logger, log }: Replica,
+  { options, config, clock, logger, log }: Replicator,
   reserve: DiskReserve,
 ): ArchiveHold {
   return new ArchiveHold({
@@ -87,7 +87,7 @@ export function makeArchiveHold(
 }
 
 export function makeHousekeeping(
-  { options, config, clock, engine, log, raft, applier, snapshots }: Replica,
+  { options, config, clock, engine, log, raft, applier, snapshots }: Replicator,
   reserve: DiskReserve,
   hold: ArchiveHold,
   onFailure: (error: unknown) => void,
@@ -110,7 +110,7 @@ export function makeHousekeeping(
 }
 
 export function makeClusterSpace(
-  { raft, clock, logger, readyLoop }: Replica,
+  { raft, clock, logger, readyLoop }: Replicator,
   reserve: DiskReserve,
   statuses: MemberStatuses,
 ): ClusterSpace {
@@ -125,42 +125,44 @@ export function makeClusterSpace(
 }
 
 export function makeLeaderDuties(
-  replica: Replica,
+  replicator: Replicator,
   reserve: DiskReserve,
   space: ClusterSpace,
   watches: Watches,
 ): LeaderDuties {
   const { config, clock, logger, engine, stateMachine, storeClock, raft, readyLoop, pinnedRevisions } =
-    replica;
+    replicator;
   return new LeaderDuties({
     engine,
     stateMachine,
     clock,
     storeClock,
-    graceMs: replica.options.embedded === true ? 0 : replica.electionTimeoutMs,
+    graceMs: replicator.options.embedded === true ? 0 : replicator.electionTimeoutMs,
     history: config.node,
     isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
-    soleVoterTerm: () => (replica.isSingleNode() ? raft.term : undefined),
+    soleVoterTerm: () => (replicator.isSingleNode() ? raft.term : undefined),
     settledIndex: () =>
-      raft.role === 'leader' && replica.applier.appliedIndex === raft.lastIndex ? raft.lastIndex : undefined,
+      raft.role === 'leader' && replicator.applier.appliedIndex === raft.lastIndex
+        ? raft.lastIndex
+        : undefined,
     isLowOnSpace: () => space.isShort,
     spareBytes: () => reserve.spareBytes,
     lowestPin: () => Math.min(pinnedRevisions.lowest(), watches.lowestNeeded()),
-    propose: (command) => readyLoop.propose(command, replica.deadline()),
+    propose: (command) => readyLoop.propose(command, replicator.deadline()),
     warn: (message, error) => logger.warn(message, { error }),
   });
 }
 
 export function makeMaintenanceDuties(
-  replica: Replica,
+  replicator: Replicator,
   maintenance: MaintenanceService,
   clusterSpace: ClusterSpace,
   members: { run(): void },
 ): MaintenanceDuties {
   const { config, clock, timers, engine, stateMachine, raft, readyLoop, pinnedRevisions, pendingInstall } =
-    replica;
+    replicator;
   const warn = (message: string, fields: Record<string, unknown>): void =>
-    replica.logger.warn(message, fields);
+    replicator.logger.warn(message, fields);
   const quotas = new QuotaCounter({
     engine,
     stateMachine,
@@ -168,7 +170,7 @@ export function makeMaintenanceDuties(
     timers,
     pendingInstall,
     isLeader: () => raft.role === 'leader' && !readyLoop.failed,
-    propose: (command) => readyLoop.propose(command, replica.deadline()),
+    propose: (command) => readyLoop.propose(command, replicator.deadline()),
     warn,
   });
   return new MaintenanceDuties({
@@ -187,11 +189,11 @@ export function makeMaintenanceDuties(
 
 /** The leader's automatic member management: it replaces dead voters and moves leadership by priority. */
 export function makeMemberDuties(
-  replica: Replica,
+  replicator: Replicator,
   membership: Membership,
   statuses: MemberStatuses,
 ): { run(): void } {
-  const { config, clock, logger, raft, readyLoop, health } = replica;
+  const { config, clock, logger, raft, readyLoop, health } = replicator;
   const silence = new MemberSilence();
   const placement = new LeaderPlacement({
     raft,
@@ -209,9 +211,9 @@ export function makeMemberDuties(
     statuses,
     logger,
     config: config.membership,
-    electionMs: replica.electionTimeoutMs,
+    electionMs: replicator.electionTimeoutMs,
     replace: (id, by) => membership.replace(id, by, clock.monotonicMs() + REPLACE_TIMEOUT_MS),
-    onReplaced: (change) => replica.options.onReplaced?.(change),
+    onReplaced: (change) => replicator.options.onReplaced?.(change),
   });
   membership.rankSuccessor = (id) => placement.rank(id);
   health.metrics.push(() => ({

@@ -1,5 +1,5 @@
 /**
- * One node: opens storage, connects the replica (replicator.ts) to the service, and runs the timers.
+ * One node: opens storage, connects the replicator (replicator.ts) to the service, and runs the timers.
  *
  * Invariants: there is no module state, so nodes can share a process. `stop` releases all timers, handles and
  * locks. After a disk or apply failure, the node rejects all calls and notifies `onEnd`.
@@ -46,7 +46,7 @@ import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { QueueService } from './queues/queue_service.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
-import { Replica } from './replication/replicator.ts';
+import { Replicator } from './replication/replicator.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
 
 const SWEEP_MS = 100;
@@ -60,7 +60,7 @@ const PROGRESS_CHECK_MS = 500;
 /** A node's internal components, exposed read-only for simulator checks and metrics. */
 export interface NodeParts {
   readonly storage: NodeStorage;
-  readonly replication: Replica;
+  readonly replication: Replicator;
   readonly watches: Watches;
   readonly forwarding: Forwarding;
   readonly diskReserve: DiskReserve;
@@ -70,7 +70,7 @@ export interface NodeParts {
 export class KvorumNode {
   readonly #options: NodeOptions;
   readonly #storage: NodeStorage;
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #rpc: PeerRpc;
   readonly #checks: MemberChecks;
   readonly #frames: PeerFrames;
@@ -105,9 +105,9 @@ export class KvorumNode {
       await node.#start();
     } catch (error) {
       if (node !== undefined) {
-        node.#replica.closed = true;
+        node.#replicator.closed = true;
         node.#failPendingCalls();
-        await Promise.all([node.#replica.transport.close(), node.#checks.start.close()]);
+        await Promise.all([node.#replicator.transport.close(), node.#checks.start.close()]);
       }
       await storage.close();
       throw asStorageError(error);
@@ -121,7 +121,7 @@ export class KvorumNode {
     const { config, ports } = options;
     const { clock } = ports;
     const { engine, stateMachine } = storage;
-    const replica = new Replica(options, storage, {
+    const replicator = new Replicator(options, storage, {
       configurationApplied: (configuration, before) => this.#configurationApplied(configuration, before),
       roleChanged: () => this.#roleChanged(),
       beforeRestore: () => this.#watches.beforeRestore(),
@@ -129,8 +129,8 @@ export class KvorumNode {
       damaged: (error, blocksApply) => this.#repair.reportCorruption(error, blocksApply),
       pendingRepair: () => this.#repair.blocked,
     });
-    this.#replica = replica;
-    const { raft, transport, deadline } = replica;
+    this.#replicator = replicator;
+    const { raft, transport, deadline } = replicator;
 
     // Peers.
     const rpc = new PeerRpc(
@@ -139,19 +139,19 @@ export class KvorumNode {
       ports.random,
       (...call) => this.#answerPeer(...call),
     );
-    const forwarding = new Forwarding(replica, rpc);
-    const membership = new Membership(replica);
-    const features = new FeatureGate(replica, rpc);
+    const forwarding = new Forwarding(replicator, rpc);
+    const membership = new Membership(replicator);
+    const features = new FeatureGate(replicator, rpc);
     this.#rpc = rpc;
     this.#forwarding = forwarding;
     this.#membership = membership;
     this.features = features;
-    this.#time = new ClockSync(raft, transport, replica.storeClock);
-    this.#frames = new PeerFrames(replica, { rpc, time: this.#time });
-    this.#checks = new MemberChecks(replica, rpc, record, (alarm) =>
+    this.#time = new ClockSync(raft, transport, replicator.storeClock);
+    this.#frames = new PeerFrames(replicator, { rpc, time: this.#time });
+    this.#checks = new MemberChecks(replicator, rpc, record, (alarm) =>
       maintenance.changeAlarmAsCluster('raise', alarm),
     );
-    this.#repair = new Repair(replica, {
+    this.#repair = new Repair(replicator, {
       rpc,
       transferLeadership: async () => {
         await membership.moveLeader(0, clock.monotonicMs() + HAND_OVER_MS);
@@ -159,7 +159,7 @@ export class KvorumNode {
     });
     if (storage.lost !== undefined) {
       this.#repair.markDataLost();
-      void replica.applier.pause();
+      void replicator.applier.pause();
     }
 
     // Disk space and history.
@@ -168,31 +168,33 @@ export class KvorumNode {
       stateMachine,
       config: config.node,
       timers: options.guardedTimers ?? ports.timers,
-      pendingInstall: replica.pendingInstall,
+      pendingInstall: replicator.pendingInstall,
       isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),
-      onFailure: replica.fail,
+      onFailure: replicator.fail,
     });
-    const reserve = makeDiskReserve(replica);
-    const hold = makeArchiveHold(replica, reserve);
-    replica.health.metrics.push(hold.metrics);
+    const reserve = makeDiskReserve(replicator);
+    const hold = makeArchiveHold(replicator, reserve);
+    replicator.health.metrics.push(hold.metrics);
     const statuses = new MemberStatuses({
       clock,
-      fetchStatuses: () => forwarding.clusterStatus(replica.status(), deadline()),
+      fetchStatuses: () => forwarding.clusterStatus(replicator.status(), deadline()),
     });
-    const space = makeClusterSpace(replica, reserve, statuses);
+    const space = makeClusterSpace(replicator, reserve, statuses);
     this.#diskReserve = reserve;
     this.#hold = hold;
-    this.#housekeeping = makeHousekeeping(replica, reserve, hold, (error) => this.#housekeepingFailed(error));
-    this.#duties = makeLeaderDuties(replica, reserve, space, this.#watches);
+    this.#housekeeping = makeHousekeeping(replicator, reserve, hold, (error) =>
+      this.#housekeepingFailed(error),
+    );
+    this.#duties = makeLeaderDuties(replicator, reserve, space, this.#watches);
 
     // Calls.
     const gate = new AuthGate(stateMachine.auth, clock);
-    const keyReads = new KeyReads(replica, {
+    const keyReads = new KeyReads(replicator, {
       gate,
       expiry: this.#duties.expiry,
       stallCount: () => this.#stallCount,
     });
-    const submitter = new CommandSubmitter(replica, {
+    const submitter = new CommandSubmitter(replicator, {
       forwarding,
       gate,
       features,
@@ -201,17 +203,17 @@ export class KvorumNode {
       barrier: keyReads.barrier,
     });
     this.#submitter = submitter;
-    this.#queues = new QueueService(replica, {
+    this.#queues = new QueueService(replicator, {
       gate,
       submitter,
       rpc,
       watches: this.#watches,
       barrier: keyReads.barrier,
     });
-    const maintenance = new MaintenanceService(replica, { rpc, forwarding, submitter });
-    const memberDuties = makeMemberDuties(replica, membership, statuses);
-    this.#maintenanceDuties = makeMaintenanceDuties(replica, maintenance, space, memberDuties);
-    this.service = new KvService(replica, {
+    const maintenance = new MaintenanceService(replicator, { rpc, forwarding, submitter });
+    const memberDuties = makeMemberDuties(replicator, membership, statuses);
+    this.#maintenanceDuties = makeMaintenanceDuties(replicator, maintenance, space, memberDuties);
+    this.service = new KvService(replicator, {
       gate,
       keyReads,
       submitter,
@@ -221,7 +223,7 @@ export class KvorumNode {
       maintenance,
       watches: this.#watches,
       queues: this.#queues,
-      logPages: new LogPages(replica, hold),
+      logPages: new LogPages(replicator, hold),
       repair: this.#repair,
       onRemoved: () => this.#removed(),
     });
@@ -229,7 +231,13 @@ export class KvorumNode {
 
   #answerPeer(operation: PeerOperation, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (operation !== PEER_STATUS || body.length === 0)
-      return answerPeer(this.service, () => this.#replica.raft.role === 'leader', operation, body, timeoutMs);
+      return answerPeer(
+        this.service,
+        () => this.#replicator.raft.role === 'leader',
+        operation,
+        body,
+        timeoutMs,
+      );
     return dispatchStatusQuery(body, {
       ...this.#checks.responders,
       upgrade: (question) => this.features.answer(question),
@@ -245,7 +253,7 @@ export class KvorumNode {
   get parts(): NodeParts {
     return {
       storage: this.#storage,
-      replication: this.#replica,
+      replication: this.#replicator,
       watches: this.#watches,
       forwarding: this.#forwarding,
       diskReserve: this.#diskReserve,
@@ -255,13 +263,14 @@ export class KvorumNode {
 
   async #start(): Promise<void> {
     const { logger } = this.#options;
-    const { raft, readyLoop, clockCheck } = this.#replica;
+    const { raft, readyLoop, clockCheck } = this.#replicator;
     if (this.#options.embedded === true) refuseMember(raft.status().configuration, raft.id);
     await Promise.all([clockCheck.load(), this.#hold.load()]);
     await this.#checks.start.begin();
-    await this.#replica.transport.start({
+    await this.#replicator.transport.start({
       frame: ({ from, payload }) => {
-        if (!this.#replica.closed && this.#checks.admits(from, payload)) this.#frames.onFrame(from, payload);
+        if (!this.#replicator.closed && this.#checks.admits(from, payload))
+          this.#frames.onFrame(from, payload);
       },
       wasRemoved: (peer) => this.#frames.wasRemoved(peer),
       removed: () => this.#removed(),
@@ -295,7 +304,7 @@ export class KvorumNode {
   }
 
   #startTasks(): PeriodicTasks {
-    const { ports, config, embedded, shared, guardedTimers = ports.timers } = this.#options;
+    const { ports, config, embedded, publisher, guardedTimers = ports.timers } = this.#options;
     const { timers } = ports;
     const tasks = [
       { timers, intervalMs: config.raft.tickMs, run: () => this.#tick() },
@@ -304,13 +313,13 @@ export class KvorumNode {
       { timers, intervalMs: HOUSEKEEPING_MS, run: () => this.#maintain() },
     ];
     // Reader threads see an expired key until it is deleted, also after the machine was suspended.
-    if (embedded !== true || shared !== undefined) return new PeriodicTasks(tasks, timers);
-    const sleeper = sleeperOf(this.#replica, this.#diskReserve, this.#watches, this.#duties.keyExpiry);
+    if (embedded !== true || publisher !== undefined) return new PeriodicTasks(tasks, timers);
+    const sleeper = sleeperOf(this.#replicator, this.#diskReserve, this.#watches, this.#duties.keyExpiry);
     return new PeriodicTasks(tasks, timers, sleeper);
   }
 
   #tick(): void {
-    const { readyLoop, electionTimeoutMs } = this.#replica;
+    const { readyLoop, electionTimeoutMs } = this.#replicator;
     if (!this.#checks.start.passed) return;
     if (readyLoop.hasStalledFor(electionTimeoutMs)) this.#stallCount++;
     readyLoop.tick();
@@ -319,7 +328,7 @@ export class KvorumNode {
   }
 
   #lead(): void {
-    const { raft, readyLoop } = this.#replica;
+    const { raft, readyLoop } = this.#replicator;
     if (raft.role !== 'leader' || readyLoop.failed) return;
     this.#time.broadcast();
     this.#duties.run(raft.term);
@@ -327,7 +336,7 @@ export class KvorumNode {
   }
 
   #maintain(): void {
-    const { readyLoop, clockCheck, health, snapshots } = this.#replica;
+    const { readyLoop, clockCheck, health, snapshots } = this.#replicator;
     if (readyLoop.failed) return;
     clockCheck.run();
     this.#diskReserve.run();
@@ -343,7 +352,7 @@ export class KvorumNode {
   whenLed(timeoutMs: number): Promise<void> {
     const deadlineMs = this.#options.ports.clock.monotonicMs() + timeoutMs;
     const onTimeout = (): KvError => this.#noLeaderError(timeoutMs);
-    return this.#replica.waiters.until(() => this.#replica.raft.leader !== 0, deadlineMs, onTimeout);
+    return this.#replicator.waiters.until(() => this.#replicator.raft.leader !== 0, deadlineMs, onTimeout);
   }
 
   #noLeaderError(waitedMs: number): KvError {
@@ -353,7 +362,7 @@ export class KvorumNode {
 
   /** Whether any local proposal is pending, or any call waits, such as for disk space. */
   get pending(): boolean {
-    return this.#replica.proposals.pending || this.#replica.waiters.pending;
+    return this.#replicator.proposals.pending || this.#replicator.waiters.pending;
   }
 
   /**
@@ -362,7 +371,7 @@ export class KvorumNode {
    * @throws KvError TIMEOUT or NO_LEADER after `stallMs` without progress
    */
   whenApplied(stallMs: number, isPointless = (): boolean => false): Promise<void> {
-    const { applier, raft } = this.#replica;
+    const { applier, raft } = this.#replicator;
     const error = (): KvError =>
       raft.leader === 0
         ? this.#noLeaderError(stallMs)
@@ -379,7 +388,7 @@ export class KvorumNode {
    * time, so that a pause of the process is no stall.
    */
   async #whileProgressing(isDone: () => boolean, stallMs: number, error: () => KvError): Promise<void> {
-    const { waiters, applier, readyLoop, engine, log, clock, pendingInstall } = this.#replica;
+    const { waiters, applier, readyLoop, engine, log, clock, pendingInstall } = this.#replicator;
     for (let stalledMs = 0; !isDone(); ) {
       if (stalledMs >= stallMs) throw error();
       const { appliedIndex } = applier;
@@ -397,15 +406,15 @@ export class KvorumNode {
 
   /** Removes expired leases, and begins to remove expired keys. REQUIRES: this node leads. */
   beginExpiry(): Promise<void> {
-    return this.#duties.beginExpiry(this.#replica.raft.term);
+    return this.#duties.beginExpiry(this.#replicator.raft.term);
   }
 
   /**
    * Does now what the timers would do after the wall clock has jumped. REQUIRES: this node is the sole voter.
    */
   async followClock(): Promise<void> {
-    this.#replica.storeClock.adjust();
-    await this.#duties.expireAllDue(this.#replica.raft.term);
+    this.#replicator.storeClock.adjust();
+    await this.#duties.expireAllDue(this.#replicator.raft.term);
     this.#sweep();
   }
 
@@ -416,24 +425,24 @@ export class KvorumNode {
 
   #sweep(): void {
     const nowMs = this.#options.ports.clock.monotonicMs();
-    this.#replica.proposals.sweep(nowMs);
-    this.#replica.reads.sweep();
+    this.#replicator.proposals.sweep(nowMs);
+    this.#replicator.reads.sweep();
     this.#rpc.sweep();
     this.#queues.sweep(nowMs);
-    this.#replica.waiters.sweep(nowMs);
-    this.#replica.readyLoop.scheduleIfNeeded();
+    this.#replicator.waiters.sweep(nowMs);
+    this.#replicator.readyLoop.scheduleIfNeeded();
   }
 
   #roleChanged(): void {
-    const { role, leader, term } = this.#replica.raft;
+    const { role, leader, term } = this.#replicator.raft;
     this.#options.logger.info('role', { role, leader, term });
     this.#checks.start.observe();
     if (role === 'leader') {
       this.#repair.onBecameLeader();
       this.#time.broadcast();
-    } else this.#replica.proposals.rejectQueued(this.service.notLeader());
+    } else this.#replicator.proposals.rejectQueued(this.service.notLeader());
     this.#queues.failAll(new KvError('NO_LEADER', 'the leader has changed; try again'));
-    this.#replica.waiters.check();
+    this.#replicator.waiters.check();
   }
 
   #keepHouse(): void {
@@ -441,7 +450,7 @@ export class KvorumNode {
   }
 
   get #mayFlush(): boolean {
-    const { readyLoop, snapshots } = this.#replica;
+    const { readyLoop, snapshots } = this.#replicator;
     return !readyLoop.failed && !snapshots.installing && this.#repair.blocked === undefined;
   }
 
@@ -449,13 +458,13 @@ export class KvorumNode {
     if (error instanceof KvError && error.code === 'NO_SPACE') {
       this.#options.logger.warn('no disk space for a checkpoint; retrying', { error });
     } else if (isCorruptionError(error)) this.#repair.reportCorruption(error, false);
-    else this.#replica.readyLoop.fail(error);
+    else this.#replicator.readyLoop.fail(error);
   }
 
   #failed(error: KvError): void {
     // Errors caused by shutdown are not failures.
-    if (this.#replica.closed) return;
-    this.#replica.health.markFailed(error);
+    if (this.#replicator.closed) return;
+    this.#replicator.health.markFailed(error);
     this.#options.logger.error('the node has failed and rejects all further requests', { error });
     this.#failPendingCalls();
     this.#options.onEnd(error);
@@ -471,26 +480,26 @@ export class KvorumNode {
             error,
           });
           // It may have connected before the removal was applied. A rejected redial notifies it.
-          this.#replica.transport.removePeer(id);
+          this.#replicator.transport.removePeer(id);
         });
       }
     }
   }
 
   #removed(): void {
-    if (this.#replica.health.state === 'REMOVED') return;
-    this.#replica.health.state = 'REMOVED';
+    if (this.#replicator.health.state === 'REMOVED') return;
+    this.#replicator.health.state = 'REMOVED';
     this.#options.logger.info('this node was removed from the cluster');
     // Let the removal's own response, possibly forwarded, go out first. Then fail the other calls.
     this.#options.ports.timers.after(REMOVED_LINGER_MS, () => {
-      if (this.#replica.closed) return;
+      if (this.#replicator.closed) return;
       this.#failPendingCalls();
       this.#options.onEnd(undefined);
     });
   }
 
   #failPendingCalls(): void {
-    const { health, proposals, reads, waiters } = this.#replica;
+    const { health, proposals, reads, waiters } = this.#replicator;
     const reason = health.endReason;
     proposals.close(reason);
     reads.close(reason);
@@ -502,14 +511,14 @@ export class KvorumNode {
 
   /** Simulates a power loss: stops without handing over, draining, flushing or closing storage. */
   halt(): void {
-    this.#replica.closed = true;
+    this.#replicator.closed = true;
     this.#tasks?.stop();
-    this.#replica.snapshots.close();
+    this.#replicator.snapshots.close();
     this.#repair.close();
-    this.#replica.readyLoop.halt();
+    this.#replicator.readyLoop.halt();
     this.#failPendingCalls();
     void this.#checks.start.close();
-    void this.#replica.transport.close();
+    void this.#replicator.transport.close();
   }
 
   /**
@@ -523,7 +532,7 @@ export class KvorumNode {
 
   /** Transfers leadership and drains pending writes. Logs failures, so that the shutdown always continues. */
   async #handOver(): Promise<void> {
-    const { raft, applier, proposals, waiters, clock, logger } = this.#replica;
+    const { raft, applier, proposals, waiters, clock, logger } = this.#replicator;
     const deadlineMs = clock.monotonicMs() + HAND_OVER_MS;
     try {
       if (raft.role === 'leader' && applier.appliedConfiguration.voters.length > 1)
@@ -547,7 +556,7 @@ export class KvorumNode {
   /** Spares the next start the replay of the log. It gives up on a full disk, and never rejects. */
   async #checkpoint(): Promise<void> {
     const { disk, path, logger } = this.#options;
-    const { waiters, engine, log, clock } = this.#replica;
+    const { waiters, engine, log, clock } = this.#replicator;
     let isDone = false;
     try {
       // A program that has removed its store has nothing left to save.
@@ -567,16 +576,16 @@ export class KvorumNode {
   }
 
   async #stop(mayRestart: boolean): Promise<void> {
-    const { readyLoop, applier } = this.#replica;
+    const { readyLoop, applier } = this.#replicator;
     if (!readyLoop.failed) await this.#handOver();
     if (mayRestart && this.#mayFlush && this.#housekeeping.canShrink) await this.#checkpoint();
-    this.#replica.closed = true;
+    this.#replicator.closed = true;
     this.#tasks?.stop();
-    this.#replica.snapshots.close();
+    this.#replicator.snapshots.close();
     this.#repair.close();
     this.#failPendingCalls();
-    await Promise.all([this.#replica.transport.close(), this.#checks.start.close()]);
-    await Promise.all([this.#diskReserve.idle(), this.#replica.clockCheck.close()]);
+    await Promise.all([this.#replicator.transport.close(), this.#checks.start.close()]);
+    await Promise.all([this.#diskReserve.idle(), this.#replicator.clockCheck.close()]);
     const ends = [readyLoop.stop(), applier.pause()];
     // Close first: pending appends, checkpoints and snapshots could wait forever on a full disk.
     await this.#storage.close();

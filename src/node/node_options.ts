@@ -8,7 +8,7 @@ import type { Config } from '../foundation/settings/config.ts';
 import type { JwtTokens } from '../security/jwt/jwt_port.ts';
 import type { Passwords } from '../security/passwords.ts';
 import type { Disk } from '../storage/disk/disk.ts';
-import type { SharedReads } from '../storage/threads/memtable_publisher.ts';
+import type { MemtablePublisher } from '../storage/threads/memtable_publisher.ts';
 import type { MemberReplaced } from './background/member_replacement.ts';
 import type { Identity } from './directory/identity.ts';
 import type { MetricsSource } from './health.ts';
@@ -41,7 +41,7 @@ export interface NodeOptions {
   /** Traces writes that peers forward with a trace context. */
   readonly tracer?: Tracer | undefined;
   /** Shares the engine's memory with reader threads. */
-  readonly shared?: SharedReads | undefined;
+  readonly publisher?: MemtablePublisher | undefined;
   /** Additional metrics for the node's status. */
   readonly metrics?: MetricsSource | undefined;
   /** Called on the leader after an automatic member replacement. */

@@ -18,7 +18,7 @@ import {
   FRAME_TIME,
 } from '../wire/peer_codec.ts';
 import type { PeerRpc } from './peers/peer_rpc.ts';
-import type { Replica } from './replication/replicator.ts';
+import type { Replicator } from './replication/replicator.ts';
 import type { StoreClock } from './replication/store_clock.ts';
 
 interface PeerFramesOptions {
@@ -27,19 +27,19 @@ interface PeerFramesOptions {
 }
 
 export class PeerFrames {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: PeerFramesOptions;
   readonly #warnings: BoundedWarnings;
 
-  constructor(replica: Replica, options: PeerFramesOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: PeerFramesOptions) {
+    this.#replicator = replicator;
     this.#options = options;
-    this.#warnings = new BoundedWarnings(replica.logger, replica.clock);
+    this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);
   }
 
   /** Dispatches one frame. An invalid frame is logged and dropped. */
   onFrame(from: number, payload: Uint8Array): void {
-    const { readyLoop } = this.#replica;
+    const { readyLoop } = this.#replicator;
     const { rpc, time } = this.#options;
     try {
       switch (payload[0]) {
@@ -65,7 +65,7 @@ export class PeerFrames {
 
   /** Sends this node's address and the store time to a peer. */
   introduce(to: number): void {
-    const { transport, readyLoop } = this.#replica;
+    const { transport, readyLoop } = this.#replicator;
     const { time } = this.#options;
     this.#probeTracing(to);
     const address = readyLoop.ownAddress;
@@ -77,18 +77,18 @@ export class PeerFrames {
     if (!isPeerAddress(address))
       throw new KvError('PROTOCOL', 'invalid peer address in an introduction frame');
     this.#probeTracing(from);
-    if (!this.wasRemoved(from)) this.#replica.readyLoop.onIntroduction(from, address);
+    if (!this.wasRemoved(from)) this.#replicator.readyLoop.onIntroduction(from, address);
   }
 
   /** Called when either the outbound or the inbound connection opens, because the round trip needs both. */
   #probeTracing(peer: number): void {
-    const { tracer } = this.#replica;
+    const { tracer } = this.#replicator;
     const { rpc } = this.#options;
     if (tracer !== undefined && !rpc.isTracing(peer)) rpc.probeTracing(peer);
   }
 
   wasRemoved(peer: number): boolean {
-    return wasRemoved(this.#replica.applier.appliedConfiguration, peer);
+    return wasRemoved(this.#replicator.applier.appliedConfiguration, peer);
   }
 }
 

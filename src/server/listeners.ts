@@ -6,7 +6,7 @@ import { EtcdApi } from '../api/etcd/etcd_api.ts';
 import type { HttpHandler } from '../api/http/exchange.ts';
 import { http1Server } from '../api/http/http1.ts';
 import { startNatsListener } from '../api/nats/listener.ts';
-import { sharePort } from '../api/port_multiplexer.ts';
+import { multiplexPort } from '../api/port_multiplexer.ts';
 import type { NodeLifecycle } from '../api/probes/node_lifecycle.ts';
 import { RequestBudget } from '../api/request_budget.ts';
 import { ResponseBudget } from '../api/response_budget.ts';
@@ -121,7 +121,7 @@ export async function openListeners(
     await Promise.all(listeners.map((listener) => listener.close()));
   };
   try {
-    const listen = sharePort({
+    const listen = multiplexPort({
       listen: tls.listen,
       others: (stream) => {
         traffic.add('http', stream);

@@ -63,7 +63,7 @@ export interface TreeStats {
 }
 
 /** A reader thread's slot in the tree's shared memory. It is posted to that thread as a message. */
-export interface SharedTreeSlot {
+export interface ReaderTreeSlot {
   readonly memory: WasmMemory;
   readonly reader: number;
   readonly scratch: number;
@@ -71,11 +71,11 @@ export interface SharedTreeSlot {
   readonly directory: string;
 }
 
-export interface SharedTree {
+export interface ReaderTree {
   /** @throws KvError UNAVAILABLE if there are too many readers or memory is exhausted. */
-  addReader(): SharedTreeSlot;
+  addReader(): ReaderTreeSlot;
   /** REQUIRES: the reader thread has exited or stopped reading. */
-  removeReader(slot: SharedTreeSlot): void;
+  removeReader(slot: ReaderTreeSlot): void;
 }
 
 export interface Tree {
@@ -88,7 +88,7 @@ export interface Tree {
   /** The uncompressed size of the largest block, if it is known. */
   readonly largestBlockBytes?: number;
   /** Access for reader threads. Present only if the implementation supports them. */
-  readonly shared?: SharedTree;
+  readonly forReaders?: ReaderTree;
   /** The applied state that the tree would recover after a restart. Undefined if nothing is durable yet. */
   readonly durable: AppliedState | undefined;
   /**

@@ -1,6 +1,6 @@
 /**
  * Reads the status, keys and event history of one specific node. The regular client chooses a node itself, so
- * it cannot check an individual replica.
+ * it cannot check an individual member.
  */
 import { openConnection, type TcpConnection } from '../../src/client/cluster/tcp_connection.ts';
 import { KvError } from '../../src/foundation/errors.ts';

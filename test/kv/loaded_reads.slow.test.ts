@@ -13,9 +13,9 @@ import { encodeState } from '../../src/wire/state_codec.ts';
 import { AsyncTree, ColdTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
 import { code, key, LIMITS, NO_ID, put, remove, touch, txn, write } from './commands.ts';
+import { createEngine, HIGH_LIMITS, Member, MIB, name, tablesTree } from './members.ts';
 import { PlainEngine } from './plain_engine.ts';
 import { anyCommand, NAMES } from './random_commands.ts';
-import { createEngine, HIGH_LIMITS, MIB, name, Replica, tablesTree } from './replicas.ts';
 
 /** Limits low enough for random commands to reach. */
 const TIGHT_LIMITS = {
@@ -39,37 +39,37 @@ test('produces the same results and state whatever is cached and however the LSM
       const limits = roomy
         ? { ...TIGHT_LIMITS, maxDeleteRangeKeys: 1_000, maxCommandBytes: 100_000 }
         : TIGHT_LIMITS;
-      const replicas = [
-        new Replica(new PlainEngine(), limits),
-        new Replica(createEngine(await tablesTree()), limits),
-        new Replica(createEngine(new AsyncTree(await tablesTree())), limits),
-        new Replica(createEngine(new ColdTree(await tablesTree()), 1), limits),
-        new Replica(createEngine(new ColdTree(await tablesTree()), 2_000), limits),
-        new Replica(createEngine(new ColdTree(await tablesTree())), limits),
-        new Replica(createEngine(new ColdTree(await tablesTree())), limits, MIB),
+      const members = [
+        new Member(new PlainEngine(), limits),
+        new Member(createEngine(await tablesTree()), limits),
+        new Member(createEngine(new AsyncTree(await tablesTree())), limits),
+        new Member(createEngine(new ColdTree(await tablesTree()), 1), limits),
+        new Member(createEngine(new ColdTree(await tablesTree()), 2_000), limits),
+        new Member(createEngine(new ColdTree(await tablesTree())), limits),
+        new Member(createEngine(new ColdTree(await tablesTree())), limits, MIB),
       ];
-      // One replica has an event listener that requests previous values.
-      replicas[4]!.machine.writer.onEvents = () => undefined;
-      replicas[4]!.machine.writer.eventsWithPrevious = true;
+      // One member has an event listener that requests previous values.
+      members[4]!.machine.writer.onEvents = () => undefined;
+      members[4]!.machine.writer.eventsWithPrevious = true;
       const leases = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 }));
       let timeMs = 1_000;
       const first = [...leases, ...NAMES.map((one) => write(put(one, 'x')))];
-      for (const replica of replicas) await replica.entry(first, timeMs);
+      for (const member of members) await member.entry(first, timeMs);
       for (const { commands, waitMs, flush } of entries) {
         timeMs += waitMs;
         const [expected, ...others] = await Promise.all(
-          replicas.map(async (replica) => {
-            const results = await replica.entry(commands, timeMs);
-            if (flush) await replica.checkpoint();
+          members.map(async (member) => {
+            const results = await member.entry(commands, timeMs);
+            if (flush) await member.checkpoint();
             return results;
           }),
         );
         refused += expected!.filter((result) => code(result) === 'REQUEST_TOO_LARGE').length;
         for (const results of others) assert.equal(results, expected);
       }
-      const [state, ...states] = replicas.map(({ machine }) => encodeState(machine.captureState()));
+      const [state, ...states] = members.map(({ machine }) => encodeState(machine.captureState()));
       for (const other of states) assert.equal(other, state);
-      for (const replica of replicas) await replica.close();
+      for (const member of members) await member.close();
     });
   // Split the runs evenly, so that the rejection count does not depend on how often the tight limits are
   // drawn.

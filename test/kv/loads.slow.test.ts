@@ -7,7 +7,7 @@ import type { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { ColdTree } from '../storage/async_tree.ts';
 import { test } from '../suite.ts';
 import { code, compare, put, range, remove, txn } from './commands.ts';
-import { createEngine, HIGH_LIMITS, MIB, name, Replica, STATE, tablesTree } from './replicas.ts';
+import { createEngine, HIGH_LIMITS, Member, MIB, name, STATE, tablesTree } from './members.ts';
 
 setFlagsFromString('--expose-gc');
 const collectGarbage: unknown = runInNewContext('gc');
@@ -28,22 +28,22 @@ const VALUE_BYTES = 256 * 1024;
 const KEYS = 400;
 
 /** Creates a store with 100 MiB on disk and nothing in memory. */
-async function largeStore(): Promise<{ replica: Replica; tree: ColdTree }> {
+async function largeStore(): Promise<{ member: Member; tree: ColdTree }> {
   const tables = await tablesTree();
   const tree = new ColdTree(tables);
   const engine = createEngine(tree);
-  const replica = new Replica(engine, HIGH_LIMITS);
+  const member = new Member(engine, HIGH_LIMITS);
   for (let n = 0; n < KEYS; n += 8) {
     const operations = Array.from({ length: 8 }, (_, at) =>
       put(name(n + at), '', { value: new Uint8Array(VALUE_BYTES).fill(n + at) }),
     );
-    await replica.entry([txn(operations)], 1_000);
+    await member.entry([txn(operations)], 1_000);
     if (engine.behind) await engine.caughtUp();
   }
-  await replica.checkpoint();
+  await member.checkpoint();
   // Wait for compaction, which uses additional memory.
   await tables.settled();
-  return { replica, tree };
+  return { member, tree };
 }
 
 /** Runs `work` and returns the peak memory use sampled during its tree reads. */
@@ -62,9 +62,9 @@ function peakMemoryBytes(tree: ColdTree, work: () => void): number {
 }
 
 test('bounds the memory for a log entry whose ranges cover the whole store many times', async () => {
-  const { replica, tree } = await largeStore();
-  const { machine } = replica;
-  const engine = replica.engine as StorageEngine;
+  const { member, tree } = await largeStore();
+  const { machine } = member;
+  const engine = member.engine as StorageEngine;
   const everywhere = Array.from({ length: 100 }, (_, n) => compare('value', '!=', name(n), 'x', 'z'));
   const before = offHeapBytes();
   // Value comparisons need the values: 100 comparisons over 100 MiB each.
@@ -102,12 +102,12 @@ test('bounds the memory for a log entry whose ranges cover the whole store many 
     KEYS + 1,
   );
   assert.is(tree.blockingReads, readsNow, 'all of it was there');
-  await replica.close();
+  await member.close();
 });
 
 test('rejects an oversized result without loading it into memory', async () => {
-  const { replica, tree } = await largeStore();
-  const { machine } = replica;
+  const { member, tree } = await largeStore();
+  const { machine } = member;
   const context = { index: 1_000, term: 1, timeMs: 2_000, limits: HIGH_LIMITS };
   const large = [
     range('a', 'z'),
@@ -123,7 +123,7 @@ test('rejects an oversized result without loading it into memory', async () => {
     assert.ok(peak - before < MAX_MEMORY_BYTES, `${peak - before} bytes were held`);
   }
   assert.is(machine.revision, KEYS / 8 + 1, 'nothing was removed');
-  await replica.close();
+  await member.close();
 });
 
 test.run();

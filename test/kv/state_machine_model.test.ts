@@ -407,7 +407,7 @@ test('matches a model in results, data and expiry index under random command his
   );
 });
 
-test('keeps replicas identical across command encoding, a state restore and listeners', () => {
+test('keeps members identical across command encoding, a state restore and listeners', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.nat(40), (steps, restoreAt) => {
       const one = withLeases();

@@ -9,9 +9,9 @@ import { KEPT_RESULTS } from '../../src/wire/commands/result_codec.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 import { key, LIMITS, NO_ID, put, remove, txn, write } from './commands.ts';
+import { Member, MIB } from './members.ts';
 import { PlainEngine } from './plain_engine.ts';
 import { anyCommand } from './random_commands.ts';
-import { MIB, Replica } from './replicas.ts';
 
 function store(cache: VersionCache, name: string, createRevision: number, version: number): void {
   cache.find(bytes(name));
@@ -130,7 +130,7 @@ test('gives the same results for random commands with and without the version ca
   const leases = [7n, 8n].map((lease): Command => ({ type: 'leaseGrant', id: NO_ID, lease, ttlMs: 1e9 }));
   const property = fc.asyncProperty(fc.array(anyCommand, { minLength: 60 }), async (commands) => {
     const engines = [new PlainEngine(), new PlainEngine()] as const;
-    const [plain, caching] = [new Replica(engines[0]), new Replica(engines[1], LIMITS, MIB)];
+    const [plain, caching] = [new Member(engines[0]), new Member(engines[1], LIMITS, MIB)];
     for (const [n, command] of [...leases, ...commands].entries())
       assert.equal(
         await caching.entry([command], 1_000 + 3 * n),

@@ -9,7 +9,7 @@ import { ApplicationReplica } from '../../src/embedded/replica/application_repli
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { type CopyProgress, open, silentLogger, startServer } from '../../src/index.ts';
-import { Replica } from '../../src/node/replication/replicator.ts';
+import { Replicator } from '../../src/node/replication/replicator.ts';
 import { levelCommand, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
@@ -49,9 +49,9 @@ async function isTruncatedAfter({ server }: Site, index: number): Promise<boolea
 
 /** Raises the feature level beyond what this release knows. */
 async function finishAsLaterRelease({ server }: Site): Promise<void> {
-  const { encodeAsCluster } = Replica.prototype;
-  Replica.prototype.encodeAsCluster = function () {
-    Replica.prototype.encodeAsCluster = encodeAsCluster;
+  const { encodeAsCluster } = Replicator.prototype;
+  Replicator.prototype.encodeAsCluster = function () {
+    Replicator.prototype.encodeAsCluster = encodeAsCluster;
     return this.encodeAsCluster(levelCommand(SUPPORTED_LEVEL + 1));
   };
   await server.service.upgrade.finish();

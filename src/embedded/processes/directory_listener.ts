@@ -5,7 +5,7 @@
  */
 import { ConnectionCounts, RejectionLog } from '../../api/connection_limits.ts';
 import type { Http1 } from '../../api/http/exchange.ts';
-import { sharePort } from '../../api/port_multiplexer.ts';
+import { multiplexPort } from '../../api/port_multiplexer.ts';
 import { startTcpListener } from '../../api/tcp/listener.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
@@ -38,7 +38,7 @@ export async function serveDirectory(
     if (http === undefined) stream.destroy();
     else if (streams.has(stream)) http.accept(stream);
   };
-  const listen = sharePort({
+  const listen = multiplexPort({
     listen: socket.listen,
     others: acceptHttp,
     ports,

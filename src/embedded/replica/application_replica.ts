@@ -233,10 +233,10 @@ export class ApplicationReplica {
   }
 
   #publishFreshness(): void {
-    const { shared, ports } = this.#options;
-    if (shared === undefined) return;
+    const { publisher, ports } = this.#options;
+    if (publisher === undefined) return;
     const untilMs = this.#hasRevision(0) ? ports.clock.wallMs() + this.#freshForMs() : 0;
-    shared.publishFreshUntil(untilMs);
+    publisher.publishFreshUntil(untilMs);
   }
 
   #behindError(needsProof: boolean): KvError {

@@ -20,7 +20,7 @@ import { Waiters } from '../../node/waiters.ts';
 import type { Entry } from '../../raft/types.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
 import { openPortable, saveSnapshot } from '../../storage/snapshot/portable_file.ts';
-import type { SharedReads } from '../../storage/threads/memtable_publisher.ts';
+import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';
 import type { DirectoryOptions, ReplicaDirectory } from './replica_directory.ts';
 
@@ -29,7 +29,7 @@ const NO_PROPOSALS = { commandsOf: () => [], hasWaiters: () => false, resolveApp
 
 export interface CopyOptions extends DirectoryOptions {
   /** Shares the engine's memory with reader threads. */
-  readonly shared?: SharedReads | undefined;
+  readonly publisher?: MemtablePublisher | undefined;
 }
 
 export class LocalCopy {
@@ -52,12 +52,12 @@ export class LocalCopy {
   #isInstallUnfinished = false;
 
   constructor(options: CopyOptions, directory: ReplicaDirectory) {
-    const { config, ports, shared } = options;
+    const { config, ports, publisher } = options;
     const { tree } = directory;
     this.#options = options;
     this.#directory = directory;
     const retainsFlushed = tree.getNow !== undefined;
-    const engine = new StorageEngine({ config: config.storage, tree, ports, retainsFlushed, shared });
+    const engine = new StorageEngine({ config: config.storage, tree, ports, retainsFlushed, publisher });
     const stateMachine = new StateMachine({ results: KEPT_RESULTS, engine, limits: config.limits });
     this.engine = engine;
     this.stateMachine = stateMachine;
@@ -127,7 +127,7 @@ export class LocalCopy {
    * @throws KvError UNAVAILABLE, CORRUPT, NO_SPACE, after which another attempt may succeed
    */
   async install(snapshot: { sizeBytes: number; chunks: AsyncIterable<Uint8Array> }): Promise<void> {
-    const { disk, path, shared } = this.#options;
+    const { disk, path, publisher } = this.#options;
     const file = this.#directory.snapshotFile;
     await saveSnapshot(disk, { path: file, directory: path, ...snapshot });
     const reader = await openPortable(disk, file);
@@ -139,7 +139,7 @@ export class LocalCopy {
         this.blocked = true;
         this.#changed();
         // A thread that is in the middle of a read must not take the new tables for the old.
-        shared?.publishCompacted(kv.compactRevision);
+        publisher?.publishCompacted(kv.compactRevision);
       };
       this.#isInstallUnfinished = true;
       await this.#applier.pause();
@@ -147,7 +147,7 @@ export class LocalCopy {
       if (this.failure !== undefined) throw this.failure;
       this.watches.beforeRestore();
       this.stateMachine.restore(kv);
-      shared?.publishRevision(kv.revision);
+      publisher?.publishRevision(kv.revision);
       this.blocked = false;
       this.#isInstallUnfinished = false;
       this.#applier.resume({ index, term, configuration });

@@ -12,7 +12,7 @@ import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import type { AnyStore, OpenOptions, OpenSettings } from '../open_options.ts';
 import { storeView } from '../store_view.ts';
 import type { ReaderService } from '../threads/mailbox_server.ts';
-import { StoreReaders, sharedReadsFor } from '../threads/store_readers.ts';
+import { publisherFor, StoreReaders } from '../threads/store_readers.ts';
 import { ApplicationReplica } from './application_replica.ts';
 import { ReplicaChannel } from './replica_channel.ts';
 
@@ -34,7 +34,7 @@ export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
     throw invalidArgument(
       '`backup` cannot be combined with `join`: back up the cluster with `kvorum backup start`',
     );
-  const shared = sharedReadsFor(options.readers);
+  const publisher = publisherFor(options.readers);
   const disk = options.memory ? new MemoryDisk() : new NodeDisk();
   const { join, strict, onProgress, maxStaleMs = DEFAULT_MAX_STALE_MS } = options;
   const { tls, user, password, token, timeoutMs } = JOIN_AS.check(options.joinAs ?? {}, strict);
@@ -48,7 +48,7 @@ export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
     const welcome = await cluster.firstWelcome(ports.clock.monotonicMs() + cluster.timeoutMs);
     const limits = { ...settings.config.limits, ...welcome.limits };
     const config = { ...settings.config, limits };
-    const parts = { disk, path, config, ports, logger, shared, cluster };
+    const parts = { disk, path, config, ports, logger, publisher, cluster };
     const replica = await ApplicationReplica.open({ ...parts, maxStaleMs, onProgress });
     const channel = new ReplicaChannel(replica, cluster, limits.maxSessionResults, (close) => {
       unregister();
@@ -63,7 +63,7 @@ export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
       scan: (request, call) => channel.scan(request, { timeoutMs: call?.timeoutMs }),
     };
     const service = { ...calls, status: () => replica.copy.stateMachine };
-    const readers = shared && new StoreReaders(shared, { service }, config, ports, strict);
+    const readers = publisher && new StoreReaders(publisher, { service }, config, ports, strict);
     const store = storeView({ ...settings, config }, channel, readers);
     const unregister = closeOnExit({ isBusy: () => channel.busy, close: () => store.close() });
     return store;

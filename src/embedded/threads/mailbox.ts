@@ -20,7 +20,7 @@
  */
 import type { MessagePort } from 'node:worker_threads';
 import { KvError } from '../../foundation/errors.ts';
-import type { MemoryMessage, SharedAttachment } from '../../storage/threads/memtable_publisher.ts';
+import type { MemoryMessage, ReaderAttachment } from '../../storage/threads/memtable_publisher.ts';
 import { ByteRing, RING_COUNTERS_BYTES } from './byte_ring.ts';
 
 export const REQUEST = { WRITE: 1, GET: 2, SCAN: 3, LARGE: 4 } as const;
@@ -59,7 +59,7 @@ export interface ReaderLimits {
  */
 export interface ReaderHandle {
   readonly port: MessagePort;
-  readonly shared: SharedAttachment;
+  readonly attachment: ReaderAttachment;
   readonly mailbox: SharedArrayBuffer;
   readonly doorbell: SharedArrayBuffer;
   readonly limits: ReaderLimits;

@@ -40,7 +40,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import { copyRecord, FLAG_TOMBSTONE, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { MemtableReads } from '../../storage/memtable/memtable_reads.ts';
 import { DEFER_TO_MAIN, TableReader } from '../../storage/tables/lookup/table_reader.ts';
-import { SharedView } from '../../storage/threads/reader_view.ts';
+import { ReaderView } from '../../storage/threads/reader_view.ts';
 import { encodeCommand, encodePut } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { decodeResult } from '../../wire/commands/result_codec.ts';
@@ -78,7 +78,7 @@ export class Reader {
    * store's thread. `watch` and `range` fail with UNSUPPORTED. Closing this store closes the reader.
    */
   readonly store: Store;
-  readonly #view: SharedView;
+  readonly #view: ReaderView;
   /** Undefined if the tree is not shared. Memtable misses then go to the store's thread. */
   readonly #tables: TableReader | undefined;
   readonly #clock: Ports['clock'];
@@ -99,8 +99,8 @@ export class Reader {
     }
     this.#handle = handle;
     this.#client = new MailboxClient(handle, ports.clock, () => this.#closed || this.#view.closed);
-    this.#view = new SharedView(handle.shared, this.#client.nextMemory);
-    this.#tables = handle.shared.tree === undefined ? undefined : new TableReader(handle.shared.tree);
+    this.#view = new ReaderView(handle.attachment, this.#client.nextMemory);
+    this.#tables = handle.attachment.tree === undefined ? undefined : new TableReader(handle.attachment.tree);
     this.#client.onMemory = (message) => this.#view.applyMessage(message);
     const { limits } = handle;
     this.#requestTimeoutMs = limits.requestTimeoutMs;
@@ -231,7 +231,7 @@ export class Reader {
     this.#handle.port.close();
   }
 
-  #checkOpen(): SharedView {
+  #checkOpen(): ReaderView {
     if (this.#closed) throw new KvError('CLOSED', 'the reader was closed');
     if (this.#view.closed) throw new KvError('CLOSED', 'the store was closed');
     const { freshUntilMs } = this.#view;

@@ -11,7 +11,7 @@
 import { MessageChannel, type MessagePort, threadId } from 'node:worker_threads';
 import { KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
-import type { SharedAttachment, SharedReads } from '../../storage/threads/memtable_publisher.ts';
+import type { MemtablePublisher, ReaderAttachment } from '../../storage/threads/memtable_publisher.ts';
 import { Doorbell, Mailbox, type ReaderHandle, type ReaderLimits } from './mailbox.ts';
 import { MailboxServer, type ReaderService } from './mailbox_server.ts';
 
@@ -24,7 +24,7 @@ interface Slot {
 }
 
 export interface ReaderHubOptions {
-  readonly shared: SharedReads;
+  readonly publisher: MemtablePublisher;
   readonly service: ReaderService;
   readonly timers: Timers;
   readonly limits: ReaderLimits;
@@ -50,7 +50,7 @@ export class ReaderHub {
     return this.#options.limits;
   }
   get visibleRevision(): number {
-    return this.#options.shared.visibleRevision;
+    return this.#options.publisher.visibleRevision;
   }
 
   /**
@@ -61,11 +61,11 @@ export class ReaderHub {
     if (this.#closed) throw new KvError('CLOSED', 'the store was closed');
     if (this.#slots.has(reader))
       throw new KvError('LOCKED', `reader ${reader} is already in use by another thread`);
-    const { shared, service, limits } = this.#options;
+    const { publisher, service, limits } = this.#options;
     const { port1: port, port2 } = new MessageChannel();
-    let attachment: SharedAttachment;
+    let attachment: ReaderAttachment;
     try {
-      attachment = shared.attach(reader, (message) => port.postMessage(message));
+      attachment = publisher.attach(reader, (message) => port.postMessage(message));
     } catch (error) {
       port.close();
       throw error;
@@ -82,7 +82,7 @@ export class ReaderHub {
     port.unref();
     return {
       port: port2,
-      shared: attachment,
+      attachment,
       mailbox,
       doorbell: this.#doorbellBuffer,
       limits,
@@ -106,7 +106,7 @@ export class ReaderHub {
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.#options.shared.close();
+    this.#options.publisher.close();
     for (const { server, port } of this.#slots.values()) {
       server.end();
       port.close();
@@ -119,7 +119,7 @@ export class ReaderHub {
     // reused.
     if (this.#closed || this.#slots.get(reader) !== slot) return;
     this.#slots.delete(reader);
-    this.#options.shared.detach(reader);
+    this.#options.publisher.detach(reader);
     // The reader may have rung the doorbell and died before posting the wake-up message.
     if (!this.#polling) this.#serveRequests();
   }

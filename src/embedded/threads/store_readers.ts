@@ -7,18 +7,18 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
-import { SharedReads } from '../../storage/threads/memtable_publisher.ts';
+import { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import type { ReaderService } from './mailbox_server.ts';
 import { ReaderHub } from './reader_hub.ts';
 import { ReaderThread } from './reader_thread.ts';
 
 /** Returns the memory that the node shares with `readers` threads, or undefined if there are none. */
-export function sharedReadsFor(readers: number | undefined): SharedReads | undefined {
+export function publisherFor(readers: number | undefined): MemtablePublisher | undefined {
   if (readers === undefined || readers === 0) return undefined;
-  const shared = new SharedReads(readers);
+  const publisher = new MemtablePublisher(readers);
   if (process.versions['bun'] !== undefined)
     throw new KvError('UNSUPPORTED', 'Bun crashes when a reader thread ends: omit `readers`, or use Node.js');
-  return shared;
+  return publisher;
 }
 
 /** A node or a replica. */
@@ -31,7 +31,7 @@ export class StoreReaders {
   readonly #hub: ReaderHub;
 
   constructor(
-    shared: SharedReads,
+    publisher: MemtablePublisher,
     node: ReadersSource,
     config: Config,
     ports: Ports,
@@ -40,11 +40,14 @@ export class StoreReaders {
     // Publish the initial revisions. The engine publishes only when it applies an entry, and log replay may
     // have applied none.
     const { revision, compactRevision } = node.service.status();
-    shared.publishRevision(revision);
-    shared.publishCompacted(compactRevision);
+    publisher.publishRevision(revision);
+    publisher.publishCompacted(compactRevision);
     const limits = { ...config.limits, requestTimeoutMs: config.node.requestTimeoutMs, strict };
-    this.#hub = new ReaderHub({ shared, service: node.service, timers: ports.timers, limits });
-    this.threads = Array.from({ length: shared.readers }, (_, index) => new ReaderThread(this.#hub, index));
+    this.#hub = new ReaderHub({ publisher, service: node.service, timers: ports.timers, limits });
+    this.threads = Array.from(
+      { length: publisher.readers },
+      (_, index) => new ReaderThread(this.#hub, index),
+    );
   }
 
   async close(): Promise<void> {

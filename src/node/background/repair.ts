@@ -7,7 +7,7 @@
  * failing, and an entry that cannot be applied stops the node.
  *
  * The snapshot is fetched over peer RPC instead of Raft, because the local log is intact and keeps growing
- * (Alagappan et al., FAST '18: restore corrupt data from replicas, never guess). The snapshot must cover the
+ * (Alagappan et al., FAST '18: restore corrupt data from peers, never guess). The snapshot must cover the
  * local applied index, so apply pauses during the fetch. Otherwise steady writes would always outrun it.
  *
  * Invariants:
@@ -25,7 +25,7 @@ import type { SnapshotFile, SnapshotKey } from '../../storage/snapshot/snapshot_
 import { encodeJson, PEER_SNAPSHOT, PEER_SNAPSHOT_READ, type PeerOperation } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 
 const CALL_TIMEOUT_MS = 5_000;
 /**
@@ -61,7 +61,7 @@ interface RepairOptions {
 }
 
 export class Repair {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: RepairOptions;
   #running = false;
   #closed = false;
@@ -69,8 +69,8 @@ export class Repair {
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   #timer: { handle: TimerHandle; wake: () => void } | undefined;
 
-  constructor(replica: Replica, options: RepairOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: RepairOptions) {
+    this.#replicator = replicator;
     this.#options = options;
   }
 
@@ -101,15 +101,15 @@ export class Repair {
    */
   reportCorruption(error: unknown, stuck: boolean): void {
     if (this.#closed) return;
-    const { raft, applier, logger } = this.#replica;
+    const { raft, applier, logger } = this.#replicator;
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
-    if (isSingleNode && stuck) return this.#replica.fail(error);
+    if (isSingleNode && stuck) return this.#replicator.fail(error);
     // Blocked without a repair means `markDataLost`, where no entry is partly applied.
     if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
     if (stuck && this.#blocked === undefined) this.#block();
     if (this.#running) return;
     this.#running = true;
-    this.#replica.health.setDamaged(true);
+    this.#replicator.health.setDamaged(true);
     logger.error(
       isSingleNode
         ? 'corrupt data file: reads of the corrupt part fail, other reads continue; there is no peer to repair it from'
@@ -135,7 +135,7 @@ export class Repair {
 
   /** Serves a snapshot request or chunk read for a peer's repair. */
   async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
-    const { applier, snapshots } = this.#replica;
+    const { applier, snapshots } = this.#replicator;
     if (operation === PEER_SNAPSHOT_READ) {
       const { index, offset } = parsePeerJson(chunkRequestSchema, body);
       const bytes = snapshots.read(index, offset, CHUNK_BYTES);
@@ -163,14 +163,14 @@ export class Repair {
   }
 
   async #run(): Promise<void> {
-    const { logger, applier } = this.#replica;
+    const { logger, applier } = this.#replicator;
     for (let delayMs = RETRY_MS; !this.#closed; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
       try {
         // The install resumes apply, which may hit new corruption before the attempt returns.
         if ((await this.#repair()) && applier.appliedIndex >= this.#stuckIndex) {
           this.#running = false;
           this.#stuckIndex = 0;
-          this.#replica.health.setDamaged(false);
+          this.#replicator.health.setDamaged(false);
           this.#unblock();
           return;
         }
@@ -183,7 +183,7 @@ export class Repair {
 
   /** Makes one repair attempt. Returns false if no peer could help or the node's state changed meanwhile. */
   async #repair(): Promise<boolean> {
-    const { raft, applier, snapshots } = this.#replica;
+    const { raft, applier, snapshots } = this.#replicator;
     const peers = raft
       .status()
       .configuration.members.map(({ id }) => id)
@@ -205,7 +205,7 @@ export class Repair {
    * snapshot.
    */
   async #tryTransferLeadership(): Promise<void> {
-    const { raft, logger } = this.#replica;
+    const { raft, logger } = this.#replicator;
     const { transferLeadership } = this.#options;
     if (raft.role !== 'leader') return;
     try {
@@ -216,7 +216,7 @@ export class Repair {
   }
 
   async #repairFromOneOf(peers: readonly NodeId[]): Promise<boolean> {
-    const { raft, logger } = this.#replica;
+    const { raft, logger } = this.#replicator;
     const wasLeader = raft.role === 'leader';
     for (const peer of peers) {
       try {
@@ -240,7 +240,7 @@ export class Repair {
     const made = await this.#awaitSnapshot(peer, wasLeader);
     if (made === undefined) return undefined;
     const { rpc } = this.#options;
-    const store = this.#replica.storage.snapshots;
+    const store = this.#replicator.storage.snapshots;
     let offset = store.receive(made, 0, new Uint8Array(0));
     while (offset < made.sizeBytes) {
       if (this.#shouldAbort(wasLeader)) return undefined;
@@ -266,7 +266,7 @@ export class Repair {
    * abort.
    */
   async #awaitSnapshot(peer: NodeId, wasLeader: boolean): Promise<SnapshotKey | undefined> {
-    const { applier } = this.#replica;
+    const { applier } = this.#replicator;
     const { rpc } = this.#options;
     for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
       const request = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckIndex) });
@@ -281,12 +281,12 @@ export class Repair {
   }
 
   #shouldAbort(wasLeader: boolean): boolean {
-    return this.#closed || (!wasLeader && this.#replica.raft.role === 'leader');
+    return this.#closed || (!wasLeader && this.#replicator.raft.role === 'leader');
   }
 
   async #replaceWith(file: SnapshotFile): Promise<boolean> {
-    const { raft, log, applier, snapshots } = this.#replica;
-    const { restore } = this.#replica.readyLoop;
+    const { raft, log, applier, snapshots } = this.#replicator;
+    const { restore } = this.#replicator.readyLoop;
     for (let poll = 0; poll < MAX_POLLS && !this.#closed; poll++) {
       if (applier.appliedIndex > file.index) return false;
       const ready = raft.commitIndex >= file.index || log.lastIndex() < file.index;
@@ -307,7 +307,7 @@ export class Repair {
         this.#timer = undefined;
         resolve();
       };
-      this.#timer = { handle: this.#replica.timers.after(delayMs, wake), wake };
+      this.#timer = { handle: this.#replicator.timers.after(delayMs, wake), wake };
     });
   }
 

@@ -1,7 +1,7 @@
 /** Decides when an embedded store's node may sleep (periodic_tasks.ts), and for how long. */
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { DiskReserve } from '../directory/disk_reserve.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import type { KeyExpiry } from './expiry.ts';
 import type { Sleeper } from './periodic_tasks.ts';
 
@@ -19,12 +19,12 @@ interface Watches {
 }
 
 export function sleeperOf(
-  replica: Replica,
+  replicator: Replicator,
   reserve: DiskReserve,
   watches: Watches,
   keys: KeyExpiry,
 ): Sleeper {
-  const { raft, applier, readyLoop, proposals, waiters, health, engine, log, stateMachine } = replica;
+  const { raft, applier, readyLoop, proposals, waiters, health, engine, log, stateMachine } = replicator;
   let seenIndex = 0;
   const needsPolling = (): boolean =>
     proposals.pending ||
@@ -34,16 +34,16 @@ export function sleeperOf(
     !engine.spaceGate.hasAmpleSpace ||
     log.diskFull ||
     reserve.isGrowing ||
-    replica.snapshots.latest() !== undefined;
+    replicator.snapshots.latest() !== undefined;
   return {
     isIdle() {
       const hasWritten = applier.appliedIndex !== seenIndex;
       seenIndex = applier.appliedIndex;
-      if (hasWritten || !replica.isSingleNode() || needsPolling()) return false;
+      if (hasWritten || !replicator.isSingleNode() || needsPolling()) return false;
       return hasNoPeers(raft.status().configuration, raft.id);
     },
     sleepMs() {
-      const nowMs = replica.storeClock.nowMs();
+      const nowMs = replicator.storeClock.nowMs();
       const latestMs = nowMs + (watches.count > 0 ? MAX_WATCHED_SLEEP_MS : MAX_SLEEP_MS);
       const dueMs = keys.nextDueMs(Math.min(latestMs, stateMachine.leases.nextCheckMs));
       return dueMs instanceof Promise ? dueMs.then((ms) => ms - nowMs) : dueMs - nowMs;

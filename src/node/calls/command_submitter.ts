@@ -22,7 +22,7 @@ import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
 import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
@@ -56,7 +56,7 @@ interface Submission {
 }
 
 export class CommandSubmitter {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: CommandSubmitterOptions;
   readonly #maxItems: number;
   readonly #preflight: Preflight<Submission>;
@@ -68,12 +68,12 @@ export class CommandSubmitter {
   /** Size of the writes that wait for disk space. */
   #awaitingSpaceBytes = 0;
 
-  constructor(replica: Replica, options: CommandSubmitterOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: CommandSubmitterOptions) {
+    this.#replicator = replicator;
     this.#options = options;
-    this.#maxItems = maxCommandItems(replica.config.limits);
-    this.#preflight = new Preflight(replica, options.expiry, (write) => this.#fixDeadline(write));
-    this.#eviction = new SessionEviction(replica);
+    this.#maxItems = maxCommandItems(replicator.config.limits);
+    this.#preflight = new Preflight(replicator, options.expiry, (write) => this.#fixDeadline(write));
+    this.#eviction = new SessionEviction(replicator);
   }
 
   /** Whether a write waits for its preflight. */
@@ -86,7 +86,7 @@ export class CommandSubmitter {
     try {
       const submission = this.#submission(bytes, decoded, call);
       const command = submission.decoded;
-      checkClientCommand(command, this.#replica.config.limits, bytes.length);
+      checkClientCommand(command, this.#replicator.config.limits, bytes.length);
       if (command.type === 'import') return this.#submitImport(submission, command);
       const needsLevel = usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
       if (needsLevel || this.#lastGated !== undefined) return this.#submitGated(submission, needsLevel);
@@ -125,7 +125,7 @@ export class CommandSubmitter {
     // back on compare-and-set. In a cluster, `allows` also spares each refused write a query of all members.
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
     const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
-    if (!hasFallback && this.#replica.isSingleNode()) return features.require('atomicWrites');
+    if (!hasFallback && this.#replicator.isSingleNode()) return features.require('atomicWrites');
     if (await features.allows('atomicWrites')) return;
     throw new KvError(
       'UNSUPPORTED',
@@ -139,7 +139,7 @@ export class CommandSubmitter {
     // A step that will be refused must not raise the feature level.
     await barrier();
     await authorizeWrite(gate, barrier, command, submission.call?.identity);
-    const refusal = this.#replica.stateMachine.imports.refusalWhenIdle(command);
+    const refusal = this.#replicator.stateMachine.imports.refusalWhenIdle(command);
     if (refusal !== undefined) throw new KvError(refusal.code, refusal.message);
     await features.require('etcdImport');
     return this.#authorize(submission);
@@ -168,7 +168,7 @@ export class CommandSubmitter {
 
   get isShortOfSpace(): boolean {
     const { space } = this.#options;
-    return space.isShort || space.isFull || this.#replica.stateMachine.alarms.has('nospace');
+    return space.isShort || space.isFull || this.#replicator.stateMachine.alarms.has('nospace');
   }
 
   /**
@@ -199,7 +199,7 @@ export class CommandSubmitter {
   submitForwarded(bytes: Uint8Array, call: CallOptions): Promise<CommandResult> {
     try {
       const submission = this.#submission(bytes, undefined, call);
-      checkForwardedCommand(submission.decoded, this.#replica.config.limits, bytes.length);
+      checkForwardedCommand(submission.decoded, this.#replicator.config.limits, bytes.length);
       return Promise.resolve(this.#propose(submission));
     } catch (error) {
       return Promise.reject(error);
@@ -219,12 +219,12 @@ export class CommandSubmitter {
   }
 
   #fixDeadline(submission: Submission): number {
-    submission.deadlineMs ??= this.#replica.deadline(submission.call);
+    submission.deadlineMs ??= this.#replicator.deadline(submission.call);
     return submission.deadlineMs;
   }
 
   #authorize(submission: Submission): MaybePromise<CommandResult> {
-    const { checkOpen } = this.#replica;
+    const { checkOpen } = this.#replicator;
     const { gate, barrier } = this.#options;
     const { decoded } = submission;
     if (!gate.auth.enabled || decoded.type === 'asUser') return this.#propose(submission);
@@ -237,7 +237,7 @@ export class CommandSubmitter {
   }
 
   #isReclaiming(): boolean {
-    const { raft } = this.#replica;
+    const { raft } = this.#replicator;
     const { space } = this.#options;
     return raft.role === 'leader' && space.isShort && !space.isFull;
   }
@@ -246,7 +246,7 @@ export class CommandSubmitter {
   async #proposeWithSpace(submission: Submission): Promise<CommandResult> {
     const { bytes } = submission;
     const deadlineMs = this.#fixDeadline(submission);
-    const { waiters, config } = this.#replica;
+    const { waiters, config } = this.#replicator;
     const waitingBytes = this.#awaitingSpaceBytes;
     if (waitingBytes > 0 && waitingBytes + bytes.length > config.node.maxPendingBytes)
       throw new KvError(
@@ -274,7 +274,7 @@ export class CommandSubmitter {
     const needsSpace =
       this.#awaitingSpaceBytes > 0 || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
     if (needsSpace && !hasWaitedForSpace) return this.#proposeWithSpace(submission);
-    const { raft, writer, engine, stateMachine, checkOpen } = this.#replica;
+    const { raft, writer, engine, stateMachine, checkOpen } = this.#replicator;
     const { forwarding } = this.#options;
     const { bytes, decoded, call, deadlineMs } = submission;
     checkOpen();
@@ -284,7 +284,7 @@ export class CommandSubmitter {
     let reading: Promise<void> | undefined;
     if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)
       reading = this.#preflight.check(submission, this.#lastPreflight);
-    else if (this.#replica.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
+    else if (this.#replicator.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
     if (reading !== undefined || this.#lastPreflight !== undefined)
       return this.#proposeAfter(reading, submission);
     return writer.propose(bytes, deadlineMs, call, decoded);
@@ -303,7 +303,7 @@ export class CommandSubmitter {
     return turn.then(([own]) => {
       if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
       if (own.status === 'rejected') throw own.reason;
-      return this.#replica.readyLoop.propose(copy, this.#fixDeadline(submission), call);
+      return this.#replicator.readyLoop.propose(copy, this.#fixDeadline(submission), call);
     });
   }
 }

@@ -18,7 +18,7 @@ import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import {
   FEATURES,
   type Feature,
@@ -48,7 +48,7 @@ const raiseResponseSchema = z.object({
 });
 
 export class FeatureGate {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #rpc: PeerRpc;
   readonly #own: ReleaseInfo;
   readonly #releases: MemberReleases;
@@ -59,15 +59,15 @@ export class FeatureGate {
   /** Peers whose release has been queried since they connected. */
   readonly #queriedPeers = new Set<NodeId>();
 
-  constructor(replica: Replica, rpc: PeerRpc) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, rpc: PeerRpc) {
+    this.#replicator = replicator;
     this.#rpc = rpc;
     this.#own = {
-      release: replica.options.version,
+      release: replicator.options.version,
       level: SUPPORTED_LEVEL,
-      firstLevel: replica.storage.firstLevel,
+      firstLevel: replicator.storage.firstLevel,
     };
-    this.#releases = new MemberReleases({ own: this.#own, raft: replica.raft, rpc });
+    this.#releases = new MemberReleases({ own: this.#own, raft: replicator.raft, rpc });
   }
 
   /** Returns true if this node has seen that the feature may be used. False only means: ask. */
@@ -94,7 +94,7 @@ export class FeatureGate {
    * @throws KvError NO_LEADER, NOT_LEADER
    */
   async allows(feature: Feature): Promise<boolean> {
-    const { clock, logger } = this.#replica;
+    const { clock, logger } = this.#replicator;
     const own = this.#own;
     const { since, what } = featureSpec(feature);
     if (this.#level >= since || (await this.#activeLevel()) >= since) return true;
@@ -164,7 +164,7 @@ export class FeatureGate {
    * periodically.
    */
   run(): void {
-    const { raft, logger } = this.#replica;
+    const { raft, logger } = this.#replicator;
     for (const { id } of raft.status().configuration.members) {
       if (id === raft.id || this.#queriedPeers.has(id)) continue;
       this.#queriedPeers.add(id);
@@ -176,7 +176,7 @@ export class FeatureGate {
   }
 
   async #checkPeer(peer: NodeId): Promise<void> {
-    const { transport, logger } = this.#replica;
+    const { transport, logger } = this.#replicator;
     const { release, level } = await this.#releases.query(peer);
     const inForce = await this.#activeLevel();
     if (level >= inForce) return transport.admit(peer);
@@ -188,16 +188,16 @@ export class FeatureGate {
   }
 
   async #activeLevel(): Promise<number> {
-    const { engine, stateMachine, pendingInstall } = this.#replica;
+    const { engine, stateMachine, pendingInstall } = this.#replicator;
     for (let wait = pendingInstall(); wait !== undefined; wait = pendingInstall()) await wait;
     this.#level = Math.max(this.#level, await readLevel(engine, stateMachine.revision));
     return this.#level;
   }
 
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, waiters, clock } = this.#replica;
+    const { raft, waiters, clock } = this.#replicator;
     const rpc = this.#rpc;
-    const { requestTimeoutMs } = this.#replica.config.node;
+    const { requestTimeoutMs } = this.#replicator.config.node;
     await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeaderError);
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
@@ -226,7 +226,7 @@ export class FeatureGate {
   }
 
   async #raiseNow(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, readyLoop, applier, waiters, deadline, logger, storage } = this.#replica;
+    const { raft, readyLoop, applier, waiters, deadline, logger, storage } = this.#replicator;
     // An earlier leader may have logged a higher level, which this raise would lower.
     await waiters.until(
       () => raft.role !== 'leader' || applier.appliedTerm === raft.term,
@@ -244,7 +244,10 @@ export class FeatureGate {
       );
     const target = members.every((member) => givesUpEarlierReleases(member, level)) ? SUPPORTED_LEVEL : level;
     await storage.levelMark.raise(target);
-    const result = await readyLoop.propose(this.#replica.encodeAsCluster(levelCommand(target)), deadline());
+    const result = await readyLoop.propose(
+      this.#replicator.encodeAsCluster(levelCommand(target)),
+      deadline(),
+    );
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     this.#level = Math.max(this.#level, target);
     logger.info('raised the feature level of the cluster; older releases can no longer join', {
@@ -258,7 +261,7 @@ export class FeatureGate {
    * needs a rollback path to an earlier release.
    */
   #isAutomatic(members: readonly MemberRelease[], level: number): boolean {
-    if (this.#replica.config.upgrade.finish === 'manual') return false;
+    if (this.#replicator.config.upgrade.finish === 'manual') return false;
     return (
       members.length === 1 ||
       members.every(({ releaseInfo }) => releaseInfo !== undefined && releaseInfo.firstLevel >= level)

@@ -44,7 +44,7 @@ import {
 } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 
 const STATUS_TIMEOUT_MS = 1_000;
@@ -137,14 +137,14 @@ interface ForwardTarget extends Service {
 }
 
 export class Forwarding {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #rpc: PeerRpc;
   /** Number of forwarded writes in flight, and number that have failed since startup. */
   pendingWrites = 0;
   failedWrites = 0;
 
-  constructor(replica: Replica, rpc: PeerRpc) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, rpc: PeerRpc) {
+    this.#replicator = replicator;
     this.#rpc = rpc;
   }
 
@@ -160,7 +160,7 @@ export class Forwarding {
       this.pendingWrites--;
     }
     const result = decodeResult(new ByteReader(body));
-    if (result.revision > this.#replica.stateMachine.revision) await this.#awaitApplied(result.revision);
+    if (result.revision > this.#replicator.stateMachine.revision) await this.#awaitApplied(result.revision);
     return result;
   }
 
@@ -169,7 +169,7 @@ export class Forwarding {
    * on a partitioned node, because the write is committed.
    */
   async #awaitApplied(revision: number): Promise<void> {
-    const { waiters, clock, stateMachine } = this.#replica;
+    const { waiters, clock, stateMachine } = this.#replicator;
     const deadlineMs = clock.monotonicMs() + LOCAL_APPLY_WAIT_MS;
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${revision}`);
@@ -251,7 +251,7 @@ export class Forwarding {
   }
 
   async clusterStatus(own: NodeStatus, deadlineMs: number): Promise<NodeStatus[]> {
-    const { raft, clock } = this.#replica;
+    const { raft, clock } = this.#replicator;
     const rpc = this.#rpc;
     const timeoutMs = Math.max(1, Math.min(STATUS_TIMEOUT_MS, deadlineMs - clock.monotonicMs()));
     const others = raft.status().configuration.members.filter((member) => member.id !== raft.id);
@@ -276,7 +276,7 @@ export class Forwarding {
     deadlineMs: number,
     trace?: TraceContext,
   ): Promise<Uint8Array> {
-    const { raft, waiters, clock } = this.#replica;
+    const { raft, waiters, clock } = this.#replicator;
     const rpc = this.#rpc;
     if (raft.leader === 0) {
       return waiters
@@ -366,7 +366,7 @@ function withTrace(command: Uint8Array, trace: TraceContext): Uint8Array {
 
 /** Traces a forwarded write in a local span, as a child of the forwarding node's span. */
 export async function tracedWrite(
-  { tracer, clock, raft }: Replica,
+  { tracer, clock, raft }: Replicator,
   trace: TraceContext,
   timeoutMs: number,
   write: (options: CallOptions) => Promise<CommandResult>,

@@ -47,7 +47,7 @@ import type {
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Repair } from '../background/repair.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import { NodeAuthService } from './auth_service.ts';
@@ -95,17 +95,17 @@ export class KvService implements LocalService {
   readonly write: Service['write'];
   readonly range: Service['range'];
   readonly rangePage: Service['rangePage'];
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: KvServiceOptions;
   readonly #reads: KeyReads;
   readonly quotas: NodeQuotaService;
   readonly upgrade: UpgradeService;
 
-  constructor(replica: Replica, options: KvServiceOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: KvServiceOptions) {
+    this.#replicator = replicator;
     this.#options = options;
-    const { config, ports, stateMachine } = replica;
-    const { jwt, passwords = new ScryptPasswords() } = replica.options;
+    const { config, ports, stateMachine } = replicator;
+    const { jwt, passwords = new ScryptPasswords() } = replicator.options;
     const { gate, keyReads: reads, submitter, forwarding, features, membership } = options;
     const { barrier } = reads;
     this.#gate = gate;
@@ -113,14 +113,14 @@ export class KvService implements LocalService {
     this.#submitter = submitter;
     this.write = submitter.submit.bind(submitter);
     this.mayAccess = gate.mayAccess;
-    this.#members = new MembershipCalls(replica, { forwarding, membership, features, gate, barrier });
+    this.#members = new MembershipCalls(replicator, { forwarding, membership, features, gate, barrier });
     const ranges = new RangeReads(reads, stateMachine.writer, ports, config.node);
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     const authWatches = new AuthWatches(gate, barrier);
     gate.auth.onChange = () => authWatches.endForbidden(options.watches.open);
     if (jwt !== undefined) jwt.onKeysChanged = gate.auth.onChange;
-    this.leases = new NodeLeaseService(replica, { forwarding, gate, barrier });
+    this.leases = new NodeLeaseService(replicator, { forwarding, gate, barrier });
     this.quotas = new NodeQuotaService({
       stateMachine,
       gate,
@@ -152,11 +152,13 @@ export class KvService implements LocalService {
   /** Handles a write forwarded by a peer. Never forwards it again. */
   writeHere(command: Uint8Array, timeoutMs: number, trace?: TraceContext): Promise<CommandResult> {
     if (trace === undefined) return this.#submitForwarded(command, { timeoutMs });
-    return tracedWrite(this.#replica, trace, timeoutMs, (options) => this.#submitForwarded(command, options));
+    return tracedWrite(this.#replicator, trace, timeoutMs, (options) =>
+      this.#submitForwarded(command, options),
+    );
   }
 
   #submitForwarded(command: Uint8Array, options: CallOptions): Promise<CommandResult> {
-    if (this.#replica.raft.role !== 'leader') return Promise.reject(this.notLeader());
+    if (this.#replicator.raft.role !== 'leader') return Promise.reject(this.notLeader());
     return this.#submitter.submitForwarded(command, options);
   }
 
@@ -177,7 +179,7 @@ export class KvService implements LocalService {
    * no later write.
    */
   async watch(request: WatchRequest, sink: WatchSink, options?: CallOptions): Promise<WatchHandle> {
-    this.#replica.checkOpen();
+    this.#replicator.checkOpen();
     const check = (): void => this.#gate.checkKeys(options?.identity, request.start, request.end);
     if (this.#gate.auth.enabled) {
       await checkWithBarrierRetry(() => this.#reads.readBarrier(), check);
@@ -192,15 +194,15 @@ export class KvService implements LocalService {
   }
 
   storeTime(): number {
-    return this.#replica.storeClock.estimateMs();
+    return this.#replicator.storeClock.estimateMs();
   }
 
   status(): NodeStatus {
-    return this.#replica.status();
+    return this.#replicator.status();
   }
 
   knownMembers(): readonly Member[] {
-    return this.#replica.raft.status().configuration.members;
+    return this.#replicator.raft.status().configuration.members;
   }
 
   /** @deprecated Use `summary`. */
@@ -209,8 +211,8 @@ export class KvService implements LocalService {
   }
 
   summary(): NodeSummary {
-    const { raft, readyLoop, stateMachine, storage, ports } = this.#replica;
-    const electionMs = Math.max(MIN_ELECTION_MS, ELECTION_TIMEOUTS * this.#replica.electionTimeoutMs);
+    const { raft, readyLoop, stateMachine, storage, ports } = this.#replicator;
+    const electionMs = Math.max(MIN_ELECTION_MS, ELECTION_TIMEOUTS * this.#replicator.electionTimeoutMs);
     return {
       nodeId: raft.id,
       clusterId: storage.identity.clusterId,
@@ -222,18 +224,18 @@ export class KvService implements LocalService {
   }
 
   timeOf(revision: number): number | undefined {
-    return this.#replica.storage.stateMachine.timeOf(revision);
+    return this.#replicator.storage.stateMachine.timeOf(revision);
   }
 
   lineage(): Lineage {
-    const { applier, config, storage } = this.#replica;
+    const { applier, config, storage } = this.#replicator;
     const known = storage.lineage.at(applier);
     // Without fsync, a crash may take back the newest entries. Clients must not mistake that for a rollback.
     return config.storage.durability === 'fsync' ? known : termStarts(known);
   }
 
   clusterStatus(options?: CallOptions): Promise<NodeStatus[]> {
-    return this.#options.forwarding.clusterStatus(this.status(), this.#replica.deadline(options));
+    return this.#options.forwarding.clusterStatus(this.status(), this.#replicator.deadline(options));
   }
 
   members(options?: CallOptions): Promise<MembersResponse> {
@@ -312,7 +314,7 @@ export class KvService implements LocalService {
   }
 
   get traces(): boolean {
-    return this.#replica.tracer !== undefined;
+    return this.#replicator.tracer !== undefined;
   }
 
   removed(): void {
@@ -324,7 +326,7 @@ export class KvService implements LocalService {
   }
 
   notLeader(): KvError {
-    const { raft } = this.#replica;
+    const { raft } = this.#replicator;
     const leader = raft.status().configuration.members.find((member) => member.id === raft.leader);
     if (leader === undefined) return noLeaderError();
     const details = { leader: leader.id, leaderAddress: leader.clientAddress };

@@ -16,7 +16,7 @@ import type {
   LeasesResponse,
   LeaseTimeToLiveResponse,
 } from '../../wire/messages/messages.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
 import type { Forwarding } from './forwarding.ts';
 
@@ -31,29 +31,29 @@ interface LeaseServiceOptions {
 }
 
 export class NodeLeaseService implements LeaseService {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: LeaseServiceOptions;
   readonly #renewals: LeaseRenewals;
 
-  constructor(replica: Replica, options: LeaseServiceOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: LeaseServiceOptions) {
+    this.#replicator = replicator;
     this.#options = options;
     this.#renewals = new LeaseRenewals({
-      clock: replica.clock,
-      timers: replica.timers,
+      clock: replicator.clock,
+      timers: replicator.timers,
       submit: (leases, deadlineMs) => this.#submit(leases, deadlineMs),
     });
   }
 
   async keepAlive(lease: bigint, options?: CallOptions): Promise<LeaseKeepAliveResponse> {
-    const { checkOpen, deadline, stateMachine } = this.#replica;
+    const { checkOpen, deadline, stateMachine } = this.#replicator;
     const { gate, barrier } = this.#options;
     checkOpen();
     checkLeaseId(lease);
     // Any authenticated user may renew a lease, because that changes no key.
     if (gate.auth.enabled) await checkWithBarrierRetry(barrier, () => gate.userOf(options?.identity));
     // A lease that ran out while the machine slept must not be renewed.
-    if (this.#replica.isSingleNode()) await barrier();
+    if (this.#replicator.isSingleNode()) await barrier();
     const ttlMs = await this.#renewals.renew(lease, deadline(options));
     return { revision: stateMachine.revision, ttlMs };
   }
@@ -63,13 +63,13 @@ export class NodeLeaseService implements LeaseService {
    * REQUIRES: this node is leader.
    */
   async renewAll(leases: readonly bigint[], timeoutMs: number): Promise<readonly number[]> {
-    this.#replica.checkOpen();
-    if (this.#replica.isSingleNode()) await this.#options.barrier();
-    return this.#renewals.renewAll(leases, this.#replica.deadline({ timeoutMs }));
+    this.#replicator.checkOpen();
+    if (this.#replicator.isSingleNode()) await this.#options.barrier();
+    return this.#renewals.renewAll(leases, this.#replicator.deadline({ timeoutMs }));
   }
 
   async list(options?: CallOptions): Promise<LeasesResponse> {
-    const { stateMachine } = this.#replica;
+    const { stateMachine } = this.#replicator;
     const { gate, barrier } = this.#options;
     await barrier();
     if (gate.auth.enabled) gate.userOf(options?.identity);
@@ -78,7 +78,7 @@ export class NodeLeaseService implements LeaseService {
 
   /** @throws KvError REQUEST_TOO_LARGE if the lease's keys exceed the response size limit */
   async timeToLive(id: bigint, withKeys: boolean, options?: CallOptions): Promise<LeaseTimeToLiveResponse> {
-    const { stateMachine, storeClock } = this.#replica;
+    const { stateMachine, storeClock } = this.#replicator;
     const { gate, barrier } = this.#options;
     await barrier();
     if (gate.auth.enabled) gate.userOf(options?.identity);
@@ -95,7 +95,7 @@ export class NodeLeaseService implements LeaseService {
   }
 
   async #keysOf(id: bigint, revision: number): Promise<Uint8Array[]> {
-    const { engine, config } = this.#replica;
+    const { engine, config } = this.#replicator;
     const maxResponseBytes = config.limits.maxCommandBytes;
     const { start, end } = leaseRows(id);
     const keys: Uint8Array[] = [];
@@ -128,7 +128,7 @@ export class NodeLeaseService implements LeaseService {
   }
 
   async #submit(leases: readonly bigint[], deadlineMs: number): Promise<readonly number[]> {
-    const { raft, readyLoop, stateMachine } = this.#replica;
+    const { raft, readyLoop, stateMachine } = this.#replicator;
     const { forwarding } = this.#options;
     if (raft.role !== 'leader') return forwarding.leaseRenew(leases, deadlineMs);
     await readyLoop.propose(encodeCommand({ type: 'leaseRenew', leases }), deadlineMs);

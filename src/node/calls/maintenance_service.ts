@@ -26,7 +26,7 @@ import { encodeJson, PEER_HASH } from '../../wire/peer_codec.ts';
 import { decodeNodeState } from '../node_state.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import type { CommandSubmitter } from './command_submitter.ts';
 import type { Forwarding } from './forwarding.ts';
 import { hashRange } from './reads/key_hash.ts';
@@ -47,12 +47,12 @@ interface MaintenanceOptions {
 }
 
 export class MaintenanceService {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: MaintenanceOptions;
   #activeHashes = 0;
 
-  constructor(replica: Replica, options: MaintenanceOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: MaintenanceOptions) {
+    this.#replicator = replicator;
     this.#options = options;
   }
 
@@ -61,7 +61,7 @@ export class MaintenanceService {
    * to flush
    */
   async compact(request: CompactRequest, options?: CallOptions): Promise<number> {
-    const { engine, applier } = this.#replica;
+    const { engine, applier } = this.#replicator;
     const command = encodeCommand({ type: 'compact', revision: request.revision });
     const { revision } = throwIfFailed(await this.#options.submitter.submit(command, options));
     if (request.physical) {
@@ -76,7 +76,7 @@ export class MaintenanceService {
    * @throws KvError COMPACTED, FUTURE_REVISION, TIMEOUT, OVERLOADED, CORRUPT
    */
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {
-    const { stateMachine } = this.#replica;
+    const { stateMachine } = this.#replicator;
     if (request.revision > stateMachine.revision) {
       const message = `revision ${request.revision} does not exist yet; the current revision is ${stateMachine.revision}`;
       throw new KvError('FUTURE_REVISION', message);
@@ -98,7 +98,7 @@ export class MaintenanceService {
   }
 
   async #hash(request: HashRequest, options: CallOptions | undefined): Promise<KeyHash> {
-    const { engine, stateMachine, timers, pendingInstall, checkOpen } = this.#replica;
+    const { engine, stateMachine, timers, pendingInstall, checkOpen } = this.#replicator;
     const revision = request.revision === 0 ? stateMachine.revision : request.revision;
     const compactRevision = Math.max(request.compactRevision, stateMachine.compactRevision);
     if (
@@ -118,11 +118,11 @@ export class MaintenanceService {
         `too many concurrent hash requests (the limit is ${MAX_HASHES}); try again`,
       );
     this.#activeHashes++;
-    const deadlineMs = this.#replica.clock.monotonicMs() + (options?.timeoutMs ?? HASH_TIMEOUT_MS);
+    const deadlineMs = this.#replicator.clock.monotonicMs() + (options?.timeoutMs ?? HASH_TIMEOUT_MS);
     const check = (): void => {
       checkOpen();
-      this.#replica.pinnedRevisions.touch(compactRevision);
-      if (this.#replica.clock.monotonicMs() >= deadlineMs)
+      this.#replicator.pinnedRevisions.touch(compactRevision);
+      if (this.#replicator.clock.monotonicMs() >= deadlineMs)
         throw new KvError('TIMEOUT', 'timed out computing the hash of the keys');
     };
     try {
@@ -136,7 +136,7 @@ export class MaintenanceService {
 
   /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT */
   async snapshot(): Promise<SnapshotStream> {
-    const { snapshots, applier, checkOpen } = this.#replica;
+    const { snapshots, applier, checkOpen } = this.#replicator;
     checkOpen();
     const { index, sizeBytes, state } = await snapshots.create(applier);
     const { revision } = decodeNodeState(state).kv;
@@ -153,7 +153,7 @@ export class MaintenanceService {
     claim: SnapshotClaim | undefined,
     sizeBytes: number,
   ): AsyncGenerator<Uint8Array, void, void> {
-    const { timers, checkOpen } = this.#replica;
+    const { timers, checkOpen } = this.#replicator;
     try {
       for (let at = 0; at < sizeBytes; ) {
         checkOpen();
@@ -177,7 +177,7 @@ export class MaintenanceService {
    * differ.
    */
   async clusterHash(options?: CallOptions): Promise<ClusterHash> {
-    const { raft, stateMachine } = this.#replica;
+    const { raft, stateMachine } = this.#replicator;
     if (stateMachine.imports.running !== undefined)
       throw new KvError('IMPORT_UNFINISHED', 'the members cannot be compared during an import from etcd');
     const { revision, compactRevision } = stateMachine;
@@ -196,15 +196,15 @@ export class MaintenanceService {
 
   /** Like `changeAlarm`, but under the cluster's identity. */
   async changeAlarmAsCluster(action: AlarmCommand['action'], alarm: Alarm): Promise<AlarmsResponse> {
-    const { raft, readyLoop, deadline } = this.#replica;
-    const bytes = this.#replica.encodeAsCluster({ type: 'alarm', action, alarm });
+    const { raft, readyLoop, deadline } = this.#replicator;
+    const bytes = this.#replicator.encodeAsCluster({ type: 'alarm', action, alarm });
     if (raft.role === 'leader') return alarmsOf(await readyLoop.propose(bytes, deadline()));
     return alarmsOf(await this.#options.forwarding.write(bytes, deadline()));
   }
 
   /** Returns the alarms from local state, without a read barrier. */
   alarms(): AlarmsResponse {
-    const { alarms, revision } = this.#replica.stateMachine;
+    const { alarms, revision } = this.#replicator.stateMachine;
     return { revision, alarms: alarms.list };
   }
 
@@ -223,7 +223,7 @@ export class MaintenanceService {
   }
 
   async #hashOf(id: number, request: HashRequest, timeoutMs: number): Promise<MemberHash> {
-    const { raft } = this.#replica;
+    const { raft } = this.#replicator;
     const { rpc } = this.#options;
     try {
       const hash =
@@ -238,7 +238,7 @@ export class MaintenanceService {
   }
 
   #until(test: (store: StateMachine) => boolean, options: CallOptions | undefined): Promise<void> {
-    const { waiters, stateMachine, deadline } = this.#replica;
+    const { waiters, stateMachine, deadline } = this.#replicator;
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', 'timed out waiting for this node to apply the requested revision');
     return waiters.until(() => test(stateMachine), deadline(options), timeoutError);

@@ -20,7 +20,7 @@ import type {
   MembersResponse,
 } from '../../wire/messages/messages.ts';
 import type { Applier } from '../replication/applier.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { type AuthGate, resolveAdminIdentity } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
@@ -29,17 +29,17 @@ import type { Forwarding } from './forwarding.ts';
 const TRANSFER_ATTEMPT_MS = 2_000;
 
 export class Membership {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   /** Scores a voter as the next leader when the caller specifies no target (leader_placement.ts). */
   rankSuccessor: (id: NodeId) => number = () => 0;
 
-  constructor(replica: Replica) {
-    this.#replica = replica;
+  constructor(replicator: Replicator) {
+    this.#replicator = replicator;
   }
 
   members(): MembersResponse {
-    const { raft } = this.#replica;
-    const { clusterId } = this.#replica.storage.identity;
+    const { raft } = this.#replicator;
+    const { clusterId } = this.#replicator.storage.identity;
     const { configuration, progress, lastIndex } = raft.status();
     const matches = new Map(progress.map((peer) => [peer.id, peer.match]));
     const members = configuration.members.map(
@@ -84,7 +84,7 @@ export class Membership {
    * a second member could not connect to that.
    */
   async #resolveOwnWildcard(host: string | undefined, deadlineMs: number): Promise<void> {
-    const { raft } = this.#replica;
+    const { raft } = this.#replicator;
     const own = raft.status().configuration.members.find(({ id }) => id === raft.id);
     if (own === undefined || !(isWildcard(own.peerAddress) || isWildcard(own.clientAddress))) return;
     const peerAddress = resolveWildcard(own.peerAddress, host);
@@ -103,7 +103,7 @@ export class Membership {
    * learners do not vote.
    */
   #pendingLearner(peerAddress: string): Member | undefined {
-    const { learners, members } = this.#replica.applier.appliedConfiguration;
+    const { learners, members } = this.#replicator.applier.appliedConfiguration;
     const member = members.find((one) => one.peerAddress === peerAddress);
     if (member === undefined || !learners.includes(member.id)) return undefined;
     const { matchIndex } = this.members().members.find(({ id }) => id === member.id) ?? {};
@@ -133,7 +133,7 @@ export class Membership {
 
   /** Changes a member's advertised addresses. */
   async update(id: NodeId, addresses: MemberAddresses, deadlineMs: number): Promise<MembersResponse> {
-    const { members } = this.#replica.applier.appliedConfiguration;
+    const { members } = this.#replicator.applier.appliedConfiguration;
     const member = members.find((one) => one.id === id);
     if (member === undefined)
       throw new KvError('MEMBER_NOT_FOUND', `node ${id} is not a member of the cluster`);
@@ -162,7 +162,7 @@ export class Membership {
    */
   async replace(id: NodeId, by: NodeId, deadlineMs: number): Promise<void> {
     const change: ConfigurationChange = { type: 'replace', id, by };
-    const result = this.#replica.raft.proposeConfiguration(change);
+    const result = this.#replicator.raft.proposeConfiguration(change);
     if (!result.ok) throw changeRefusal(result);
     await this.#awaitApplied(change, result.index, deadlineMs);
   }
@@ -172,7 +172,7 @@ export class Membership {
    * ties by match index.
    */
   async moveLeader(to: NodeId, deadlineMs: number): Promise<NodeId> {
-    const { raft, waiters, clock } = this.#replica;
+    const { raft, waiters, clock } = this.#replicator;
     const target = to === 0 ? this.#bestSuccessor() : to;
     if (target === raft.id) return raft.id;
     const moved = (): boolean => raft.leader !== raft.id && raft.leader !== 0;
@@ -186,7 +186,7 @@ export class Membership {
           `cannot transfer leadership: node ${target} is not a voter of this cluster`,
         );
       }
-      this.#replica.readyLoop.schedule();
+      this.#replicator.readyLoop.schedule();
       // Raft aborts a transfer after an election timeout, so retry until the deadline.
       const attemptMs = Math.min(deadlineMs, clock.monotonicMs() + TRANSFER_ATTEMPT_MS);
       try {
@@ -202,7 +202,7 @@ export class Membership {
   }
 
   #bestSuccessor(): NodeId {
-    const { raft } = this.#replica;
+    const { raft } = this.#replicator;
     const { configuration, progress } = raft.status();
     const voters = progress.filter((peer) => configuration.voters.includes(peer.id) && peer.recentlyActive);
     const rank = this.rankSuccessor;
@@ -214,7 +214,7 @@ export class Membership {
 
   /** Proposes a change and waits until it has been applied here and the configuration is no longer joint. */
   async #change(change: ConfigurationChange, deadlineMs: number): Promise<void> {
-    const { raft, applier, waiters } = this.#replica;
+    const { raft, applier, waiters } = this.#replicator;
     let result = raft.proposeConfiguration(change);
     while (!result.ok && result.reason === 'changeInProgress') {
       // Another change, or the first entry of a new leader, has to be applied first.
@@ -232,8 +232,8 @@ export class Membership {
   }
 
   async #awaitApplied(change: ConfigurationChange, index: number, deadlineMs: number): Promise<void> {
-    const { applier, waiters } = this.#replica;
-    this.#replica.readyLoop.schedule();
+    const { applier, waiters } = this.#replicator;
+    this.#replicator.readyLoop.schedule();
     await waiters.until(
       () => applier.appliedIndex >= index && applier.appliedConfiguration.votersOutgoing.length === 0,
       deadlineMs,
@@ -323,17 +323,17 @@ interface MembershipCallsOptions {
 
 /** Authorizes membership calls, then runs them locally on the leader or forwards them to it. */
 export class MembershipCalls {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: MembershipCallsOptions;
 
-  constructor(replica: Replica, options: MembershipCallsOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: MembershipCallsOptions) {
+    this.#replicator = replicator;
     this.#options = options;
   }
 
   /** Lists the members. Needs no permission, because clients use it to discover nodes. */
   async members(options: CallOptions | undefined): Promise<MembersResponse> {
-    const { raft, checkOpen, deadline } = this.#replica;
+    const { raft, checkOpen, deadline } = this.#replicator;
     const { forwarding, membership } = this.#options;
     checkOpen();
     const deadlineMs = deadline(options);
@@ -394,7 +394,7 @@ export class MembershipCalls {
     deadlineMs: number,
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
-    const { raft } = this.#replica;
+    const { raft } = this.#replicator;
     const { forwarding } = this.#options;
     const local = raft.status().configuration;
     // This node may not have heard of a new member yet.
@@ -452,7 +452,7 @@ export class MembershipCalls {
     forward: (deadlineMs: number, identity: Identity | undefined) => Promise<T>,
     runLocally: (deadlineMs: number) => Promise<T>,
   ): Promise<T> {
-    const { raft, deadline, checkOpen } = this.#replica;
+    const { raft, deadline, checkOpen } = this.#replicator;
     const { gate, barrier } = this.#options;
     checkOpen();
     const deadlineMs = deadline(options);

@@ -14,7 +14,7 @@ import { tooManyDeletes } from '../../kv/txn_plan.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 
 /**
  * Each range may also visit what the writes in flight add. A command with more ranges waits for those writes,
@@ -33,12 +33,12 @@ export interface PendingWrite {
 type OnRefusal = (refusal: unknown, mayPass: boolean) => Promise<void>;
 
 export class Preflight<W extends PendingWrite> {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #expiry: ExpiryBacklog;
   readonly #deadlineOf: (write: W) => number;
 
-  constructor(replica: Replica, expiry: ExpiryBacklog, deadlineOf: (write: W) => number) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, expiry: ExpiryBacklog, deadlineOf: (write: W) => number) {
+    this.#replicator = replicator;
     this.#expiry = expiry;
     this.#deadlineOf = deadlineOf;
   }
@@ -49,17 +49,17 @@ export class Preflight<W extends PendingWrite> {
    * @throws KvError REQUEST_TOO_LARGE, CORRUPT, TIMEOUT; synchronously or as a rejection
    */
   check(write: W, earlier: Promise<unknown> | undefined): Promise<void> | undefined {
-    const replica = this.#replica;
-    const { engine, stateMachine, applier, raft } = replica;
+    const replicator = this.#replicator;
+    const { engine, stateMachine, applier, raft } = replicator;
     const { decoded, shape } = write;
-    const isSingle = replica.isSingleNode();
+    const isSingle = replicator.isSingleNode();
     if (isSingle && this.#expiry.backlog !== undefined) return this.#checkInTurn(write, earlier);
     if (shape === undefined || this.#isCheap(decoded, shape))
       return isSingle ? engine.checkReadable(stateMachine.reads(decoded)) : undefined;
-    const isBusy = earlier !== undefined || replica.proposals.pending;
+    const isBusy = earlier !== undefined || replicator.proposals.pending;
     const mustWait = isSingle
       ? isBusy && shape.hasLimitedRange
-      : applier.appliedTerm !== raft.term || replica.pendingInstall() !== undefined;
+      : applier.appliedTerm !== raft.term || replicator.pendingInstall() !== undefined;
     if (mustWait || shape.ranges > MAX_RANGES_BESIDE_WRITES) return this.#checkInTurn(write, earlier);
     return this.#read(decoded, shape, isBusy, async (refusal, mayPass) => {
       await earlier;
@@ -69,22 +69,22 @@ export class Preflight<W extends PendingWrite> {
 
   /** Whether the command cannot exceed its account, whichever keys it names. */
   #isCheap(command: Command, shape: CommandShape): boolean {
-    const { engine, config } = this.#replica;
+    const { engine, config } = this.#replicator;
     if (shape.ranges > 0 || shape.hasPastGet) return false;
     return shape.keys * engine.largestReadBytes <= config.limits.maxReadBytes || onlyReplaces(command, shape);
   }
 
   async #checkInTurn(write: W, earlier: Promise<unknown> | undefined): Promise<void> {
-    const replica = this.#replica;
+    const replicator = this.#replicator;
     const expiry = this.#expiry;
-    const { engine, stateMachine } = replica;
+    const { engine, stateMachine } = replicator;
     const { shape } = write;
     const command = decodeCommand(new Uint8Array(write.bytes));
     await earlier;
-    if (replica.isSingleNode() && expiry.backlog !== undefined) {
+    if (replicator.isSingleNode() && expiry.backlog !== undefined) {
       const { keys, ranges } = stateMachine.reads(command);
       await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys]));
-      replica.checkOpen();
+      replicator.checkOpen();
     }
     if (shape === undefined || this.#isCheap(command, shape))
       return engine.checkReadable(stateMachine.reads(command));
@@ -104,8 +104,8 @@ export class Preflight<W extends PendingWrite> {
     isBusy: boolean,
     onRefusal: OnRefusal,
   ): Promise<void> | undefined {
-    const replica = this.#replica;
-    const { engine, stateMachine, config } = replica;
+    const replicator = this.#replicator;
+    const { engine, stateMachine, config } = replicator;
     const account = new Account(config.limits, onlyReplaces(command, shape));
     const knownDead = engine.knownDeadKeys;
     let deletesLeft = config.limits.maxDeleteRangeKeys;
@@ -120,9 +120,9 @@ export class Preflight<W extends PendingWrite> {
       // The next read skips the runs of deleted keys that this one has found.
       const hasLearned = engine.knownDeadKeys - knownDead > account.keys / 8;
       if (account.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
-      replica.checkOpen();
+      replicator.checkOpen();
       // The engine has reported the damage, and a member with peers repairs it before it applies the write.
-      if (isCorruptionError(error) && !replica.isSingleNode()) return undefined;
+      if (isCorruptionError(error) && !replicator.isSingleNode()) return undefined;
       throw error;
     };
     try {
@@ -141,7 +141,7 @@ export class Preflight<W extends PendingWrite> {
       const id = 'id' in plain && plain.id.session !== 0 ? plain.id : undefined;
       if (id === undefined && !mayPass) throw refusal;
       await this.#awaitEarlierWrites(deadlineMs);
-      if (id !== undefined && this.#replica.stateMachine.sessions.answers(id)) return;
+      if (id !== undefined && this.#replicator.stateMachine.sessions.answers(id)) return;
       if (!mayPass) throw refusal;
       this.#checkDeadline(deadlineMs);
       await this.#read(command, shape, false, onRefusal);
@@ -151,7 +151,7 @@ export class Preflight<W extends PendingWrite> {
 
   /** Resolves when this node has applied every write that was proposed before the call. */
   async #awaitEarlierWrites(deadlineMs: number): Promise<void> {
-    const { raft, applier, proposals, waiters, pendingInstall, checkOpen } = this.#replica;
+    const { raft, applier, proposals, waiters, pendingInstall, checkOpen } = this.#replicator;
     const until = (test: () => boolean): Promise<void> =>
       waiters.until(() => raft.role !== 'leader' || test(), deadlineMs, timedOut);
     await until(() => !proposals.queued);
@@ -163,7 +163,7 @@ export class Preflight<W extends PendingWrite> {
 
   /** The client may have sent the write again, and the checks must not pile up. */
   #checkDeadline(deadlineMs: number): void {
-    if (this.#replica.clock.monotonicMs() > deadlineMs) throw timedOut();
+    if (this.#replicator.clock.monotonicMs() > deadlineMs) throw timedOut();
   }
 }
 

@@ -8,27 +8,27 @@ import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
 import type { SessionUsage } from '../../kv/sessions.ts';
 import { heapLimitBytes } from '../../storage/process_memory.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 
 /** An eviction frees this share of the results' memory, so that evictions are rare. */
 const FREED_SHARE = 0.1;
 
 export class SessionEviction {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #warnings: BoundedWarnings;
   readonly #maxHeapBytes: number;
   /** Sessions whose close is proposed and not yet applied. */
   readonly #closing = new Set<number>();
 
-  constructor(replica: Replica, maxHeapBytes = heapLimitBytes() / 6) {
-    this.#replica = replica;
-    this.#warnings = new BoundedWarnings(replica.logger, replica.clock);
+  constructor(replicator: Replicator, maxHeapBytes = heapLimitBytes() / 6) {
+    this.#replicator = replicator;
+    this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);
     this.#maxHeapBytes = maxHeapBytes;
   }
 
   /** Call before the command is proposed. REQUIRES: this node leads. */
   makeRoomFor(command: Command): void {
-    const { stateMachine, config } = this.#replica;
+    const { stateMachine, config } = this.#replicator;
     const { sessions } = stateMachine;
     if (sessions.heapBytes > this.#maxHeapBytes && this.#closing.size === 0) this.#freeMemory();
     if (command.type !== 'asUser' || command.command.type !== 'openSession') return;
@@ -37,7 +37,7 @@ export class SessionEviction {
 
   /** Closes the least recently active of the sessions that keep at least the average. */
   #freeMemory(): void {
-    const { sessions } = this.#replica.stateMachine;
+    const { sessions } = this.#replicator.stateMachine;
     const average = sessions.heapBytes / sessions.size;
     let excess = sessions.heapBytes - this.#maxHeapBytes * (1 - FREED_SHARE);
     for (const { id, heapBytes } of oldestFirst(sessions.usage, (one) => one.heapBytes >= average)) {
@@ -51,7 +51,7 @@ export class SessionEviction {
    * Closes the least recently active session of the user who has most, unless that only swaps their ranks.
    */
   #freeSessionFor(user: string): void {
-    const { auth, sessions } = this.#replica.stateMachine;
+    const { auth, sessions } = this.#replicator.stateMachine;
     const byOwner = new Map<string, Set<number>>();
     for (const { session, user: owner } of auth.sessionOwners.capture())
       if (!this.#closing.has(session)) byOwner.set(owner, (byOwner.get(owner) ?? new Set()).add(session));
@@ -63,13 +63,15 @@ export class SessionEviction {
   }
 
   #close(session: number, reason: string, user?: string): void {
-    const replica = this.#replica;
+    const replicator = this.#replicator;
     this.#warnings.warn(`closed a write session: ${reason}`, { session, user });
     this.#closing.add(session);
-    const bytes = replica.encodeAsCluster({ type: 'closeSession', session });
-    replica.readyLoop
-      .propose(bytes, replica.deadline())
-      .catch((error: unknown) => replica.logger.debug('failed to close a write session', { session, error }))
+    const bytes = replicator.encodeAsCluster({ type: 'closeSession', session });
+    replicator.readyLoop
+      .propose(bytes, replicator.deadline())
+      .catch((error: unknown) =>
+        replicator.logger.debug('failed to close a write session', { session, error }),
+      )
       .finally(() => this.#closing.delete(session));
   }
 }

@@ -9,7 +9,7 @@ import { FRAME_RAFT, FRAME_TIME } from '../../wire/peer_codec.ts';
 import type { EpochRecord } from '../directory/epoch_record.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import type { StatusResponders } from '../peers/status_queries.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { ForkCheck } from './fork_check.ts';
 import { HashCheck, type HashCheckOptions } from './hash_check.ts';
 import { StartCheck } from './start_check.ts';
@@ -22,12 +22,13 @@ export class MemberChecks {
   readonly responders: StatusResponders;
 
   constructor(
-    replica: Replica,
+    replicator: Replicator,
     rpc: PeerRpc,
     record: EpochRecord,
     raiseAlarm: HashCheckOptions['raiseAlarm'],
   ) {
-    const { config, ports, clock, timers, logger, engine, stateMachine, raft, applier, readyLoop } = replica;
+    const { config, ports, clock, timers, logger, engine, stateMachine, raft, applier, readyLoop } =
+      replicator;
     this.start = new StartCheck({
       record,
       raft,
@@ -35,7 +36,7 @@ export class MemberChecks {
       timers,
       random: ports.random,
       logger,
-      path: replica.options.path,
+      path: replicator.options.path,
       keepsAcknowledged: config.storage.durability === 'fsync',
       bootstrapsWithMajority: config.membership.bootstrapWithMajority,
       isForked: (peer) => this.forks.isForked(peer),
@@ -43,10 +44,18 @@ export class MemberChecks {
         raft.followerLostEntries(id, lastIndex);
         readyLoop.scheduleIfNeeded();
       },
-      onFailure: replica.fail,
+      onFailure: replicator.fail,
     });
     const stop = (problem: string, remedy?: string): void => this.start.stopForGood(problem, remedy);
-    this.forks = new ForkCheck({ record: replica.storage.lineage, raft, applier, rpc, clock, logger, stop });
+    this.forks = new ForkCheck({
+      record: replicator.storage.lineage,
+      raft,
+      applier,
+      rpc,
+      clock,
+      logger,
+      stop,
+    });
     this.hashes = new HashCheck({
       raft,
       applier,
@@ -57,9 +66,9 @@ export class MemberChecks {
       raiseAlarm,
       engine,
       stateMachine,
-      waiters: replica.waiters,
-      pendingInstall: replica.pendingInstall,
-      check: replica.checkOpen,
+      waiters: replicator.waiters,
+      pendingInstall: replicator.pendingInstall,
+      check: replicator.checkOpen,
       warnings: new BoundedWarnings(logger, clock),
       intervalMs: config.node.rangeHashIntervalMs,
       stop,

@@ -148,7 +148,7 @@ export const DAMAGED_LOG_PATTERN = /^log\.damaged-(\d{1,6})$/;
  * Builds the recovery advice for a Raft log that is corrupt or has lost durable data.
  *
  * Losing the log loses the node's term, vote and acknowledged entries. A cluster member must not resume as if
- * it had them, because its peers may rely on them. A single node has no such obligations, but also no replica
+ * it had them, because its peers may rely on them. A single node has no such obligations, but also no peer
  * of its data.
  *
  * Whether this node has or had peers, judging by the files other than its log.

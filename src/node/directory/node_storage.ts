@@ -37,7 +37,7 @@ import { openTree } from '../../storage/open_tree.ts';
 import { mayRetainMemtables, processMemory, versionCacheBytes } from '../../storage/process_memory.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
-import type { SharedReads } from '../../storage/threads/memtable_publisher.ts';
+import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';
 import { decodeNodeState } from '../node_state.ts';
@@ -90,7 +90,7 @@ interface OpenStorageOptions {
   /** Creates the identity for a new directory. Called with the directory lock held. */
   readonly create: () => Promise<Identity>;
   readonly logger?: Logger | undefined;
-  readonly shared?: SharedReads | undefined;
+  readonly publisher?: MemtablePublisher | undefined;
 }
 
 /** @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, TREE_UNAVAILABLE, NO_SPACE, STORAGE_FAILED */
@@ -164,7 +164,7 @@ async function openLocked(
     mayRetain: (memtables) =>
       config.storage.blockCacheBytes === undefined &&
       mayRetainMemtables(processMemory(), memtables * memtableSizeBytes),
-    shared: options.shared,
+    publisher: options.publisher,
   });
   opened.push(engine);
 

@@ -16,7 +16,7 @@ import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { WatchHandle } from '../../service/service.ts';
 import type { WorkRequest, WorkResponse } from '../../wire/queue/work_codec.ts';
 import type { Watches } from '../calls/reads/watches.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { DueMoves, isRefusal } from './due_moves.ts';
 import { MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
 import { findEarlierClaims, nameOf, Step, type Turn, wantsJobs } from './step.ts';
@@ -28,7 +28,7 @@ const MAX_SHORT_KEY_BYTES = 16;
 const MAX_TIMER_MS = 10_000;
 
 export interface DispatcherOptions {
-  readonly replica: Replica;
+  readonly replicator: Replicator;
   readonly watches: Watches;
   /** Resolves when a quorum has confirmed that this node leads. */
   readonly barrier: () => Promise<void>;
@@ -103,7 +103,7 @@ export class Dispatcher {
         hasEnded: false,
       };
       if (request.waitMs > 0 && request.limit > 0 && request.changes.length === 0)
-        call.timer = this.#options.replica.timers.after(request.waitMs, () => this.#endWait(call));
+        call.timer = this.#options.replicator.timers.after(request.waitMs, () => this.#endWait(call));
       if (request.limit > 0) this.#due.noteTaker();
       this.#calls.add(call);
       this.#byName.set(name, call);
@@ -149,7 +149,7 @@ export class Dispatcher {
     this.#calls.delete(call);
     this.#waiting.delete(call);
     if (this.#byName.get(call.name) === call) this.#byName.delete(call.name);
-    this.usedMs = this.#options.replica.clock.monotonicMs();
+    this.usedMs = this.#options.replicator.clock.monotonicMs();
   }
 
   #observe(events: readonly KvEvent[]): boolean {
@@ -173,7 +173,7 @@ export class Dispatcher {
       return;
     this.#timer?.handle.cancel();
     const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, atMs - this.#store.nowMs()));
-    this.#timer = { atMs, handle: this.#options.replica.timers.after(delayMs, () => this.#onDue()) };
+    this.#timer = { atMs, handle: this.#options.replicator.timers.after(delayMs, () => this.#onDue()) };
   }
 
   #onDue(): void {
@@ -198,7 +198,7 @@ export class Dispatcher {
 
   /** Never rejects. */
   async #run(): Promise<void> {
-    const { timers } = this.#options.replica;
+    const { timers } = this.#options.replicator;
     this.#isRunning = true;
     let isPaused = false;
     while (this.#hasWork) {
@@ -270,10 +270,10 @@ export class Dispatcher {
 
   /** Answers a call or lets it wait. Returns false if it needs another step. */
   #finish(call: Call, { isIncomplete, batch }: Step<Call>): boolean {
-    const { barrier, replica } = this.#options;
+    const { barrier, replicator } = this.#options;
     const { changes, waitMs } = call.request;
     if (call.applied.length < changes.length || (isIncomplete && changes.length === 0 && wantsJobs(call))) {
-      if (replica.clock.monotonicMs() < call.deadlineMs) return false;
+      if (replicator.clock.monotonicMs() < call.deadlineMs) return false;
       this.#fail(call, new KvError('TIMEOUT', 'the queue is too busy; try again'));
     } else if (call.timer !== undefined && wantsJobs(call)) this.#waiting.add(call);
     else if (batch.moves.length > 0 || waitMs > 0) this.#answer(call);
@@ -288,7 +288,8 @@ export class Dispatcher {
 
   /** Waits until this node has applied all that it has logged. */
   async #settle(): Promise<void> {
-    const { raft, applier, proposals, waiters, pendingInstall, deadline, checkOpen } = this.#options.replica;
+    const { raft, applier, proposals, waiters, pendingInstall, deadline, checkOpen } =
+      this.#options.replicator;
     checkOpen();
     if (this.#isSettled && pendingInstall() === undefined) return;
     const timedOut = (): KvError => new KvError('TIMEOUT', 'the leader has not applied its log yet');

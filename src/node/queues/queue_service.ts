@@ -34,7 +34,7 @@ import { type AuthGate, authorizeWrite } from '../calls/auth/auth_gate.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Watches } from '../calls/reads/watches.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
 import { QueueStore } from './queue_store.ts';
@@ -55,7 +55,7 @@ interface QueueServiceOptions {
 }
 
 export class QueueService {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: QueueServiceOptions;
   readonly #warnings: BoundedWarnings;
   readonly #dispatchers = new Map<string, Dispatcher>();
@@ -63,24 +63,24 @@ export class QueueService {
   readonly #forwarded = new Set<(error: KvError) => void>();
   #calls = 0;
 
-  constructor(replica: Replica, options: QueueServiceOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: QueueServiceOptions) {
+    this.#replicator = replicator;
     this.#options = options;
-    this.#warnings = new BoundedWarnings(replica.logger, replica.clock);
+    this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);
   }
 
   async work(request: WorkRequest, options?: CallOptions): Promise<WorkResponse> {
-    const replica = this.#replica;
+    const replicator = this.#replicator;
     const { gate } = this.#options;
-    checkKey(request.prefix, replica.config.limits);
-    const deadlineMs = replica.deadline(options);
+    checkKey(request.prefix, replicator.config.limits);
+    const deadlineMs = replicator.deadline(options);
     if (gate.auth.enabled) await this.#authorize(request, options);
-    while (replica.raft.leader === 0)
-      await replica.waiters.until(() => replica.raft.leader !== 0, deadlineMs, noLeaderError);
+    while (replicator.raft.leader === 0)
+      await replicator.waiters.until(() => replicator.raft.leader !== 0, deadlineMs, noLeaderError);
     const answer = this.#route(request, deadlineMs);
     const stop = (): void =>
-      void this.#route(stopOf(request), replica.deadline()).catch((error: unknown) =>
-        replica.logger.debug('failed to end the wait of a worker that has left', { error }),
+      void this.#route(stopOf(request), replicator.deadline()).catch((error: unknown) =>
+        replicator.logger.debug('failed to end the wait of a worker that has left', { error }),
       );
     const unsubscribe = request.waitMs > 0 ? options?.onLeaving?.(stop) : undefined;
     const response = await (unsubscribe === undefined ? answer : answer.finally(unsubscribe));
@@ -105,24 +105,24 @@ export class QueueService {
 
   /** Answers a call that a follower has authorized and forwarded. */
   async answer(question: Uint8Array): Promise<Uint8Array> {
-    const replica = this.#replica;
+    const replicator = this.#replicator;
     const reader = new ByteReader(Buffer.from(parsePeerJson(questionSchema, question).queue, 'base64'));
     const request = readWorkRequest(reader);
-    checkKey(request.prefix, replica.config.limits);
-    if (replica.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
+    checkKey(request.prefix, replicator.config.limits);
+    if (replicator.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     const writer = new ByteWriter(256).u8(0);
-    writeWorkResponse(writer, await this.#route(request, replica.deadline()));
+    writeWorkResponse(writer, await this.#route(request, replicator.deadline()));
     return writer.finish();
   }
 
   async #route(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
-    this.#replica.checkOpen();
+    this.#replicator.checkOpen();
     if (this.#calls >= MAX_CALLS && request.waitMs > 0)
       throw new KvError('OVERLOADED', `too many workers wait for jobs: the limit is ${MAX_CALLS}`);
     const endMs = deadlineMs + request.waitMs;
     this.#calls++;
     try {
-      const isLeader = this.#replica.raft.role === 'leader';
+      const isLeader = this.#replicator.raft.role === 'leader';
       return await (isLeader
         ? this.#dispatcherOf(request).serve(request, endMs)
         : this.#forward(request, endMs));
@@ -136,16 +136,16 @@ export class QueueService {
     const known = this.#dispatchers.get(name);
     if (known !== undefined && !known.isClosed) return known;
     const { submitter, watches, barrier } = this.#options;
-    const replica = this.#replica;
+    const replicator = this.#replicator;
     const warn = (message: string, error: unknown): void => this.#warnings.warn(message, { error });
-    const store = new QueueStore(replica, submitter, prefix);
-    const dispatcher = new Dispatcher(store, { replica, watches, barrier, warn });
+    const store = new QueueStore(replicator, submitter, prefix);
+    const dispatcher = new Dispatcher(store, { replicator, watches, barrier, warn });
     this.#dispatchers.set(name, dispatcher);
     return dispatcher;
   }
 
   async #forward(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
-    const { raft, clock } = this.#replica;
+    const { raft, clock } = this.#replicator;
     const { leader } = raft;
     const writer = new ByteWriter(256);
     writeWorkRequest(writer, request);

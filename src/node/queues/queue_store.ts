@@ -19,7 +19,7 @@ import {
 import { JobMoves } from '../../wire/queue/job_moves.ts';
 import { MAX_SCHEDULE_BYTES } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
-import type { Replica } from '../replication/replicator.ts';
+import type { Replicator } from '../replication/replicator.ts';
 
 const PAGE_RECORDS = 256;
 const PAGE_BYTES = 256 * 1024;
@@ -69,44 +69,44 @@ export class Batch {
 export class QueueStore {
   readonly keys: QueueKeys;
   readonly moves: JobMoves;
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #submitter: CommandSubmitter;
 
-  constructor(replica: Replica, submitter: CommandSubmitter, prefix: Uint8Array) {
+  constructor(replicator: Replicator, submitter: CommandSubmitter, prefix: Uint8Array) {
     this.keys = new QueueKeys(new Uint8Array(prefix));
     this.moves = new JobMoves(this.keys);
-    this.#replica = replica;
+    this.#replicator = replicator;
     this.#submitter = submitter;
   }
 
   nowMs(): number {
-    return this.#replica.storeClock.estimateMs();
+    return this.#replicator.storeClock.estimateMs();
   }
 
   /** Whether a move must keep its growth small, because it may pass a limit on space. */
   get isShortOfSpace(): boolean {
-    return this.#submitter.isShortOfSpace || this.#replica.stateMachine.quotas.covers(this.keys.prefix);
+    return this.#submitter.isShortOfSpace || this.#replicator.stateMachine.quotas.covers(this.keys.prefix);
   }
 
   get maxValueBytes(): number {
-    return this.#replica.config.limits.maxValueBytes;
+    return this.#replicator.config.limits.maxValueBytes;
   }
 
   async get(parts: Parts): Promise<Entry | undefined> {
-    const { engine, stateMachine } = this.#replica;
+    const { engine, stateMachine } = this.#replicator;
     const found = engine.get(this.keys.key(parts), stateMachine.revision);
     const record = found instanceof Promise ? await found : found;
     return record && entryOf(parts, record);
   }
 
   async payload(id: string): Promise<Uint8Array | undefined> {
-    const { engine, stateMachine } = this.#replica;
+    const { engine, stateMachine } = this.#replicator;
     return (await engine.get(this.keys.key(['value', id]), stateMachine.revision, true))?.value;
   }
 
   /** Returns the first entries of a range, and the rest of it if more follow. Skips foreign keys. */
   async page({ start, end }: Range, limit = PAGE_RECORDS): Promise<{ entries: Entry[]; rest?: Range }> {
-    const { engine, stateMachine } = this.#replica;
+    const { engine, stateMachine } = this.#replicator;
     const { revision } = stateMachine;
     const read = engine.scan({
       start,
@@ -133,8 +133,8 @@ export class QueueStore {
   }
 
   async #yield(): Promise<void> {
-    await new Promise<void>((resolve) => this.#replica.timers.afterIo(resolve));
-    this.#replica.checkOpen();
+    await new Promise<void>((resolve) => this.#replicator.timers.afterIo(resolve));
+    this.#replicator.checkOpen();
   }
 
   /** Yields the entries of a section, and lets other work run between pages. */
@@ -149,7 +149,7 @@ export class QueueStore {
   }
 
   batch(maxMoves = MAX_BATCH_MOVES): Batch {
-    return new Batch(maxMoves, Math.min(MAX_BATCH_BYTES, this.#replica.config.limits.maxCommandBytes / 4));
+    return new Batch(maxMoves, Math.min(MAX_BATCH_BYTES, this.#replicator.config.limits.maxCommandBytes / 4));
   }
 
   /**
@@ -158,7 +158,8 @@ export class QueueStore {
    */
   async commit({ moves, listeners }: Batch, addsJobs = false): Promise<void> {
     if (moves.length === 0) return;
-    if (this.#replica.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
+    if (this.#replicator.raft.role !== 'leader')
+      throw new KvError('NOT_LEADER', 'this node is not the leader');
     const result = await this.#submitter.submitMoves(moves, !addsJobs);
     const results: readonly OperationResult[] = result.type === 'txn' ? result.results : [];
     for (const [at, one] of results.entries())

@@ -1,8 +1,8 @@
 /**
  * One copy of the replicated store: Raft, the ready loop, proposals, the applier and snapshots over a node's
- * storage. Calls and background tasks take the replica and find its parts here by name.
+ * storage. Calls and background tasks take the replicator and find its parts here by name.
  *
- * Invariant: a part that takes the replica as its options is constructed after the fields that it reads.
+ * Invariant: a part that takes the replicator as its options is constructed after the fields that it reads.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -36,15 +36,15 @@ import { SingleNodeWriter } from './single_node_writer.ts';
 import { Snapshots } from './snapshots.ts';
 import { StoreClock } from './store_clock.ts';
 
-/** The node, as its replica sees it. */
-interface ReplicaListener extends LoopListener {
+/** The node, as its replicator sees it. */
+interface ReplicatorListener extends LoopListener {
   /** While corruption leaves the local state incomplete, returns a promise for the end of the repair. */
   pendingRepair(): Promise<void> | undefined;
 }
 
-export class Replica {
+export class Replicator {
   readonly options: NodeOptions;
-  readonly listener: ReplicaListener;
+  readonly listener: ReplicatorListener;
   readonly config: Config;
   readonly ports: Ports;
   readonly clock: Clock;
@@ -73,7 +73,7 @@ export class Replica {
   /** Set when the node begins to close its parts. */
   closed = false;
 
-  constructor(options: NodeOptions, storage: NodeStorage, listener: ReplicaListener) {
+  constructor(options: NodeOptions, storage: NodeStorage, listener: ReplicatorListener) {
     const { config, ports, logger } = options;
     const { clock, timers } = ports;
     const { engine, log, stateMachine, identity } = storage;

@@ -27,7 +27,7 @@ import {
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import { MemtablePool } from '../memtable/memtable.ts';
-import type { SharedReads } from '../threads/memtable_publisher.ts';
+import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { DeadRanges } from './dead_ranges.ts';
 import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers } from './engine_layers.ts';
@@ -58,7 +58,7 @@ interface StorageEngineOptions {
   /** The memtable pool. By default the engine creates its own. */
   readonly pool?: MemtablePool;
   /** State shared with reader threads. */
-  readonly shared?: SharedReads | undefined;
+  readonly publisher?: MemtablePublisher | undefined;
   /** Limit on the tree records preloaded for one entry. Default: 64 MiB. */
   readonly maxLoadedBytes?: number;
 }
@@ -72,7 +72,7 @@ export class StorageEngine implements Engine {
   readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
   readonly #layers: Layers;
-  readonly #shared: SharedReads | undefined;
+  readonly #publisher: MemtablePublisher | undefined;
   readonly #queue: FlushQueue;
   readonly #prefetch: Prefetch;
   readonly #throttle = new WriteThrottle();
@@ -93,24 +93,24 @@ export class StorageEngine implements Engine {
   #closed = false;
 
   constructor(options: StorageEngineOptions) {
-    const { config, tree, ports, shared } = options;
+    const { config, tree, ports, publisher } = options;
     this.#tree = tree;
     this.#clock = ports.clock;
     this.#timers = ports.timers;
     this.#maxFrozenMemtables = config.maxFrozenMemtables;
     this.#retainsFlushed = options.retainsFlushed ?? false;
     tree.onDamage = (error) => this.onDamage(error);
-    this.#shared = shared;
-    if (shared !== undefined) shared.tree = tree.shared;
+    this.#publisher = publisher;
+    if (publisher !== undefined) publisher.tree = tree.forReaders;
     const pool =
       options.pool ??
       new MemtablePool(
-        { sizeBytes: config.memtableSizeBytes, readers: shared?.readers ?? 0, defersOrder: true },
+        { sizeBytes: config.memtableSizeBytes, readers: publisher?.readers ?? 0, defersOrder: true },
         config.maxFrozenMemtables + 1,
-        (memtable) => shared?.forget(memtable),
+        (memtable) => publisher?.forget(memtable),
       );
     const retention = new MemtableRetention(options.mayRetain ?? (() => false));
-    this.#layers = new Layers(pool, ports.timers, retention, shared);
+    this.#layers = new Layers(pool, ports.timers, retention, publisher);
     this.#active = this.#layers.active;
     this.#layers.ceiling = tree.largestKey?.();
     this.#dead = new DeadRanges(tree.durable === undefined ? 0 : NEWEST);
@@ -216,7 +216,7 @@ export class StorageEngine implements Engine {
     const removable = this.spaceGate.hasAmpleSpace ? this.history.removableRevision(revision) : revision;
     this.#compactRevision = Math.max(this.#compactRevision, removable);
     this.history.compacted(removable);
-    this.#shared?.publishCompacted(revision);
+    this.#publisher?.publishCompacted(revision);
   }
 
   load(request: LoadRequest): Promise<void> | undefined {
@@ -236,7 +236,7 @@ export class StorageEngine implements Engine {
   }
 
   afterEntry(index: number, term: number, captureState: () => Uint8Array): void {
-    this.#shared?.publishRevision(this.#active.largestRevision);
+    this.#publisher?.publishRevision(this.#active.largestRevision);
     this.history.applied(this.#active.largestRevision);
     const wasLoading = this.#prefetch.isLoading;
     this.#prefetch.clear();

@@ -19,7 +19,7 @@ import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { DiskError } from '../disk/disk.ts';
 import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
-import type { SharedReads } from '../threads/memtable_publisher.ts';
+import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
 import type { Run, Tree } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
 import type { MemtableRetention } from './memtable_retention.ts';
@@ -53,7 +53,7 @@ export class Layers {
   ceiling: Uint8Array | undefined;
   readonly #pool: MemtablePool;
   readonly #timers: Timers;
-  readonly #shared: SharedReads | undefined;
+  readonly #publisher: MemtablePublisher | undefined;
   #active: Layer;
   /** Oldest first. */
   #frozen: Layer[] = [];
@@ -67,11 +67,16 @@ export class Layers {
   #searchOrder: readonly Memtable[] = [];
 
   /** `shared` publishes the memtables to reader threads, if there are any. */
-  constructor(pool: MemtablePool, timers: Timers, retention: MemtableRetention, shared?: SharedReads) {
+  constructor(
+    pool: MemtablePool,
+    timers: Timers,
+    retention: MemtableRetention,
+    publisher?: MemtablePublisher,
+  ) {
     this.#retention = retention;
     this.#pool = pool;
     this.#timers = timers;
-    this.#shared = shared;
+    this.#publisher = publisher;
     this.#active = new Layer(pool.acquire());
     this.#newestFirst = [this.#active];
     this.#publish();
@@ -123,7 +128,7 @@ export class Layers {
   freeze(applied: AppliedState, compactRevision: number): void {
     const largestKey = this.active.largestKey();
     if (this.isAboveCeiling(largestKey)) this.ceiling = largestKey;
-    this.#shared?.epochs.collect();
+    this.#publisher?.reclaimer.collect();
     const next = new Layer(this.#pool.acquire());
     this.#active.applied = applied;
     this.#active.compactRevision = compactRevision;
@@ -151,7 +156,7 @@ export class Layers {
 
   /** Drops the retained memtables, unless there are reader threads, whose hits are not counted. */
   dropRetained(): void {
-    if (this.#retained.length > 0 && this.#shared === undefined) this.#retainOnly(0);
+    if (this.#retained.length > 0 && this.#publisher === undefined) this.#retainOnly(0);
   }
 
   #retainOnly(count: number): void {
@@ -191,7 +196,7 @@ export class Layers {
 
   #publish(): void {
     this.#searchOrder = this.#newestFirst.concat(this.#retained).map((layer) => layer.memtable);
-    this.#shared?.publishList(this.#searchOrder);
+    this.#publisher?.publishList(this.#searchOrder);
   }
 
   #drop(layer: Layer): void {
@@ -202,8 +207,8 @@ export class Layers {
   #releaseLater(layer: Layer): void {
     if (!layer.dropped || layer.readers > 0) return;
     const release = (): void => this.#pool.release(layer.memtable);
-    const epochs = this.#shared?.epochs;
-    this.#timers.afterIo(() => (epochs === undefined ? release() : epochs.retire(release)));
+    const reclaimer = this.#publisher?.reclaimer;
+    this.#timers.afterIo(() => (reclaimer === undefined ? release() : reclaimer.retire(release)));
   }
 }
 

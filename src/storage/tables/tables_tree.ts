@@ -43,7 +43,7 @@ import {
   totalFileBytes,
 } from './format/levels.ts';
 import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
-import { SharedTables } from './lookup/reader_tables.ts';
+import { ReaderTables } from './lookup/reader_tables.ts';
 import type { TableSetStats } from './lookup/table_set.ts';
 import { RunPins } from './merge/open_scan.ts';
 import { TableScanner } from './merge/scan.ts';
@@ -94,7 +94,7 @@ interface TablesTreeOptions {
 
 export class TablesTree implements Tree {
   readonly kind = 'tables';
-  readonly shared: SharedTables;
+  readonly forReaders: ReaderTables;
   onDamage: (error: Error) => void;
   readonly #disk: Disk;
   readonly #store: TableStore;
@@ -117,7 +117,7 @@ export class TablesTree implements Tree {
     this.onDamage = options.onDamage ?? (() => undefined);
     this.#disk = disk;
     this.#store = store;
-    this.shared = new SharedTables(store.set, store.directory, ports.timers);
+    this.forReaders = new ReaderTables(store.set, store.directory, ports.timers);
     this.#runner = options.runner ?? InlineRunner.timeSliced(disk, ports);
     this.#tableOptions = { blockSizeBytes, bitsPerKey: BITS_PER_KEY, compression, tableSizeBytes };
     this.#pickerOptions = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
@@ -349,7 +349,7 @@ export class TablesTree implements Tree {
     await this.#compactor.close();
     await this.#writeLock.run(async () => undefined);
     await this.#runner.close();
-    this.shared.close();
+    this.forReaders.close();
     this.#scanner.close();
     for (const snapshot of [...this.#snapshots]) snapshot.release();
     await this.#store.close();

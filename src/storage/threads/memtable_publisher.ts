@@ -9,10 +9,10 @@
  *   readers have left that epoch.
  */
 import { KvError } from '../../foundation/errors.ts';
-import type { SharedTree, SharedTreeSlot } from '../tree.ts';
+import type { ReaderTree, ReaderTreeSlot } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
-import { ControlWriter, epochsOf, MAX_READERS } from './control_block.ts';
-import { Epochs } from './reclamation.ts';
+import { ControlWriter, MAX_READERS, reclamationWordsOf } from './control_block.ts';
+import { Reclaimer } from './reclamation.ts';
 
 /** A message to a reader thread that shares a memtable's memory or withdraws it. */
 export type MemoryMessage =
@@ -20,14 +20,14 @@ export type MemoryMessage =
   | { readonly type: 'forget'; readonly id: number };
 
 /** The initial state that is sent to a reader thread. */
-export interface SharedAttachment {
+export interface ReaderAttachment {
   readonly control: SharedArrayBuffer;
   /** This reader's index, below `readers`. */
   readonly reader: number;
   readonly readers: number;
   readonly memories: readonly { readonly id: number; readonly memory: WasmMemory }[];
   /** Undefined if the tree is not shared, so that tree reads must go through the engine's thread. */
-  readonly tree: SharedTreeSlot | undefined;
+  readonly tree: ReaderTreeSlot | undefined;
 }
 
 /** A memtable, reduced to the shared memory that readers search. */
@@ -35,16 +35,16 @@ interface SharedMemoryOwner {
   readonly sharedMemory: WasmMemory;
 }
 
-export class SharedReads {
+export class MemtablePublisher {
   readonly readers: number;
-  readonly epochs: Epochs;
+  readonly reclaimer: Reclaimer;
   readonly #control: ControlWriter;
   /** IDs of the memtables that are in use or pooled. */
   readonly #ids = new Map<SharedMemoryOwner, number>();
   readonly #senders = new Map<number, (message: MemoryMessage) => void>();
   /** The engine's tree, if it can be shared. Set before any reader attaches. */
-  tree: SharedTree | undefined;
-  readonly #treeSlots = new Map<number, SharedTreeSlot>();
+  tree: ReaderTree | undefined;
+  readonly #treeSlots = new Map<number, ReaderTreeSlot>();
   #newestId = 0;
 
   /** @throws KvError CONFIG_INVALID if the number of readers is out of range. */
@@ -57,7 +57,7 @@ export class SharedReads {
     }
     this.readers = readers;
     this.#control = new ControlWriter(readers);
-    this.epochs = new Epochs(epochsOf(this.#control.buffer, readers), readers);
+    this.reclaimer = new Reclaimer(reclamationWordsOf(this.#control.buffer, readers), readers);
   }
 
   get visibleRevision(): number {
@@ -101,7 +101,7 @@ export class SharedReads {
    * Attaches a reader. `send` must queue messages so that the reader can receive them synchronously.
    * REQUIRES: the reader is not attached yet.
    */
-  attach(reader: number, send: (message: MemoryMessage) => void): SharedAttachment {
+  attach(reader: number, send: (message: MemoryMessage) => void): ReaderAttachment {
     if (this.#senders.has(reader) || reader < 0 || reader >= this.readers) {
       throw new KvError(
         'INTERNAL',
@@ -118,7 +118,7 @@ export class SharedReads {
   /** Cleans up after a reader's thread exits, even in the middle of a read. */
   detach(reader: number): void {
     if (!this.#senders.delete(reader)) return;
-    this.epochs.markIdle(reader);
+    this.reclaimer.markIdle(reader);
     const treeSlot = this.#treeSlots.get(reader);
     this.#treeSlots.delete(reader);
     if (treeSlot !== undefined) this.tree?.removeReader(treeSlot);

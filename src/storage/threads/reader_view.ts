@@ -8,13 +8,13 @@
 import { KvError } from '../../foundation/errors.ts';
 import { MemtableMemory } from '../memtable/memtable_memory.ts';
 import { MemtableReads } from '../memtable/memtable_reads.ts';
-import { ControlReader, epochsOf } from './control_block.ts';
-import type { MemoryMessage, SharedAttachment } from './memtable_publisher.ts';
-import { EpochReader } from './reclamation.ts';
+import { ControlReader, reclamationWordsOf } from './control_block.ts';
+import type { MemoryMessage, ReaderAttachment } from './memtable_publisher.ts';
+import { ReaderPin } from './reclamation.ts';
 
-export class SharedView {
+export class ReaderView {
   readonly #control: ControlReader;
-  readonly #epoch: EpochReader;
+  readonly #epoch: ReaderPin;
   readonly #slot: number;
   readonly #nextMessage: () => MemoryMessage | undefined;
   readonly #memtables = new Map<number, MemtableReads>();
@@ -23,9 +23,12 @@ export class SharedView {
   #list: MemtableReads[] = [];
 
   /** `nextMessage` synchronously dequeues the next message sent to this reader. */
-  constructor(attachment: SharedAttachment, nextMessage: () => MemoryMessage | undefined) {
+  constructor(attachment: ReaderAttachment, nextMessage: () => MemoryMessage | undefined) {
     this.#control = new ControlReader(attachment.control);
-    this.#epoch = new EpochReader(epochsOf(attachment.control, attachment.readers), attachment.reader);
+    this.#epoch = new ReaderPin(
+      reclamationWordsOf(attachment.control, attachment.readers),
+      attachment.reader,
+    );
     // Slot 0 of every memtable belongs to the writer.
     this.#slot = attachment.reader + 1;
     this.#nextMessage = nextMessage;

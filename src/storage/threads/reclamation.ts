@@ -22,7 +22,7 @@ const WORDS_PER_LINE = 16;
 const IDLE = 0;
 
 /** Returns the number of 32-bit words needed for this many readers. */
-export function epochWords(readers: number): number {
+export function reclamationWords(readers: number): number {
   return WORDS_PER_LINE * (1 + readers);
 }
 
@@ -36,7 +36,7 @@ interface Retired {
 }
 
 /** The writer's side: advances the epoch and frees retired objects. */
-export class Epochs {
+export class Reclaimer {
   readonly #words: Int32Array;
   /** Number of reader slots to check. Higher slots have never been used. */
   #readers: number;
@@ -44,11 +44,11 @@ export class Epochs {
   #retired: Retired[] = [];
 
   /**
-   * @param words Zeroed shared memory of `epochWords(readers)` words.
+   * @param words Zeroed shared memory of `reclamationWords(readers)` words.
    * @param expected Readers from this index on must be registered with `registerReader` before they read.
    */
   constructor(words: Int32Array, readers: number, expected = readers) {
-    if (words.length < epochWords(readers)) {
+    if (words.length < reclamationWords(readers)) {
       throw new KvError(
         'INTERNAL',
         `the epoch array of ${words.length} words is too small for ${readers} reader threads`,
@@ -136,7 +136,7 @@ export class Epochs {
 }
 
 /** Enters and leaves epochs on behalf of one reader thread. */
-export class EpochReader {
+export class ReaderPin {
   readonly #words: Int32Array;
   readonly #word: number;
 

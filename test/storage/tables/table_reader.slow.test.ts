@@ -91,7 +91,7 @@ function assertSameAsTree(tree: TablesTree, reader: TableReader, newest: number)
 for (const settings of [{}, { blockCacheBytes: 0 }, { compression: 'lz4', blockCacheBytes: 0 }] as const) {
   test(`a reader thread matches the LSM tree across flushes and compactions (${JSON.stringify(settings)})`, () =>
     withTree(settings, async ({ tree, flush }) => {
-      const place = tree.shared.addReader();
+      const place = tree.forReaders.addReader();
       const reader = new TableReader(place);
       assert.is(reader.get(key(1), 5), undefined, 'nothing is there yet');
       for (let round = 0; round < 12; round++) {
@@ -103,9 +103,9 @@ for (const settings of [{}, { blockCacheBytes: 0 }, { compression: 'lz4', blockC
       assert.is(reader.cacheHits > 0, !('blockCacheBytes' in settings));
       assert.is(reader.get(Buffer.alloc(70_000), 5), undefined, 'longer than any key');
       reader.close();
-      tree.shared.removeReader(place);
-      tree.shared.removeReader(place);
-      assert.is(tree.shared.addReader().reader, place.reader, 'the place is free again');
+      tree.forReaders.removeReader(place);
+      tree.forReaders.removeReader(place);
+      assert.is(tree.forReaders.addReader().reader, place.reader, 'the place is free again');
     }));
 }
 
@@ -113,7 +113,7 @@ test('caches a block soon after a reader thread had to read it from a file', () 
   withTree({ blockCacheBytes: 4 << 20 }, async ({ tree, flush }) => {
     const newest = await flush(2_000);
     await tree.settled();
-    const place = tree.shared.addReader();
+    const place = tree.forReaders.addReader();
     const reader = new TableReader(place);
     const readAll = (): number => {
       const before = reader.blocksRead;
@@ -128,13 +128,13 @@ test('caches a block soon after a reader thread had to read it from a file', () 
     }
     assert.ok(reader.cacheHits > 0);
     reader.close();
-    tree.shared.removeReader(place);
+    tree.forReaders.removeReader(place);
   }));
 
 test('falls back to the main thread when a reader thread traps on a stale memory size', () =>
   withTree({}, async ({ tree, flush }) => {
     const newest = await flush(300);
-    const reader = new TableReader(tree.shared.addReader());
+    const reader = new TableReader(tree.forReaders.addReader());
     const { lookup } = LookupScratch.prototype;
     LookupScratch.prototype.lookup = function (_version, keyLength, revision) {
       return lookup.call(this, 2 ** 31 - 1024, keyLength, revision);
@@ -153,13 +153,13 @@ test('falls back to the main thread when a reader thread finds oversized, missin
     const memtable = new Memtable({ sizeBytes: 1 << 20 });
     memtable.put(Buffer.from('large'), new Uint8Array(200_000).fill(3), 1, 1, 1, 0, 0, 0n, 0);
     await tree.flush(memtable, { index: 1, term: 1, state: new Uint8Array(0) });
-    const reader = new TableReader(tree.shared.addReader());
+    const reader = new TableReader(tree.forReaders.addReader());
     assert.is(reader.get(Buffer.from('large'), 1), DEFER_TO_MAIN);
     const newest = await flush(300);
     const present = Array.from({ length: 400 }, (_, i) => key(i)).filter(
       (one) => tree.getNow(one, newest) !== undefined,
     );
-    const gone = new TableReader(tree.shared.addReader());
+    const gone = new TableReader(tree.forReaders.addReader());
     for (const name of readdirSync(directory))
       renameSync(join(directory, name), join(directory, `${name}.gone`));
     assert.ok(present.every((one) => gone.get(one, newest) === DEFER_TO_MAIN));
@@ -168,7 +168,7 @@ test('falls back to the main thread when a reader thread finds oversized, missin
       bytes.fill(0xaa, 0, bytes.length >>> 1);
       writeFileSync(join(directory, name.replace('.gone', '')), bytes);
     }
-    const damaged = new TableReader(tree.shared.addReader());
+    const damaged = new TableReader(tree.forReaders.addReader());
     const asked = present.filter((one) => damaged.get(one, newest) === DEFER_TO_MAIN);
     assert.ok(asked.length > present.length / 4 && asked.length < present.length, 'only what was damaged');
     for (const name of readdirSync(directory)) {
@@ -189,7 +189,7 @@ test('falls back to the main thread when a reader thread finds oversized, missin
 
 test("closes a reader thread's table file when the table was replaced", () =>
   withTree({ blockCacheBytes: 0 }, async ({ tree, directory, flush }) => {
-    const reader = new TableReader(tree.shared.addReader());
+    const reader = new TableReader(tree.forReaders.addReader());
     let newest = 0;
     for (let round = 0; round < 20; round++) {
       newest = await flush(200);

@@ -9,8 +9,8 @@ import { StorageEngine } from '../../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../../src/storage/memtable/memtable.ts';
 import { TablesTree } from '../../../src/storage/tables/tables_tree.ts';
 import { ControlReader, ControlWriter, MAX_LISTED } from '../../../src/storage/threads/control_block.ts';
-import { type MemoryMessage, SharedReads } from '../../../src/storage/threads/memtable_publisher.ts';
-import { SharedView } from '../../../src/storage/threads/reader_view.ts';
+import { type MemoryMessage, MemtablePublisher } from '../../../src/storage/threads/memtable_publisher.ts';
+import { ReaderView } from '../../../src/storage/threads/reader_view.ts';
 import { codeOfSync } from '../../outcomes.ts';
 import { test } from '../../suite.ts';
 import { AsyncTree } from '../async_tree.ts';
@@ -61,30 +61,30 @@ test('gives reader threads the published memtable list, or an empty one when it 
 test('rejects an invalid reader count and a second thread on one reader slot', () => {
   for (const readers of [0, -1, 1.5, 61])
     assert.is(
-      codeOfSync(() => new SharedReads(readers)),
+      codeOfSync(() => new MemtablePublisher(readers)),
       'CONFIG_INVALID',
     );
-  const shared = new SharedReads(2);
-  shared.attach(1, () => {});
+  const publisher = new MemtablePublisher(2);
+  publisher.attach(1, () => {});
   assert.is(
-    codeOfSync(() => shared.attach(1, () => {})),
+    codeOfSync(() => publisher.attach(1, () => {})),
     'INTERNAL',
   );
   assert.is(
-    codeOfSync(() => shared.attach(2, () => {})),
+    codeOfSync(() => publisher.attach(2, () => {})),
     'INTERNAL',
   );
-  shared.detach(1);
-  shared.attach(1, () => {});
+  publisher.detach(1);
+  publisher.attach(1, () => {});
 });
 
 interface Fixture {
-  readonly shared: SharedReads;
+  readonly publisher: MemtablePublisher;
   readonly engine: StorageEngine;
   readonly pool: MemtablePool;
   readonly ports: SteppedPorts;
   readonly tree: AsyncTree;
-  attach(reader: number): SharedView;
+  attach(reader: number): ReaderView;
   put(key: string, bytes: number): number;
   /** Writes keys until the engine freezes another memtable. */
   rotate(): void;
@@ -92,13 +92,13 @@ interface Fixture {
 
 async function createFixture(): Promise<Fixture> {
   const ports = new SteppedPorts();
-  const shared = new SharedReads(2);
+  const publisher = new MemtablePublisher(2);
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const pool = new MemtablePool({ sizeBytes: 256 * 1024, readers: 2 }, 1, (memtable) =>
-    shared.forget(memtable),
+    publisher.forget(memtable),
   );
   const config = { memtableSizeBytes: 1024 * 1024, maxFrozenMemtables: 4 };
-  const engine = new StorageEngine({ config, tree, ports, pool, shared });
+  const engine = new StorageEngine({ config, tree, ports, pool, publisher });
   let index = 0;
   const put = (key: string, bytes: number): number => {
     index++;
@@ -110,14 +110,14 @@ async function createFixture(): Promise<Fixture> {
     const { frozenMemtables } = engine.stats();
     while (engine.stats().frozenMemtables === frozenMemtables) put(`fill ${index}`, 20_000);
   };
-  const attach = (reader: number): SharedView => {
+  const attach = (reader: number): ReaderView => {
     const messages: MemoryMessage[] = [];
-    return new SharedView(
-      shared.attach(reader, (message) => messages.push(message)),
+    return new ReaderView(
+      publisher.attach(reader, (message) => messages.push(message)),
       () => messages.shift(),
     );
   };
-  return { shared, engine, pool, ports, tree, attach, put, rotate };
+  return { publisher, engine, pool, ports, tree, attach, put, rotate };
 }
 
 function hold(tree: AsyncTree): () => void {
@@ -129,7 +129,7 @@ function hold(tree: AsyncTree): () => void {
 }
 
 /** Returns the fill byte of a key's value at the newest revision, or undefined if no memtable has the key. */
-function read(view: SharedView, key: string): number | undefined {
+function read(view: ReaderView, key: string): number | undefined {
   view.enter();
   try {
     const revision = view.visibleRevision;
@@ -182,19 +182,19 @@ test('recycles a memtable only after its reader thread has left or exited', asyn
   }
   await new Promise((resolve) => setImmediate(resolve));
   assert.is(trial.pool.pooled, 0);
-  assert.is(trial.shared.epochs.retiredCount, 4);
+  assert.is(trial.publisher.reclaimer.retiredCount, 4);
   assert.is(list[0]!.at(Buffer.from('a'), revision)?.value[0], value, 'what it looks at is still there');
   assert.is(read(other, 'a'), undefined);
-  trial.shared.detach(0);
-  assert.is(trial.shared.epochs.retiredCount, 0);
+  trial.publisher.detach(0);
+  assert.is(trial.publisher.reclaimer.retiredCount, 0);
   assert.is(trial.pool.pooled, 1);
-  assert.is(trial.shared.memories, 2, 'the active one and the pooled one; the others were dropped');
+  assert.is(trial.publisher.memories, 2, 'the active one and the pooled one; the others were dropped');
 });
 
 test("notifies reader threads when a memtable's memory is no longer used", async () => {
   const trial = await createFixture();
   const messages: MemoryMessage[] = [];
-  const attachment = trial.shared.attach(0, (message) => messages.push(message));
+  const attachment = trial.publisher.attach(0, (message) => messages.push(message));
   assert.is(attachment.memories.length, 1);
   const open = hold(trial.tree);
   for (let i = 0; i < 3; i++) trial.rotate();
@@ -206,7 +206,7 @@ test("notifies reader threads when a memtable's memory is no longer used", async
     if (message.type === 'memory') known.add(message.id);
     else known.delete(message.id);
   }
-  assert.is(known.size, trial.shared.memories);
+  assert.is(known.size, trial.publisher.memories);
   assert.ok(messages.some((message) => message.type === 'forget'));
 });
 

@@ -2,72 +2,72 @@
 import * as fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
-import { EpochReader, Epochs, epochWords } from '../../../src/storage/threads/reclamation.ts';
+import { ReaderPin, Reclaimer, reclamationWords } from '../../../src/storage/threads/reclamation.ts';
 import { test } from '../../suite.ts';
 
 function createEpochs(readers: number) {
-  const words = new Int32Array(new SharedArrayBuffer(4 * epochWords(readers)));
-  const epochs = new Epochs(words, readers);
-  return { words, epochs, readers: Array.from({ length: readers }, (_, i) => new EpochReader(words, i)) };
+  const words = new Int32Array(new SharedArrayBuffer(4 * reclamationWords(readers)));
+  const reclaimer = new Reclaimer(words, readers);
+  return { words, reclaimer, readers: Array.from({ length: readers }, (_, i) => new ReaderPin(words, i)) };
 }
 
 test('frees retired shared memory at once when no reader thread is active', () => {
-  const { epochs } = createEpochs(2);
+  const { reclaimer } = createEpochs(2);
   let freed = 0;
-  epochs.retire(() => freed++);
+  reclaimer.retire(() => freed++);
   assert.is(freed, 1);
-  assert.is(epochs.retiredCount, 0);
+  assert.is(reclaimer.retiredCount, 0);
 });
 
 test('frees retired memory when the earlier readers leave, without waiting for later ones', () => {
-  const { epochs, readers } = createEpochs(2);
+  const { reclaimer, readers } = createEpochs(2);
   let freed = 0;
   readers[0]!.enter();
   assert.ok(readers[0]!.inside);
-  epochs.retire(() => freed++);
+  reclaimer.retire(() => freed++);
   readers[1]!.enter();
-  assert.is(epochs.collect(), 1);
+  assert.is(reclaimer.collect(), 1);
   readers[0]!.leave();
   assert.not.ok(readers[0]!.inside);
   assert.is(freed, 0);
-  assert.is(epochs.collect(), 0);
+  assert.is(reclaimer.collect(), 0);
   assert.is(freed, 1, 'reader 1 entered after the retirement');
 });
 
 test('frees retired memory when its reader has left and entered a new epoch', () => {
-  const { epochs, readers } = createEpochs(1);
+  const { reclaimer, readers } = createEpochs(1);
   let freed = 0;
   readers[0]!.enter();
-  epochs.retire(() => freed++);
+  reclaimer.retire(() => freed++);
   readers[0]!.leave();
   readers[0]!.enter();
-  assert.is(epochs.collect(), 0);
+  assert.is(reclaimer.collect(), 0);
   assert.is(freed, 1);
 });
 
 test('frees retired memory when the reader that held it has died', () => {
-  const { epochs, readers } = createEpochs(1);
+  const { reclaimer, readers } = createEpochs(1);
   let freed = 0;
   readers[0]!.enter();
-  epochs.retire(() => freed++);
-  epochs.markIdle(0);
+  reclaimer.retire(() => freed++);
+  reclaimer.markIdle(0);
   assert.is(freed, 1);
 });
 
 test('reclaims shared memory correctly when the epoch counter wraps around', () => {
-  const { words, epochs, readers } = createEpochs(1);
+  const { words, reclaimer, readers } = createEpochs(1);
   for (const start of [2 ** 31 - 2, -2]) {
     Atomics.store(words, 0, start);
     for (let round = 0; round < 4; round++) {
       let freed = 0;
       readers[0]!.enter();
       assert.ok(readers[0]!.inside, 'no epoch looks like an idle reader');
-      epochs.retire(() => freed++);
-      epochs.retire(() => freed++);
+      reclaimer.retire(() => freed++);
+      reclaimer.retire(() => freed++);
       assert.is(freed, 0);
       readers[0]!.leave();
       readers[0]!.enter();
-      assert.is(epochs.collect(), 0);
+      assert.is(reclaimer.collect(), 0);
       assert.is(freed, 2);
       readers[0]!.leave();
     }
@@ -75,24 +75,24 @@ test('reclaims shared memory correctly when the epoch counter wraps around', () 
 });
 
 test('checks only registered reader threads before reclaiming memory', () => {
-  const words = new Int32Array(new SharedArrayBuffer(4 * epochWords(5)));
-  const epochs = new Epochs(words, 5, 0);
-  assert.not.ok(epochs.hasActiveReaders());
-  epochs.registerReader(3);
-  epochs.registerReader(1);
-  const reader = new EpochReader(words, 3);
+  const words = new Int32Array(new SharedArrayBuffer(4 * reclamationWords(5)));
+  const reclaimer = new Reclaimer(words, 5, 0);
+  assert.not.ok(reclaimer.hasActiveReaders());
+  reclaimer.registerReader(3);
+  reclaimer.registerReader(1);
+  const reader = new ReaderPin(words, 3);
   reader.enter();
-  assert.ok(epochs.hasActiveReaders());
-  const stamp = epochs.stamp();
-  assert.not.ok(epochs.canReclaim(stamp));
+  assert.ok(reclaimer.hasActiveReaders());
+  const stamp = reclaimer.stamp();
+  assert.not.ok(reclaimer.canReclaim(stamp));
   reader.leave();
-  assert.not.ok(epochs.hasActiveReaders());
-  assert.ok(epochs.canReclaim(stamp));
+  assert.not.ok(reclaimer.hasActiveReaders());
+  assert.ok(reclaimer.canReclaim(stamp));
 });
 
 test('rejects an epoch buffer that is too small for its readers', () => {
   assert.throws(
-    () => new Epochs(new Int32Array(epochWords(2)), 3),
+    () => new Reclaimer(new Int32Array(reclamationWords(2)), 3),
     (error: unknown) => error instanceof KvError && error.code === 'INTERNAL',
   );
 });
@@ -106,7 +106,7 @@ test('frees retired memory exactly when all readers that could see it have left'
   );
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
-      const { epochs, readers } = createEpochs(3);
+      const { reclaimer, readers } = createEpochs(3);
       const sees: Set<number>[] = [new Set(), new Set(), new Set()];
       const reachable = new Set([0]);
       const freed = new Set<number>();
@@ -120,17 +120,17 @@ test('frees retired memory exactly when all readers that could see it have left'
           readers[reader]!.leave();
           sees[reader]!.clear();
         } else if (kind === 'collect') {
-          epochs.collect();
+          reclaimer.collect();
         } else {
           const thing = newest++;
           reachable.delete(thing);
           reachable.add(newest);
-          epochs.retire(() => freed.add(thing));
+          reclaimer.retire(() => freed.add(thing));
         }
         for (const seen of sees) for (const thing of seen) assert.not.ok(freed.has(thing));
       }
       for (const reader of readers) reader.leave();
-      assert.is(epochs.collect(), 0);
+      assert.is(reclaimer.collect(), 0);
       assert.is(freed.size, newest);
     }),
   );

@@ -25,7 +25,7 @@ import type {
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
-import type { Replica } from '../../replication/replicator.ts';
+import type { Replicator } from '../../replication/replicator.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
 
@@ -50,36 +50,36 @@ const LARGE_PAGE_VALUE_BYTES = 1024 * 1024;
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
 export class KeyReads {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #options: KeyReadsOptions;
   /** Thousands of readers that wait for one read index, or for one lock, would all scan in one turn. */
   readonly #scans: TurnShare;
   /** The stall count at the last quorum confirmation. */
   #confirmedStalls = 0;
 
-  constructor(replica: Replica, options: KeyReadsOptions) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, options: KeyReadsOptions) {
+    this.#replicator = replicator;
     this.#options = options;
-    this.#scans = new TurnShare(replica.ports);
+    this.#scans = new TurnShare(replicator.ports);
   }
 
   /** `readBarrier` without a caller's options, for permission checks. */
   readonly barrier = (): Promise<void> => this.readBarrier();
 
   get(request: GetRequest, options?: CallOptions): MaybePromise<GetResponse> {
-    const ready = this.#awaitReadable(request, options) ?? this.#replica.pendingInstall();
+    const ready = this.#awaitReadable(request, options) ?? this.#replicator.pendingInstall();
     if (ready === undefined) return this.#get(request, options);
     return ready.then(() => this.#afterInstall(() => this.#get(request, options)));
   }
 
   /** As `LocalService.getValue`. */
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined> {
-    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#replica.pendingInstall();
+    const ready = this.#awaitReadable(LINEARIZABLE, undefined) ?? this.#replicator.pendingInstall();
     return ready === undefined ? this.#getValue(key, false) : this.#getValueAfter(ready, key, false);
   }
 
   #getValue(key: Uint8Array, isRetry: boolean): MaybePromise<Uint8Array | undefined> {
-    const { engine, stateMachine } = this.#replica;
+    const { engine, stateMachine } = this.#replicator;
     const found = engine.get(key, stateMachine.revision, true);
     return found instanceof Promise
       ? this.#valueWhenRead(found, key, isRetry)
@@ -123,46 +123,46 @@ export class KeyReads {
     await this.#awaitReadable(LINEARIZABLE, options);
     // The caller may read or renew leases next.
     if (this.#options.expiry.backlog !== undefined) await this.#options.expiry.expireIfDue([]);
-    await this.#replica.pendingInstall();
+    await this.#replicator.pendingInstall();
   }
 
   /** Serves a delayed read after any snapshot install that started meanwhile has finished. */
   #afterInstall<T>(serve: () => MaybePromise<T>): MaybePromise<T> {
-    const pendingInstall = this.#replica.pendingInstall();
+    const pendingInstall = this.#replicator.pendingInstall();
     if (pendingInstall !== undefined) return pendingInstall.then(() => this.#afterInstall(serve));
-    this.#replica.checkOpen();
+    this.#replicator.checkOpen();
     return serve();
   }
 
   /** Requests a read index and resolves when this node has applied it. */
   #readIndex(): Promise<void> {
-    const ready = this.#replica.reads.wait();
-    this.#replica.readyLoop.schedule();
+    const ready = this.#replicator.reads.wait();
+    this.#replicator.readyLoop.schedule();
     return ready;
   }
 
   /** Returns undefined if the read can run now, otherwise a promise that resolves when it can. */
   #awaitReadable(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    this.#replica.checkOpen();
+    this.#replicator.checkOpen();
     const { atTimeMs } = request;
     if (atTimeMs === undefined) return this.#awaitConsistency(request, options);
-    const { storeClock, waiters } = this.#replica;
+    const { storeClock, waiters } = this.#replicator;
     const aheadMs = atTimeMs - storeClock.estimateMs();
     if (aheadMs <= 0 || aheadMs > MAX_CLOCK_SKEW_MS) return this.#awaitConsistency(request, options);
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for the store clock to reach the requested time ${atTimeMs}`);
     return waiters
-      .until(() => storeClock.estimateMs() >= atTimeMs, this.#replica.deadline(options), timeoutError)
+      .until(() => storeClock.estimateMs() >= atTimeMs, this.#replicator.deadline(options), timeoutError)
       .then(() => this.#awaitConsistency(request, options));
   }
 
   #awaitConsistency(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
     if (request.level === 'linearizable') {
-      if (this.#replica.isSingleNode()) return this.#replica.readyLoop.yieldIfNeeded();
+      if (this.#replicator.isSingleNode()) return this.#replicator.readyLoop.yieldIfNeeded();
       return this.#readIndex();
     }
-    if (this.#replica.raft.leader === 0)
+    if (this.#replicator.raft.leader === 0)
       throw new KvError(
         'NO_LEADER',
         'no leader: this node has had no contact with a quorum for an election timeout',
@@ -170,8 +170,8 @@ export class KeyReads {
     const stallCount = this.#options.stallCount();
     const hasStalled =
       stallCount !== this.#confirmedStalls ||
-      this.#replica.readyLoop.hasStalledFor(this.#replica.electionTimeoutMs);
-    if (!hasStalled || this.#replica.isSingleNode()) return this.#awaitMinRevision(request, options);
+      this.#replicator.readyLoop.hasStalledFor(this.#replicator.electionTimeoutMs);
+    if (!hasStalled || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
     // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
     // with a quorum.
     return this.#readIndex().then(() => {
@@ -182,13 +182,13 @@ export class KeyReads {
 
   /** Waits until this node has applied `minRevision`. Returns undefined if it already has. */
   #awaitMinRevision(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
-    const { stateMachine, waiters } = this.#replica;
+    const { stateMachine, waiters } = this.#replicator;
     if (stateMachine.revision >= request.minRevision) return undefined;
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${request.minRevision}`);
     return waiters.until(
       () => stateMachine.revision >= request.minRevision,
-      this.#replica.deadline(options),
+      this.#replicator.deadline(options),
       timeoutError,
     );
   }
@@ -196,7 +196,7 @@ export class KeyReads {
   #get(request: GetRequest, options: CallOptions | undefined, isRetry = false): MaybePromise<GetResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkKeys(options?.identity, request.key, undefined);
-    const { engine, stateMachine } = this.#replica;
+    const { engine, stateMachine } = this.#replicator;
     const { revision } = stateMachine;
     const found = engine.get(request.key, this.#revisionToRead(request));
     if (found instanceof Promise)
@@ -212,7 +212,7 @@ export class KeyReads {
   }
 
   #revisionToRead(request: ReadOptions): number {
-    const { stateMachine, storeClock, clockCheck } = this.#replica;
+    const { stateMachine, storeClock, clockCheck } = this.#replicator;
     if (request.atTimeMs !== undefined) clockCheck.assertReliable(request.atTimeMs);
     return revisionToRead(request, stateMachine, storeClock);
   }
@@ -243,7 +243,7 @@ export class KeyReads {
   ): MaybePromise<T> {
     if (options?.responseMemory === undefined) return answer;
     const hold = options.responseMemory.begin();
-    const reserved = hold.grow(sizeBytes, this.#replica.deadline(options));
+    const reserved = hold.grow(sizeBytes, this.#replicator.deadline(options));
     if (reserved !== undefined)
       return reserved
         .then(() => reread({ ...options, responseMemory: undefined }))
@@ -257,7 +257,7 @@ export class KeyReads {
    * read still returns it.
    */
   #needsExpiry(request: ReadOptions, { expiresAtMs, lease }: StoredRecord): boolean {
-    const isDue = expiresAtMs !== 0 && expiresAtMs <= this.#replica.storeClock.estimateMs();
+    const isDue = expiresAtMs !== 0 && expiresAtMs <= this.#replicator.storeClock.estimateMs();
     if (!isDue && (lease === 0n || this.#options.expiry.backlog === undefined)) return false;
     return this.#hidesExpired(request);
   }
@@ -266,8 +266,8 @@ export class KeyReads {
     if (request.revision !== 0 || request.atTimeMs !== undefined) return false;
     // Weaker reads must work without a quorum, so they cannot wait for a delete.
     return (
-      this.#replica.isSingleNode() ||
-      (request.level === 'linearizable' && this.#replica.raft.role === 'leader')
+      this.#replicator.isSingleNode() ||
+      (request.level === 'linearizable' && this.#replicator.raft.role === 'leader')
     );
   }
 
@@ -286,7 +286,7 @@ export class KeyReads {
   #scan(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     const isDue =
       this.#hidesExpired(request) &&
-      this.#options.expiry.hasDue(this.#replica.storeClock.estimateMs(), request);
+      this.#options.expiry.hasDue(this.#replicator.storeClock.estimateMs(), request);
     if (isDue === false) return this.#readPage(request, options);
     const read = (): MaybePromise<ScanPageResponse> => this.#readPage(request, options);
     return Promise.resolve(isDue).then((is) =>
@@ -297,7 +297,7 @@ export class KeyReads {
   #readPage(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
-    const { engine, pinnedRevisions } = this.#replica;
+    const { engine, pinnedRevisions } = this.#replicator;
     const revision = this.#revisionToRead(request);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
     const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });

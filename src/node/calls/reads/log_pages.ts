@@ -14,18 +14,18 @@ import {
   MAX_READER_LENGTH,
   REPLICA_READER,
 } from '../../../wire/client/log_page_codec.ts';
-import type { Replica } from '../../replication/replicator.ts';
+import type { Replicator } from '../../replication/replicator.ts';
 
 /** Page size limit. A single larger entry may exceed it. */
 const MAX_PAGE_BYTES = 1024 * 1024;
 const MAX_WAIT_MS = 30_000;
 
 export class LogPages {
-  readonly #replica: Replica;
+  readonly #replicator: Replicator;
   readonly #hold: ArchiveHold;
 
-  constructor(replica: Replica, hold: ArchiveHold) {
-    this.#replica = replica;
+  constructor(replicator: Replicator, hold: ArchiveHold) {
+    this.#replicator = replicator;
     this.#hold = hold;
   }
 
@@ -39,7 +39,7 @@ export class LogPages {
     barrier: (options?: CallOptions) => Promise<void>,
     options?: CallOptions,
   ): Promise<LogPage> {
-    const { applier, storeClock, pendingInstall, checkOpen } = this.#replica;
+    const { applier, storeClock, pendingInstall, checkOpen } = this.#replicator;
     const hold = this.#hold;
     const { from, archived, reader } = request;
     if (from < 1 || archived >= from || !/^[\w.-]*$/.test(reader) || reader.length > MAX_READER_LENGTH)
@@ -57,7 +57,7 @@ export class LogPages {
   }
 
   async #awaitNextEntry({ from, waitMs }: LogPageRequest, timeoutMs = MAX_WAIT_MS): Promise<void> {
-    const { waiters, applier, clock } = this.#replica;
+    const { waiters, applier, clock } = this.#replicator;
     const timeoutError = new KvError('TIMEOUT', 'timed out waiting for a new log entry');
     const deadlineMs = clock.monotonicMs() + Math.min(waitMs, timeoutMs, MAX_WAIT_MS);
     try {
@@ -73,8 +73,8 @@ export class LogPages {
 
   /** Builds a page synchronously, so that no apply or log truncation can interleave. */
   #read({ from, maxBytes }: LogPageRequest, timeMs: number): LogPage {
-    const { log, raft, applier, stateMachine } = this.#replica;
-    const { lineage, identity } = this.#replica.storage;
+    const { log, raft, applier, stateMachine } = this.#replicator;
+    const { lineage, identity } = this.#replicator.storage;
     const { clusterId } = identity;
     const { appliedIndex } = applier;
     const firstIndex = log.firstIndex();

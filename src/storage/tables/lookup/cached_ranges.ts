@@ -10,7 +10,7 @@
 import { copyBytes } from '../../../foundation/byte_views.ts';
 import type { ScanRequest, StoredRecord } from '../../../foundation/record.ts';
 import { Slab, VALUE_SLAB_BYTES } from '../../../foundation/slab.ts';
-import type { EpochReader } from '../../threads/reclamation.ts';
+import type { ReaderPin } from '../../threads/reclamation.ts';
 import {
   DESCRIPTOR_BYTES,
   INPUT,
@@ -68,7 +68,7 @@ export interface RangeBlocks {
 export class CachedRanges {
   readonly #memory: TableMemory;
   readonly #scratch: LookupScratch;
-  readonly #epoch: EpochReader;
+  readonly #epoch: ReaderPin;
   readonly #blocks: RangeBlocks;
   readonly #slab = new Slab(VALUE_SLAB_BYTES);
   /** The address and size of the work area, which the first range allocates. */
@@ -77,7 +77,7 @@ export class CachedRanges {
   /** The runs that the inputs describe. */
   #runs: readonly SlotRun[] | undefined;
 
-  constructor(memory: TableMemory, scratch: LookupScratch, epoch: EpochReader, blocks: RangeBlocks) {
+  constructor(memory: TableMemory, scratch: LookupScratch, epoch: ReaderPin, blocks: RangeBlocks) {
     this.#memory = memory;
     this.#scratch = scratch;
     this.#epoch = epoch;

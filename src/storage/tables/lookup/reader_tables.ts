@@ -4,7 +4,7 @@
  * batches.
  */
 import type { TimerHandle, Timers } from '../../../foundation/ports.ts';
-import type { SharedTree, SharedTreeSlot } from '../../tree.ts';
+import type { ReaderTree, ReaderTreeSlot } from '../../tree.ts';
 import { FILL_RING_SLOTS, type ReaderSlot, SCRATCH_FILL_RING } from './table_memory.ts';
 import type { TableSet } from './table_set.ts';
 
@@ -18,7 +18,7 @@ interface Reader {
   seen: number;
 }
 
-export class SharedTables implements SharedTree {
+export class ReaderTables implements ReaderTree {
   readonly #set: TableSet;
   readonly #directory: string;
   readonly #timers: Timers;
@@ -32,7 +32,7 @@ export class SharedTables implements SharedTree {
     this.#timers = timers;
   }
 
-  addReader(): SharedTreeSlot {
+  addReader(): ReaderTreeSlot {
     const { memory } = this.#set;
     const slot = memory.addReader();
     this.#readers.set(slot.reader, { slot, seen: this.#fillRequestCount(slot) });
@@ -42,7 +42,7 @@ export class SharedTables implements SharedTree {
     return { memory: memory.memory, ...slot, directory: this.#directory };
   }
 
-  removeReader({ reader }: SharedTreeSlot): void {
+  removeReader({ reader }: ReaderTreeSlot): void {
     const registered = this.#readers.get(reader);
     if (registered === undefined) return;
     this.#readers.delete(reader);

@@ -20,7 +20,7 @@
 import { KvError } from '../../../foundation/errors.ts';
 import { PendingMap } from '../../../foundation/pending_map.ts';
 import { CHECKSUM_SCRATCH_BYTES } from '../../block_checksum.ts';
-import { EpochReader, Epochs, epochWords } from '../../threads/reclamation.ts';
+import { ReaderPin, Reclaimer, reclamationWords } from '../../threads/reclamation.ts';
 import {
   createWasmMemory,
   instantiateWasm,
@@ -109,12 +109,12 @@ export class TableViews {
    * Returns a reader's epoch guard. Memory reachable from the published version is not reused between its
    * `enter` and `leave`.
    */
-  epochOf(reader: number): EpochReader {
-    return new EpochReader(this.epochWords(), reader);
+  epochOf(reader: number): ReaderPin {
+    return new ReaderPin(this.reclamationWords(), reader);
   }
 
-  protected epochWords(): Int32Array {
-    return new Int32Array(this.memory.buffer, HEADER, epochWords(MAX_READERS));
+  protected reclamationWords(): Int32Array {
+    return new Int32Array(this.memory.buffer, HEADER, reclamationWords(MAX_READERS));
   }
 }
 
@@ -134,7 +134,7 @@ export class TableMemory extends TableViews {
   lastVersionNumber = 0;
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
   onOutOfMemory: () => boolean = () => false;
-  readonly #epochs: Epochs;
+  readonly #reclaimer: Reclaimer;
   /** (first unit, count, epoch stamp) triples that await reclamation, oldest first. */
   #retired: number[] = [];
   #retiredUnits = 0;
@@ -144,7 +144,7 @@ export class TableMemory extends TableViews {
     const limit = Math.min(maximumBytes, ADDRESS_LIMIT);
     super(createWasmMemory(ARENA + WASM_PAGE_BYTES, limit), build);
     this.maximumBytes = limit;
-    this.#epochs = new Epochs(this.epochWords(), MAX_READERS, 0);
+    this.#reclaimer = new Reclaimer(this.reclamationWords(), MAX_READERS, 0);
   }
 
   /** Total arena size: allocated, free and retired bytes. */
@@ -200,12 +200,12 @@ export class TableMemory extends TableViews {
 
   /** Frees unreachable memory once no reader thread can still be accessing it. */
   retire(address: number, bytes: number): void {
-    if (this.#retired.length === 0 && !this.#epochs.hasActiveReaders()) {
+    if (this.#retired.length === 0 && !this.#reclaimer.hasActiveReaders()) {
       this.free(address, bytes);
       return;
     }
     const count = unitsOf(bytes);
-    this.#retired.push(this.#unitOf(address), count, this.#epochs.stamp());
+    this.#retired.push(this.#unitOf(address), count, this.#reclaimer.stamp());
     this.#retiredUnits += count;
     this.reclaim();
   }
@@ -214,7 +214,7 @@ export class TableMemory extends TableViews {
   reclaim(): void {
     const retired = this.#retired;
     let taken = 0;
-    while (taken < retired.length && this.#epochs.canReclaim(retired[taken + 2]!)) {
+    while (taken < retired.length && this.#reclaimer.canReclaim(retired[taken + 2]!)) {
       this.#units.free(retired[taken]!, retired[taken + 1]!);
       this.#retiredUnits -= retired[taken + 1]!;
       taken += 3;
@@ -241,7 +241,7 @@ export class TableMemory extends TableViews {
     }
     const slot = { reader, scratch: this.mustAllocate(SCRATCH_BYTES) };
     this.#readers[reader] = slot;
-    this.#epochs.registerReader(reader);
+    this.#reclaimer.registerReader(reader);
     return slot;
   }
 
@@ -249,7 +249,7 @@ export class TableMemory extends TableViews {
   removeReader(slot: ReaderSlot): void {
     if (this.#readers[slot.reader] !== slot) return;
     this.#readers[slot.reader] = undefined;
-    this.#epochs.markIdle(slot.reader);
+    this.#reclaimer.markIdle(slot.reader);
     this.free(slot.scratch, SCRATCH_BYTES);
     this.reclaim();
   }

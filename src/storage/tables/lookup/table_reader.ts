@@ -18,8 +18,8 @@ import { closeSync, openSync, readSync } from 'node:fs';
 import { u32At } from '../../../foundation/byte_views.ts';
 import type { StoredRecord } from '../../../foundation/record.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
-import type { EpochReader } from '../../threads/reclamation.ts';
-import type { SharedTreeSlot } from '../../tree.ts';
+import type { ReaderPin } from '../../threads/reclamation.ts';
+import type { ReaderTreeSlot } from '../../tree.ts';
 import { isTrap } from '../../wasm_module.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from '../format/format.ts';
@@ -52,15 +52,15 @@ export class TableReader {
   /** Number of blocks read from files. */
   blocksRead = 0;
   readonly #views: TableViews;
-  readonly #slot: SharedTreeSlot;
+  readonly #slot: ReaderTreeSlot;
   readonly #scratch: LookupScratch;
   readonly #checksum: BlockChecksum;
-  readonly #epoch: EpochReader;
+  readonly #epoch: ReaderPin;
   /** Open file descriptors, keyed by table file number. */
   readonly #files = new Map<number, number>();
   #versionNumber: number | undefined = 0;
 
-  constructor(place: SharedTreeSlot) {
+  constructor(place: ReaderTreeSlot) {
     this.#slot = place;
     this.#views = new TableViews(place.memory, 'release');
     this.#scratch = new LookupScratch(this.#views, place.scratch);

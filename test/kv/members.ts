@@ -54,7 +54,7 @@ function mergeReads(
 }
 
 /** A state machine whose engine is driven as in a real node. */
-export class Replica {
+export class Member {
   readonly engine: StorageEngine | PlainEngine;
   readonly machine: StateMachine;
   index = 0;
