@@ -11,9 +11,11 @@
  *   delay.
  * - No attempt starts after `close`.
  */
+
 import { splitPeerAddress } from '../src/foundation/address.ts';
+import { backoffMs, withJitter } from '../src/foundation/backoff.ts';
 import { KvError } from '../src/foundation/errors.ts';
-import type { Random, TimerHandle } from '../src/foundation/ports.ts';
+import type { TimerHandle } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
 import { type PeerIdentity, type PeerSocket, stripPlainScheme } from './connector.ts';
 import {
@@ -97,7 +99,8 @@ export class OutgoingPeer {
   #lastGoodEndpoint: string | undefined;
   readonly #settings: OutgoingPeerSettings;
   readonly #events: OutgoingPeerEvents;
-  readonly #backoff: Backoff;
+  /** The failed attempts since the last stable connection. */
+  #failures = 0;
   /** The active connection, or the attempt to establish one. */
   #current: Attempt | undefined;
   #retry: TimerHandle | undefined;
@@ -114,7 +117,6 @@ export class OutgoingPeer {
     this.#fallbackEndpoints = splitPeerAddress(settings.listed.get(id) ?? address);
     this.#settings = settings;
     this.#events = events;
-    this.#backoff = new Backoff(settings.reconnectMinMs, settings.reconnectMaxMs, settings.ports.random);
   }
 
   get connected(): boolean {
@@ -174,7 +176,7 @@ export class OutgoingPeer {
       this.#scheduleProbe(NEW_ADDRESS_PROBE_MS);
       return;
     }
-    this.#backoff.reset();
+    this.#failures = 0;
     // Aborting a pending attempt increments the index, so -1 selects the first new endpoint.
     this.#candidateIndex = this.#current === undefined ? 0 : -1;
     if (this.#current !== undefined) this.#current.connection.destroy("the peer's address changed");
@@ -335,7 +337,7 @@ export class OutgoingPeer {
       const uptimeMs = this.#settings.ports.clock.monotonicMs() - this.#establishedMs;
       // Reset the backoff only after a stable connection, so that a flapping one is not redialed at full
       // speed.
-      if (uptimeMs >= this.#settings.reconnectMaxMs) this.#backoff.reset();
+      if (uptimeMs >= this.#settings.reconnectMaxMs) this.#failures = 0;
       this.#events.disconnected(reason);
     } else if (refusal === undefined && !this.#closed && this.#isLastCandidate) this.#events.unreachable();
     // Do not redial yet: the peer closes the old connection when it accepts the replacement.
@@ -354,7 +356,8 @@ export class OutgoingPeer {
     let retryMs = 0;
     if (wasEstablished || this.#isLastCandidate) {
       this.#candidateIndex = 0;
-      retryMs = this.#backoff.nextMs();
+      const { reconnectMinMs, reconnectMaxMs, ports } = this.#settings;
+      retryMs = withJitter(backoffMs(reconnectMinMs, reconnectMaxMs, this.#failures++), ports.random);
       if (error.code !== 'UNAVAILABLE') retryMs = Math.max(retryMs, refusedRetryMs);
     } else this.#candidateIndex++;
     this.#retry = ports.timers.after(retryMs, () => this.connect());
@@ -366,7 +369,7 @@ export class OutgoingPeer {
     this.#probeTimer?.cancel();
     const { preferredEndpointRetryMs, ports } = this.#settings;
     if (this.#closed || this.#current?.endpoint === this.#endpoints[0]) return;
-    const waitMs = Math.min(firstMs, preferredEndpointRetryMs) * (0.5 + ports.random.next() / 2);
+    const waitMs = withJitter(Math.min(firstMs, preferredEndpointRetryMs), ports.random);
     this.#probeTimer = ports.timers.after(waitMs, () => this.#probeEndpoint(0));
   }
 
@@ -415,33 +418,5 @@ export class OutgoingPeer {
       previous.close('switched to a preferred endpoint');
     }
     this.#activate(attempt);
-  }
-}
-
-/**
- * Exponential backoff with jitter. Each delay is random in [d/2, d), and d doubles up to a maximum. The
- * jitter keeps nodes that lost the same peer from retrying in lockstep.
- */
-export class Backoff {
-  readonly #firstMs: number;
-  readonly #maxMs: number;
-  readonly #random: Random;
-  #failures = 0;
-
-  constructor(firstMs: number, maxMs: number, random: Random) {
-    this.#firstMs = firstMs;
-    this.#maxMs = maxMs;
-    this.#random = random;
-  }
-
-  /** Records a failure and returns the delay before the next attempt. */
-  nextMs(): number {
-    const fullMs = Math.min(this.#maxMs, this.#firstMs * 2 ** Math.min(this.#failures, 30));
-    this.#failures++;
-    return (fullMs / 2) * (1 + this.#random.next());
-  }
-
-  reset(): void {
-    this.#failures = 0;
   }
 }

@@ -7,7 +7,9 @@
  * - Only one request is between its steps, so only one decoded copy is in memory.
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
+
 import type { Ports, Timers } from '../foundation/ports.ts';
+import { sleep } from '../foundation/sleep.ts';
 import { clientGoneError } from './lazy_signal.ts';
 
 const LONG_STEP_MS = 20;
@@ -35,8 +37,7 @@ export function parseInTurn<Decoded, Result>(
   let steps: typeof request | undefined = request;
   const pauseAfter = async (startedMs: number): Promise<void> => {
     await new Promise<void>((resolve) => timers.afterIo(resolve));
-    if (clock.monotonicMs() - startedMs >= LONG_STEP_MS)
-      await new Promise<void>((resolve) => timers.after(PAUSE_MS, resolve));
+    if (clock.monotonicMs() - startedMs >= LONG_STEP_MS) await sleep({ timers }, PAUSE_MS);
   };
   return new Promise((resolve, reject) => {
     client?.onAborted(() => {

@@ -11,7 +11,6 @@ import { statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { sep } from 'node:path';
 import { readEncryptionKey } from '../backup/archive/sealed_object.ts';
-import { pause } from '../backup/archiver/archive_maintenance.ts';
 import { ARCHIVER_DEFAULTS, Archiver, archiveIdOf } from '../backup/archiver/archiver.ts';
 import type { LogSource } from '../backup/archiver/log_source.ts';
 import { openTarget } from '../backup/targets/open_target.ts';
@@ -20,6 +19,7 @@ import { FLAG, wholeFrom } from '../client/requests/option_names.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
+import { sleep } from '../foundation/sleep.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';
@@ -78,7 +78,7 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
   const whileProgressing = async (isDone: () => boolean, position: () => number): Promise<void> => {
     let last = { position: position(), atMs: ports.clock.monotonicMs() };
     while (!isDone() && ports.clock.monotonicMs() < last.atMs + STALL_MS) {
-      await pause(ports, POLL_MS, stopping.signal);
+      await sleep(ports, POLL_MS, stopping.signal);
       if (position() !== last.position) last = { position: position(), atMs: ports.clock.monotonicMs() };
     }
   };

@@ -3,7 +3,10 @@
  *
  * Invariants: an idle store does not keep the process alive (`unrefPorts`); a pending call or watch does.
  */
+
 import { messageOf } from './errors.ts';
+import { MAX_TIMER_MS } from './ports.ts';
+import { emitWarning } from './warnings.ts';
 
 export interface OpenStore {
   /** Returns true while a call or a watch is pending. */
@@ -12,7 +15,6 @@ export interface OpenStore {
 }
 
 const POLL_MS = 20;
-const FOREVER_MS = 2 ** 31 - 1;
 
 const stores = new Set<OpenStore>();
 /** A process may load several copies of this module. A busy store of any copy keeps all stores open. */
@@ -36,7 +38,7 @@ export function closeOnExit(store: OpenStore): () => void {
 
 /** Runs `work` and keeps the process alive until it settles. */
 export async function keepProcessAlive<T>(work: () => Promise<T>): Promise<T> {
-  const timer = setInterval(() => undefined, FOREVER_MS);
+  const timer = setInterval(() => undefined, MAX_TIMER_MS);
   try {
     return await work();
   } finally {
@@ -58,7 +60,7 @@ function onEmptyEventLoop(): void {
   }
   for (const store of stores)
     store.close().catch((error: unknown) => {
-      process.emitWarning(`closing a store at exit failed: ${messageOf(error)}`, 'KvorumWarning');
+      emitWarning(`closing a store at exit failed: ${messageOf(error)}`);
     });
 }
 

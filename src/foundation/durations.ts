@@ -2,7 +2,8 @@
 import { KvError } from './errors.ts';
 import { Warnings } from './warnings.ts';
 
-const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 } as const;
+export const DAY_MS = 86_400_000;
+const UNITS = { ms: 1, s: 1_000, m: 60_000, min: 60_000, h: 3_600_000, d: DAY_MS } as const;
 const DURATION = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/i;
 const warnings = new Warnings('KVORUM_AMBIGUOUS_TIME');
 const DISPLAY_UNITS = [

@@ -36,3 +36,6 @@ export interface Ports {
   readonly timers: Timers;
   readonly random: Random;
 }
+
+/** The longest delay of a Node.js timer, about 24 days. A longer one would fire at once. */
+export const MAX_TIMER_MS = 2 ** 31 - 1;

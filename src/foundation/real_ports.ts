@@ -1,9 +1,9 @@
 /** The production implementation of `Ports`: the system clock, Node.js timers and real randomness. */
+
 import { performance } from 'node:perf_hooks';
 import type { Ports } from './ports.ts';
+import { MAX_TIMER_MS } from './ports.ts';
 
-/** The longest delay that Node.js timers support (about 24 days). A longer one would fire immediately. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
 const resolvedPromise = Promise.resolve();
 const CLOCK: Ports['clock'] = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
 

@@ -1,7 +1,12 @@
-/** Process warnings about input that is accepted, though it may be a mistake. */
+/** Process warnings: the way to tell an application of a problem that fails none of its calls. */
 
 /** Remote clients choose the subjects too, so their number is bounded. */
 const MAX_SUBJECTS = 1_000;
+
+/** An error reaches the listeners of `process.on('warning')` as it is, with its own name and code. */
+export function emitWarning(problem: string | Error, code?: string): void {
+  process.emitWarning(problem, { type: 'KvorumWarning', ...(code !== undefined && { code }) });
+}
 
 /** Emits warnings with one code, each subject once. */
 export class Warnings {
@@ -21,6 +26,6 @@ export class Warnings {
     if (this.isSilent(subject)) return;
     const isLast = this.#subjects.add(subject).size === MAX_SUBJECTS;
     const more = isLast ? `; no more than ${MAX_SUBJECTS} names are reported` : '';
-    process.emitWarning(`${message}${more}`, { type: 'KvorumWarning', code: this.#code });
+    emitWarning(`${message}${more}`, this.#code);
   }
 }

@@ -10,16 +10,19 @@
  */
 
 import { internalsOf, type StoreInternals } from '../client/internals.ts';
-import { MAX_TIMER_MS, pause } from '../client/recipes/retry_backoff.ts';
 import { storedKeyOf } from '../client/requests/key_range.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
 import { callOptions, wholeFrom } from '../client/requests/option_names.ts';
 import { decodeTuple, encodeTuple, isTuple, tupleText } from '../client/requests/tuples.ts';
 import { streamSignal } from '../client/store_streams.ts';
 import type { CallOptions, Codec, Store, Tuple } from '../client/types/store_types.ts';
+import { backoffMs, withJitter } from '../foundation/backoff.ts';
 import { asError, invalidArgument, KvError, messageOf } from '../foundation/errors.ts';
 import { elapsedMs, type Moment, momentOf } from '../foundation/moment.ts';
 import type { Ports } from '../foundation/ports.ts';
+import { MAX_TIMER_MS } from '../foundation/ports.ts';
+import { sleep } from '../foundation/sleep.ts';
+import { emitWarning } from '../foundation/warnings.ts';
 import { type CopyWrite, MirrorCopy } from './mirror_copy.ts';
 
 export interface MirrorOptions {
@@ -326,7 +329,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   }
 
   async #followForever(): Promise<void> {
-    for (let retryMs = MIN_RETRY_MS; !this.#signal.aborted; ) {
+    for (let failures = 0; !this.#signal.aborted; ) {
       const before = this.#revision;
       try {
         await this.#follow();
@@ -337,9 +340,10 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
         const isTransient = error instanceof KvError && error.retryable && this.#isLoaded;
         this.#needsLoad ||= !isTransient;
         if (!isCompacted && !isTransient) this.#fail(asError(error));
-        if (this.#revision > before) retryMs = MIN_RETRY_MS;
-        retryMs = Math.min(2 * retryMs, this.#failure === undefined ? MAX_RETRY_MS : MAX_FAILED_RETRY_MS);
-        await pause(this.#ports, (retryMs * (1 + this.#ports.random.next())) / 2, this.#signal);
+        if (this.#revision > before) failures = 0;
+        const maxMs = this.#failure === undefined ? MAX_RETRY_MS : MAX_FAILED_RETRY_MS;
+        const delayMs = withJitter(backoffMs(MIN_RETRY_MS, maxMs, ++failures), this.#ports.random);
+        await sleep(this.#ports, delayMs, this.#signal);
       }
     }
   }
@@ -427,7 +431,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
         keptUpMs = clock.monotonicMs();
         stallMs = Math.min(2 * stallMs, MAX_FAILED_RETRY_MS);
       }
-      await pause(this.#ports, Math.max(1, sentMs + intervalMs - clock.monotonicMs()), this.#signal);
+      await sleep(this.#ports, Math.max(1, sentMs + intervalMs - clock.monotonicMs()), this.#signal);
     }
   }
 
@@ -468,8 +472,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   }
 
   #report(error: unknown): void {
-    const warn = (thrown: unknown): void =>
-      process.emitWarning(`mirror: ${messageOf(thrown)}`, { type: 'KvorumWarning', code: 'KVORUM_MIRROR' });
+    const warn = (thrown: unknown): void => emitWarning(`mirror: ${messageOf(thrown)}`, 'KVORUM_MIRROR');
     (async () => (this.#options.onError ?? warn)(asError(error)))().catch(warn);
   }
 

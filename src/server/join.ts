@@ -15,6 +15,7 @@ import { formatAddress, isLoopback, resolveWildcard } from '../foundation/addres
 import { KvError, messageOf } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
+import { sleep } from '../foundation/sleep.ts';
 import type {
   MemberAddRequest,
   MemberAddResponse,
@@ -73,7 +74,7 @@ async function routesToMembers(admin: AdminClient, options: JoinOptions): Promis
     if (leaderProbe?.status === 'fulfilled')
       return probes.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []));
     if (clock.monotonicMs() >= deadlineMs) throw leaderUnreachableError(members[leader], leaderProbe?.reason);
-    await new Promise<void>((resolve) => timers.after(RETRY_MS, resolve));
+    await sleep({ timers }, RETRY_MS);
   }
 }
 

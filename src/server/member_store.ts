@@ -9,10 +9,10 @@
  * - Once a write has returned, every read at every level sees it.
  * - No call is retried after its deadline, or once the store is closed or the node has ended.
  */
+
 import { tracedChannel } from '../client/channel_wrappers.ts';
 import { ATTEMPT_TIMEOUT_MS, transferMs } from '../client/cluster/call.ts';
 import { refusalOfAttempt } from '../client/cluster/tcp_channel.ts';
-import { pause } from '../client/recipes/retry_backoff.ts';
 import { cancelled } from '../client/requests/call_options.ts';
 import { isRetryableElsewhere, retryPauseMs } from '../client/retries/retry_policy.ts';
 import { createStore } from '../client/store.ts';
@@ -25,6 +25,7 @@ import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import type { Config } from '../foundation/settings/config.ts';
+import { sleep } from '../foundation/sleep.ts';
 import type { CommandResult } from '../kv/model/command.ts';
 import { callerOf } from '../service/caller.ts';
 import { CALLS, type CallName, methodOf, tcpCallOf } from '../service/calls.ts';
@@ -171,7 +172,7 @@ class MemberChannel implements Channel {
         if (!isPassing(error) || this.#hasEnded || (maybeApplied && !isRepeatable))
           throw new KvError(code, message, { maybeApplied, details, cause });
         const pauseMs = retryPauseMs(error, attempts, () => random.next());
-        await pause(this.#ports, Math.max(0, Math.min(pauseMs, deadlineMs - clock.monotonicMs())), signal);
+        await sleep(this.#ports, Math.max(0, Math.min(pauseMs, deadlineMs - clock.monotonicMs())), signal);
         if (signal.aborted) throw cancelled(maybeApplied);
         if (this.#isClosed) throw new KvError('CLOSED', 'the store was closed', { maybeApplied });
         const timeoutMs = deadlineMs - clock.monotonicMs();

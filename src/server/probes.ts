@@ -17,6 +17,7 @@ import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { type ProbeSettings, probeAddress } from '../foundation/settings/config_schema.ts';
+import { sleep } from '../foundation/sleep.ts';
 import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 import { listenTcp } from '../foundation/streams/net_streams.ts';
 import type { KvorumNode } from '../node/node.ts';
@@ -78,7 +79,7 @@ export async function openProbes(
     async drain(node) {
       lifecycle.stopping();
       if (lifecycle.failure !== undefined) return;
-      if (drainMs > 0) await new Promise<void>((resolve) => ports.timers.after(drainMs, resolve));
+      if (drainMs > 0) await sleep(ports, drainMs);
       await transferLeadership(node, logger);
     },
     async close() {
@@ -102,7 +103,7 @@ async function untilCaughtUp(
     if (service.summary().leader !== 0) {
       if (await canServeReads(service)) return;
     } else if (clock.monotonicMs() >= leaderDeadlineMs) return;
-    await new Promise<void>((resolve) => timers.after(POLL_MS, resolve));
+    await sleep({ timers }, POLL_MS);
   }
 }
 

@@ -11,9 +11,11 @@
  * - A call rejected by middleware does not reach the service.
  * - Without middleware, the service is returned unwrapped and has no overhead.
  */
+
 import { asError, KvError } from '../foundation/errors.ts';
 import type { Span } from '../foundation/observability/tracing/tracer.ts';
 import type { Clock } from '../foundation/ports.ts';
+import { emitWarning } from '../foundation/warnings.ts';
 import type { Command } from '../kv/model/command.ts';
 import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import { decodeCommand } from '../wire/commands/command_codec.ts';
@@ -149,7 +151,7 @@ class Pipeline {
   constructor(
     clock: Clock,
     middleware: readonly Middleware[],
-    onError = (error: unknown) => process.emitWarning(asError(error)),
+    onError = (error: unknown) => emitWarning(asError(error)),
   ) {
     this.#clock = clock;
     this.#onError = onError;

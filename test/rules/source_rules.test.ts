@@ -14,6 +14,7 @@ import {
   noBarrel,
   noHiddenTests,
   noSilentCatch,
+  oneWayToWarn,
   opensWithComment,
   portsOnly,
   pureFolders,
@@ -116,6 +117,11 @@ test('lint flags clocks, randomness, timers, promises and process in pure module
     'const text = "await Promise";',
     'let x: MaybePromise<number>; this.process(x);',
   ]);
+});
+
+test('lint flags a warning that bypasses emitWarning', () => {
+  assertFlags(oneWayToWarn, 'src/layers/x.ts', ["process.emitWarning('x');"]);
+  assertAllows(oneWayToWarn, 'src/foundation/warnings.ts', ["process.emitWarning('x');"]);
 });
 
 test('lint flags time and randomness that bypass the injected interfaces', () => {

@@ -52,6 +52,17 @@ export const portsOnly: Rule = (file) => {
   );
 };
 
+/** Applications tell Kvorum's warnings by their type, so one function emits them all. */
+export const oneWayToWarn: Rule = (file) =>
+  isProduct(file.path) && file.path !== 'src/foundation/warnings.ts'
+    ? findAll(
+        file,
+        file.code,
+        /\bprocess\.emitWarning\b/g,
+        (name) => `${name}: use src/foundation/warnings.ts`,
+      )
+    : [];
+
 const NONDETERMINISTIC =
   /\bnew Date\(\s*\)|\bDate\.now\b|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(|(?<![.\w$])process\.(?:nextTick|hrtime|memoryUsage|cpuUsage|resourceUsage|uptime|env|on|once|emit|exit|version|versions|platform|arch)\b|\bnew (?:Worker|MessageChannel|WeakRef|FinalizationRegistry)\b|\bAtomics\.(?:wait|waitAsync)\b|\b(?:localeCompare|toLocale\w+)\s*\(|(?<![.\w$])Intl\b/g;
 
@@ -247,6 +258,7 @@ export const noHiddenTests: Rule = (file) =>
 export const SOURCE_RULES: readonly Rule[] = [
   pureFolders,
   portsOnly,
+  oneWayToWarn,
   deterministicOnly,
   noAny,
   noBarrel,

@@ -3,7 +3,6 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import type { Ports } from '../../src/foundation/ports.ts';
-import { Backoff } from '../../transports/outgoing_peer.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
@@ -251,18 +250,6 @@ test('names the invalid option when a TCP transport is misconfigured', () => {
   wrong({ advertise: 'x:99999' }, /advertise/);
   wrong({ keepAliveMs: 100, deadAfterMs: 150 }, /deadAfterMs is 150/);
   wrong({ maxFrameBytes: 1.5 }, /maxFrameBytes/);
-});
-
-test('backs off reconnects with jitter up to a maximum and starts over after a reset', () => {
-  for (const chance of [0, 0.999]) {
-    const backoff = new Backoff(100, 1000, { next: () => chance, bytes: (count) => new Uint8Array(count) });
-    const pauses = Array.from({ length: 6 }, () => backoff.nextMs());
-    for (const [i, full] of [100, 200, 400, 800, 1000, 1000].entries()) {
-      assert.ok(pauses[i]! >= full / 2 && pauses[i]! < full, `${pauses[i]} of ${full}`);
-    }
-    backoff.reset();
-    assert.ok(backoff.nextMs() < 100);
-  }
 });
 
 test.run();

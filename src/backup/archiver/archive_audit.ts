@@ -8,6 +8,7 @@
  * - On average a round reads at most its share of `rereadBytesPerDay`, in at most `ROUND_OBJECTS` objects.
  * - A damaged object gets a marker and is never deleted before its time.
  */
+import { DAY_MS } from '../../foundation/durations.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import {
   type ArchivedSnapshot,
@@ -31,7 +32,6 @@ import {
 export const AUDIT_INTERVAL_MS = 15_000;
 export const ROUND_BYTES = 8 * 1024 * 1024;
 export const ROUND_OBJECTS = 32;
-const DAY_MS = 86_400_000;
 
 export interface AuditOptions {
   readonly target: ArchiveTarget;

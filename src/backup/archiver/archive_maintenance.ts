@@ -7,9 +7,11 @@
  * - A snapshot counts only if it belongs to the history of its generation.
  * - A job that fails does not keep the others from running.
  */
+import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,
@@ -58,8 +60,7 @@ export interface LogCopier {
   rewriteRecord(): void;
 }
 
-export const retryDelayMs = (failures: number): number =>
-  Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** failures);
+export const retryDelayMs = (failures: number): number => backoffMs(FIRST_RETRY_MS, MAX_RETRY_MS, failures);
 
 /** Logs an error unless it repeats the previous KvError, and returns its description. */
 export function logProblem(logger: Logger, what: string, error: unknown, before: string): string {
@@ -136,7 +137,7 @@ export class ArchiveMaintenance {
       }
       if (this.problem !== before) onProgress();
       failures = this.#problems.size === 0 ? 0 : failures + 1;
-      await pause(ports, failures === 0 ? TICK_MS : retryDelayMs(failures - 1), signal);
+      await sleep(ports, failures === 0 ? TICK_MS : retryDelayMs(failures - 1), signal);
     }
   }
 
@@ -268,7 +269,7 @@ export class ArchiveMaintenance {
   #checkLeftovers(leftovers: Leftovers | undefined): void {
     if (leftovers === undefined) return;
     const { count, newestMs, reason } = leftovers;
-    const delayMs = Math.min(MAX_POSTPONE_MS, FIRST_RETRY_MS * 2 ** count);
+    const delayMs = backoffMs(FIRST_RETRY_MS, MAX_POSTPONE_MS, count);
     // The storage system's clock may be ahead.
     if (Math.abs(this.#options.ports.clock.wallMs() - newestMs) >= delayMs) return;
     const next = new Date(newestMs + delayMs).toISOString();
@@ -287,7 +288,7 @@ export class ArchiveMaintenance {
   ): Promise<void> {
     const copier = this.#copier;
     while (copier.open === open && open.tail.termOf(index) === 0 && !signal.aborted)
-      await pause(this.#options.ports, CONFIRM_POLL_MS, signal);
+      await sleep(this.#options.ports, CONFIRM_POLL_MS, signal);
     if (signal.aborted) throw new KvError('CANCELLED', 'the archiver is stopping');
     const { clusterId } = open;
     const own = new HistoryAnchor({
@@ -326,22 +327,4 @@ export class ArchiveMaintenance {
     this.#prunedMs = atMs;
     if (removed.length > 0) logger.info('removed expired backup objects', { objects: removed.length });
   }
-}
-
-/** Sleeps for `ms`, or until the signal aborts. */
-export async function pause(
-  { timers }: Pick<Ports, 'timers'>,
-  ms: number,
-  signal: AbortSignal,
-): Promise<void> {
-  if (signal.aborted) return;
-  let timer: TimerHandle | undefined;
-  let wake = (): void => undefined;
-  await new Promise<void>((resolve) => {
-    wake = () => resolve();
-    timer = timers.after(ms, wake);
-    signal.addEventListener('abort', wake);
-  });
-  timer?.cancel();
-  signal.removeEventListener('abort', wake);
 }

@@ -10,7 +10,9 @@
  * - No page is accepted without proof that it continues the generation (history_anchor.ts). Any other history
  *   gets a new generation.
  */
+
 import { KvError } from '../../foundation/errors.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import type { LogPage } from '../../wire/client/log_page_codec.ts';
 import type { ArchiveProgress } from '../archive/archive_lease.ts';
 import { isOfTarget } from '../archive/archive_target.ts';
@@ -22,7 +24,6 @@ import {
   type LogCopier,
   logProblem,
   type MaintenanceOptions,
-  pause,
   retryDelayMs,
 } from './archive_maintenance.ts';
 import { writeSegment } from './archived_log.ts';
@@ -143,7 +144,7 @@ export class ArchiveSession implements LogCopier {
       if (isOfTarget(error))
         this.#targetProblem = logProblem(logger, 'cannot open the archive', error, this.#targetProblem);
       else this.#sourceProblem = logProblem(logger, 'cannot read the log', error, this.#sourceProblem);
-      await pause(ports, FIRST_RETRY_MS, signal);
+      await sleep(ports, FIRST_RETRY_MS, signal);
     }
     const tail = this.#open?.tail;
     const nowMs = ports.clock.monotonicMs();
@@ -166,9 +167,9 @@ export class ArchiveSession implements LogCopier {
     const page = await this.#fetch(open.tail.nextIndex, isFull ? 1 : PAGE_BYTES, waitMs);
     if (!isFull) await this.#processPage(open, page);
     const sizeBytes = page.entries.reduce((sum, { data }) => sum + data.length, 0);
-    if (isFull) await pause(ports, Math.max(1, waitMs), signal);
+    if (isFull) await sleep(ports, Math.max(1, waitMs), signal);
     else if (sizeBytes < SMALL_PAGE_BYTES)
-      await pause(ports, Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)), signal);
+      await sleep(ports, Math.min(BATCH_DELAY_MS, Math.max(1, dueMs)), signal);
   }
 
   #fetch(from: number, maxBytes: number, waitMs: number): Promise<LogPage> {

@@ -7,16 +7,17 @@
  * - An unreachable target or cluster is retried until the signal aborts.
  * - It reports success only if every fetched entry can be restored.
  */
+
 import { createHash } from 'node:crypto';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Random, TimerHandle } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { EMPTY_LINEAGE, findFork } from '../../wire/messages/lineage.ts';
 import { parseGeneration } from '../archive/archive_format.ts';
 import { ArchiveLease, type ArchiveProgress, type ArchiveStatus } from '../archive/archive_lease.ts';
 import { type ArchiveTarget, deleteIfAllowed, isOfTarget, OF_TARGET } from '../archive/archive_target.ts';
 import { readRecords } from '../archive/generation_record.ts';
 import { ClockRecorder } from '../clock_record.ts';
-import { pause } from './archive_maintenance.ts';
 import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
 
 const RETRY_MS = 2_000;
@@ -159,7 +160,7 @@ export class Archiver {
         if (!(error instanceof KvError) || !error.retryable) throw error;
         this.#logProblem('the backup location is unreachable', error);
         this.#failure = this.#lastProblem;
-        await pause(ports, RETRY_MS, signal);
+        await sleep(ports, RETRY_MS, signal);
       }
     }
     return true;
@@ -181,12 +182,12 @@ export class Archiver {
         this.lacksSnapshot = false;
         this.#failure = '';
         await this.#checkArchivedCluster(other, signal);
-        await pause(ports, leaseTtlMs / 4, signal);
+        await sleep(ports, leaseTtlMs / 4, signal);
         return;
       }
       if (!isConditional) {
         // Of two archivers that wrote the same term, the later one keeps it.
-        await pause(ports, LEASE_SETTLE_MS, signal);
+        await sleep(ports, LEASE_SETTLE_MS, signal);
         if (!(await this.#lease.renew(undefined))) return;
       }
       this.#lastProblem = '';
@@ -197,7 +198,7 @@ export class Archiver {
       if (isFatalError(error)) throw error;
       this.#logProblem('archiving is interrupted', error);
       if (isOfTarget(error)) this.#failure = this.#lastProblem;
-      await pause(ports, RETRY_MS, signal);
+      await sleep(ports, RETRY_MS, signal);
     } finally {
       // A lock that cannot be released expires.
       await heldLock?.release().catch((error) => logger.warn('the lock cannot be released', { error }));
@@ -278,7 +279,7 @@ export class Archiver {
       logger.warn('the newest writes cannot be restored until an archiver completes a snapshot', {
         ...progress,
       });
-    if (!signal.aborted) await pause(ports, RETRY_MS, signal);
+    if (!signal.aborted) await sleep(ports, RETRY_MS, signal);
   }
 
   async #recordClock(session: ArchiveSession, signal: AbortSignal): Promise<void> {
@@ -292,7 +293,7 @@ export class Archiver {
     const recorder = new ClockRecorder({ ...this.#options, statuses, provenGeneration });
     while (!signal.aborted) {
       await recorder.update();
-      await pause(ports, CLOCK_CHECK_MS, signal);
+      await sleep(ports, CLOCK_CHECK_MS, signal);
     }
   }
 
@@ -306,7 +307,7 @@ export class Archiver {
         // Keep running: while the target is down, no other archiver can acquire the lease either.
         this.#logProblem('cannot renew the lease', error);
       }
-      await pause(this.#options.ports, everyMs, this.#renewal.signal);
+      await sleep(this.#options.ports, everyMs, this.#renewal.signal);
     }
   }
 

@@ -6,10 +6,13 @@
  * - Transient failures are retried with exponential backoff for about ten seconds, then thrown to the caller.
  * - Names use only characters that all stores sign identically.
  */
+
 import { createHash, getFips } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
+import { backoffMs, withJitter } from '../../foundation/backoff.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
-import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import type { ArchiveObject, ArchiveTarget, ObjectRange } from '../archive/archive_target.ts';
 import { OF_TARGET } from '../archive/archive_target.ts';
 import {
@@ -178,8 +181,8 @@ export class S3Target implements ArchiveTarget {
               });
       }
       if (problem.code !== 'UNAVAILABLE' || attempt >= MAX_ATTEMPTS) throw problem;
-      const pauseMs = Math.min(MAX_BACKOFF_MS, BASE_BACKOFF_MS * 2 ** attempt);
-      await this.#pause(pauseMs * (0.5 + this.#ports.random.next() / 2));
+      const delayMs = withJitter(backoffMs(BASE_BACKOFF_MS, MAX_BACKOFF_MS, attempt), this.#ports.random);
+      await sleep(this.#ports, delayMs, this.#closing.signal);
     }
   }
 
@@ -191,18 +194,6 @@ export class S3Target implements ArchiveTarget {
     const request = { method, url, headers: { ...headers, ...checksumHeaders(body) }, body, timeoutMs };
     const scope = { service: 's3', region: this.#region, nowMs: this.#ports.clock.wallMs() };
     return this.#send(await signRequest(request, credentials, scope));
-  }
-
-  async #pause(ms: number): Promise<void> {
-    const { signal } = this.#closing;
-    let stop = (): void => undefined;
-    const timer = await new Promise<TimerHandle>((resolve) => {
-      const started = this.#ports.timers.after(ms, () => resolve(started));
-      stop = () => resolve(started);
-      signal.addEventListener('abort', stop);
-    });
-    timer.cancel();
-    signal.removeEventListener('abort', stop);
   }
 }
 

@@ -7,6 +7,7 @@
  * - Related files are replaced together.
  * - At most `MAX_FILE_BYTES` are read from a file.
  */
+
 import { X509Certificate } from 'node:crypto';
 import {
   closeSync,
@@ -20,6 +21,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
+import { DAY_MS } from '../../foundation/durations.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -182,7 +184,6 @@ function withFileErrors<T>(what: string, work: () => T): T {
   }
 }
 
-const DAY_MS = 86_400_000;
 const USAGES: Readonly<Record<string, string>> = { [OID.serverAuth]: 'server', [OID.clientAuth]: 'client' };
 
 type CertificateInfo = Readonly<Record<string, string | number | readonly string[]>>;

@@ -3,7 +3,7 @@
  * ago`, `now`, or Unix milliseconds.
  */
 
-import { parseDurationMs, rejectMonths } from '../../foundation/durations.ts';
+import { DAY_MS, parseDurationMs, rejectMonths } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 
 const DATE =
@@ -24,7 +24,6 @@ const LONG_UNITS: Readonly<Record<string, string>> = {
 };
 /** A smaller bare number may be a revision, Unix seconds or a date such as 202612181000. */
 const MIN_EPOCH_MS = 1e12;
-const DAY_MS = 86_400_000;
 const MAX_OFFSET_MINUTES = 14 * 60;
 
 /**

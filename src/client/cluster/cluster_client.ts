@@ -10,6 +10,8 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { MAX_TIMER_MS } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
 import { tcpCallOf } from '../../service/calls.ts';
 import { readMembers } from '../../wire/client/client_admin_codec.ts';
@@ -48,7 +50,6 @@ const MIN_REFRESH_MS = 200;
 const REFRESH_TIMEOUT_MS = 1_500;
 /** If membership refreshes go unanswered this long, the client also tries former members. */
 const TRY_FORMER_MEMBERS_MS = 3_000;
-const FOREVER_MS = 2 ** 31 - 1;
 /** How often a call is retried after being rejected as unauthenticated. */
 const MAX_REAUTH_ATTEMPTS = 10;
 /** Leader redirects back off after this many attempts, because two nodes may point to each other. */
@@ -281,13 +282,13 @@ export class ClusterClient implements CallOwner {
    */
   async pause(retry: RetryState, pauseMs: number): Promise<void> {
     if (retry.reauthentication !== undefined && (await retry.reauthentication.over)) return;
-    await new Promise<void>((resolve) => this.ports.timers.after(pauseMs, resolve));
+    await sleep(this.ports, pauseMs);
   }
 
   /** Registers a pending call or stream, which keeps the process alive until `end`. */
   begin(): void {
     if (this.pending++ === 0 && this.keepsAlive && !this.closed)
-      this.keepAlive = this.ports.timers.every(FOREVER_MS, () => undefined);
+      this.keepAlive = this.ports.timers.every(MAX_TIMER_MS, () => undefined);
   }
 
   end(): void {

@@ -6,6 +6,7 @@
  *   after the last complete one.
  * - Buffered data is bounded by the flow-control credit.
  */
+import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
@@ -109,7 +110,7 @@ async function* receiveBatches(
     if (opened && failures === 1)
       deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);
     if (clock.monotonicMs() >= deadlineMs) throw error;
-    const pauseMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(failures, 10)) * random.next();
+    const pauseMs = backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, failures) * random.next();
     await cluster.pause(attempts, pauseMs);
   }
 }

@@ -13,6 +13,7 @@
  * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
+import { backoffMs, withJitter } from '../../foundation/backoff.ts';
 import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
@@ -435,10 +436,9 @@ export class Endpoints {
   private failed(endpoint: Endpoint, error: KvError): void {
     endpoint.connecting = false;
     endpoint.lastError = error;
-    const pauseMs = Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(endpoint.failures, 10));
-    endpoint.failures++;
+    const pauseMs = backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, endpoint.failures++);
     const { clock, random } = this.options.ports;
-    endpoint.nextTryMs = clock.monotonicMs() + pauseMs * (0.5 + random.next() / 2);
+    endpoint.nextTryMs = clock.monotonicMs() + withJitter(pauseMs, random);
     if (!this.closed) this.options.changed();
   }
 

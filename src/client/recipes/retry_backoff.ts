@@ -1,9 +1,10 @@
 /** Timeouts and retry backoff for recipes that wait. */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
+import { MAX_TIMER_MS } from '../../foundation/ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 
-/** The longest delay that timers support (about 24 days). A longer timeout is treated as unlimited. */
-export const MAX_TIMER_MS = 2 ** 31 - 1;
 const MIN_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 500;
 
@@ -14,24 +15,7 @@ const MAX_BACKOFF_MS = 500;
  */
 export function backoffOrThrow(error: unknown, signal: AbortSignal, ports: Ports): Promise<void> {
   if (!(error instanceof KvError && error.retryable)) return Promise.reject(error);
-  return pause(ports, MIN_BACKOFF_MS + (MAX_BACKOFF_MS - MIN_BACKOFF_MS) * ports.random.next(), signal);
-}
-
-/** Resolves after a delay, or earlier if the signal aborts. */
-export function pause({ timers }: Ports, delayMs: number, signal: AbortSignal): Promise<void> {
-  return new Promise<void>((resolve) => {
-    if (signal.aborted) {
-      resolve();
-      return;
-    }
-    const end = (): void => {
-      timer.cancel();
-      signal.removeEventListener('abort', end);
-      resolve();
-    };
-    const timer = timers.after(delayMs, end);
-    signal.addEventListener('abort', end, { once: true });
-  });
+  return sleep(ports, MIN_BACKOFF_MS + (MAX_BACKOFF_MS - MIN_BACKOFF_MS) * ports.random.next(), signal);
 }
 
 /** Combines a caller's abort signal with its timeout. */
@@ -40,7 +24,7 @@ export class WaitDeadline {
   readonly signal: AbortSignal;
   readonly #timer: TimerHandle | undefined;
 
-  /** @param timeoutMs Undefined means no timeout. */
+  /** @param timeoutMs Undefined means no timeout, and so does one above `MAX_TIMER_MS`. */
   constructor({ timers }: Ports, timeoutMs: number | undefined, signal: AbortSignal | undefined) {
     if (timeoutMs === undefined || timeoutMs > MAX_TIMER_MS) {
       this.signal = signal ?? new AbortController().signal;

@@ -1,4 +1,5 @@
 /** Decides which errors a client retries, on another node or a little later, and how long it waits first. */
+import { backoffMs } from '../../foundation/backoff.ts';
 import type { ErrorCode, KvError } from '../../foundation/errors.ts';
 
 const NODE_ERRORS: readonly ErrorCode[] = ['UNAVAILABLE', 'CLOSED', 'OVERLOADED', 'AUTH_STALE'];
@@ -37,5 +38,5 @@ const ELECTION_ATTEMPTS = 16;
  */
 export function retryPauseMs({ code }: KvError, attempts: number, random: () => number): number {
   const doublings = ELECTION_ERRORS.has(code) ? Math.max(1, attempts - ELECTION_ATTEMPTS) : attempts;
-  return Math.min(MAX_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(doublings, 8)) * random();
+  return backoffMs(FIRST_PAUSE_MS, MAX_PAUSE_MS, doublings) * random();
 }

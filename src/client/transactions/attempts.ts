@@ -3,8 +3,9 @@
  *
  * Invariant: the function runs again only after an attempt that is known to have written nothing.
  */
+import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { pause } from '../recipes/retry_backoff.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { cancelled } from '../requests/call_options.ts';
 import { NO_OPTIONS, type StoreCore } from '../store_core.ts';
 import { streamSignal } from '../store_streams.ts';
@@ -75,9 +76,9 @@ export async function runAttempts<T>(
     turnMs ??= TURN_MS + TURN_FACTOR * (clock.monotonicMs() - startMs);
     // A turn does not hold back other processes, or writes outside transactions.
     if (turn !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
-      const backoffMs = Math.min(MAX_PAUSE_MS, 2 ** attempts) * random.next();
-      const delayMs = Math.min(backoffMs, callOptions().timeoutMs ?? backoffMs);
-      await pause(core.ports, delayMs, streamSignal(core, signal));
+      const pauseMs = backoffMs(1, MAX_PAUSE_MS, attempts) * random.next();
+      const delayMs = Math.min(pauseMs, callOptions().timeoutMs ?? pauseMs);
+      await sleep(core.ports, delayMs, streamSignal(core, signal));
     }
     core.turns ??= new Turns();
     turn = core.turns.take(attempt.footprint);
@@ -93,7 +94,7 @@ async function waitFor(
   if (signal === undefined && timeoutMs === undefined) return turn;
   const done = new AbortController();
   const stop = signal === undefined ? done.signal : AbortSignal.any([signal, done.signal]);
-  const givenUp = pause(ports, timeoutMs ?? Number.MAX_SAFE_INTEGER, stop);
+  const givenUp = sleep(ports, timeoutMs ?? Number.MAX_SAFE_INTEGER, stop);
   return Promise.race([turn, givenUp]).finally(() => done.abort());
 }
 

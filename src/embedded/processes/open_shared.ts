@@ -14,6 +14,7 @@ import type { Channel } from '../../client/types/channel.ts';
 import { closeOnExit, keepProcessAlive } from '../../foundation/close_on_exit.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import { EmbeddedChannel } from '../embedded_channel.ts';
 import { backupOf, OPEN_STALL_MS } from '../embedded_node.ts';
 import type { AnyStore, OpenSettings } from '../open_options.ts';
@@ -53,7 +54,7 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
     const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
     // The default logger drops warnings.
     if (settings.options.logger) logger.warn(warning);
-    else process.emitWarning(warning, { type: 'KvorumWarning', code: 'KVORUM_BACKUP_OF_GUEST' });
+    else emitWarning(warning, 'KVORUM_BACKUP_OF_GUEST');
   }
   if (guest !== undefined) {
     const promote = async (owner: Owner): Promise<void> => {

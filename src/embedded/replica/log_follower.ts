@@ -10,14 +10,15 @@
  * - One question is in flight at a time, and all reads that arrive meanwhile share the next.
  * - A copy that is no longer a past state of the cluster ends with CLUSTER_MISMATCH.
  */
+
 import { plainCall } from '../../client/cluster/call.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { snapshotOfCluster } from '../../client/cluster/cluster_snapshot.ts';
-import { pause } from '../../client/recipes/retry_backoff.ts';
+import { backoffMs, withJitter } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
-import type { Timers } from '../../foundation/ports.ts';
+import { InterruptibleSleep, sleep } from '../../foundation/sleep.ts';
 import { asStorageError } from '../../node/stop_reason.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
 import {
@@ -112,8 +113,8 @@ export class LogFollower {
   provenAt: Moment = { monotonicMs: Number.NEGATIVE_INFINITY, wallMs: Number.NEGATIVE_INFINITY };
   readonly #options: FollowerOptions;
   readonly #stop = new AbortController();
-  readonly #betweenPages: Nap;
-  readonly #betweenQuestions: Nap;
+  readonly #betweenPages: InterruptibleSleep;
+  readonly #betweenQuestions: InterruptibleSleep;
   readonly #loops: Promise<unknown>;
   readonly #proofs: { readonly question: number; readonly askedAt: Moment; readonly index: number }[] = [];
   readonly #errors: { pages?: KvError | undefined; questions?: KvError | undefined } = {};
@@ -123,8 +124,8 @@ export class LogFollower {
   constructor(options: FollowerOptions) {
     const { timers } = options.cluster.ports;
     this.#options = options;
-    this.#betweenPages = new Nap(timers);
-    this.#betweenQuestions = new Nap(timers);
+    this.#betweenPages = new InterruptibleSleep(timers);
+    this.#betweenQuestions = new InterruptibleSleep(timers);
     this.#loops = Promise.all([
       this.#repeat('pages', () => this.#follow()),
       this.#repeat('questions', () => this.#ask()),
@@ -139,13 +140,13 @@ export class LogFollower {
   /** Returns the number of a question that is asked after this call. */
   requestProof(): number {
     this.#isQuestionWanted = true;
-    this.#betweenQuestions.end();
+    this.#betweenQuestions.interrupt();
     return this.#questions + 1;
   }
 
   /** Fetches new entries now, because a call waits for them. */
   hurry(): void {
-    this.#betweenPages.end();
+    this.#betweenPages.interrupt();
   }
 
   /** Call it after every change of the copy. */
@@ -158,8 +159,8 @@ export class LogFollower {
   /** Resolves when nothing changes the copy any more, which on a full disk takes until the copy has ended. */
   async stop(): Promise<void> {
     this.#stop.abort();
-    this.#betweenPages.end();
-    this.#betweenQuestions.end();
+    this.#betweenPages.close();
+    this.#betweenQuestions.close();
     await this.#loops;
   }
 
@@ -180,8 +181,8 @@ export class LogFollower {
         copy.waiters.check();
         // A timeout has taken long enough. A failed download may have been expensive.
         const limitMs = error.code === 'TIMEOUT' ? MIN_BACKOFF_MS : MAX_BACKOFF_MS;
-        const backoffMs = Math.min(limitMs, MIN_BACKOFF_MS * 2 ** failures++);
-        await pause(cluster.ports, (backoffMs * (1 + cluster.ports.random.next())) / 2, signal);
+        const delayMs = withJitter(backoffMs(MIN_BACKOFF_MS, limitMs, failures++), cluster.ports.random);
+        await sleep(cluster.ports, delayMs, signal);
       }
     }
   }
@@ -197,7 +198,7 @@ export class LogFollower {
     if (page.entries.length === 0) return;
     await copy.apply(page.entries);
     if (copy.index >= page.appliedIndex && !copy.waiters.pending && this.#proofs.length === 0)
-      await this.#nap(this.#betweenPages, BATCH_MS);
+      await this.#betweenPages.start(BATCH_MS);
   }
 
   async #ask(): Promise<void> {
@@ -214,11 +215,7 @@ export class LogFollower {
     copy.onChange();
     copy.waiters.check();
     if (!this.#isQuestionWanted)
-      await this.#nap(this.#betweenQuestions, Math.min(maxStaleMs / 4, MAX_PROOF_INTERVAL_MS));
-  }
-
-  async #nap(nap: Nap, delayMs: number): Promise<void> {
-    if (!this.#stop.signal.aborted) await nap.take(delayMs);
+      await this.#betweenQuestions.start(Math.min(maxStaleMs / 4, MAX_PROOF_INTERVAL_MS));
   }
 
   async #fetch(from: number): ReturnType<typeof fetchPage> {
@@ -255,25 +252,5 @@ export class LogFollower {
     await copy.install({ sizeBytes, chunks: reported() });
     this.#errors.pages = undefined;
     logger.info("copied the cluster's data", { revision: copy.stateMachine.revision });
-  }
-}
-
-/** A pause that others can end early. */
-class Nap {
-  end: () => void = () => undefined;
-  readonly #timers: Timers;
-
-  constructor(timers: Timers) {
-    this.#timers = timers;
-  }
-
-  take(delayMs: number): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = this.#timers.after(delayMs, resolve);
-      this.end = () => {
-        timer.cancel();
-        resolve();
-      };
-    });
   }
 }

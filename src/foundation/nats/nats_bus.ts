@@ -8,9 +8,12 @@
  * - The bus leaves a server in lame duck mode only after it has connected and subscribed at another.
  * - An exception from one subscriber is reported and does not affect the others.
  */
+
 import type { Msg, MsgHdrs, NatsConnection, Status, Subscription } from '@nats-io/transport-node';
+import { backoffMs, withJitter } from '../backoff.ts';
 import { KvError, messageOf } from '../errors.ts';
 import type { Ports } from '../ports.ts';
+import { InterruptibleSleep } from '../sleep.ts';
 import type { Bus, BusMessage, BusSubscription, PublishOptions } from './bus.ts';
 import { connectToNats, type Library } from './nats_connection.ts';
 import type { NatsOptions } from './nats_options.ts';
@@ -63,11 +66,12 @@ export class NatsBus implements Bus {
   readonly #reported = new Set<string>();
   #quietUntilMs = Number.NEGATIVE_INFINITY;
   #closed = false;
-  #wake: () => void = () => undefined;
+  readonly #sleep: InterruptibleSleep;
   readonly #running: Promise<void>;
 
   constructor(options: NatsBusOptions) {
     this.#options = options;
+    this.#sleep = new InterruptibleSleep(options.ports.timers);
     this.#running = this.#run();
   }
 
@@ -142,7 +146,7 @@ export class NatsBus implements Bus {
   async close(): Promise<void> {
     if (this.#closed) return this.#running;
     this.#closed = true;
-    this.#wake();
+    this.#sleep.close();
     if (this.#connection !== undefined) await this.#end(this.#connection, this.#connected);
     await this.#running;
   }
@@ -177,21 +181,9 @@ export class NatsBus implements Bus {
       } catch (error) {
         this.#fail(error);
       }
-      const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures, 10));
-      await this.#pause(backoffMs * (0.5 + this.#options.ports.random.next() / 2));
+      const delayMs = backoffMs(INITIAL_BACKOFF_MS, MAX_BACKOFF_MS, failures);
+      await this.#sleep.start(withJitter(delayMs, this.#options.ports.random));
     }
-  }
-
-  /** Waits for `delayMs`, or until the bus is closed. */
-  async #pause(delayMs: number): Promise<void> {
-    if (this.#closed) return;
-    await new Promise<void>((resolve) => {
-      const timer = this.#options.ports.timers.after(delayMs, resolve);
-      this.#wake = () => {
-        timer.cancel();
-        resolve();
-      };
-    });
   }
 
   /** Makes `connection` the current one. Resolves when it needs a successor. */
@@ -210,7 +202,7 @@ export class NatsBus implements Bus {
   async #retire(previous: NatsConnection, isConnected: boolean): Promise<void> {
     if (isConnected) {
       this.#report('moved to another NATS server', { server: this.#connection?.getServer() });
-      await this.#pause(OVERLAP_MS);
+      await this.#sleep.start(OVERLAP_MS);
     }
     await this.#end(previous, isConnected);
   }

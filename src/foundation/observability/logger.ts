@@ -2,8 +2,10 @@
  * The structured logging interface: one machine-readable line per event. pino_logger.ts has the production
  * implementation.
  */
+
 import { isError } from '../errors.ts';
 import type { Clock } from '../ports.ts';
+import { emitWarning } from '../warnings.ts';
 
 export type LogFields = Readonly<Record<string, unknown>>;
 
@@ -23,7 +25,7 @@ export const processWarnings: Logger = {
   ...silentLogger,
   error(message, facts) {
     const error = facts?.['error'];
-    process.emitWarning(isError(error) ? `${message}: ${error.message}` : message, 'KvorumWarning');
+    emitWarning(isError(error) ? `${message}: ${error.message}` : message);
   },
 };
 

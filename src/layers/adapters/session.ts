@@ -6,14 +6,17 @@
  * - `touch` shortens a session only if its request has changed the cookie's lifetime, so a slow request
  *   cannot undo a newer one.
  */
+
 import expressSession from 'express-session';
 import { jsonCodec } from '../../client/codecs.ts';
 import { internalsOf } from '../../client/internals.ts';
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import { wholeFrom } from '../../client/requests/option_names.ts';
 import type { Store, Tuple } from '../../client/types/store_types.ts';
+import { DAY_MS } from '../../foundation/durations.ts';
 import { asError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
@@ -47,7 +50,6 @@ interface Save {
 }
 
 const OPTIONS = new KnownOptions<SessionStoreOptions>('KvorumSessionStore', { ttlMs: wholeFrom(1) });
-const DAY_MS = 86_400_000;
 /** express-session computes a cookie's lifetime anew from two readings of the clock. */
 const LIFETIME_DRIFT_MS = 50;
 
@@ -221,7 +223,7 @@ export class KvorumSessionStore extends expressSession.Store {
 
   /** Calls back once, even if the callback throws. Without a callback, an error becomes a process warning. */
   #answer<T>(callback: Callback<T> | undefined, work: (view: View) => Promise<T>): void {
-    const report: Callback<T> = callback ?? ((error) => error && process.emitWarning(error));
+    const report: Callback<T> = callback ?? ((error) => error && emitWarning(error));
     this.#view.use(work).then(
       (result) => report(null, result),
       (error: unknown) => report(asError(error)),

@@ -3,11 +3,13 @@
  *
  * Invariant: the key `a:b` is stored as ['unstorage', ...base, 'a', 'b'], so a base selects whole segments.
  */
+
 import { exactCodec, stringCodec, typeName } from '../../client/codecs.ts';
 import { internalsOf } from '../../client/internals.ts';
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import type { Tuple } from '../../client/types/store_types.ts';
 import { asError, invalidArgument } from '../../foundation/errors.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
@@ -73,7 +75,7 @@ export function kvorumDriver(store: StoreOrPromise, options: DriverOptions = {})
   const {
     base,
     ttl = 0,
-    onError = (error: Error) => process.emitWarning(error),
+    onError = (error: Error) => emitWarning(error),
   } = OPTIONS.check(options, isStrict(store));
   const prefix = ['unstorage', ...prefixOf(base)];
   const texts = new AdapterView(store, prefix, stringCodec);

@@ -5,13 +5,15 @@
  * - Each batch is one transaction that also records its progress, so any program can resume the work.
  * - A unique index becomes ready in a transaction that finds no marks.
  */
-import { MAX_TIMER_MS, pause } from '../../client/recipes/retry_backoff.ts';
+
 import { cancelled } from '../../client/requests/call_options.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { MAX_TIMER_MS } from '../../foundation/ports.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { parseRecord } from '../../wire/queue/job_keys.ts';
 import { removeExtraEntries } from './check.ts';
@@ -281,7 +283,7 @@ export async function waitFor(
   const ended = new AbortController();
   const stop = signal ? AbortSignal.any([signal, ended.signal]) : ended.signal;
   const delayMs = Math.min(timeoutMs ?? MAX_TIMER_MS, MAX_TIMER_MS);
-  const givenUp = pause(core.ports, delayMs, stop).then(() => {
+  const givenUp = sleep(core.ports, delayMs, stop).then(() => {
     if (signal?.aborted) throw cancelled(false);
     throw new KvError('TIMEOUT', `the backfill of ${name} did not end within ${delayMs} ms; it goes on`);
   });

@@ -1,10 +1,10 @@
 /** One claim of a job, and the `Job` through which the application ends it. */
 
 import type { TransactionInternals } from '../../client/internals.ts';
-import { pause } from '../../client/recipes/retry_backoff.ts';
 import { streamSignal } from '../../client/store_streams.ts';
 import { hasCode, invalidArgument, isError, KvError, shortened } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { type ActiveRecord, type Failure, NOT_JSON } from '../../wire/queue/job_keys.ts';
 import { type JobAction, when } from '../../wire/queue/job_moves.ts';
@@ -206,7 +206,7 @@ export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise
       if (signal?.aborted) break;
       if (!hasCode(error, 'UNSUPPORTED') || leftMs() <= UPGRADE_POLL_MS) throw error;
       warnings.warnOnce('release', error.message);
-      await pause(core.ports, UPGRADE_POLL_MS, streamSignal(core, signal));
+      await sleep(core.ports, UPGRADE_POLL_MS, streamSignal(core, signal));
     }
   }
   throw new KvError('CANCELLED', 'the claim was cancelled', { cause: signal?.reason });

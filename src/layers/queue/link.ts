@@ -3,15 +3,16 @@
  *
  * Invariant: a call with an unknown outcome is repeated under its own name, so it returns the same jobs.
  */
+
 import { exactCodec, jsonCodec } from '../../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../../client/internals.ts';
-import { pause } from '../../client/recipes/retry_backoff.ts';
 import { onAbort } from '../../client/requests/call_options.ts';
 import { checkCount, valueBytes } from '../../client/requests/operations.ts';
 import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import type { Codec, Store } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import type { Operation, TxnOp, TxnResult } from '../../kv/model/command.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { type ActiveRecord, parseRecord, QueueKeys } from '../../wire/queue/job_keys.ts';
@@ -149,7 +150,7 @@ export class QueueLink {
         endMs ??= clock.monotonicMs() + CALL_MS;
         if (!isPassing || stop?.aborted || clock.monotonicMs() > endMs)
           throw new KvError(error.code, error.message, { maybeApplied: true, cause: error });
-        await pause(core.ports, RETRY_MS * random.next(), core.closeController.signal);
+        await sleep(core.ports, RETRY_MS * random.next(), core.closeController.signal);
         request = { ...request, isRetry: true, waitMs: 0 };
       }
     }

@@ -8,11 +8,14 @@
  * - A result that is given up is reported with its job.
  * - No error ends the worker: only `close` and the closing of the store do.
  */
+
 import { AsyncResource } from 'node:async_hooks';
-import { MAX_TIMER_MS } from '../../client/recipes/retry_backoff.ts';
 import { onAbort } from '../../client/requests/call_options.ts';
+import { withJitter } from '../../foundation/backoff.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
+import { MAX_TIMER_MS } from '../../foundation/ports.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import type { JobAction } from '../../wire/queue/job_moves.ts';
 import { MAX_CALL_JOBS, newWorkerId } from '../../wire/queue/work_codec.ts';
 import { Claim, failureOf, UPGRADE_POLL_MS } from './claim.ts';
@@ -220,7 +223,7 @@ export class WorkLoop implements QueueWorker {
   #failed(error: unknown, due: readonly Held[]): void {
     const { clock, random } = this.#queue.core.ports;
     const nowMs = clock.monotonicMs();
-    const retryMs = Math.min(MAX_RETRY_MS, this.#queue.rules.visibilityMs / 6) * (0.5 + random.next() / 2);
+    const retryMs = withJitter(Math.min(MAX_RETRY_MS, this.#queue.rules.visibilityMs / 6), random);
     const isEarlierRelease = hasCode(error, 'UNSUPPORTED') && due.length === 0;
     if (!isEarlierRelease || !this.#hasReportedRelease) this.#report(error, undefined);
     this.#hasReportedRelease ||= isEarlierRelease;
@@ -282,9 +285,9 @@ export class WorkLoop implements QueueWorker {
 
   #report(error: unknown, job: Job<unknown> | undefined): void {
     const warn = (cause: unknown): void =>
-      process.emitWarning(
+      emitWarning(
         `a worker of the queue ${JSON.stringify(this.#queue.name)}: ${failureOf(cause).error}`,
-        { type: 'KvorumWarning', code: 'KVORUM_QUEUE_ERROR' },
+        'KVORUM_QUEUE_ERROR',
       );
     const { onError = warn } = this.#options;
     (async () => this.#isolated(() => onError(error, job)))().catch(warn);

@@ -17,8 +17,9 @@
  */
 
 import * as z from 'zod';
+import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
-import type { TimerHandle } from '../../foundation/ports.ts';
+import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId } from '../../raft/types.ts';
 import type { SnapshotFile, SnapshotKey } from '../../storage/snapshot/snapshot_store.ts';
@@ -67,11 +68,12 @@ export class Repair {
   #closed = false;
   #stuckIndex = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
-  #timer: { handle: TimerHandle; wake: () => void } | undefined;
+  readonly #sleep: InterruptibleSleep;
 
   constructor(replicator: Replicator, options: RepairOptions) {
     this.#replicator = replicator;
     this.#options = options;
+    this.#sleep = new InterruptibleSleep(replicator.timers);
   }
 
   /**
@@ -124,12 +126,12 @@ export class Repair {
    * transfer leadership immediately.
    */
   onBecameLeader(): void {
-    if (this.#running) this.#timer?.wake();
+    if (this.#running) this.#sleep.interrupt();
   }
 
   close(): void {
     this.#closed = true;
-    this.#timer?.wake();
+    this.#sleep.close();
     this.#unblock();
   }
 
@@ -164,7 +166,7 @@ export class Repair {
 
   async #run(): Promise<void> {
     const { logger, applier } = this.#replicator;
-    for (let delayMs = RETRY_MS; !this.#closed; delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)) {
+    for (let failures = 0; !this.#closed; failures++) {
       try {
         // The install resumes apply, which may hit new corruption before the attempt returns.
         if ((await this.#repair()) && applier.appliedIndex >= this.#stuckIndex) {
@@ -177,7 +179,7 @@ export class Repair {
       } catch (error) {
         logger.warn('failed to repair the corrupt store; retrying', { error });
       }
-      await this.#pause(delayMs);
+      await this.#sleep.start(backoffMs(RETRY_MS, MAX_RETRY_MS, failures));
     }
   }
 
@@ -255,7 +257,7 @@ export class Repair {
       if (next < offset)
         throw new KvError('UNAVAILABLE', 'snapshot download aborted: the leader is sending another snapshot');
       // Backpressure: wait for disk writes to catch up.
-      if (next === offset) await this.#pause(POLL_MS);
+      if (next === offset) await this.#sleep.start(POLL_MS);
       offset = next;
     }
     return store.finishIncoming();
@@ -275,7 +277,7 @@ export class Repair {
         await rpc.call(peer, PEER_SNAPSHOT, request, SNAPSHOT_REQUEST_TIMEOUT_MS),
       );
       if (made !== undefined) return made;
-      await this.#pause(POLL_MS);
+      await this.#sleep.start(POLL_MS);
     }
     return undefined;
   }
@@ -294,21 +296,9 @@ export class Repair {
         await snapshots.repairWith(file, raft, applier, restore);
         return true;
       }
-      await this.#pause(POLL_MS);
+      await this.#sleep.start(POLL_MS);
     }
     return false;
-  }
-
-  #pause(delayMs: number): Promise<void> {
-    if (this.#closed) return Promise.resolve();
-    return new Promise((resolve) => {
-      const wake = (): void => {
-        this.#timer?.handle.cancel();
-        this.#timer = undefined;
-        resolve();
-      };
-      this.#timer = { handle: this.#replicator.timers.after(delayMs, wake), wake };
-    });
   }
 
   #block(): void {

@@ -17,9 +17,11 @@
  * - Reads are blocked while the engine has switched to the new contents and the state machine has not
  *   (`switchover`).
  */
+
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { TimerHandle, Timers } from '../../foundation/ports.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import type { RaftCore, SnapshotChunk, SnapshotMeta, SnapshotSource } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
@@ -59,10 +61,11 @@ export class Snapshots implements SnapshotSource {
   #retry: TimerHandle | undefined;
   #closed = false;
   /** Interrupts the wait for disk space in `#resetLog`. Set only during that wait. */
-  #wake: (() => void) | undefined;
+  readonly #sleep: InterruptibleSleep;
 
   constructor(options: SnapshotsOptions) {
     this.#options = options;
+    this.#sleep = new InterruptibleSleep(options.timers);
     options.store.onDiscarded = (error) =>
       options.warn('discarded a corrupt outgoing snapshot; creating a new one', error);
   }
@@ -84,7 +87,7 @@ export class Snapshots implements SnapshotSource {
   close(): void {
     this.#closed = true;
     this.#retry?.cancel();
-    this.#wake?.();
+    this.#sleep.close();
   }
 
   latest(): SnapshotMeta | undefined {
@@ -322,7 +325,7 @@ export class Snapshots implements SnapshotSource {
    * retries until space is free.
    */
   async #resetLog(index: number, term: number): Promise<void> {
-    const { log, timers, warn } = this.#options;
+    const { log, warn } = this.#options;
     for (;;) {
       try {
         return await log.reset(index, term);
@@ -330,14 +333,7 @@ export class Snapshots implements SnapshotSource {
         if (this.#closed || !(error instanceof KvError && error.code === 'NO_SPACE')) throw error;
         warn('no disk space to reset the log after installing a snapshot; retrying', error);
       }
-      await new Promise<void>((resolve) => {
-        const timer = timers.after(RETRY_MS, resolve);
-        this.#wake = () => {
-          timer.cancel();
-          resolve();
-        };
-      });
-      this.#wake = undefined;
+      await this.#sleep.start(RETRY_MS);
     }
   }
 

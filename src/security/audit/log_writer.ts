@@ -14,8 +14,10 @@
  * - Each write is preceded by a check that the file is in place and has its size. Otherwise the chain
  *   continues in a new file, so that verification reports what is missing.
  */
+
 import { hash } from 'node:crypto';
 import { join } from 'node:path';
+import { DAY_MS } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { AuditSettings } from '../../foundation/settings/config_schema.ts';
@@ -28,7 +30,6 @@ import type { QueuedRecord, RecordQueue } from './record_queue.ts';
 
 export const MAX_UNSIGNED_RECORDS = 1_000;
 export const MAX_UNSIGNED_MS = 60_000;
-const DAY_MS = 86_400_000;
 /** How much text is hashed in one step, about a millisecond of work. */
 const BATCH_CHARACTERS = 128 * 1024;
 const TORN_TEXT_LENGTH = 1_000;

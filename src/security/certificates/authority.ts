@@ -6,6 +6,7 @@
  * - A CA signs only certificates and revocation lists.
  * - Issued certificates cannot sign other certificates.
  */
+
 import {
   createHash,
   createPrivateKey,
@@ -13,6 +14,7 @@ import {
   type KeyObject,
   X509Certificate,
 } from 'node:crypto';
+import { DAY_MS } from '../../foundation/durations.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import {
   bitString,
@@ -38,7 +40,6 @@ import {
   signDer,
 } from './x509.ts';
 
-const DAY_MS = 86_400_000;
 /** Certificates are backdated by this much to tolerate clock skew. */
 export const BACKDATED_MS = 300_000;
 const AUTHORITY_DAYS = 3650;

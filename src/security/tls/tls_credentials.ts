@@ -8,15 +8,16 @@
  * - Each reload replaces all options, which invalidates old session tickets. Clients whose CA or certificate
  *   is no longer valid cannot resume.
  */
+
 import { createSecureContext, type SecureContext } from 'node:tls';
 import { isDeepStrictEqual } from 'node:util';
+import { DAY_MS } from '../../foundation/durations.ts';
 import { messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import { filesVersion, readTlsFiles, type TlsFiles, type TlsMaterial } from './tls_files.ts';
 
 const POLL_INTERVAL_MS = 1_000;
-const DAY_MS = 86_400_000;
 const WARN_DAYS = 14;
 
 interface TlsCredentialsOptions {

@@ -22,6 +22,7 @@ import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../foundation/errors.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import { DiskError, OwnLockError } from './disk.ts';
 
 /**
@@ -238,7 +239,7 @@ async function claimSocketOrWarn(
   } catch (error) {
     const problem = `cannot lock ${path} with a lock file (${why}) or a socket (${messageOf(error)})`;
     if (socketName === undefined) throw new DiskError('IO', path, problem, error);
-    process.emitWarning(`${problem}: never open it from two containers or hosts at once`, 'KvorumWarning');
+    emitWarning(`${problem}: never open it from two containers or hosts at once`);
     return 'impossible';
   }
 }

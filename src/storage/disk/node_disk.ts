@@ -14,7 +14,9 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { backoffMs } from '../../foundation/backoff.ts';
 import { isError, messageOf } from '../../foundation/errors.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import { type HeldLock, lockDirectory } from './directory_lock.ts';
 import {
   DirectoryLostError,
@@ -410,9 +412,9 @@ export async function retryOnShortage<T>(
   options: RetryBackoffOptions = {},
 ): Promise<T> {
   const wait = options.wait ?? ((ms) => sleep(ms));
-  const warn = options.warn ?? ((message) => process.emitWarning(message, 'KvorumWarning'));
+  const warn = options.warn ?? emitWarning;
   let waitedMs = 0;
-  for (let waitMs = FIRST_WAIT_MS; ; waitMs = Math.min(2 * waitMs, MAX_WAIT_MS)) {
+  for (let failures = 0; ; failures++) {
     try {
       return await run();
     } catch (error) {
@@ -422,6 +424,7 @@ export async function retryOnShortage<T>(
         warn(`out of file descriptors or memory; retrying: ${problem}`);
       }
     }
+    const waitMs = backoffMs(FIRST_WAIT_MS, MAX_WAIT_MS, failures);
     await wait(waitMs);
     waitedMs += waitMs;
   }

@@ -25,6 +25,7 @@ import {
   type VersionsRequest,
 } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import type { Memtable } from '../memtable/memtable.ts';
 import { MemtablePool } from '../memtable/memtable.ts';
 import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
@@ -153,7 +154,7 @@ export class StorageEngine implements Engine {
     this.#updateThrottle();
     const delayMs = this.#throttle.delayMs(this.#clock.monotonicMs());
     if (delayMs <= 0) return Promise.resolve();
-    return new Promise((resolve) => this.#timers.after(delayMs, resolve));
+    return sleep({ timers: this.#timers }, delayMs);
   }
 
   latest(key: Uint8Array): StoredRecord | undefined {

@@ -15,8 +15,9 @@
 
 import { asError, KvError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
-import type { Clock, TimerHandle, Timers } from '../../foundation/ports.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
+import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { DiskError } from '../disk/disk.ts';
 import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
@@ -301,7 +302,7 @@ export class FlushQueue {
   readonly flushSeconds = new Histogram(FLUSH_BOUNDS);
   readonly #options: FlushQueueOptions;
   #running: Promise<void> | undefined;
-  #retry: { timer: TimerHandle; wake: () => void } | undefined;
+  readonly #retry: InterruptibleSleep;
   #suspended = false;
   #noSpace = false;
   #behind = false;
@@ -310,6 +311,7 @@ export class FlushQueue {
 
   constructor(options: FlushQueueOptions) {
     this.#options = options;
+    this.#retry = new InterruptibleSleep(options.timers);
   }
 
   /** True while writes must stall because too many memtables await a flush. */
@@ -343,7 +345,7 @@ export class FlushQueue {
   /** Waits for the running flush and starts no new one until `resume`. */
   async suspend(): Promise<void> {
     this.#suspended = true;
-    this.#retry?.wake();
+    this.#retry.interrupt();
     await this.#running;
   }
 
@@ -392,24 +394,13 @@ export class FlushQueue {
     if (isNoSpace(error)) {
       this.#noSpace = true;
       this.#update();
-      if (!this.#suspended) await this.#waitBeforeRetry();
+      if (!this.#suspended) await this.#retry.start(RETRY_MS);
       return true;
     }
     const failure = asError(error);
     this.fail(failure);
     this.#options.onFailure(failure);
     return false;
-  }
-
-  #waitBeforeRetry(): Promise<void> {
-    return new Promise((resolve) => {
-      const wake = (): void => {
-        this.#retry?.timer.cancel();
-        this.#retry = undefined;
-        resolve();
-      };
-      this.#retry = { timer: this.#options.timers.after(RETRY_MS, wake), wake };
-    });
   }
 
   #update(): void {

@@ -13,8 +13,10 @@
  * - A full disk is retried every second. Any other error fails the log, as does a sync that fails with
  *   NO_SPACE.
  */
+
 import { exponentialBounds, Histogram } from '../../../foundation/observability/metrics/instruments.ts';
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
+import { sleep } from '../../../foundation/sleep.ts';
 import type { Disk } from '../../disk/disk.ts';
 import { removeFile } from '../recovery/recovery.ts';
 import { HEADER_BYTES } from '../segments/format.ts';
@@ -275,7 +277,7 @@ export class SegmentSpace {
    */
   waitForProgress(): Promise<void> {
     if (this.#work === undefined) {
-      return new Promise((resolve) => this.#options.ports.timers.after(IDLE_POLL_MS, resolve));
+      return sleep(this.#options.ports, IDLE_POLL_MS);
     }
     return new Promise((resolve) => this.#stepWaiters.push(resolve));
   }

@@ -11,9 +11,11 @@
  * - Running jobs and `close` keep the process alive. An idle worker does not.
  * - The worker never touches stdout, and touches stderr only when it has output, such as Node warnings.
  */
+
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
 import { KvError, messageOf } from '../../../foundation/errors.ts';
+import { emitWarning } from '../../../foundation/warnings.ts';
 import { workerFile } from '../../../foundation/worker_file.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
@@ -238,9 +240,8 @@ async function loadBundledCode(): Promise<void> {
 
 function warnInlineFallback(error: unknown): void {
   const problem = messageOf(error);
-  process.emitWarning(
+  emitWarning(
     `cannot start a worker thread, so flushes and compactions run on the store's thread: ${problem}`,
-    'KvorumWarning',
   );
 }
 
