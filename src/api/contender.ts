@@ -6,7 +6,7 @@
 import { LeaseKeeper } from '../client/locks/lease_keeper.ts';
 import type { RecipeStore } from '../client/recipes/lock_queue.ts';
 import { AcquireAttempt, type QueueEntry, queueOf } from '../client/recipes/lock_queue.ts';
-import { backoffOrThrow, WaitDeadline } from '../client/recipes/retry_backoff.ts';
+import { backoffOrThrow, WaitDeadline } from '../client/recipes/waiting.ts';
 import type { KeptLease } from '../client/types/lease_types.ts';
 import { KvError } from '../foundation/errors.ts';
 import { momentOf } from '../foundation/moment.ts';

@@ -24,7 +24,7 @@ import type { Metrics, MetricsRegistry, Sample } from '../foundation/observabili
 import { prometheusText } from '../foundation/observability/metrics/registry.ts';
 import type { Service } from '../service/service.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
-import type { NetworkOptions } from './peer_ways.ts';
+import type { NetworkOptions } from './peer_transports.ts';
 import type { ClientTls } from './security/client_tls.ts';
 
 export interface ApiOptions {

@@ -59,7 +59,7 @@ import {
   openBus,
   ownPeerAddresses,
   peerWays,
-} from './peer_ways.ts';
+} from './peer_transports.ts';
 import { openProbes, type Probes } from './probes.ts';
 import {
   openSecurity,

@@ -27,7 +27,7 @@ import {
   setEntryValue,
   waitForDeletion,
 } from '../recipes/lock_queue.ts';
-import { backoffOrThrow, WaitDeadline } from '../recipes/retry_backoff.ts';
+import { backoffOrThrow, WaitDeadline } from '../recipes/waiting.ts';
 import { storedKeyOf } from '../requests/key_range.ts';
 import { withDeferredError } from '../requests/known_options.ts';
 import { checkTtl, type EntryCodec, type StoreLimits, valueBytes } from '../requests/operations.ts';

@@ -21,7 +21,7 @@ import type { AnyStore, OpenSettings } from '../open_options.ts';
 import { storeView } from '../store_view.ts';
 import { lastHeartbeatMs } from './directory_socket.ts';
 import type { Owner } from './owner.ts';
-import { identityIn, Seat } from './seat.ts';
+import { identityIn, Seat } from './participant.ts';
 import { SharedChannel } from './shared_channel.ts';
 
 export async function openShared(settings: OpenSettings): Promise<AnyStore> {

@@ -7,7 +7,7 @@
  * - Retries stop at the client's deadline or etcd's request timeout, or when the client disconnects or the
  *   listener closes.
  */
-import { backoffOrThrow } from '../../../client/recipes/retry_backoff.ts';
+import { backoffOrThrow } from '../../../client/recipes/waiting.ts';
 import { type ErrorCode, KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { CallContext, Method, ServiceTable, UnaryMethod } from '../method.ts';

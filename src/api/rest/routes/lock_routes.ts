@@ -11,7 +11,7 @@ import {
   readQueueHead,
   setEntryValue,
 } from '../../../client/recipes/lock_queue.ts';
-import { WaitDeadline } from '../../../client/recipes/retry_backoff.ts';
+import { WaitDeadline } from '../../../client/recipes/waiting.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
