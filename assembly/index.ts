@@ -1,5 +1,4 @@
-// The whole ABI between the WebAssembly build and its JavaScript wrappers (src/storage/memtable/memtable.ts,
-// src/storage/bloom.ts).
+// The whole ABI between the WebAssembly build and its JavaScript wrappers in src/storage/.
 
 // The wrappers also read the header words (arena.ts) and version fields (memtable.ts) through views, as
 // specified in docs/internals/formats/memtable.md. Only the debug build checks trusted addresses.

@@ -61,7 +61,7 @@ async function measureTransaction(emit: Emit, options: BenchOptions): Promise<vo
           { type: 'put', key: to, value: credit.value + 1 },
         ],
       });
-      if (!succeeded) throw new Error('a transaction without rivals failed');
+      if (!succeeded) throw new Error('a transaction without contention failed');
     },
   };
   const turns = Object.entries(peers).map(

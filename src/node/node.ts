@@ -240,8 +240,8 @@ export class KvorumNode {
       );
     return dispatchStatusQuery(body, {
       ...this.#checks.responders,
-      upgrade: (question) => this.features.answer(question),
-      queue: (question) => this.#queues.answer(question),
+      upgrade: (query) => this.features.answer(query),
+      queue: (query) => this.#queues.answer(query),
     });
   }
 

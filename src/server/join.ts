@@ -36,7 +36,7 @@ export interface JoinOptions {
   /** The new node's addresses. A wildcard host is replaced by the host that the members see. */
   readonly own: MemberAddRequest;
   /** The transports over which this node connects to peers. */
-  readonly ways: readonly PeerConnector[];
+  readonly connectors: readonly PeerConnector[];
   readonly ports: Ports;
   readonly logger: Logger;
 }
@@ -81,10 +81,10 @@ async function routesToMembers(admin: AdminClient, options: JoinOptions): Promis
 function probe(
   { clusterId }: MembersResponse,
   member: MemberInfo,
-  { ports, ways }: JoinOptions,
+  { ports, connectors }: JoinOptions,
 ): Promise<ProbedRoute> {
   const { id, peerAddress: address } = member;
-  return probePeer({ clusterId, id, address, ports, connectors: ways, timeoutMs: PROBE_TIMEOUT_MS });
+  return probePeer({ clusterId, id, address, ports, connectors, timeoutMs: PROBE_TIMEOUT_MS });
 }
 
 function leaderUnreachableError(leader: MemberInfo | undefined, cause: unknown): KvError {

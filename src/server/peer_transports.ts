@@ -54,17 +54,17 @@ export interface NetworkOptions {
 }
 
 /** @param natsName This node's name in NATS subjects. */
-export function peerWays(
+export function peerConnectors(
   { config, addresses, bus, peerTls, ports }: NetworkOptions,
   natsName: string,
 ): PeerConnector[] {
-  const ways: PeerConnector[] = [];
+  const connectors: PeerConnector[] = [];
   const { peerListen } = addresses;
   if (peerListen !== undefined)
-    ways.push(new TcpConnector({ listen: peerListen, sockets: peerTls?.sockets() }));
+    connectors.push(new TcpConnector({ listen: peerListen, sockets: peerTls?.sockets() }));
   const { cluster } = config.nats;
-  if (bus !== undefined) ways.push(new NatsConnector({ bus, cluster, name: natsName, ports }));
-  return ways;
+  if (bus !== undefined) connectors.push(new NatsConnector({ bus, cluster, name: natsName, ports }));
+  return connectors;
 }
 
 /** Returns this node's configured peer addresses, comma-separated, in order of preference. */

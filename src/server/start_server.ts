@@ -58,7 +58,7 @@ import {
   natsNameOfNode,
   openBus,
   ownPeerAddresses,
-  peerWays,
+  peerConnectors,
 } from './peer_transports.ts';
 import { openProbes, type Probes } from './probes.ts';
 import {
@@ -337,9 +337,9 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
   const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? defaultName;
   const own = ownAddressesOf(options, founders?.id, addresses, bus === undefined ? undefined : natsName);
   if (join !== undefined) {
-    const ways = peerWays(base, natsName);
+    const connectors = peerConnectors(base, natsName);
     try {
-      const added = await joinCluster({ endpoint: join, joinAs, own, ways, ports, logger });
+      const added = await joinCluster({ endpoint: join, joinAs, own, connectors, ports, logger });
       const { clusterId, id: nodeId } = added;
       return {
         clusterId,
@@ -349,7 +349,7 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
         promote: learner !== true,
       };
     } finally {
-      await Promise.all(ways.map((way) => way.close()));
+      await Promise.all(connectors.map((one) => one.close()));
     }
   }
   if (founders === undefined && learner === true)
@@ -388,7 +388,7 @@ function makeTransport(
   return new StreamTransport({
     id: identity.nodeId,
     clusterId: identity.clusterId,
-    connectors: peerWays(base, natsNameOfNode(config, identity)),
+    connectors: peerConnectors(base, natsNameOfNode(config, identity)),
     maxFrameBytes: peerFrameBytes(config),
     ports,
     listed,

@@ -84,9 +84,9 @@ scenario('fences the old holder and counts an attempt when a claim times out', a
   const id = await jobs.enqueue('x');
   const first = await claimed(jobs);
   await first.extend(300);
-  const rival = queue(client(), 'jobs', options);
-  assert.is(await rival.claim({ waitMs: 200 }), undefined);
-  const second = await claimed(rival);
+  const competitor = queue(client(), 'jobs', options);
+  assert.is(await competitor.claim({ waitMs: 200 }), undefined);
+  const second = await claimed(competitor);
   assert.ok(second.fence > first.fence && second.attempt === 2);
   for (const late of [first.ack, first.fail, first.extend]) await rejects(() => late(), 'JOB_LOST');
   assert.is(await jobs.claim({ waitMs: 200 }), undefined);
@@ -126,8 +126,8 @@ scenario('ends a wait when its signal aborts or the store closes', async (store)
 });
 
 scenario('hands each new job to one waiting claim at once', async (store, client) => {
-  const rivals = [queue(client(), 'jobs'), queue(client(), 'jobs')];
-  const claims = rivals.map(claimed);
+  const competitors = [queue(client(), 'jobs'), queue(client(), 'jobs')];
+  const claims = competitors.map(claimed);
   assert.ok(await pending(Promise.race(claims)));
   await queue(store, 'jobs').enqueue('first');
   await Promise.race(claims);
@@ -155,10 +155,10 @@ scenario('extends a running job and waits for it when the worker closes', async 
   let finish: ((value: unknown) => void) | undefined;
   const worker = jobs.work(() => new Promise((resolve) => (finish = resolve)), { concurrency: 2 });
   await until(() => finish !== undefined);
-  const rival = queue(client(), 'jobs');
-  assert.is(await rival.claim({ waitMs: 300 }), undefined);
+  const competitor = queue(client(), 'jobs');
+  assert.is(await competitor.claim({ waitMs: 300 }), undefined);
   const closing = worker.close();
-  assert.is(await rival.claim({ waitMs: 300 }), undefined);
+  assert.is(await competitor.claim({ waitMs: 300 }), undefined);
   await jobs.enqueue('next');
   assert.ok(await pending(closing));
   finish?.(undefined);

@@ -767,16 +767,16 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [{ find: ", this.unchanged(['seen', id], 0)]", replace: ']' }],
   },
   {
-    name: 'replica-takes-an-earlier-proof',
+    name: 'replica-takes-an-earlier-read-index',
     seed: 1,
-    what: 'A linearizable read of a replica shares a question that is already in flight: it misses a write that was acknowledged since.',
+    what: 'A linearizable read of a replica shares a request for a read index that is already in flight: it misses a write that was acknowledged since.',
     file: 'src/embedded/replica/log_follower.js',
     by: ['revision'],
     settings: { kinds: ['delay'], parts: ['replicas'] },
     edits: [
       {
-        find: 'return this.#questions + 1;',
-        replace: 'return Math.max(this.#questions, this.provenQuestion + 1);',
+        find: 'return this.#requests + 1;',
+        replace: 'return Math.max(this.#requests, this.reachedRequest + 1);',
       },
     ],
   },

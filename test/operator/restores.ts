@@ -76,19 +76,20 @@ export class Restores {
       ({ name }) => point.generation === undefined || name === point.generation,
     );
     const snapshots = this.#newestSnapshots(generations);
-    const rival = await this.#unrelatedPair(point);
+    const unrelated = await this.#unrelatedPair(point);
     const result = await this.#restoreToSpare(point);
     if (result instanceof KvError) {
       stage.note(
         `  restore of ${describePoint(point)} refused: ${result.code} ${result.message.split('\n')[0]}`,
       );
-      stage.count(rival === undefined ? 'restore refused' : 'restore refuses to choose');
+      stage.count(unrelated === undefined ? 'restore refused' : 'restore refuses to choose');
       return result;
     }
     const restored = { ...result, state: await this.#serve(known) };
     const what = `the restore of ${describePoint(point)} gives ${restored.state}`;
     stage.note(`  ${what}`);
-    if (rival !== undefined) throw new Violation('restore-chooses', `${what}, but ${rival} are unrelated`);
+    if (unrelated !== undefined)
+      throw new Violation('restore-chooses', `${what}, but ${unrelated} are unrelated`);
     this.#judge(point, restored, what);
     const missed = kind === 'the newest' && snapshots.find((state) => !restored.state.follows(state));
     if (missed) throw new Violation('restore-moment', `${what}, but an intact snapshot has ${missed}`);

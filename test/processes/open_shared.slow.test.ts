@@ -76,7 +76,7 @@ for (const end of ['close', 'kill'] as const)
     const lease = await one.leases.grant({ ttlMs: 60_000 });
     await one.put('leased', 'yes', { lease: lease.id });
     const lock = await one.lock('lock');
-    const rival = other.lock('lock');
+    const waiter = other.lock('lock');
     const seen: string[] = [];
     const watch = other.watch({ prefix: 'n/' });
     const watching = (async () => {
@@ -111,10 +111,10 @@ for (const end of ['close', 'kill'] as const)
       assert.equal(own, expected);
     }
     assert.is(ownerOf(path), process.pid);
-    assert.ok(await pending(rival));
+    assert.ok(await pending(waiter));
     assert.not.ok(lock.signal.aborted);
     await lock.release();
-    await (await rival).release();
+    await (await waiter).release();
     assert.is(await other.get('leased'), 'yes');
     await other.leases.revoke(lease.id);
     assert.is(await one.get('leased'), undefined);

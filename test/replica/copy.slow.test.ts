@@ -215,7 +215,7 @@ scenario(
 
 scenario('asks again how far the cluster is once its download has ended', async (site) => {
   await site.replica();
-  assert.ok(site.count('proof') >= 3, 'for the directory, before the download, and after it');
+  assert.ok(site.count('readIndex') >= 3, 'for the directory, before the download, and after it');
 });
 
 scenario('ends before the first entry of a feature level that it does not know', async (site) => {

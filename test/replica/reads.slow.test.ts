@@ -102,12 +102,12 @@ scenario("sees others' writes in linearizable reads, which share their round tri
     await site.direct.put('k', `${i}`);
     assert.is(await reads[i % reads.length]!(), `${i}`);
   }
-  const before = site.count('proof');
+  const before = site.count('readIndex');
   await site.direct.put('k', 'last');
   const values = await Promise.all(Array.from({ length: 500 }, () => replica.get('k')));
   assert.equal([...new Set(values)], ['last']);
-  const proofs = site.count('proof') - before;
-  assert.ok(proofs >= 1 && proofs <= 3, `${proofs} round trips`);
+  const requests = site.count('readIndex') - before;
+  assert.ok(requests >= 1 && requests <= 3, `${requests} round trips`);
   assert.is(site.count(...READS), 0);
 });
 

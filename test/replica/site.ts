@@ -30,7 +30,7 @@ export class Site {
   /** The default directory of a replica. */
   readonly path = join(this.directory, 'replica');
   readonly proxy = new TcpProxy('');
-  /** The calls that the node has received. A request for a proof counts as `proof`. */
+  /** The calls that the node has received. A request for a read index counts as `readIndex`. */
   readonly calls: string[] = [];
   address = '';
   server!: Server;
@@ -47,8 +47,8 @@ export class Site {
       clientAdvertise: this.address,
     };
     const begin = ({ operation, request }: { operation: string; request: unknown }): void => {
-      const isProof = operation === 'archiveLog' && (request as { waitMs: number }).waitMs === 0;
-      this.calls.push(isProof ? 'proof' : operation);
+      const isReadIndex = operation === 'archiveLog' && (request as { waitMs: number }).waitMs === 0;
+      this.calls.push(isReadIndex ? 'readIndex' : operation);
     };
     this.server = await startServer({
       path,

@@ -36,7 +36,7 @@ function createFixture(service: Partial<LocalService> = {}): Fixture {
   const buffer = Mailbox.allocate();
   const handle: ReaderHandle = {
     port: port2,
-    attachment: { control: new SharedArrayBuffer(4), reader: 0, readers: 1, memories: [], tree: undefined },
+    shared: { control: new SharedArrayBuffer(4), reader: 0, readers: 1, memories: [], tree: undefined },
     mailbox: buffer,
     doorbell: Doorbell.allocate(),
     limits: { maxKeyBytes: 100, maxValueBytes: 100, maxTxnOperations: 1, requestTimeoutMs: 100 },

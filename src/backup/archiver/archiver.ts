@@ -21,7 +21,7 @@ import { ClockRecorder } from '../clock_record.ts';
 import { ArchiveSession, isFatalError, type SessionOptions } from './archive_session.ts';
 
 const RETRY_MS = 2_000;
-/** Without conditional writes: how long a rival's write of the same lease may take to arrive. */
+/** Without conditional writes: how long another archiver's write of the same lease may take to arrive. */
 const LEASE_SETTLE_MS = 2_000;
 const CLOCK_CHECK_MS = 1_000;
 /** The grace period for requests in flight when the archiver stops. */

@@ -21,14 +21,14 @@ import type { AnyStore, OpenSettings } from '../open_options.ts';
 import { storeView } from '../store_view.ts';
 import { lastHeartbeatMs } from './directory_socket.ts';
 import type { Owner } from './owner.ts';
-import { identityIn, Seat } from './participant.ts';
+import { identityIn, Participant } from './participant.ts';
 import { SharedChannel } from './shared_channel.ts';
 
 export async function openShared(settings: OpenSettings): Promise<AnyStore> {
   await refuseUnshareable(settings);
   const { path, config, logger } = settings;
   const backup = await backupOf(settings);
-  const seat = await Seat.take({ path, config, logger, takesOver: true });
+  const participant = await Participant.open({ path, config, logger, takesOver: true });
   let direct: EmbeddedChannel | undefined;
   let isClosing = false;
   const own = ({ node }: Owner): EmbeddedChannel => {
@@ -36,21 +36,21 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
     direct = new EmbeddedChannel(node.service, async () => undefined, realPorts().timers);
     return direct;
   };
-  const guest = seat.owner === undefined ? await joinOwner(seat, settings) : undefined;
-  const channel = new SharedChannel(guest?.channel ?? own(seat.owner!), () => {
+  const guest = participant.owner === undefined ? await joinOwner(participant, settings) : undefined;
+  const channel = new SharedChannel(guest?.channel ?? own(participant.owner!), () => {
     unregister();
     return keepProcessAlive(async () => {
       await channel.idle();
       isClosing = true;
-      await seat.settle();
+      await participant.stopTakeover();
       await guest?.channel.close();
       await direct?.close();
-      await seat.owner?.stopServing();
+      await participant.owner?.stopServing();
       await backup?.stop();
-      await seat.close();
+      await participant.close();
     });
   });
-  if (backup !== undefined && seat.owner === undefined) {
+  if (backup !== undefined && participant.owner === undefined) {
     const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
     // The default logger drops warnings.
     if (settings.options.logger) logger.warn(warning);
@@ -62,16 +62,17 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
       await welcomeOfOwner(guest.client, path);
       if (!isClosing) channel.switchTo(own(owner));
     };
-    seat.onOwned = (owner) => {
+    participant.onOwned = (owner) => {
       promote(owner).catch((error: unknown) => {
         if (!isClosing) logger.error(`cannot use ${path} after taking it over`, { error });
       });
     };
-    if (seat.owner !== undefined) seat.onOwned(seat.owner);
+    if (participant.owner !== undefined) participant.onOwned(participant.owner);
   }
   const store = storeView(settings, channel);
   const unregister = closeOnExit({
-    isBusy: () => channel.busy || direct?.busy === true || seat.owner?.node.expiryBacklog !== undefined,
+    isBusy: () =>
+      channel.busy || direct?.busy === true || participant.owner?.node.expiryBacklog !== undefined,
     close: () => store.close(),
   });
   return store;
@@ -79,22 +80,22 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
 
 /** @throws KvError UNAVAILABLE if the owner does not answer */
 async function joinOwner(
-  seat: Seat,
+  participant: Participant,
   { config, path }: OpenSettings,
 ): Promise<{ readonly client: ClusterClient; readonly channel: Channel }> {
   const ports = realPorts();
   const timeoutMs = config.node.requestTimeoutMs;
-  const client = new ClusterClient({ ...seat.transport, ports, background: unrefPorts(), timeoutMs });
-  seat.onServed = () => client.endpoints.redial();
+  const client = new ClusterClient({ ...participant.transport, ports, background: unrefPorts(), timeoutMs });
+  participant.onServed = () => client.endpoints.redial();
   try {
     const { clusterId, limits } = await welcomeOfOwner(client, path);
-    seat.joined(clusterId);
+    participant.joined(clusterId);
     // A later owner may have this process's settings.
     const maxSessionResults = Math.min(limits.maxSessionResults, config.limits.maxSessionResults);
     return { client, channel: withSessions(new TcpChannel(client), { ports, maxSessionResults, timeoutMs }) };
   } catch (error) {
     client.close();
-    await seat.close();
+    await participant.close();
     throw error;
   }
 }

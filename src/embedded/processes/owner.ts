@@ -21,7 +21,7 @@ import { SOCKET_FILE } from './socket_kind.ts';
 
 /** Guests send their unanswered calls again to the next owner, so there is little to wait for. */
 const CLOSE_TIMEOUT_MS = 1_000;
-const EXIT_CHANCE_MS = 250;
+const DRAIN_INTERVAL_MS = 250;
 const IDLE_POLL_MS = 1;
 const MAX_IDLE_POLLS = 25;
 /** What the node's own work shows as, and the standard streams, which show even while they are idle. */
@@ -56,9 +56,9 @@ export async function startOwner({ path, config, logger }: OwnerOptions): Promis
     batchesWrites: true,
   };
   const listener = await serveDirectory(socket, protocol, logger);
-  const chances = offerExit(node, socket);
+  const draining = drainPeriodically(node, socket);
   const stopServing = (): Promise<void> => {
-    chances.cancel();
+    draining.cancel();
     return listener.close();
   };
   return {
@@ -99,11 +99,11 @@ class SharedDisk extends NodeDisk {
 
 /**
  * Busy guests always have a write on its way to the disk, so the event loop of a finished program would never
- * empty. Unless the program evidently goes on, this lets the node run dry from time to time.
+ * empty. Unless the program evidently goes on, this pauses the guests now and then until the node is idle.
  */
-function offerExit(node: KvorumNode, socket: DirectorySocket): TimerHandle {
+function drainPeriodically(node: KvorumNode, socket: DirectorySocket): TimerHandle {
   const { timers } = unrefPorts();
-  return timers.every(EXIT_CHANCE_MS, () => {
+  return timers.every(DRAIN_INTERVAL_MS, () => {
     if (!process.getActiveResourcesInfo().every((name) => INCONCLUSIVE_RESOURCE.test(name))) return;
     const resume = socket.pause();
     let polls = 0;

@@ -1,6 +1,6 @@
 /**
- * One opener's place at a shared directory: it is the owner, or a guest that takes over when the owner is
- * gone (docs/internals/decisions/0026_the_lock_holder_serves_the_others.md).
+ * One of those who have a shared directory open: it is the owner, or a guest that takes over when the owner
+ * is gone (docs/internals/decisions/0026_the_lock_holder_serves_the_others.md).
  *
  * Invariants:
  * - Only the directory lock decides who owns. A paused owner keeps it, and its guests wait.
@@ -25,7 +25,7 @@ const RETRY_MS = 1_000;
 /** How long a holder of the lock may take to create its socket. */
 const SOCKET_WAIT_MS = 2_000;
 
-export interface SeatOptions extends OwnerOptions {
+export interface ParticipantOptions extends OwnerOptions {
   readonly takesOver: boolean;
 }
 
@@ -34,33 +34,33 @@ export async function identityIn(path: string): Promise<Identity | undefined> {
   return existsSync(`${path}/node.json`) ? readIdentity(new NodeDisk(), path) : undefined;
 }
 
-export class Seat {
+export class Participant {
   owner: Owner | undefined;
   /** Called when a lost connection is worth dialling again. */
   onServed: () => void = () => undefined;
   /** Called after a takeover. */
   onOwned: (owner: Owner) => void = () => undefined;
-  readonly #options: SeatOptions;
+  readonly #options: ParticipantOptions;
   #clusterId: string | undefined;
   #isServersGuest = false;
   #isClosed = false;
-  #seeking: Promise<void> | undefined;
+  #polling: Promise<void> | undefined;
   #lastFailure = '';
 
-  private constructor(options: SeatOptions) {
+  private constructor(options: ParticipantOptions) {
     this.#options = options;
   }
 
   /** @throws KvError LOCKED if the holder does not share; any error of opening a store */
-  static async take(options: SeatOptions): Promise<Seat> {
-    const seat = new Seat(options);
+  static async open(options: ParticipantOptions): Promise<Participant> {
+    const participant = new Participant(options);
     const ports = realPorts();
     let deadlineMs: number | undefined;
     let holder = '';
     while (!(await isServed(options.path))) {
       try {
-        seat.owner = await seat.#own();
-        return seat;
+        participant.owner = await participant.#own();
+        return participant;
       } catch (error) {
         if (!isLocked(error)) throw error;
         // Short programs pass the lock on, and each has its own time to create the socket.
@@ -71,9 +71,9 @@ export class Seat {
       }
       await sleep(ports, POLL_MS);
     }
-    seat.#isServersGuest = belongsToServer(options.path);
-    seat.#clusterId = (await identityIn(options.path))?.clusterId;
-    return seat;
+    participant.#isServersGuest = belongsToServer(options.path);
+    participant.#clusterId = (await identityIn(options.path))?.clusterId;
+    return participant;
   }
 
   /** The options that lead a cluster client to the owner, whatever addresses the members have. */
@@ -87,8 +87,8 @@ export class Seat {
           this.#isServersGuest = belongsToServer(path);
         })
         .once('close', () => {
-          this.#seeking ??= this.#seek().finally(() => {
-            this.#seeking = undefined;
+          this.#polling ??= this.#pollForOwner().finally(() => {
+            this.#polling = undefined;
           });
         });
     },
@@ -100,13 +100,13 @@ export class Seat {
   }
 
   /** Gives up taking over. Resolves once `owner` is final. REQUIRES: the caller keeps the process alive. */
-  async settle(): Promise<void> {
+  async stopTakeover(): Promise<void> {
     this.#isClosed = true;
-    await this.#seeking;
+    await this.#polling;
   }
 
   async close(): Promise<void> {
-    await this.settle();
+    await this.stopTakeover();
     await this.owner?.stop();
   }
 
@@ -117,7 +117,7 @@ export class Seat {
   }
 
   /** Runs until some process serves the directory. Never rejects. */
-  async #seek(): Promise<void> {
+  async #pollForOwner(): Promise<void> {
     const { path, logger } = this.#options;
     const ports = unrefPorts();
     let retryAtMs = 0;

@@ -2,8 +2,8 @@
  * A replica inside an application: serves reads from its copy, once the copy is as current as a read needs.
  *
  * Invariants:
- * - A linearizable read waits for a proof that was asked for after the read began (log_follower.ts).
- * - A weaker read needs a proof that is at most `maxStaleMs` old.
+ * - A linearizable read waits for a read index that was requested after the read began (log_follower.ts).
+ * - A weaker read needs the copy to have reached a read index that is at most `maxStaleMs` old.
  * - Every read sees the writes that `sawWrite` has reported.
  */
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
@@ -60,8 +60,8 @@ export class ApplicationReplica {
     const replica = new ApplicationReplica(options, copy, new LogFollower({ ...options, copy, directory }));
     try {
       await replica.#caughtUp(1);
-      // The first question is as old as the download.
-      await replica.#caughtUp(replica.#follower.requestProof());
+      // The first read index is as old as the download.
+      await replica.#caughtUp(replica.#follower.requestReadIndex());
       // A copy that was kept may have needed no entry.
       await copy.checkLevel();
     } catch (error) {
@@ -79,7 +79,7 @@ export class ApplicationReplica {
     const ranges = new RangeReads(this, copy.stateMachine.writer, ports, config.node);
     this.range = (request, call) => ranges.range(request, call);
     copy.onChange = () => {
-      follower.checkProofs();
+      follower.checkReadIndexes();
       this.#publishFreshness();
     };
     let sweeps = 0;
@@ -150,24 +150,24 @@ export class ApplicationReplica {
     const { copy } = this;
     // A past revision that the copy has reads the same everywhere. Only the cluster knows if a later exists.
     const isAhead = revision > copy.stateMachine.revision;
-    const needsProof = isAhead || (level === 'linearizable' && revision === 0);
-    if (!needsProof && this.#isReadable(minRevision)) return read();
+    const needsReadIndex = isAhead || (level === 'linearizable' && revision === 0);
+    if (!needsReadIndex && this.#isReadable(minRevision)) return read();
     if (copy.failure !== undefined) throw copy.failure;
     const { cluster, ports } = this.#options;
     const follower = this.#follower;
-    const question = needsProof || this.#freshForMs() < 0 ? follower.requestProof() : 0;
+    const request = needsReadIndex || this.#freshForMs() < 0 ? follower.requestReadIndex() : 0;
     const isReady = (): boolean =>
-      (!needsProof && this.#isReadable(minRevision)) ||
-      (question > 0 && follower.provenQuestion >= question && this.#hasRevision(minRevision));
-    const isCutOff = (): boolean => !needsProof && follower.error !== undefined && this.#freshForMs() < 0;
+      (!needsReadIndex && this.#isReadable(minRevision)) ||
+      (request > 0 && follower.reachedRequest >= request && this.#hasRevision(minRevision));
+    const isCutOff = (): boolean => !needsReadIndex && follower.error !== undefined && this.#freshForMs() < 0;
     const deadlineMs = ports.clock.monotonicMs() + (options?.timeoutMs ?? cluster.timeoutMs);
-    const error = (): KvError => this.#behindError(needsProof);
+    const error = (): KvError => this.#behindError(needsReadIndex);
     const attempt = (): MaybePromise<T> => {
       if (isReady()) return read();
       if (isCutOff()) throw error();
       return copy.waiters.until(() => isReady() || isCutOff(), deadlineMs, error).then(attempt);
     };
-    follower.hurry();
+    follower.fetchNow();
     return attempt();
   }
 
@@ -175,7 +175,7 @@ export class ApplicationReplica {
   async sawWrite(revision: number): Promise<void> {
     const { stateMachine, waiters } = this.copy;
     if (stateMachine.revision >= revision) return;
-    this.#follower.hurry();
+    this.#follower.fetchNow();
     const deadlineMs = this.#options.ports.clock.monotonicMs() + OWN_WRITE_MS;
     const isOver = (): boolean =>
       stateMachine.revision >= revision || this.seen.written > stateMachine.revision;
@@ -201,12 +201,12 @@ export class ApplicationReplica {
     }
   }
 
-  /** Waits for a proof. Outlasts failures of the follower for as long as a call would. */
-  async #caughtUp(question: number): Promise<void> {
+  /** Waits for a request's read index. Outlasts failures of the follower for as long as a call would. */
+  async #caughtUp(request: number): Promise<void> {
     const { cluster, ports } = this.#options;
     const follower = this.#follower;
     const { waiters, engine } = this.copy;
-    const isCurrent = (): boolean => follower.provenQuestion >= question;
+    const isCurrent = (): boolean => follower.reachedRequest >= request;
     const error = (): KvError => follower.error ?? this.#behindError(true);
     while (!isCurrent()) {
       const isStuck = (): boolean => follower.error !== undefined || engine.noSpace;
@@ -229,7 +229,7 @@ export class ApplicationReplica {
   /** Negative if the copy is stale. */
   #freshForMs(): number {
     const { ports, maxStaleMs } = this.#options;
-    return maxStaleMs - elapsedMs(ports.clock, this.#follower.provenAt);
+    return maxStaleMs - elapsedMs(ports.clock, this.#follower.currentAt);
   }
 
   #publishFreshness(): void {
@@ -239,14 +239,14 @@ export class ApplicationReplica {
     publisher.publishFreshUntil(untilMs);
   }
 
-  #behindError(needsProof: boolean): KvError {
+  #behindError(needsReadIndex: boolean): KvError {
     const { maxStaleMs, path } = this.#options;
     const cause = this.copy.engine.noSpace
       ? new KvError('NO_SPACE', `not enough disk space for the replica in ${path}`)
       : this.#follower.error;
     const why = cause === undefined ? '' : ` (${cause.code}: ${cause.message})`;
     const staleMs = Math.round(maxStaleMs - this.#freshForMs());
-    if (needsProof || !(staleMs > maxStaleMs))
+    if (needsReadIndex || !(staleMs > maxStaleMs))
       return new KvError('TIMEOUT', `timed out waiting for the replica to catch up${why}`, { cause });
     const message = `the replica was last known to be current ${staleMs} ms ago, but maxStaleMs is ${maxStaleMs}${why}`;
     return new KvError('STALE', message, { cause, details: { staleMs } });

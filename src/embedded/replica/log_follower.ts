@@ -1,13 +1,14 @@
 /**
  * Keeps a replica's copy current, as a client of the cluster: one loop fetches committed entries, or a
- * snapshot when the log no longer has them, and another asks how far the cluster is.
+ * snapshot when the log no longer has them, and another requests read indexes.
  *
- * An answer to that question is a proof: once the copy has reached its index, it holds every write that was
- * acknowledged before the question was asked. Linearizable reads and the staleness bound both rest on proofs.
+ * A read index is a node's applied index after a read barrier. Once the copy has reached it, the copy holds
+ * every write that was acknowledged before the request. Linearizable reads and the staleness bound rest on
+ * that.
  *
  * Invariants:
  * - The nodes keep nothing for a particular replica, so one that is slow or gone holds nothing back.
- * - One question is in flight at a time, and all reads that arrive meanwhile share the next.
+ * - One request for a read index is in flight at a time, and all reads that arrive meanwhile share the next.
  * - A copy that is no longer a past state of the cluster ends with CLUSTER_MISMATCH.
  */
 
@@ -37,8 +38,8 @@ const LONG_POLL_MS = 1_000;
 const RESPONSE_MS = 2_000;
 /** The pause between two pages while no call waits, so that a node answers for many entries at once. */
 const BATCH_MS = 10;
-const MAX_PROOF_INTERVAL_MS = 1_000;
-const MAX_PROOFS = 64;
+const MAX_REQUEST_INTERVAL_MS = 1_000;
+const MAX_READ_INDEXES = 64;
 const MIN_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 5_000;
 /** No node has this entry, so the request is answered after a read barrier, with the applied index. */
@@ -107,64 +108,64 @@ async function* fromNode(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint
 }
 
 export class LogFollower {
-  /** The number of the newest question whose proof holds. */
-  provenQuestion = 0;
-  /** When that question was asked. */
-  provenAt: Moment = { monotonicMs: Number.NEGATIVE_INFINITY, wallMs: Number.NEGATIVE_INFINITY };
+  /** The number of the newest request whose read index the copy has reached. */
+  reachedRequest = 0;
+  /** When that request was sent. */
+  currentAt: Moment = { monotonicMs: Number.NEGATIVE_INFINITY, wallMs: Number.NEGATIVE_INFINITY };
   readonly #options: FollowerOptions;
   readonly #stop = new AbortController();
   readonly #betweenPages: InterruptibleSleep;
-  readonly #betweenQuestions: InterruptibleSleep;
+  readonly #betweenRequests: InterruptibleSleep;
   readonly #loops: Promise<unknown>;
-  readonly #proofs: { readonly question: number; readonly askedAt: Moment; readonly index: number }[] = [];
-  readonly #errors: { pages?: KvError | undefined; questions?: KvError | undefined } = {};
-  #questions = 0;
-  #isQuestionWanted = false;
+  readonly #readIndexes: { readonly request: number; readonly sentAt: Moment; readonly index: number }[] = [];
+  readonly #errors: { pages?: KvError | undefined; readIndexes?: KvError | undefined } = {};
+  #requests = 0;
+  #isRequestWanted = false;
 
   constructor(options: FollowerOptions) {
     const { timers } = options.cluster.ports;
     this.#options = options;
     this.#betweenPages = new InterruptibleSleep(timers);
-    this.#betweenQuestions = new InterruptibleSleep(timers);
+    this.#betweenRequests = new InterruptibleSleep(timers);
     this.#loops = Promise.all([
       this.#repeat('pages', () => this.#follow()),
-      this.#repeat('questions', () => this.#ask()),
+      this.#repeat('readIndexes', () => this.#fetchReadIndex()),
     ]);
   }
 
   /** Why the replica cannot follow at the moment, if it cannot. */
   get error(): KvError | undefined {
-    return this.#errors.pages ?? this.#errors.questions;
+    return this.#errors.pages ?? this.#errors.readIndexes;
   }
 
-  /** Returns the number of a question that is asked after this call. */
-  requestProof(): number {
-    this.#isQuestionWanted = true;
-    this.#betweenQuestions.interrupt();
-    return this.#questions + 1;
+  /** Returns the number of a request that is sent after this call. */
+  requestReadIndex(): number {
+    this.#isRequestWanted = true;
+    this.#betweenRequests.interrupt();
+    return this.#requests + 1;
   }
 
   /** Fetches new entries now, because a call waits for them. */
-  hurry(): void {
+  fetchNow(): void {
     this.#betweenPages.interrupt();
   }
 
   /** Call it after every change of the copy. */
-  checkProofs(): void {
+  checkReadIndexes(): void {
     const { copy } = this.#options;
-    while (!copy.blocked && (this.#proofs[0]?.index ?? Number.POSITIVE_INFINITY) <= copy.index)
-      ({ question: this.provenQuestion, askedAt: this.provenAt } = this.#proofs.shift()!);
+    while (!copy.blocked && (this.#readIndexes[0]?.index ?? Number.POSITIVE_INFINITY) <= copy.index)
+      ({ request: this.reachedRequest, sentAt: this.currentAt } = this.#readIndexes.shift()!);
   }
 
   /** Resolves when nothing changes the copy any more, which on a full disk takes until the copy has ended. */
   async stop(): Promise<void> {
     this.#stop.abort();
     this.#betweenPages.close();
-    this.#betweenQuestions.close();
+    this.#betweenRequests.close();
     await this.#loops;
   }
 
-  async #repeat(loop: 'pages' | 'questions', step: () => Promise<void>): Promise<void> {
+  async #repeat(loop: 'pages' | 'readIndexes', step: () => Promise<void>): Promise<void> {
     const { cluster, copy, logger } = this.#options;
     const { signal } = this.#stop;
     for (let failures = 0; !signal.aborted && copy.failure === undefined; ) {
@@ -197,25 +198,25 @@ export class LogFollower {
     this.#errors.pages = undefined;
     if (page.entries.length === 0) return;
     await copy.apply(page.entries);
-    if (copy.index >= page.appliedIndex && !copy.waiters.pending && this.#proofs.length === 0)
+    if (copy.index >= page.appliedIndex && !copy.waiters.pending && this.#readIndexes.length === 0)
       await this.#betweenPages.start(BATCH_MS);
   }
 
-  async #ask(): Promise<void> {
+  async #fetchReadIndex(): Promise<void> {
     const { cluster, copy, maxStaleMs } = this.#options;
-    const question = ++this.#questions;
-    const askedAt = momentOf(cluster.ports.clock);
-    this.#isQuestionWanted = false;
+    const request = ++this.#requests;
+    const sentAt = momentOf(cluster.ports.clock);
+    this.#isRequestWanted = false;
     const { appliedIndex: index } = await this.#fetch(BEYOND_THE_LOG);
-    this.#errors.questions = undefined;
-    // A later proof implies an earlier one.
-    if (this.#proofs.length >= MAX_PROOFS) this.#proofs.pop();
-    this.#proofs.push({ question, askedAt, index });
-    if (index > copy.index) this.hurry();
+    this.#errors.readIndexes = undefined;
+    // A later read index covers an earlier one.
+    if (this.#readIndexes.length >= MAX_READ_INDEXES) this.#readIndexes.pop();
+    this.#readIndexes.push({ request, sentAt, index });
+    if (index > copy.index) this.fetchNow();
     copy.onChange();
     copy.waiters.check();
-    if (!this.#isQuestionWanted)
-      await this.#betweenQuestions.start(Math.min(maxStaleMs / 4, MAX_PROOF_INTERVAL_MS));
+    if (!this.#isRequestWanted)
+      await this.#betweenRequests.start(Math.min(maxStaleMs / 4, MAX_REQUEST_INTERVAL_MS));
   }
 
   async #fetch(from: number): ReturnType<typeof fetchPage> {

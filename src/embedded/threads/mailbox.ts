@@ -59,7 +59,7 @@ export interface ReaderLimits {
  */
 export interface ReaderHandle {
   readonly port: MessagePort;
-  readonly attachment: ReaderAttachment;
+  readonly shared: ReaderAttachment;
   readonly mailbox: SharedArrayBuffer;
   readonly doorbell: SharedArrayBuffer;
   readonly limits: ReaderLimits;

@@ -99,8 +99,8 @@ export class Reader {
     }
     this.#handle = handle;
     this.#client = new MailboxClient(handle, ports.clock, () => this.#closed || this.#view.closed);
-    this.#view = new ReaderView(handle.attachment, this.#client.nextMemory);
-    this.#tables = handle.attachment.tree === undefined ? undefined : new TableReader(handle.attachment.tree);
+    this.#view = new ReaderView(handle.shared, this.#client.nextMemory);
+    this.#tables = handle.shared.tree === undefined ? undefined : new TableReader(handle.shared.tree);
     this.#client.onMemory = (message) => this.#view.applyMessage(message);
     const { limits } = handle;
     this.#requestTimeoutMs = limits.requestTimeoutMs;

@@ -82,7 +82,7 @@ export class ReaderHub {
     port.unref();
     return {
       port: port2,
-      attachment,
+      shared: attachment,
       mailbox,
       doorbell: this.#doorbellBuffer,
       limits,

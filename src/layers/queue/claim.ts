@@ -94,13 +94,13 @@ export class Claim {
     const { queue, id, fence, record } = this;
     if (action.type === 'ack')
       return queue.commitOne(when([queue.moves.isHeld(id, fence)], queue.moves.ack(id, record)));
-    const question = {
+    const call = {
       ...singleCall(queue.core.ports.random),
       limit: 0,
       waitMs: 0,
       changes: [this.change(action)],
     };
-    const { applied, wasRepeated } = await queue.ask(question);
+    const { applied, wasRepeated } = await queue.exchange(call);
     return applied[0] === true || (wasRepeated && action.type !== 'extend');
   }
 
@@ -193,12 +193,12 @@ export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise
   const leftMs = (): number => Math.max(0, Math.ceil(endMs - core.ports.clock.monotonicMs()));
   for (let mayRetry = true; !signal?.aborted; mayRetry = leftMs() > 0) {
     if (!mayRetry) return undefined;
-    const question = { ...singleCall(queue.core.ports.random), limit: 1, changes: [] };
+    const call = { ...singleCall(queue.core.ports.random), limit: 1, changes: [] };
     try {
       for (;;) {
-        const answer = await queue.ask({ ...question, waitMs: Math.min(leftMs(), LONG_POLL_MS) }, signal);
-        if (answer.jobs.length === 0) break;
-        const claim = new Claim(queue, answer.jobs[0]!, answer.nowMs);
+        const response = await queue.exchange({ ...call, waitMs: Math.min(leftMs(), LONG_POLL_MS) }, signal);
+        if (response.jobs.length === 0) break;
+        const claim = new Claim(queue, response.jobs[0]!, response.nowMs);
         if (claim.refusal === undefined) return claim.job;
         await claim.write(claim.refusal);
       }

@@ -33,10 +33,10 @@ const CLOCK_TOLERANCE_MS = 100;
 export interface Change extends JobChange {
   readonly record: ActiveRecord;
 }
-export type Question = Omit<WorkRequest, 'prefix' | 'rules' | 'isRetry' | 'stops' | 'changes'> & {
+export type WorkCall = Omit<WorkRequest, 'prefix' | 'rules' | 'isRetry' | 'stops' | 'changes'> & {
   readonly changes: readonly Change[];
 };
-export interface Answer extends WorkResponse {
+export interface WorkResult extends WorkResponse {
   /** An earlier attempt may have applied the changes. */
   readonly wasRepeated: boolean;
 }
@@ -127,13 +127,13 @@ export class QueueLink {
    * @param stop Ends the wait. The call may still return jobs.
    * @throws KvError UNSUPPORTED if it has no changes, and the node runs an earlier release
    */
-  async ask(question: Question, stop?: AbortSignal): Promise<Answer> {
+  async exchange(call: WorkCall, stop?: AbortSignal): Promise<WorkResult> {
     const { core, rules } = this;
     const { clock, random } = core.ports;
     // A spread would cost several times as much.
     let request: WorkRequest = Object.assign(
       { prefix: this.keys.prefix, rules, isRetry: false, stops: false },
-      question,
+      call,
     );
     for (let endMs: number | undefined; ; ) {
       try {
@@ -143,7 +143,7 @@ export class QueueLink {
         return { nowMs, applied, jobs, wasRepeated: request.isRetry };
       } catch (error) {
         core.checkOpen();
-        if (hasCode(error, 'UNSUPPORTED')) return this.#askEarlierRelease(question, request.isRetry, error);
+        if (hasCode(error, 'UNSUPPORTED')) return this.#workOnEarlierRelease(call, request.isRetry, error);
         if (!(error instanceof KvError)) throw error;
         const isPassing = error.retryable || (error.maybeApplied && error.code === 'UNAUTHENTICATED');
         if (!error.maybeApplied && !request.isRetry) throw error;
@@ -163,23 +163,27 @@ export class QueueLink {
     if (call === undefined) throw new KvError('INVALID_ARGUMENT', 'the store of a reader cannot claim jobs');
     if (request.waitMs === 0) return call('work', [request], NO_OPTIONS);
     const giveUp = new AbortController();
-    const answer = call('work', [request], { timeoutMs: request.waitMs + CALL_MS, signal: giveUp.signal });
+    const response = call('work', [request], { timeoutMs: request.waitMs + CALL_MS, signal: giveUp.signal });
     const endWait = (): void => {
       const limit = core.ports.timers.after(STOP_MS, () => giveUp.abort());
-      // The caller gets the answer, or CANCELLED if the node did not take the stop.
+      // The caller gets the response, or CANCELLED if the node did not take the stop.
       const stopping = call('work', [stopOf(request)], { signal: giveUp.signal });
-      void Promise.allSettled([answer, stopping]).then(() => limit.cancel());
+      void Promise.allSettled([response, stopping]).then(() => limit.cancel());
     };
     if (stop?.aborted) endWait();
     const releases = [onAbort(core.closeController.signal, () => giveUp.abort())];
     if (stop !== undefined) releases.push(onAbort(stop, endWait));
-    return answer.finally(() => {
+    return response.finally(() => {
       for (const release of releases) release();
     });
   }
 
   /** Results need no dispatcher, so a worker can finish its jobs under any leader. */
-  async #askEarlierRelease({ changes }: Question, wasRepeated: boolean, cause: KvError): Promise<Answer> {
+  async #workOnEarlierRelease(
+    { changes }: WorkCall,
+    wasRepeated: boolean,
+    cause: KvError,
+  ): Promise<WorkResult> {
     if (changes.length === 0) {
       const message = `jobs can be claimed only from release 0.4.0 on: upgrade the nodes, or the owner of a shared store (${cause.message})`;
       throw new KvError('UNSUPPORTED', message, { cause });

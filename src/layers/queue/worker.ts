@@ -19,7 +19,7 @@ import { emitWarning } from '../../foundation/warnings.ts';
 import type { JobAction } from '../../wire/queue/job_moves.ts';
 import { MAX_CALL_JOBS, newWorkerId } from '../../wire/queue/work_codec.ts';
 import { Claim, failureOf, UPGRADE_POLL_MS } from './claim.ts';
-import { type Answer, LONG_POLL_MS, type QueueLink } from './link.ts';
+import { LONG_POLL_MS, type QueueLink, type WorkResult } from './link.ts';
 import { OPTIONS } from './options.ts';
 import type { CloseOptions, Job, QueueWorker, WorkOptions } from './types.ts';
 
@@ -197,11 +197,11 @@ export class WorkLoop implements QueueWorker {
     const results = due.map(({ result }) => result);
     const startMs = queue.core.ports.clock.monotonicMs();
     const waitMs = stop === undefined ? 0 : LONG_POLL_MS;
-    const question = { worker: this.#id, sequence, heldFrom, takesSuspect, limit, waitMs, changes };
+    const call = { worker: this.#id, sequence, heldFrom, takesSuspect, limit, waitMs, changes };
     try {
-      const answer = await queue.ask(question, stop?.signal);
-      for (const [at, held] of due.entries()) this.#written(held, results[at], answer, at, startMs);
-      for (const job of answer.jobs) this.#start(new Claim(queue, job, answer.nowMs), sequence);
+      const response = await queue.exchange(call, stop?.signal);
+      for (const [at, held] of due.entries()) this.#written(held, results[at], response, at, startMs);
+      for (const job of response.jobs) this.#start(new Claim(queue, job, response.nowMs), sequence);
       if (stop !== undefined) this.#hasReportedRelease = false;
     } catch (error) {
       if (!stop?.signal.aborted && !queue.core.closeController.signal.aborted) this.#failed(error, due);
@@ -210,12 +210,18 @@ export class WorkLoop implements QueueWorker {
     this.#schedule();
   }
 
-  #written(held: Held, result: JobAction | undefined, answer: Answer, at: number, startMs: number): void {
+  #written(
+    held: Held,
+    result: JobAction | undefined,
+    response: WorkResult,
+    at: number,
+    startMs: number,
+  ): void {
     const { claim } = held;
-    const isApplied = answer.applied[at] === true;
+    const isApplied = response.applied[at] === true;
     if (isApplied && result === undefined) claim.untilMs = startMs + this.#queue.rules.visibilityMs;
     else if (this.#held.delete(held) && !isApplied) {
-      const mayBeOwn = claim.isEnded || claim.doubts > 0 || (answer.wasRepeated && result !== undefined);
+      const mayBeOwn = claim.isEnded || claim.doubts > 0 || (response.wasRepeated && result !== undefined);
       if (!mayBeOwn) this.#report(claim.lose(), claim.job);
     }
   }

@@ -201,9 +201,9 @@ export class FeatureGate {
     await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeaderError);
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
-    const question = encodeJson({ upgrade: { raise: level, firstUse } });
+    const query = encodeJson({ upgrade: { raise: level, firstUse } });
     const answer = raiseResponseSchema.parse(
-      decodeJson(await rpc.call(leader, PEER_STATUS, question, requestTimeoutMs)),
+      decodeJson(await rpc.call(leader, PEER_STATUS, query, requestTimeoutMs)),
     );
     if (answer.upgrade === undefined) {
       checkMemberLevels(await this.#releases.queryAll(), level, firstUse, true);
@@ -364,7 +364,7 @@ interface MemberReleasesOptions {
  * Queries each member's release and supported feature level (features.ts). Remembers the last response of
  * members that are unreachable. The format follows status_queries.ts:
  *
- *     question := { "upgrade": {} }
+ *     query := { "upgrade": {} }
  *     answer   := { "upgrade": { "release", "level", "firstLevel" } }
  *
  * Release 0.1.0 responds with its plain status, which has a `version` but no level. That counts as level 0.

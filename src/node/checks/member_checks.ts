@@ -74,9 +74,9 @@ export class MemberChecks {
       stop,
     });
     this.responders = {
-      epoch: (question) => this.start.answer(question),
-      lineage: (question) => this.forks.answer(question),
-      rangeHash: (question) => this.hashes.answer(question),
+      epoch: (query) => this.start.answer(query),
+      lineage: (query) => this.forks.answer(query),
+      rangeHash: (query) => this.hashes.answer(query),
     };
   }
 

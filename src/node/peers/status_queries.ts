@@ -2,7 +2,7 @@
  * Peer queries added after release 0.1.0. They travel in the body of a status request. Release 0.1.0 ignores
  * that body and responds with its status.
  *
- *     question := { NAME: ... }          answer := { NAME: ... }          JSON
+ *     query := { NAME: ... }          answer := { NAME: ... }          JSON
  *
  * A new peer call therefore needs no new operation code. If the response lacks NAME, the caller knows that
  * the peer does not support the query. Release 0.2.0 rejects an unknown query with PROTOCOL.
@@ -24,12 +24,12 @@ export type StatusResponders = Readonly<Record<string, (body: Uint8Array) => Pro
 export async function askPeer<T>(
   rpc: PeerRpc,
   peer: NodeId,
-  question: object,
+  query: object,
   answerSchema: z.ZodType<T>,
   timeoutMs: number,
 ): Promise<T | undefined> {
   try {
-    const body = await rpc.call(peer, PEER_STATUS, encodeJson(question), timeoutMs);
+    const body = await rpc.call(peer, PEER_STATUS, encodeJson(query), timeoutMs);
     return answerSchema.safeParse(decodeJson(body)).data;
   } catch (error) {
     if (error instanceof KvError && error.code === 'PROTOCOL') return undefined;

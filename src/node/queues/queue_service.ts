@@ -3,7 +3,7 @@
  *
  * A follower forwards it as a status query (peers/status_queries.ts), which an earlier release refuses:
  *
- *     question := { "queue": base64(request) }          answer := 0 response          (work_codec.ts)
+ *     query := { "queue": base64(request) }          answer := 0 response          (work_codec.ts)
  *
  * Invariants:
  * - The node that a client calls checks its rights, before the call and again before it returns jobs.
@@ -44,7 +44,7 @@ const LINGER_MS = 2_000;
 const MAX_LINGERING = 1_024;
 const MAX_CALLS = 65_536;
 
-const questionSchema = z.object({ queue: z.base64() });
+const querySchema = z.object({ queue: z.base64() });
 
 interface QueueServiceOptions {
   readonly gate: AuthGate;
@@ -104,9 +104,9 @@ export class QueueService {
   }
 
   /** Answers a call that a follower has authorized and forwarded. */
-  async answer(question: Uint8Array): Promise<Uint8Array> {
+  async answer(query: Uint8Array): Promise<Uint8Array> {
     const replicator = this.#replicator;
-    const reader = new ByteReader(Buffer.from(parsePeerJson(questionSchema, question).queue, 'base64'));
+    const reader = new ByteReader(Buffer.from(parsePeerJson(querySchema, query).queue, 'base64'));
     const request = readWorkRequest(reader);
     checkKey(request.prefix, replicator.config.limits);
     if (replicator.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
@@ -149,12 +149,12 @@ export class QueueService {
     const { leader } = raft;
     const writer = new ByteWriter(256);
     writeWorkRequest(writer, request);
-    const question = encodeJson({ queue: bufferOf(writer.finish()).toString('base64') });
+    const query = encodeJson({ queue: bufferOf(writer.finish()).toString('base64') });
     const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
     const answer = await new Promise<Uint8Array | undefined>((resolve, reject) => {
       this.#forwarded.add(reject);
       this.#options.rpc
-        .call(leader, PEER_STATUS, question, timeoutMs)
+        .call(leader, PEER_STATUS, query, timeoutMs)
         // Copied, because the transport reuses its buffer.
         .then((body) => resolve(Buffer.from(body)), reject)
         .finally(() => this.#forwarded.delete(reject));

@@ -296,9 +296,9 @@ function nextByKey(cursors: readonly PageCursor[], reverse: boolean): StoredReco
       continue;
     }
     const record = cursor.records[cursor.at]!;
-    const rival = best.records[best.at]!;
-    const order = compareKeys(record.key, rival.key);
-    const wins = order === 0 ? record.modRevision > rival.modRevision : reverse ? order > 0 : order < 0;
+    const bestRecord = best.records[best.at]!;
+    const order = compareKeys(record.key, bestRecord.key);
+    const wins = order === 0 ? record.modRevision > bestRecord.modRevision : reverse ? order > 0 : order < 0;
     if (order === 0) (wins ? best : cursor).at++;
     if (wins) best = cursor;
   }

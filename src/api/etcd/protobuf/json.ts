@@ -148,8 +148,8 @@ export function fromJson(
       onUnknown?.(type, name, json);
       continue;
     }
-    const rival = given.find((other) => other === field.name || field.oneofSiblings.includes(other));
-    if (rival !== undefined) throw invalidFieldError(name, `conflicts with ${rival}`);
+    const conflicting = given.find((other) => other === field.name || field.oneofSiblings.includes(other));
+    if (conflicting !== undefined) throw invalidFieldError(name, `conflicts with ${conflicting}`);
     given.push(field.name);
     message[field.name] = fieldFromJson(field, value, (nested, item) =>
       fromJson(nested, item, onUnknown, depth + 1),

@@ -144,7 +144,7 @@ export class MessageType<T extends object> implements AnyMessageType {
       if (field === undefined) reader.skip(tag & 7);
       else if (tag === field.tag) {
         if (field.oneofSiblings.length > 0)
-          for (const rival of field.oneofSiblings) message[rival] = undefined;
+          for (const sibling of field.oneofSiblings) message[sibling] = undefined;
         if (field.repeated) reader.countItem();
         const value = readValue(reader, field, depth);
         if (field.repeated) listOf(message, field.name).push(value);
