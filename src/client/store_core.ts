@@ -33,6 +33,8 @@ const MIN_AWAITED_BUFFER_BYTES = 8 * 1024;
 export interface StoreOptions extends SessionOptions {
   readonly channel: Channel;
   readonly limits: StoreLimits;
+  /** Called by `close` in place of the channel's `close`, which it must call. */
+  readonly close?: () => Promise<void>;
 }
 
 /** The memory of a put. The next put overwrites it if the channel has finished this one within the call. */
@@ -79,6 +81,7 @@ export class StoreCore implements ReadSource {
   onWrite: ((command: Command) => void) | undefined;
   /** A remote channel keeps a command's bytes, so their buffer cannot be reused. */
   readonly isRemote: boolean;
+  private readonly closeChannel: () => Promise<void>;
   private closing: Promise<void> | undefined;
   private spareWriter: ByteWriter | undefined;
   private readonly putSlab = new Slab(REQUEST_SLAB_BYTES);
@@ -90,6 +93,7 @@ export class StoreCore implements ReadSource {
     this.isRemote = options.channel.needsSession;
     this.limits = options.limits;
     this.ports = options.ports;
+    this.closeChannel = options.close ?? (() => this.channel.close());
   }
 
   /** @throws KvError CLOSED */
@@ -176,6 +180,6 @@ export class StoreCore implements ReadSource {
 
   private async shutDown(): Promise<void> {
     this.closeController.abort();
-    await this.channel.close();
+    await this.closeChannel();
   }
 }

@@ -10,6 +10,7 @@
 import { statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { sep } from 'node:path';
+import { ServiceChannel } from '../api/service_channel.ts';
 import { readEncryptionKey } from '../backup/archive/sealed_object.ts';
 import { ARCHIVER_DEFAULTS, Archiver, archiveIdOf } from '../backup/archiver/archiver.ts';
 import type { LogSource } from '../backup/archiver/log_source.ts';
@@ -22,7 +23,6 @@ import { unrefPorts } from '../foundation/real_ports.ts';
 import { sleep } from '../foundation/sleep.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
-import { EmbeddedChannel } from './embedded_channel.ts';
 import type { BackupOptions, OpenSettings } from './open_options.ts';
 
 const STALL_MS = 30_000;
@@ -159,7 +159,7 @@ class NodeLogSource implements LogSource {
 
   readonly snapshot: LogSource['snapshot'] = (signal) => {
     this.hasBegunSnapshot = true;
-    return new EmbeddedChannel(this.#node.service, async () => undefined).snapshot({ signal });
+    return new ServiceChannel(this.#node.service).snapshot({ signal });
   };
 
   readonly statuses = () => this.#node.service.clusterStatus(TRUSTED);

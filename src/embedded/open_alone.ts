@@ -5,9 +5,9 @@
  */
 
 import { internalsOf } from '../client/internals.ts';
-import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
+import { keepProcessAlive } from '../foundation/close_on_exit.ts';
 import { KvError } from '../foundation/errors.ts';
-import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
+import { realPorts } from '../foundation/real_ports.ts';
 import { MemoryDisk } from '../storage/disk/memory_disk.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import { EmbeddedChannel } from './embedded_channel.ts';
@@ -15,7 +15,7 @@ import { backupOf, startEmbeddedNode } from './embedded_node.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { storeView } from './store_view.ts';
 import { TestTime } from './test_time.ts';
-import { publisherFor, StoreReaders } from './threads/store_readers.ts';
+import { publisherFor } from './threads/store_readers.ts';
 
 export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
   const { options, path, config, logger } = settings;
@@ -27,27 +27,23 @@ export async function openAlone(settings: OpenSettings): Promise<AnyStore> {
     explainLocked,
   );
   backup?.start(node);
-  const readers = publisher && new StoreReaders(publisher, node, config, unrefPorts(), options.strict);
-  const stop = (): Promise<void> => {
-    unregister();
-    return keepProcessAlive(async () => {
-      await readers?.close();
-      await backup?.stop();
-      await node.stop(!options.memory);
-    });
+  const stop = async (): Promise<void> => {
+    await backup?.stop();
+    await node.stop(!options.memory);
   };
   const channel = new EmbeddedChannel(node.service, stop, realPorts().timers);
-  const store = storeView(settings, channel, readers, time?.clock);
+  const store = storeView(settings, {
+    channel,
+    isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
+    forReaders: publisher && { publisher, service: node.service },
+    clock: time?.clock,
+  });
   if (time !== undefined)
     store.advanceTime = async (ms) => {
       internalsOf(store).core.checkOpen();
       time.advance(ms);
       await keepProcessAlive(() => node.followClock());
     };
-  const unregister = closeOnExit({
-    isBusy: () => node.pending || channel.busy || node.expiryBacklog !== undefined,
-    close: () => store.close(),
-  });
   return store;
 }
 

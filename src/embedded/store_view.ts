@@ -1,8 +1,10 @@
 /**
- * Builds the store that `open` returns over a channel: tracing, key form, codec, and a `getMany` that uses
- * the reader threads.
+ * Builds the store that `open` returns over a channel, whichever way it was opened: tracing, key form, codec,
+ * reader threads, and closing at exit.
  *
- * Invariant: a `getMany` that is divided among threads reads every key at one revision.
+ * Invariants:
+ * - The reader threads end before the channel closes, because they read its memory and tables.
+ * - A `getMany` that is divided among threads reads every key at one revision.
  */
 
 import { tracedChannel } from '../client/channel_wrappers.ts';
@@ -15,12 +17,14 @@ import { readOptionsOf } from '../client/requests/ranges.ts';
 import { createStore } from '../client/store.ts';
 import type { Channel } from '../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../client/types/store_types.ts';
+import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
+import type { Clock } from '../foundation/ports.ts';
 import { realPorts } from '../foundation/real_ports.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../kv/model/keyspace.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { refuseAdvance } from './test_time.ts';
 import { getMany } from './threads/get_many.ts';
-import type { StoreReaders } from './threads/store_readers.ts';
+import { type ReadersSource, StoreReaders } from './threads/store_readers.ts';
 
 const FIRST_KEY = {
   start: USER_SPACE_START,
@@ -31,14 +35,21 @@ const FIRST_KEY = {
   maxBytes: 1,
 };
 
-export function storeView(
-  settings: OpenSettings,
-  channel: Channel,
-  readers?: StoreReaders,
-  clock = realPorts().clock,
-): AnyStore {
+export interface StoreParts {
+  /** REQUIRES: it needs no session. */
+  readonly channel: Channel;
+  /** Returns true while a call, a watch or work of the store's own is pending. */
+  isBusy(): boolean;
+  /** What reader threads read from and call, if there are any. */
+  readonly forReaders?: ReadersSource | undefined;
+  readonly clock?: Clock | undefined;
+}
+
+export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
   const { config, withKeyForm } = settings;
   const { codec, strict, tracer } = settings.options;
+  const { channel, isBusy, forReaders, clock = realPorts().clock } = parts;
+  const readers = forReaders && new StoreReaders(forReaders, config, strict);
   // Calls use referenced timers, so that a pending call keeps the process alive.
   const ports = { ...realPorts(), clock };
   const store = createStore({
@@ -46,7 +57,15 @@ export function storeView(
     limits: { ...config.limits, strict },
     ports,
     maxSessionResults: config.limits.maxSessionResults,
+    close: () => {
+      unregister();
+      return keepProcessAlive(async () => {
+        if (readers !== undefined) await readers.close();
+        await channel.close();
+      });
+    },
   });
+  const unregister = closeOnExit({ isBusy, close: () => store.close() });
   const withKeys = withKeyForm(store);
   const view: Store<unknown, unknown, unknown> = codec === undefined ? withKeys : withKeys.withCodec(codec);
   if (readers === undefined) return Object.assign(view, { readers: [], advanceTime: refuseAdvance });

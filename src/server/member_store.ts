@@ -10,6 +10,7 @@
  * - No call is retried after its deadline, or once the store is closed or the node has ended.
  */
 
+import { ServiceChannel } from '../api/service_channel.ts';
 import { tracedChannel } from '../client/channel_wrappers.ts';
 import { ATTEMPT_TIMEOUT_MS, transferMs } from '../client/cluster/call.ts';
 import { refusalOfAttempt } from '../client/cluster/tcp_channel.ts';
@@ -19,7 +20,6 @@ import { createStore } from '../client/store.ts';
 import type { CallByName, Channel, ChannelOptions } from '../client/types/channel.ts';
 import { SeenRevisions } from '../client/types/seen_revisions.ts';
 import type { Store } from '../client/types/store_types.ts';
-import { EmbeddedChannel } from '../embedded/embedded_channel.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import type { Ports } from '../foundation/ports.ts';
@@ -28,8 +28,9 @@ import type { Config } from '../foundation/settings/config.ts';
 import { sleep } from '../foundation/sleep.ts';
 import type { CommandResult } from '../kv/model/command.ts';
 import { callerOf } from '../service/caller.ts';
-import { CALLS, type CallName, methodOf, tcpCallOf } from '../service/calls.ts';
-import type { CallOptions, LocalService, Service } from '../service/service.ts';
+import { tcpCallOf } from '../service/calls.ts';
+import { INTERNAL_IDENTITY } from '../service/identity.ts';
+import type { CallOptions, Service } from '../service/service.ts';
 import type { ReadOptions } from '../wire/messages/messages.ts';
 
 export interface MemberStoreOptions {
@@ -76,14 +77,14 @@ export class MemberStore {
 class MemberChannel implements Channel {
   readonly needsSession = true;
   readonly seen = new SeenRevisions();
-  readonly #local: EmbeddedChannel;
+  readonly #local: ServiceChannel;
   readonly #ports: Ports;
   readonly #timeoutMs: number;
   #isClosed = false;
   #hasEnded = false;
 
   constructor({ service, ports, config, ended }: MemberStoreOptions) {
-    this.#local = new EmbeddedChannel(withCaller(service), async () => undefined, ports.timers);
+    this.#local = new ServiceChannel(service, { caller: CALLER, timers: ports.timers });
     this.#ports = ports;
     this.#timeoutMs = config.node.requestTimeoutMs;
     void ended.then(() => {
@@ -200,23 +201,5 @@ class MemberChannel implements Channel {
 const isPassing = (error: KvError): boolean =>
   isRetryableElsewhere(error, 'call') || error.code === 'USER_EMPTY';
 
-const CALLER = callerOf('process', {});
-
-type Method = (...args: unknown[]) => unknown;
-
-/** Marks every call as this process's, which tells it from the node's own calls in logs and in the audit. */
-function withCaller(service: Service): LocalService {
-  const marked: Record<string, Method | Record<string, Method>> = {};
-  for (const name of Object.keys(CALLS) as CallName[]) {
-    const { optionsAt } = CALLS[name];
-    const method = methodOf(service, name) as Method;
-    const run: Method = (...args) => {
-      if (optionsAt !== undefined) args[optionsAt] = { ...(args[optionsAt] as CallOptions), caller: CALLER };
-      return method(...args);
-    };
-    const [first, second] = name.split('.') as [string, string?];
-    marked[first] = second === undefined ? run : { ...marked[first], [second]: run };
-  }
-  // The table has a row for every method but `getValue`, which bypasses the middleware and is not used here.
-  return marked as unknown as LocalService;
-}
+/** Tells this process's calls from the node's own, in logs and in the audit. */
+const CALLER: CallOptions = { identity: INTERNAL_IDENTITY, caller: callerOf('process', {}) };

@@ -2,6 +2,7 @@
  * Tests `signal` and `timeoutMs` of every call, on an embedded store and on a network client. Each is tested
  * with a healthy store and with an unresponsive one.
  */
+
 import { getEventListeners } from 'node:events';
 import * as assert from 'uvu/assert';
 import { createStore } from '../../src/client/store.ts';

@@ -1,4 +1,5 @@
 /** Runs queues in virtual time, with separate clients of one node and injected faults. */
+
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../src/client/internals.ts';
 import { createStore } from '../../src/client/store.ts';

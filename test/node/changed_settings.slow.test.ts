@@ -4,6 +4,7 @@
  * Numbers and choices take their values from the schema. A new text setting fails the test until it has a
  * row in `VALUES` or `FIXED`.
  */
+
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';

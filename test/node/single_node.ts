@@ -1,4 +1,5 @@
 /** Starts a single-node cluster on a memory disk, with a store over its service. */
+
 import { createStore } from '../../src/client/store.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';

@@ -1,4 +1,5 @@
 /** A node in this process, which replicas reach only through a proxy that a test can freeze. */
+
 import { join } from 'node:path';
 import { createStore } from '../../src/client/store.ts';
 import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';

@@ -295,7 +295,8 @@ export const LAYERS: readonly Layer[] = [
       // The routes for users and queues run the client's own code in the caller's name.
       'src/client/auth_admin.ts',
       'src/client/store.ts',
-      'src/client/requests/tuples.ts',
+      'src/client/channel_wrappers.ts',
+      'src/client/requests/call_options.ts',
       'src/client/internals.ts',
       ...COLLECTION_RULES,
       'src/layers/delete_prefix.ts',

@@ -11,7 +11,6 @@ import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
 import type { Channel } from '../../client/types/channel.ts';
-import { closeOnExit, keepProcessAlive } from '../../foundation/close_on_exit.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { realPorts, unrefPorts } from '../../foundation/real_ports.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
@@ -37,18 +36,15 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
     return direct;
   };
   const guest = participant.owner === undefined ? await joinOwner(participant, settings) : undefined;
-  const channel = new SharedChannel(guest?.channel ?? own(participant.owner!), () => {
-    unregister();
-    return keepProcessAlive(async () => {
-      await channel.idle();
-      isClosing = true;
-      await participant.stopTakeover();
-      await guest?.channel.close();
-      await direct?.close();
-      await participant.owner?.stopServing();
-      await backup?.stop();
-      await participant.close();
-    });
+  const channel = new SharedChannel(guest?.channel ?? own(participant.owner!), async () => {
+    await channel.idle();
+    isClosing = true;
+    await participant.stopTakeover();
+    await guest?.channel.close();
+    await direct?.close();
+    await participant.owner?.stopServing();
+    await backup?.stop();
+    await participant.close();
   });
   if (backup !== undefined && participant.owner === undefined) {
     const warning = `another process owns ${path}, so this \`backup\` starts only after a takeover: until then there is a backup only if the owner has one`;
@@ -69,13 +65,9 @@ export async function openShared(settings: OpenSettings): Promise<AnyStore> {
     };
     if (participant.owner !== undefined) participant.onOwned(participant.owner);
   }
-  const store = storeView(settings, channel);
-  const unregister = closeOnExit({
-    isBusy: () =>
-      channel.busy || direct?.busy === true || participant.owner?.node.expiryBacklog !== undefined,
-    close: () => store.close(),
-  });
-  return store;
+  const isBusy = (): boolean =>
+    channel.busy || direct?.busy === true || participant.owner?.node.expiryBacklog !== undefined;
+  return storeView(settings, { channel, isBusy });
 }
 
 /** @throws KvError UNAVAILABLE if the owner does not answer */

@@ -4,7 +4,6 @@ import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { resolveTransport } from '../../client/connect.ts';
 import { ANY, KnownOptions } from '../../client/requests/known_options.ts';
 import { CONNECT_TIMEOUT } from '../../client/requests/option_names.ts';
-import { closeOnExit, keepProcessAlive } from '../../foundation/close_on_exit.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { unrefPorts } from '../../foundation/real_ports.ts';
 import { MemoryDisk } from '../../storage/disk/memory_disk.ts';
@@ -12,7 +11,7 @@ import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import type { AnyStore, OpenOptions, OpenSettings } from '../open_options.ts';
 import { storeView } from '../store_view.ts';
 import type { ReaderService } from '../threads/mailbox_server.ts';
-import { publisherFor, StoreReaders } from '../threads/store_readers.ts';
+import { publisherFor } from '../threads/store_readers.ts';
 import { ApplicationReplica } from './application_replica.ts';
 import { ReplicaChannel } from './replica_channel.ts';
 
@@ -50,23 +49,15 @@ export async function openReplica(settings: OpenSettings): Promise<AnyStore> {
     const config = { ...settings.config, limits };
     const parts = { disk, path, config, ports, logger, publisher, cluster };
     const replica = await ApplicationReplica.open({ ...parts, maxStaleMs, onProgress });
-    const channel = new ReplicaChannel(replica, cluster, limits.maxSessionResults, (close) => {
-      unregister();
-      return keepProcessAlive(async () => {
-        await readers?.close();
-        await close();
-      });
-    });
+    const channel = new ReplicaChannel(replica, cluster, limits.maxSessionResults);
     const calls: ReaderService = {
       write: (command, call) => channel.write(command, { timeoutMs: call?.timeoutMs }),
       get: (request, call) => channel.get(request, { timeoutMs: call?.timeoutMs }),
       scan: (request, call) => channel.scan(request, { timeoutMs: call?.timeoutMs }),
     };
     const service = { ...calls, status: () => replica.copy.stateMachine };
-    const readers = publisher && new StoreReaders(publisher, { service }, config, ports, strict);
-    const store = storeView({ ...settings, config }, channel, readers);
-    const unregister = closeOnExit({ isBusy: () => channel.busy, close: () => store.close() });
-    return store;
+    const forReaders = publisher && { publisher, service };
+    return storeView({ ...settings, config }, { channel, isBusy: () => channel.busy, forReaders });
   } catch (error) {
     cluster.close();
     throw error;

@@ -5,6 +5,8 @@
  * - A write is applied once, because it goes through a session.
  * - Once a write has returned, every read at every level sees it.
  */
+
+import { LocalReadChannel } from '../../api/service_channel.ts';
 import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { TcpChannel } from '../../client/cluster/tcp_channel.ts';
 import { withSessions } from '../../client/retries/session_channel.ts';
@@ -22,7 +24,6 @@ import type {
   ScanPageRequest,
   ScanPageResponse,
 } from '../../wire/messages/messages.ts';
-import { LocalReadChannel } from '../embedded_channel.ts';
 import type { ApplicationReplica } from './application_replica.ts';
 
 export class ReplicaChannel extends LocalReadChannel implements Channel {
@@ -32,16 +33,10 @@ export class ReplicaChannel extends LocalReadChannel implements Channel {
   readonly #remote: Channel;
   #remoteCalls = 0;
 
-  /** @param onClose Gets the function that closes the replica and the client, and must call it. */
-  constructor(
-    replica: ApplicationReplica,
-    cluster: ClusterClient,
-    maxSessionResults: number,
-    onClose = (close: () => Promise<void>) => close(),
-  ) {
+  constructor(replica: ApplicationReplica, cluster: ClusterClient, maxSessionResults: number) {
     const { ports, timeoutMs } = cluster;
     const remote = withSessions(new TcpChannel(cluster), { ports, timeoutMs, maxSessionResults });
-    super(replica, () => onClose(() => replica.close().finally(() => remote.close())), ports.timers);
+    super(replica, { timers: ports.timers, stop: () => replica.close().finally(() => remote.close()) });
     this.seen = replica.seen;
     this.#replica = replica;
     this.#remote = remote;

@@ -1,11 +1,7 @@
-/**
- * The reader threads of an in-process store.
- *
- * Invariant: they are closed before the node stops, because they read its memory and tables.
- */
+/** The reader threads of an in-process store. */
 
 import { KvError } from '../../foundation/errors.ts';
-import type { Ports } from '../../foundation/ports.ts';
+import { unrefPorts } from '../../foundation/real_ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import type { ReaderService } from './mailbox_server.ts';
@@ -22,7 +18,8 @@ export function publisherFor(readers: number | undefined): MemtablePublisher | u
 }
 
 /** A node or a replica. */
-interface ReadersSource {
+export interface ReadersSource {
+  readonly publisher: MemtablePublisher;
   readonly service: ReaderService & { status(): { revision: number; compactRevision: number } };
 }
 
@@ -30,20 +27,14 @@ export class StoreReaders {
   readonly threads: readonly ReaderThread[];
   readonly #hub: ReaderHub;
 
-  constructor(
-    publisher: MemtablePublisher,
-    node: ReadersSource,
-    config: Config,
-    ports: Ports,
-    strict: boolean | undefined,
-  ) {
+  constructor({ publisher, service }: ReadersSource, config: Config, strict: boolean | undefined) {
     // Publish the initial revisions. The engine publishes only when it applies an entry, and log replay may
     // have applied none.
-    const { revision, compactRevision } = node.service.status();
+    const { revision, compactRevision } = service.status();
     publisher.publishRevision(revision);
     publisher.publishCompacted(compactRevision);
     const limits = { ...config.limits, requestTimeoutMs: config.node.requestTimeoutMs, strict };
-    this.#hub = new ReaderHub({ publisher, service: node.service, timers: ports.timers, limits });
+    this.#hub = new ReaderHub({ publisher, service, timers: unrefPorts().timers, limits });
     this.threads = Array.from(
       { length: publisher.readers },
       (_, index) => new ReaderThread(this.#hub, index),

@@ -6,8 +6,8 @@
  * - Counting takes at most a tenth of the time, and covers the first `MAX_QUEUES` queues by name.
  */
 
+import { ServiceChannel } from '../../api/service_channel.ts';
 import { createStore } from '../../client/store.ts';
-import { EmbeddedChannel } from '../../embedded/embedded_channel.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Metrics } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
@@ -31,7 +31,7 @@ async function countQueues(node: KvorumNode, ports: Ports): Promise<QueueFigures
     import('../../layers/queue/reads.ts'),
   ]);
   const { limits } = node.parts.replication.config;
-  const channel = new EmbeddedChannel(node.service, async () => undefined);
+  const channel = new ServiceChannel(node.service);
   const store = createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
   const figures: QueueFigures[] = [];
   for (const name of (await queueNames(store, MAX_QUEUES)).names) {

@@ -1,4 +1,5 @@
 /** Starts an in-process server with all doors. Stopping it removes its temporary directory. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

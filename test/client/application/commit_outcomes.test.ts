@@ -1,4 +1,5 @@
 /** Tests what a transaction sends, and that it commits at most once when the commit's response is lost. */
+
 import * as assert from 'uvu/assert';
 import { createStore } from '../../../src/client/store.ts';
 import type { Channel } from '../../../src/client/types/channel.ts';

@@ -1,4 +1,5 @@
 /** A node in memory with known contents, and a description of all that a call can change in it. */
+
 import { createStore } from '../../../src/client/store.ts';
 import type { Channel } from '../../../src/client/types/channel.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';

@@ -8,7 +8,7 @@ import * as z from 'zod';
 import type { Store } from '../../../client/types/store_types.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
-import { copyRecord, copyWithValue, type StoredRecord } from '../../../foundation/record.ts';
+import { copyWithValue, type StoredRecord } from '../../../foundation/record.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import type { Queue } from '../../../layers/queue.ts';
 import { jobKeyOf } from '../../../wire/queue/job_keys.ts';
@@ -61,8 +61,8 @@ export const JobMoved = component('JobMoved', z.object({ id: z.string() }));
 export function storeOf(call: Request): Promise<Store> {
   // The queue reads payloads with `get`, and nothing else.
   const shown = (record: StoredRecord): StoredRecord =>
-    jobKeyOf(record.key, '')?.section === 'value' ? withPreview(record) : checkedCopy(record);
-  return storeAs(call, shown, checkedCopy);
+    jobKeyOf(record.key, '')?.section === 'value' ? withPreview(record) : checkedState(record);
+  return storeAs(call, { ofGet: shown, ofScan: checkedState });
 }
 
 async function queueOf(call: Request, name: string) {
@@ -82,8 +82,8 @@ function withPreview(record: StoredRecord): StoredRecord {
 }
 
 /** @throws KvError INVALID_ARGUMENT if the value is too large to be a job's state */
-function checkedCopy(record: StoredRecord): StoredRecord {
-  if (record.value.length <= MAX_STATE_BYTES) return copyRecord(record);
+function checkedState(record: StoredRecord): StoredRecord {
+  if (record.value.length <= MAX_STATE_BYTES) return record;
   throw invalidArgument(
     `a key of the queue holds ${record.value.length} bytes instead of a job's state: the queue did not write it`,
   );

@@ -3,35 +3,40 @@
  *
  * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
  */
-import type { Channel } from '../../../client/types/channel.ts';
 import type { Store } from '../../../client/types/store_types.ts';
-import { copyRecord } from '../../../foundation/record.ts';
-import { methodOf } from '../../../service/calls.ts';
+import type { MaybePromise, StoredRecord } from '../../../foundation/record.ts';
 import type { RoutedRequest } from './route.ts';
 
-/** The engine reuses the records of a get and a scan, so each passes through a function that copies it. */
-export async function storeAs(
-  { api: { service, limits, ports }, options }: Pick<RoutedRequest, 'api' | 'options'>,
-  ofGet = copyRecord,
-  ofScan = copyRecord,
-): Promise<Store> {
-  const { createStore } = await import('../../../client/store.ts');
-  // The calls that these routes lead to.
-  const channel: Pick<Channel, 'needsSession' | 'call' | 'get' | 'scan' | 'range' | 'write'> = {
-    needsSession: false,
-    call: (name, args) => Promise.resolve(methodOf(service, name)(...args, options)),
-    get: (request) =>
-      owned(service.get(request, options), ({ record }) => ({ record: record && ofGet(record) })),
-    scan: (request) =>
-      owned(service.scan(request, options), ({ records }) => ({ records: records.map(ofScan) })),
-    range: (request) => service.range(request, options),
-    write: async (command) => service.write(command, options),
-  };
-  const { maxSessionResults } = limits;
-  return createStore({ channel: channel as Channel, limits, ports, maxSessionResults });
+/** What the store sees in place of the records that it reads. */
+interface Views {
+  ofGet(record: StoredRecord): StoredRecord;
+  ofScan(record: StoredRecord): StoredRecord;
 }
 
-function owned<T>(response: T | Promise<T>, copies: (response: T) => Partial<T>): T | Promise<T> {
-  const copy = (one: T): T => ({ ...one, ...copies(one) });
-  return response instanceof Promise ? response.then(copy) : copy(response);
+export async function storeAs(
+  { api: { service, limits, ports }, options }: Pick<RoutedRequest, 'api' | 'options'>,
+  views?: Views,
+): Promise<Store> {
+  const [{ createStore }, { wrapChannel }, { ServiceChannel }] = await Promise.all([
+    import('../../../client/store.ts'),
+    import('../../../client/channel_wrappers.ts'),
+    import('../../service_channel.ts'),
+  ]);
+  const plain = new ServiceChannel(service, { caller: options });
+  const channel =
+    views === undefined
+      ? plain
+      : wrapChannel(plain, {
+          get: (...call) =>
+            changed(plain.get(...call), ({ record }) => ({ record: record && views.ofGet(record) })),
+          scan: (...call) =>
+            changed(plain.scan(...call), ({ records }) => ({ records: records.map(views.ofScan) })),
+        });
+  return createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
+}
+
+/** Changes a local response within the call, so that many reads never hold their whole values at once. */
+function changed<T>(response: MaybePromise<T>, changes: (response: T) => Partial<T>): MaybePromise<T> {
+  const change = (one: T): T => ({ ...one, ...changes(one) });
+  return response instanceof Promise ? response.then(change) : change(response);
 }
