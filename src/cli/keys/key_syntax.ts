@@ -11,7 +11,7 @@ import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_ty
 import { hasCode } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
-import { parseTuple, tupleIfAny } from './tuple_syntax.ts';
+import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 
 export interface KeyFlags {
   /** False with `--no-tuple`. */

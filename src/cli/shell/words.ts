@@ -6,7 +6,7 @@
  *
  * A backslash before a line end removes both, except in single quotes. A tuple is a word as it is printed.
  */
-import { tupleWordAt } from '../keys/tuple_syntax.ts';
+import { tupleWordAt } from '../../client/requests/tuple_syntax.ts';
 
 export interface Words {
   readonly words: readonly string[];

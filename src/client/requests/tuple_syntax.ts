@@ -6,7 +6,7 @@
  *            | integer 'n'          bigint
  *            | '0x' hex pairs       bytes
  */
-import type { KeyPart, Tuple } from '../../client/requests/tuples.ts';
+import type { KeyPart, Tuple } from './tuples.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 
 const STRING = String.raw`"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"`;
