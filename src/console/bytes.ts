@@ -6,6 +6,8 @@
  * - `unescapeKey(escapeKey(key))` is `key`, and escaped text has no control or invisible character.
  * - `parseKey(showKey(key))` is `key`, so whatever is shown can be typed.
  */
+import { isTupleText, parseTuple } from '../client/requests/tuple_syntax.ts';
+import { borrowEncodedTuple, decodeTuple, partText } from '../client/requests/tuples.ts';
 
 export type Key = string;
 
@@ -30,13 +32,14 @@ export function textOf(bytes: Uint8Array): string | undefined {
 }
 
 export const bytesOfKey = (key: Key): Uint8Array => Uint8Array.from(key, (char) => char.charCodeAt(0));
-export const keyOfText = (text: string): Key =>
-  text.replace(/[^ -~]+/g, (run) => Array.from(utf8(run), (byte) => String.fromCharCode(byte)).join(''));
+const keyOfBytes = (bytes: Uint8Array): Key =>
+  Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
+export const keyOfText = (text: string): Key => text.replace(/[^ -~]+/g, (run) => keyOfBytes(utf8(run)));
 export const keyOf = ({ key, keyEncoding }: KeyName): Key => (keyEncoding ? atob(key) : keyOfText(key));
 
 export const hexByte = (byte: number): string => byte.toString(16).padStart(2, '0');
-const hexOf = (key: Key, before = ''): string =>
-  Array.from(key, (char) => before + hexByte(char.charCodeAt(0))).join('');
+const escapedBytes = (key: Key): string =>
+  Array.from(key, (char) => `\\x${hexByte(char.charCodeAt(0))}`).join('');
 
 /** A run of bytes that may be one character of UTF-8, or any byte but printable ASCII. */
 const NOT_PLAIN =
@@ -47,19 +50,14 @@ const INVISIBLE = /[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\\]/u;
 export const escapeKey = (key: Key): string =>
   key.replace(NOT_PLAIN, (bytes) => {
     const char = textOf(bytesOfKey(bytes));
-    return char === undefined || INVISIBLE.test(char) ? hexOf(bytes, '\\x') : char;
+    return char === undefined || INVISIBLE.test(char) ? escapedBytes(bytes) : char;
   });
 
 export const unescapeKey = (text: string): Key =>
   keyOfText(text).replace(/\\x([\da-fA-F]{2})/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)));
 
-const STRING = String.raw`"(?:[^"\\]|\\["\\/bfnrt]|\\x[\da-fA-F]{2}|\\u[\da-fA-F]{4})*"`;
-const NUMBER = String.raw`-?(?:0|[1-9]\d*)(?:n|(?:\.\d+)?(?:[eE][+-]?\d+)?)|NaN|-?Infinity`;
-const PART = String.raw`(?:${STRING}|0x(?:[\da-fA-F]{2})*|${NUMBER}|true|false)`;
-const TUPLE = new RegExp(String.raw`^\s*\[\s*${PART}\s*(?:,\s*${PART}\s*)*\]\s*$`);
-
 /** Includes a mistyped tuple, which must not pass for text. */
-export const looksLikeTuple = (text: string): boolean => /^\s*\[\s*["'\]]/.test(text) || TUPLE.test(text);
+export const looksLikeTuple = (text: string): boolean => /^\s*\[\s*["'\]]/.test(text) || isTupleText(text);
 
 /** Shows a key as a tuple if it is one and is not plain text, and otherwise escaped. */
 export function showKey(key: Key): string {
@@ -70,56 +68,19 @@ export function showKey(key: Key): string {
 }
 
 /**
- * Reads a typed key or prefix: a tuple as in src/cli/keys/key_syntax.ts, or escaped text.
+ * Reads a typed key or prefix: a tuple, or escaped text.
  * @throws Error
  */
 export function parseKey(text: string): Key {
   if (!looksLikeTuple(text)) return unescapeKey(text);
-  if (!TUPLE.test(text))
+  const tuple = isTupleText(text) ? parseTuple(text) : [];
+  if (tuple.length === 0)
     throw new Error('this is not a tuple such as ["users", 42, 7n, 0x00ff]. For text, write [ as \\x5b.');
-  return text
-    .match(new RegExp(PART, 'g'))!
-    .map((part) => {
-      // A rounded id would name another record's key.
-      if (/^-?\d{16,}$/.test(part) && String(Number(part)) !== part)
-        throw new Error(`the number ${part} would be rounded: write a bigint as ${part}n`);
-      return encodePart(part);
-    })
-    .join('');
+  return keyOfBytes(borrowEncodedTuple(tuple));
 }
 
 /** Encodes strings and numbers as a tuple. */
 export const keyOfParts = (...parts: readonly unknown[]): Key => parseKey(JSON.stringify(parts));
-
-const char = String.fromCharCode;
-const keyOfHex = (hex: string): Key => hex.replace(/../g, (pair) => char(Number.parseInt(pair, 16)));
-const inverted = (key: Key): Key => key.replace(/./gs, (byte) => char(byte.charCodeAt(0) ^ 0xff));
-const terminated = (raw: Key): Key => `${raw.replaceAll('\0', '\0\xff')}\0`;
-
-/** The encoder of src/client/requests/tuples.ts needs Node's Buffer. */
-function encodePart(text: string): Key {
-  if (text === 'true' || text === 'false') return text === 'true' ? "'" : '&';
-  if (text.startsWith('0x')) return `\x01${terminated(keyOfHex(text.slice(2)))}`;
-  if (text.startsWith('"')) {
-    const raw = keyOfText(text.slice(1, -1)).replace(/\\x(..)|(?:\\[^x][\da-f]{0,4})+/gi, (run, hex) =>
-      hex ? keyOfHex(hex) : keyOfText(JSON.parse(`"${run}"`)),
-    );
-    return `\x02${terminated(raw)}`;
-  }
-  if (!text.endsWith('n')) {
-    const view = new DataView(new ArrayBuffer(8));
-    if (text === 'NaN') view.setUint16(0, 0x7ff8);
-    else view.setFloat64(0, Number(text));
-    const bits = char(...new Uint8Array(view.buffer));
-    return `!${bits < '\x80' ? char(bits.charCodeAt(0) ^ 0x80) + bits.slice(1) : inverted(bits)}`;
-  }
-  const hex = BigInt(text.replace(/[-n]/g, '')).toString(16).replace(/^0$/, '');
-  const digits = keyOfHex(hex.length % 2 === 0 ? hex : `0${hex}`);
-  const { length } = digits;
-  if (length > 255) throw new Error(`the key has a bigint of ${length} bytes, allowed: at most 255`);
-  if (text[0] !== '-') return (length > 8 ? char(0x1d, length) : char(0x14 + length)) + digits;
-  return (length > 8 ? char(0x0b, length ^ 0xff) : char(0x14 - length)) + inverted(digits);
-}
 
 export interface TuplePart {
   readonly text: string;
@@ -127,42 +88,21 @@ export interface TuplePart {
   readonly end: number;
 }
 
-/** Decodes the format of src/client/requests/tuples.ts. Returns undefined if the key is no tuple. */
+/** Writes an invisible character as JSON does, so that the command line reads it too. */
+const visible = (char: string): string =>
+  INVISIBLE.test(char)
+    ? char.replace(/./gs, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+    : char;
+
+/** Returns undefined if the key is no tuple. */
 export function tupleParts(key: Key): TuplePart[] | undefined {
   if (!/[^ -~]/.test(key)) return undefined;
-  const parts: TuplePart[] = [];
-  for (let at = 0; at < key.length; at = parts.at(-1)!.end) {
-    const part = partAt(key, key.charCodeAt(at), at + 1);
-    if (part === undefined || part.end > key.length || encodePart(part.text) !== key.slice(at, part.end))
-      return undefined;
-    parts.push(part);
-  }
+  const bytes = bytesOfKey(key);
   // Numbers begin with `!`, and booleans are `&` and `'`, so text can look like them.
-  return /^[!&']/.test(key) && textOf(bytesOfKey(key)) !== undefined && !key.includes('\0')
-    ? undefined
-    : parts;
-}
-
-function partAt(key: Key, tag: number, at: number): TuplePart | undefined {
-  if (tag === 0x26 || tag === 0x27) return { text: String(tag === 0x27), end: at };
-  if (tag === 0x01 || tag === 0x02) {
-    const length = key.slice(at).search(/\0(?!\xff)/);
-    if (length < 0) return undefined;
-    const raw = key.slice(at, at + length).replaceAll('\0\xff', '\0');
-    const quoted = `"${escapeKey(raw).replace(/"|\\(?!x)/g, '\\$&')}"`;
-    return { text: tag === 0x01 ? `0x${hexOf(raw)}` : quoted, end: at + length + 1 };
-  }
-  if (tag === 0x21) {
-    const bytes = bytesOfKey(key.slice(at, at + 8).padEnd(8));
-    const bits = bytes.map((byte, i) => (bytes[0]! < 0x80 ? ~byte : i === 0 ? byte ^ 0x80 : byte));
-    const number = new DataView(bits.buffer).getFloat64(0);
-    return { text: Object.is(number, -0) ? '-0' : String(number), end: at + 8 };
-  }
-  if (tag < 0x0b || tag > 0x1d) return undefined;
-  const isLong = tag === 0x0b || tag === 0x1d;
-  const start = isLong ? at + 1 : at;
-  const length = isLong ? key.charCodeAt(at) ^ (tag < 0x14 ? 0xff : 0) : Math.abs(tag - 0x14);
-  const digits = BigInt(`0x0${hexOf(key.slice(start, start + length))}`);
-  const value = tag < 0x14 ? digits + 1n - 256n ** BigInt(length) : digits;
-  return { text: `${value}n`, end: start + length };
+  if (/^[!&']/.test(key) && !key.includes('\0') && textOf(bytes) !== undefined) return undefined;
+  let end = 0;
+  return decodeTuple(bytes)?.map((part) => {
+    end += borrowEncodedTuple([part]).length;
+    return { text: partText(part).replace(/[^ -~]/gu, visible), end };
+  });
 }

@@ -1,6 +1,8 @@
 /** The console's handling of keys and values, which needs no browser. */
+
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
+import { parseTuple } from '../../src/client/requests/tuple_syntax.ts';
 import { encodeTuple, tupleText } from '../../src/client/requests/tuples.ts';
 import {
   escapeKey,
@@ -55,6 +57,13 @@ test('shows a tuple key as the command line does, and text as text when it looks
   );
   for (const text of ['&&', '!12345678', '!1234é78']) assert.is(showKey(keyOfText(text)), text);
   assert.is(showKey('\x02open'), '\\x02open');
+});
+
+test('shows invisible characters of a tuple in a form that the command line reads too', () => {
+  const tuple = ['a\0b', 'zero\u200bwidth', '\u{e0041}', '\ufeffé'];
+  const shown = showKey(latin1(encodeTuple(tuple)));
+  assert.is(shown, String.raw`["a\u0000b", "zero\u200bwidth", "\udb40\udc41", "\ufeffé"]`);
+  assert.equal(parseTuple(shown), tuple);
 });
 
 test('reads a typed tuple as the clients encode it, and any key as it is shown', () => {

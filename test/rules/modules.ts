@@ -429,7 +429,7 @@ export const LAYERS: readonly Layer[] = [
   {
     name: 'console',
     paths: ['src/console/'],
-    mayImport: ['src/foundation/durations.ts'],
+    mayImport: ['src/client/requests/tuples.ts', 'src/client/requests/tuple_syntax.ts'],
     packages: ['preact'],
   },
   {

@@ -1,13 +1,15 @@
 /**
- * Tuples as people type them.
+ * Tuples as people type them, on the command line and in the web console.
  *
  *     tuple := '[' (part (',' part)*)? ']'
  *     part  := JSON string | JSON number | true | false | NaN | Infinity | -Infinity
  *            | integer 'n'          bigint
  *            | '0x' hex pairs       bytes
  */
-import type { KeyPart, Tuple } from './tuples.ts';
+
 import { invalidArgument } from '../../foundation/errors.ts';
+import type { KeyPart, Tuple } from './tuples.ts';
+import { bytesOfHex } from './tuples.ts';
 
 const STRING = String.raw`"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"`;
 const NUMBER = String.raw`-?(?:0|[1-9]\d*)(?:n|(?:\.\d+)?(?:[eE][+-]?\d+)?)|NaN|-?Infinity`;
@@ -20,6 +22,8 @@ export function tupleWordAt(text: string, at: number): string | undefined {
   WORD.lastIndex = at;
   return WORD.exec(text)?.[0];
 }
+
+export const isTupleText = (text: string): boolean => TUPLE.test(text);
 
 const partsOf = (input: string): string[] => input.match(new RegExp(PART, 'g')) ?? [];
 /** A rounded id would name another record's key. */
@@ -49,6 +53,6 @@ export function parseTuple(input: string): Tuple {
 function parsePart(text: string): KeyPart {
   if (text.startsWith('"')) return String(JSON.parse(text));
   if (text === 'true' || text === 'false') return text === 'true';
-  if (text.startsWith('0x')) return new Uint8Array(Buffer.from(text.slice(2), 'hex'));
+  if (text.startsWith('0x')) return bytesOfHex(text.slice(2));
   return text.endsWith('n') ? BigInt(text.slice(0, -1)) : Number(text);
 }

@@ -16,6 +16,7 @@
  * - Encoded tuples sort as the tuples do, part by part.
  * - No part begins with 0xff, so the tuples that extend T lie between T and T 0xff.
  * - Only canonical encodings are decoded, so no two keys decode to the same tuple.
+ * - It runs in the web console too, so it needs nothing of Node.js.
  */
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { KeyPart, Tuple } from '../types/key_types.ts';
@@ -43,7 +44,26 @@ const SCRATCH_BYTES = 512;
 const MAX_FIXED_BYTES = 2 + MAX_BIGINT_BYTES;
 /** Up to this length, a loop is faster than the native UTF-8 codec. */
 const MAX_LOOP_UNITS = 40;
-const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
+
+type Utf8Slice = (this: Uint8Array, start: number, end: number) => string;
+interface NativeBuffer {
+  readonly prototype: { readonly utf8Slice: Utf8Slice };
+  from(source: string | Uint8Array): Uint8Array;
+}
+/** Several times faster than the standard classes on something as short as a key. */
+const native = (globalThis as { readonly Buffer?: unknown }).Buffer as NativeBuffer | undefined;
+const utf8Of = (text: string): Uint8Array => native?.from(text) ?? new TextEncoder().encode(text);
+const utf8Slice: Utf8Slice =
+  native?.prototype.utf8Slice ??
+  function (start, end) {
+    return new TextDecoder('utf-8', { ignoreBOM: true }).decode(this.subarray(start, end));
+  };
+
+const hexOf = (bytes: Uint8Array): string =>
+  Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
+/** REQUIRES: pairs of hexadecimal digits. */
+export const bytesOfHex = (hex: string): Uint8Array =>
+  Uint8Array.from(hex.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
 const inverted = (bytes: Uint8Array): Uint8Array => Uint8Array.from(bytes, (byte) => ~byte);
 const double = new DataView(new ArrayBuffer(8));
 
@@ -54,7 +74,8 @@ let out = scratch;
 
 /** @throws KvError INVALID_ARGUMENT */
 export function encodeTuple(tuple: Tuple): Uint8Array {
-  return Buffer.from(borrowEncodedTuple(tuple));
+  const borrowed = borrowEncodedTuple(tuple);
+  return native?.from(borrowed) ?? borrowed.slice();
 }
 
 /**
@@ -115,7 +136,7 @@ function writeString(text: string, index: number, at: number): number {
     return at + length + 2;
   }
   if (!text.isWellFormed()) throw invalidArgument(`part ${index} of the key contains a lone surrogate`);
-  return writeEscaped(STRING, Buffer.from(text), at);
+  return writeEscaped(STRING, utf8Of(text), at);
 }
 
 function writeEscaped(tag: number, bytes: Uint8Array, from: number): number {
@@ -147,7 +168,7 @@ function writeDouble(value: number, at: number): number {
 
 function writeBigint(value: bigint, index: number, at: number): number {
   const hex = value === 0n ? '' : (value < 0n ? -value : value).toString(16);
-  const magnitude = Buffer.from(hex.length % 2 === 0 ? hex : `0${hex}`, 'hex');
+  const magnitude = bytesOfHex(hex.length % 2 === 0 ? hex : `0${hex}`);
   const { length } = magnitude;
   if (length > MAX_BIGINT_BYTES)
     throw invalidArgument(`part ${index} of the key is a bigint of ${length} bytes, allowed: at most 255`);
@@ -197,7 +218,7 @@ function readEscaped(bytes: Uint8Array, start: number, isString: boolean, parts:
   const raw = new Uint8Array(end - start - zeros);
   for (let from = start, to = 0; from < end; from += bytes[from] === 0 ? 2 : 1) raw[to++] = bytes[from]!;
   const part = isString ? utf8Slice.call(raw, 0, raw.length) : raw;
-  if (typeof part === 'string' && part.includes('\ufffd') && !Buffer.from(part).equals(raw)) return -1;
+  if (typeof part === 'string' && part.includes('\ufffd') && hexOf(utf8Of(part)) !== hexOf(raw)) return -1;
   parts.push(part);
   return end + 1;
 }
@@ -233,19 +254,18 @@ function readBigint(bytes: Uint8Array, at: number, tag: number, parts: KeyPart[]
   const length = isLong ? (bytes[at] ?? 0) ^ (tag < ZERO ? 0xff : 0) : Math.abs(tag - ZERO);
   if (start + length > bytes.length || isLong !== length > MAX_SHORT_BYTES) return -1;
   const stored = bytes.subarray(start, start + length);
-  const digits = Buffer.from(tag < ZERO ? inverted(stored) : stored);
+  const digits = tag < ZERO ? inverted(stored) : stored;
   if (digits[0] === 0) return -1;
-  const magnitude = BigInt(`0x0${digits.toString('hex')}`);
+  const magnitude = BigInt(`0x0${hexOf(digits)}`);
   parts.push(tag < ZERO ? -magnitude : magnitude);
   return start + length;
 }
 
-/** Formats a tuple for messages and the command line: `["users", 42, 7n, 0x00ff]`. */
-export function tupleText(tuple: Tuple): string {
-  const partText = (part: KeyPart): string => {
-    if (typeof part === 'string') return JSON.stringify(part);
-    if (part instanceof Uint8Array) return `0x${Buffer.from(part).toString('hex')}`;
-    return typeof part === 'bigint' ? `${part}n` : Object.is(part, -0) ? '-0' : String(part);
-  };
-  return `[${tuple.map(partText).join(', ')}]`;
+/** Formats a tuple for people: `["users", 42, 7n, 0x00ff]`. tuple_syntax.ts reads it back. */
+export const tupleText = (tuple: Tuple): string => `[${tuple.map(partText).join(', ')}]`;
+
+export function partText(part: KeyPart): string {
+  if (typeof part === 'string') return JSON.stringify(part);
+  if (part instanceof Uint8Array) return `0x${hexOf(part)}`;
+  return typeof part === 'bigint' ? `${part}n` : Object.is(part, -0) ? '-0' : String(part);
 }
