@@ -194,6 +194,7 @@ test('says which fields it leaves out, and what it doubts', async () => {
   assert.match(await said(',id\n0,7\n', BY_ID), 'left out the field "#1"');
   assert.match(await said('id\ta\n1\tx\\ny\n', BY_ID), '--format postgres');
   assert.match(await said('Exported,2026\nid,a\n1,x\n', BY_ID), 'line 2 is taken for the header');
+  assert.match(await said('Report,Staff\nYear,2026\nid,a\n1,x\n', BY_ID), 'line 3 is taken for the header');
   assert.match(await said(CLEAN, { ...BY_ID, collection: 'c' }), 'ids such as 8 are imported as text');
   assert.is(await said(CLEAN, BY_ID), '');
 });
@@ -241,7 +242,7 @@ const REFUSED: readonly (readonly [Content, RegExp, FileOptions?])[] = [
   ['id,a\n1, "disk"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
   ['id,a\n1,"x\n2,"y"\n', /line 2: a cell goes on beside its quotes/, BY_ID],
   [
-    'code,state\nGA,Georgia\nid,Idaho\nIL,Illinois\n',
+    'code,state\nGA,Georgia\nID,Idaho\nIL,Illinois\n',
     /line 3: "id" stands in a row of data.*"code", "state"/,
     BY_ID,
   ],

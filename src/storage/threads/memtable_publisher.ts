@@ -52,7 +52,7 @@ export class MemtablePublisher {
     if (!Number.isSafeInteger(readers) || readers < 1 || readers > MAX_READERS) {
       throw new KvError(
         'CONFIG_INVALID',
-        `invalid number of reader threads: ${readers}, allowed: 1 to ${MAX_READERS}`,
+        `invalid number of reader threads: ${readers}, allowed: 0 to ${MAX_READERS}`,
       );
     }
     this.readers = readers;

@@ -61,7 +61,8 @@ export function findHeader(head: string, keyColumn: string | undefined, delimite
 }
 
 /**
- * A row that continues a table of its own width is data. One such line above it may still be a title.
+ * A row that continues a table of its own width is data, unless it has the key column's exact name: a title
+ * may be as wide as its table.
  * @throws KvError INVALID_ARGUMENT
  */
 function checked(header: Header, keyColumn: string): Header {
@@ -73,7 +74,7 @@ function checked(header: Header, keyColumn: string): Header {
   );
   const top = table.findIndex((row) => filled(row) >= filled(cells));
   if (top < 0) return header;
-  if (top === table.length - 1 && cells.some((cell) => unquoted(cell) === keyColumn))
+  if (cells.some((cell) => unquoted(cell) === keyColumn))
     return {
       ...header,
       warning: `line ${lines.length} is taken for the header, although a full row stands above it`,

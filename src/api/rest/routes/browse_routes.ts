@@ -257,7 +257,7 @@ const Version = z.object({
   revision: count.describe('The revision of the change. Read the value with `revision=`.'),
   timeMs: count
     .optional()
-    .describe('Unix time of the change, late by up to a second, or 1/2,000 of its age.'),
+    .describe('Unix time of the change, as precise as a read by time.'),
   type: z.enum(['put', 'delete']),
   sizeBytes: count,
   previewBase64: z.string().describe(`The first ${PREVIEW_BYTES} bytes of the value.`),
