@@ -19,6 +19,7 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
   (await import('./embedded/open.ts')).open(...args)) as typeof openEmbedded;
 
 /**
+ * Starts a node in this process, which serves clients and can be a member of a cluster.
  * @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, NO_SPACE, UNAVAILABLE (address in use, cluster
  * unreachable)
  */

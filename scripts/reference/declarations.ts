@@ -2,7 +2,8 @@
  * Reads the declaration files that the compiler writes. TypeDoc needs the compiler API of TypeScript 6 or
  * earlier, and these files are regular enough to do without.
  *
- * Invariant: a top-level statement starts in column 0, and everything within it is indented or closes it.
+ * Invariant: a top-level statement starts in column 0, and everything within it is indented or closes it,
+ * except the members of a union that have comments.
  */
 import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -17,18 +18,21 @@ export interface Documented {
 
 export interface Declaration extends Documented {
   readonly file: string;
+  /** The name in `file`, which an export may change. */
+  readonly declaredName: string;
 }
 
 const STATEMENT = /^(?:export )?(?:declare )?(?:interface|type|class|function|const) (\w+)/;
 const LISTED_NAMES = /^(import|export) (?:type )?\{(.*)\} from '(\..*)';$/gm;
 const ALL_NAMES = /^export (?:type )?\* from '(\..*)';$/gm;
+const COMMENT = String.raw`/\*\*((?:(?!\*/)[\s\S])*)\*/\n`;
+const FURTHER_LINE = String.raw`\n(?:/\*\*(?:(?!\*/)[\s\S])*\*/\n)?[ {})\]>].*`;
+const DOCUMENTED = new RegExp(String.raw`^(?:${COMMENT})?([\w[].*(?:${FURTHER_LINE})*)`, 'gm');
 
 /** Splits unindented statements or members, and merges the overloads of a name. */
 export function documentedIn(text: string, start: RegExp): Documented[] {
   const found = new Map<string, Documented>();
-  for (const [, comment = '', code = ''] of text.matchAll(
-    /^(?:\/\*\*((?:(?!\*\/)[\s\S])*)\*\/\n)?([\w[].*(?:\n[ })\]>].*)*)/gm,
-  )) {
+  for (const [, comment = '', code = ''] of text.matchAll(DOCUMENTED)) {
     const name = start.exec(code)?.[1];
     if (name === undefined) continue;
     const earlier = found.get(name);
@@ -56,8 +60,20 @@ function listedIn(file: string, keyword: string): { name: string; original: stri
     );
 }
 
+/** The compiler drops the blank line after a file's opening comment, which would describe a declaration. */
+function withoutHeader(file: string): string {
+  const source = readFileSync(file.replace(/^(.*[\\/])build[\\/](src[\\/].*)\.d\.ts$/, '$1$2.ts'), 'utf8');
+  const header = new RegExp(`^${COMMENT}`).exec(source)?.[0] ?? '';
+  const text = readFileSync(file, 'utf8');
+  return text.startsWith(header) ? text.slice(header.length) : text;
+}
+
 function declaredIn(file: string): Declaration[] {
-  return documentedIn(readFileSync(file, 'utf8'), STATEMENT).map((one) => ({ ...one, file }));
+  return documentedIn(withoutHeader(file), STATEMENT).map((one) => ({
+    ...one,
+    file,
+    declaredName: one.name,
+  }));
 }
 
 /** Finds what a name means in a file. A constant of type `typeof f` gets the signatures of `f`. */

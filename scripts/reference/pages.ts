@@ -1,10 +1,10 @@
 /** The generated pages of the manual, by path. */
 import { errorsPage, settingsPage } from '../../src/cli/config/reference_pages.ts';
-import { apiPage } from './api_page.ts';
+import { apiPages } from './api_pages.ts';
 import { cliPage } from './cli_page.ts';
 
 export const GENERATED_PAGES: Readonly<Record<string, () => string>> = {
-  'docs/reference/api.md': apiPage,
+  ...apiPages(),
   'docs/reference/cli.md': cliPage,
   'docs/reference/configuration.md': settingsPage,
   'docs/reference/errors.md': errorsPage,

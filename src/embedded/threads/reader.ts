@@ -75,7 +75,8 @@ export interface ReaderSnapshot {
 export class Reader {
   /**
    * The promise-based store API for this thread. Point reads run locally, and other calls go through the
-   * store's thread. `watch` and `range` fail with UNSUPPORTED. Closing this store closes the reader.
+   * store's thread. `range`, `page`, `count`, watches, locks, elections, `snapshot`, `auth` and `maintenance`
+   * fail with UNSUPPORTED. Closing this store closes the reader.
    */
   readonly store: Store;
   readonly #view: ReaderView;
