@@ -111,8 +111,8 @@ const limits = z.strictObject({
   ),
   sessionIdleMs: number(SECOND, 30 * DAY, DAY, 'Time without writes after which a session may expire.'),
   maxSessionResults: number(1, 100_000, 4_096, 'Maximum number of unacknowledged results kept per session.'),
-  maxUsers: number(1, 1_000_000, 10_000, 'Users.'),
-  maxRoles: number(1, 1_000_000, 10_000, 'Roles.'),
+  maxUsers: number(1, 1_000_000, 10_000, 'Maximum number of users.'),
+  maxRoles: number(1, 1_000_000, 10_000, 'Maximum number of roles.'),
   maxRolesPerUser: number(1, 10_000, 1_000, 'Maximum number of roles per user.'),
   maxGrantsPerRole: number(1, 100_000, 1_000, 'Maximum number of key ranges granted to one role.'),
   maxAuthBytes: number(
@@ -121,7 +121,7 @@ const limits = z.strictObject({
     8 * MIB,
     'Maximum total size of the names, password hashes and key ranges of all users and roles.',
   ),
-  maxLeases: number(1, 10_000_000, 1_000_000, 'Leases.'),
+  maxLeases: number(1, 10_000_000, 1_000_000, 'Maximum number of leases.'),
   maxLeaseKeys: number(
     1,
     1_000_000,
@@ -426,7 +426,7 @@ const membership = z.strictObject({
     .boolean()
     .default(false)
     .describe(
-      'Bootstrap a new cluster with only a majority of its initial members, as 0.1.0 did. Unset it afterwards: members that lost their disks would bootstrap again.',
+      'If `true`, a new cluster bootstraps with only a majority of its initial members. Unset it afterwards: members that lost their disks would bootstrap again.',
     ),
   replaceAfterMs: z
     .number()
@@ -436,7 +436,7 @@ const membership = z.strictObject({
     .refine((value) => value === 0 || value >= MIN_REPLACE_AFTER_MS, 'must be 0, or 10s or more')
     .default(0)
     .describe(
-      'Time after which an unresponsive voter is replaced by a caught-up learner. 0 disables replacement.',
+      'Time after which an unresponsive voter is replaced by a caught-up learner; at least 10s. 0 disables replacement.',
     ),
   newLeaderWaitMs: number(
     0,
