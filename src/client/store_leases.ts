@@ -79,7 +79,7 @@ export class LeaseClient implements StoreLeases {
     this.#core.checkOpen();
     const { call } = this.#core.channel;
     if (call !== undefined) return call;
-    const message = 'leases are not available in reader threads: use the thread that opened the store';
+    const message = 'a reader thread cannot renew or look up leases: use the thread that opened the store';
     throw new KvError('UNSUPPORTED', message);
   }
 

@@ -6,7 +6,6 @@ import type { Attributes, Tracer } from '../foundation/observability/tracing/tra
 import type { Middleware, ServiceCall } from '../service/pipeline.ts';
 import type { NodeSummary } from '../service/service.ts';
 import { stageTimes, traceStages } from '../service/write_stages.ts';
-import type { WorkRequest } from '../wire/queue/work_codec.ts';
 
 /**
  * Logs each call that takes longer than `log.slowCallMs`, with a breakdown of its time.
@@ -33,8 +32,9 @@ export class SlowCalls implements Middleware {
   end(call: ServiceCall, tookMs: number, error: unknown): void {
     if (tookMs < this.#slowMs) return;
     const { operation, caller, context, identity } = call;
-    // An idle worker waits on purpose.
-    if (operation === 'work' && tookMs < this.#slowMs + (call.request as WorkRequest).waitMs) return;
+    // An idle worker, replica or backup waits on purpose.
+    const isLongPoll = operation === 'work' || operation === 'archiveLog';
+    if (isLongPoll && tookMs < this.#slowMs + (call.request as { readonly waitMs: number }).waitMs) return;
     this.#warnings.warn('slow call', {
       operation,
       tookMs: Math.round(tookMs),

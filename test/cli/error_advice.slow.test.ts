@@ -1,10 +1,11 @@
 /** Tests that the remedy under an error belongs to the problem, and not only to its code. */
+
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { damagedObject, generationOf, logFolder } from '../../src/backup/archive/archive_format.ts';
 import { s3Error } from '../../src/backup/targets/aws_http.ts';
 import { adviceFor } from '../../src/cli/terminal/error_advice.ts';
-import { KvError } from '../../src/foundation/errors.ts';
+import { KvError, listenFailed } from '../../src/foundation/errors.ts';
 import { RESTORE_DIRECTORY } from '../../src/node/directory/node_storage.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
@@ -26,6 +27,15 @@ test('gives no node or disk advice in an error about a wrong path or an interrup
     [['serve', '--data', `${root}/cut`, ...PORTS], 'run "kvorum restore" again'],
   ] as const)
     assert.match((await kvorum(args)).stderr.trim().split('\n').at(-1)!, lastLine);
+});
+
+test('blames another process for an address only if it is in use', () => {
+  const advice = (code: string) =>
+    adviceFor(listenFailed('192.0.2.1:7400', Object.assign(new Error(code), { code })), 'serve')!;
+  assert.match(advice('EADDRINUSE'), 'Stop the process');
+  assert.match(advice('EADDRNOTAVAIL'), 'no such address');
+  assert.match(advice('ENOTFOUND'), 'no such address');
+  assert.match(advice('EACCES'), '1024');
 });
 
 test('gives backup advice when the backup archive failed, and node advice otherwise', () => {

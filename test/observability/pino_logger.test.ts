@@ -78,6 +78,14 @@ test('logs an error with its code, followed by its stack trace with secrets reda
   assert.not(json.includes('hunter2'));
 });
 
+test("keeps a line's own level, time and message when a field has the same name", () => {
+  const [line = ''] = linesOf({ format: 'json' }, (logger) =>
+    logger.warn('said', { level: 3, time: 4, msg: 5 }),
+  );
+  const { level, msg, time, level_, time_, msg_ } = JSON.parse(line);
+  assert.equal([level, msg, typeof time, level_, time_, msg_], ['warn', 'said', 'string', 3, 4, 5]);
+});
+
 test('skips log lines below the configured level', () => {
   assert.equal(
     linesOf({}, (logger) => logger.debug('x')),

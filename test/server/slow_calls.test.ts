@@ -113,4 +113,26 @@ test("a follower's slow-write log names the leader, which logs the timing breakd
   calls.end(call, 4, undefined);
   assert.is(logger.lines.length, 1);
 });
+
+test('does not count the time that an idle worker, replica or backup asks to wait', () => {
+  for (const operation of ['work', 'archiveLog']) {
+    const logger = new RecordedLogger();
+    const calls = new SlowCalls(5, new BoundedWarnings(logger, testPorts.clock), () => ({
+      leader: 1,
+      nodeId: 1,
+    }));
+    const call = {
+      operation,
+      identity: undefined,
+      caller: undefined,
+      request: { waitMs: 1_000 },
+      startedMs: 0,
+    };
+    calls.end(call, 1_004, undefined);
+    assert.is(logger.lines.length, 0, operation);
+    calls.end(call, 1_005, undefined);
+    assert.is(logger.lines.length, 1, operation);
+  }
+});
+
 test.run();

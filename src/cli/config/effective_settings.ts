@@ -60,6 +60,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
   const read = (section: string, name: string, value: unknown): unknown => {
     const known = knownSettings().find((one) => one.section === section && one.name === name);
     if (known?.enumValues?.includes('yes')) return booleanToYesNo(value);
+    if (known?.isBoolean) return BOOLEANS.get(String(value).trim().toLowerCase()) ?? value;
     if (typeof value !== 'string' || !known?.isNumber) return value;
     try {
       return parseAmount(name, value);
@@ -106,6 +107,11 @@ function booleanToYesNo(value: unknown): unknown {
   if (value === true || value === 'true') return 'yes';
   return value === false || value === 'false' ? 'no' : value;
 }
+
+const BOOLEANS = new Map([
+  ...['true', 'yes', 'on', '1'].map((word) => [word, true] as const),
+  ...['false', 'no', 'off', '0'].map((word) => [word, false] as const),
+]);
 
 function hasPath(settings: unknown, path: readonly string[]): boolean {
   let at = settings;

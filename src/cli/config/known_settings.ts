@@ -7,7 +7,8 @@ export interface KnownSetting {
   readonly name: string;
   readonly effect: string;
   readonly isNumber: boolean;
-  readonly defaultValue: string | number | undefined;
+  readonly isBoolean: boolean;
+  readonly defaultValue: string | number | boolean | undefined;
   readonly min: number | undefined;
   readonly max: number | undefined;
   /** The allowed values if the setting is an enum. */
@@ -39,7 +40,11 @@ function settingOf(section: string, name: string, schema: JsonSchema): KnownSett
     name,
     effect: description,
     isNumber: type === 'integer' || type === 'number',
-    defaultValue: typeof usual === 'string' || typeof usual === 'number' ? usual : undefined,
+    isBoolean: type === 'boolean',
+    defaultValue:
+      typeof usual === 'string' || typeof usual === 'number' || typeof usual === 'boolean'
+        ? usual
+        : undefined,
     min: minimum,
     max: maximum,
     enumValues: words?.map(String),

@@ -78,11 +78,12 @@ export function settingsPage(): string {
 function rowOf(setting: KnownSetting): string[] {
   const { section, name, defaultValue, effect } = setting;
   const defaultText =
-    typeof defaultValue === 'number' ? formatAmount(name, defaultValue) : defaultValue || '-';
+    typeof defaultValue === 'number' ? formatAmount(name, defaultValue) : String(defaultValue ?? '') || '-';
   return [`\`${name}\`<br>\`${variableOf(section, name)}\``, defaultText, allowedValuesText(setting), effect];
 }
 
-function allowedValuesText({ name, min, max, enumValues, isNumber }: KnownSetting): string {
+function allowedValuesText({ name, min, max, enumValues, isNumber, isBoolean }: KnownSetting): string {
+  if (isBoolean) return '`true`, `false`';
   if (enumValues !== undefined) return enumValues.map((word) => `\`${word}\``).join(', ');
   if (!isNumber) return /(?:Listen|Advertise)$/.test(name) ? 'HOST:PORT' : 'text';
   const from = formatAmount(name, min ?? 0);
@@ -93,7 +94,7 @@ function allowedValuesText({ name, min, max, enumValues, isNumber }: KnownSettin
 
 const ERRORS_INTRODUCTION = `# Errors
 
-Every call fails with a \`KvError\`.
+A call fails with a \`KvError\`, unless your own function has thrown, as in a transaction.
 Branch on its fields, never on its message.
 
 - \`code\` says what happened, and never changes its meaning.

@@ -22,6 +22,16 @@ const FILE_COMMANDS = /^(audit|backup|certs|check|export|recover|restore|snapsho
 const RULES: readonly Rule[] = [
   {
     reasons: ['listenFailed'],
+    when: ({ cause }) => /^(EADDRNOTAVAIL|ENOTFOUND|EAI_)/.test(String(Object(cause).code)),
+    advice: 'This machine has no such address: listen on one of its own, or on 0.0.0.0 for all of them.',
+  },
+  {
+    reasons: ['listenFailed'],
+    when: ({ cause }) => Object(cause).code === 'EACCES',
+    advice: 'This user may not listen on that port: choose another, from 1024 up.',
+  },
+  {
+    reasons: ['listenFailed'],
     command: /^backup/,
     advice: 'Stop the process that uses this address, or choose another with --metrics-listen.',
   },
@@ -206,7 +216,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     unsure: true,
   },
   OVERLOADED: {
-    means: 'Pending requests exceed `node.maxPendingBytes`.',
+    means: 'A limit on pending work is reached, such as `node.maxPendingBytes`.',
     help: 'The cluster is overloaded: retry later, or reduce the request rate.',
   },
   NO_SPACE: {
@@ -237,7 +247,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     unsure: true,
   },
   UNSUPPORTED_VERSION: {
-    means: 'A file was written by a later release. It was not modified.',
+    means: 'A file, a peer or a cluster needs a later release. No file was modified.',
     help: 'Start the release that the message names.',
   },
   SESSION_EXPIRED: {
@@ -267,7 +277,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     unsure: true,
   },
   TREE_UNAVAILABLE: {
-    means: '`storage.tree` is `rocksdb`, and that package is not installed.',
+    means: '`storage.tree` is `rocksdb`, and that package is not installed or its binary does not load.',
     help: 'npm install level-rocksdb',
   },
   UNSUPPORTED: { means: 'The operation is not supported; the message says why.' },
@@ -341,7 +351,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   },
   IMPORT_FAILED: { means: 'An import from etcd cannot begin or continue; the message says why.' },
   QUOTA_EXCEEDED: {
-    means: 'The write would exceed the quota of a key prefix.',
+    means: 'The write would exceed the quota of a key prefix, or a mirror its size limit.',
     help: 'Delete keys, or raise the quota with `kvorum quota set`.',
   },
   RATE_LIMITED: {

@@ -68,10 +68,14 @@ export function pinoLogger(
   };
 }
 
+/** Every line has these, and a field of the same name would replace them. */
+const OWN_FIELDS = new Set(['level', 'time', 'msg']);
+
 /** Converts errors to plain objects, keeping the code of a `KvError`, and redacts secrets. */
 function serializeFields(fields: LogFields = {}): Record<string, unknown> {
   const out: Record<string, unknown> = {};
-  for (const [name, value] of Object.entries(fields)) {
+  for (const [given, value] of Object.entries(fields)) {
+    const name = OWN_FIELDS.has(given) ? `${given}_` : given;
     if (value instanceof KvError)
       out[name] = { code: value.code, message: value.message, details: value.details };
     else if (isError(value)) out[name] = { message: value.message, stack: value.stack };

@@ -251,7 +251,7 @@ export class FeatureGate {
     if (result.type === 'failed') throw new KvError(result.code, result.message);
     this.#level = Math.max(this.#level, target);
     logger.info('raised the feature level of the cluster; older releases can no longer join', {
-      level: target,
+      featureLevel: target,
     });
     return this.#level;
   }

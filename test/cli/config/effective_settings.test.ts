@@ -93,6 +93,23 @@ test('every setting has its own environment variable, which accepts the default 
   assert.equal(effectiveSettings([environmentSettings(environment)]).config, parseConfig({}));
 });
 
+test('reads a switch from an environment variable in the words that people use', async () => {
+  const read = (text: string) =>
+    effectiveSettings([environmentSettings({ KVORUM_MEMBERSHIP_BOOTSTRAP_WITH_MAJORITY: text })]).config
+      .membership.bootstrapWithMajority;
+  assert.equal(['true', 'Yes', ' 1', 'ON', 'false', 'no', '0', 'Off'].map(read), [
+    true,
+    true,
+    true,
+    true,
+    false,
+    false,
+    false,
+    false,
+  ]);
+  assert.match(await configErrorOf(() => read('maybe')), /KVORUM_MEMBERSHIP_BOOTSTRAP_WITH_MAJORITY/);
+});
+
 test('reports environment variables that look like misspelled settings, and ignores others', () => {
   const told = unknownVariables({
     KVORUM_LOG_LEVEL: 'warn',
