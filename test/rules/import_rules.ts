@@ -1,17 +1,19 @@
 /**
- * Checks the imports of the sources, type imports included: layers, packages, cycles, and unused files and
+ * Checks the imports of the sources, type imports included: modules, packages, cycles, and unused files and
  * folders. Each check returns its violations as text.
  */
+
 import { isBuiltin } from 'node:module';
-import { importProblem, layerOf, packageOf, packageProblem } from './modules.ts';
+import { FOLDERS, importProblem, moduleOf, packageOf, packageProblem } from './modules.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
-/** Returns imports that the layer table forbids, and relative imports of missing files. */
-export function layerProblems(files: readonly SourceFile[]): string[] {
+/** Returns imports that the module table forbids, and relative imports of missing files. */
+export function moduleProblems(files: readonly SourceFile[]): string[] {
   const known = new Set(files.map((file) => file.path));
   const problems: string[] = [];
   for (const file of files) {
-    if (layerOf(file.path) === undefined) problems.push(`${file.path}: in no layer of test/rules/modules.ts`);
+    if (moduleOf(file.path) === undefined)
+      problems.push(`${file.path}: in no module of test/rules/modules.ts`);
     for (const { specifier, typeOnly, line } of file.imports) {
       const target = resolveImport(file.path, specifier);
       if (target !== undefined && !known.has(target)) {
@@ -31,7 +33,7 @@ export function layerProblems(files: readonly SourceFile[]): string[] {
 }
 
 /**
- * Returns the imports of `product` that would fail once the package is installed. This also binds the layers
+ * Returns the imports of `product` that would fail once the package is installed. This also binds the modules
  * that may import everything.
  * @param packages The packages that an installation has.
  */
@@ -45,6 +47,17 @@ export function unshippedImports(product: readonly SourceFile[], packages: reado
           : /^(src|transports)\//.test(target);
       return isShipped ? [] : [`${path}:${line}: imports ${specifier}, which an installation lacks`];
     }),
+  );
+}
+
+/** Returns the imports that run upward in `FOLDERS`, and the files of folders that are not listed there. */
+export function upwardImports(product: readonly SourceFile[]): string[] {
+  const heightOf = (path: string): number =>
+    /^src\/[^/]+$/.test(path) ? FOLDERS.length : FOLDERS.findIndex((folder) => path.startsWith(folder));
+  return [...edgesOf(product)].flatMap(([path, targets]) =>
+    heightOf(path) < 0
+      ? [`${path}: its folder has no place in FOLDERS of test/rules/modules.ts`]
+      : targets.filter((target) => heightOf(target) > heightOf(path)).map((target) => `${path} -> ${target}`),
   );
 }
 

@@ -1,4 +1,5 @@
-/** Tests that the sources respect the layering, and that each check flags a violating sample. */
+/** Tests that the sources respect the import, and that each check flags a violating sample. */
+
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -6,12 +7,13 @@ import { test } from '../suite.ts';
 import {
   cycles,
   folderCycles,
-  layerProblems,
+  moduleProblems,
   orphans,
   unreachableFolders,
   unshippedImports,
+  upwardImports,
 } from './import_rules.ts';
-import { importProblem, LAYERS, layerOf, packageProblem } from './modules.ts';
+import { FOLDERS, importProblem, MODULES, moduleOf, packageProblem } from './modules.ts';
 import { projectRoot, readSources, type SourceFile, sourceFile } from './source_file.ts';
 
 const product = readSources(['src', 'transports']);
@@ -39,8 +41,8 @@ const ENTRY_POINTS = [...ROOTS, ...WORKERS, ...TOOLS, 'test/', 'bench/'];
 const sample = (files: Record<string, string>): SourceFile[] =>
   Object.entries(files).map(([path, text]) => sourceFile(path, text));
 
-test('every import follows the layering rules', () => {
-  assert.equal(layerProblems(everything), []);
+test('every import follows the import rules', () => {
+  assert.equal(moduleProblems(everything), []);
 });
 
 test('production code imports no tests, and only packages that are either installed or bundled', () => {
@@ -62,7 +64,7 @@ test('production code imports no tests, and only packages that are either instal
   assert.match(notices, /^zod .*\n\nMIT License\n\nCopyright/m);
 });
 
-test('flags an import of an uninstalled package, even in an unrestricted layer', () => {
+test('flags an import of an uninstalled package, even in an unrestricted module', () => {
   const shipped = ['../../transports/tcp.ts', 'node:fs', 'zod/mini'];
   const lacking = ['../../test/x.ts', '../../bench/x.ts', 'uvu/assert', 'node:gone'];
   const text = [...lacking, ...shipped].map((specifier) => `import '${specifier}';`).join('\n');
@@ -74,6 +76,30 @@ test('flags an import of an uninstalled package, even in an unrestricted layer',
 
 test('the source has no import cycles, including type imports', () => {
   assert.equal(cycles(everything), []);
+});
+
+test('no import runs upward, and the architecture page lists the folders in the same order', () => {
+  assert.equal(upwardImports(product), []);
+  const page = readFileSync(join(projectRoot, 'docs/internals/architecture.md'), 'utf8');
+  const rows = page.matchAll(/^\| `((?:src\/\w+|transports)\/)` /gm);
+  assert.equal(
+    Array.from(rows, ([, folder]) => folder),
+    FOLDERS,
+  );
+});
+
+test('the import checker detects an upward import, also of an entry point, and a new folder', () => {
+  const files = sample({
+    'src/index.ts': "import './server/a.ts';",
+    'src/server/a.ts': "import '../index.ts';\nimport '../node/b.ts';",
+    'src/node/b.ts': "import type { A } from '../server/a.ts';",
+    'src/new/c.ts': '',
+  });
+  assert.equal(upwardImports(files), [
+    'src/server/a.ts -> src/index.ts',
+    'src/node/b.ts -> src/server/a.ts',
+    'src/new/c.ts: its folder has no place in FOLDERS of test/rules/modules.ts',
+  ]);
 });
 
 test('sibling directories in src have no cyclic dependencies', () => {
@@ -99,7 +125,7 @@ test('the package ships no unused directory', () => {
 });
 
 test('the import checker detects a forbidden import, including a type import', () => {
-  const problems = layerProblems(
+  const problems = moduleProblems(
     sample({
       'src/raft/a.ts': "import type { Clock } from '../foundation/ports.ts';",
       'src/kv/b.ts': "import type { A } from '../raft/a.ts';\nimport { readFile } from 'node:fs';",
@@ -118,7 +144,7 @@ test('the import checker detects a forbidden import, including a type import', (
     'src/node/c.ts: node may not import transports/tcp.ts (line 1)',
     'src/node/c.ts: node may not import package pino (line 2)',
     'src/client/d.ts: client may import src/kv/b.ts by `import type` only (line 1)',
-    'src/elsewhere/e.ts: in no layer of test/rules/modules.ts',
+    'src/elsewhere/e.ts: in no module of test/rules/modules.ts',
     'src/wire/f.ts:1: imports ./gone.ts, which is no source of the project',
   ]);
 });
@@ -149,10 +175,10 @@ test('the import checker detects unused files and directories', () => {
   assert.equal(unreachableFolders(files, ROOTS), ['src/backup']);
 });
 
-test('the import checker applies the most specific layering rule', () => {
-  assert.is(layerOf('src/service/service.ts')?.name, 'service');
-  assert.is(layerOf('src/api/tcp/listener.ts')?.name, 'api');
-  assert.is(layerOf('src/nowhere.ts'), undefined);
+test('the import checker applies the most specific import rule', () => {
+  assert.is(moduleOf('src/service/service.ts')?.name, 'service');
+  assert.is(moduleOf('src/api/tcp/listener.ts')?.name, 'api');
+  assert.is(moduleOf('src/nowhere.ts'), undefined);
   assert.is(importProblem('src/api/tcp/listener.ts', 'src/node/node.ts', false), undefined);
   assert.ok(importProblem('src/service/service.ts', 'src/node/node.ts', true));
   assert.ok(importProblem('src/node/node.ts', 'src/foundation/real_ports.ts', false));
@@ -160,8 +186,8 @@ test('the import checker applies the most specific layering rule', () => {
   assert.ok(packageProblem('src/storage/log.ts', 'lmdb'));
 });
 
-test('the layering rules list each path once', () => {
-  const paths = LAYERS.flatMap((layer) => layer.paths);
+test('the import rules list each path once', () => {
+  const paths = MODULES.flatMap((module) => module.paths);
   assert.is(new Set(paths).size, paths.length);
 });
 

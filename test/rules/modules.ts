@@ -3,24 +3,35 @@
  * imports included.
  *
  * Paths are source paths relative to the project root. A path that ends in `/` matches everything below it,
- * and any other path matches one file. Files of the same layer may always import each other. The most
+ * and any other path matches one file. Files of the same module may always import each other. The most
  * specific row wins, so `src/foundation/errors.ts` takes precedence over `src/`.
  */
-export interface Layer {
+export interface Module {
   readonly name: string;
-  /** The files that belong to the layer. */
+  /** The files that belong to the module. */
   readonly paths: readonly string[];
-  /** Paths that the layer may import. `everything` is for composition roots. */
+  /** Paths that the module may import. `everything` is for composition roots. */
   readonly mayImport: readonly string[] | 'everything';
-  /** Paths that the layer may import only with `import type`. */
+  /** Paths that the module may import only with `import type`. */
   readonly mayImportTypes?: readonly string[];
-  /** npm packages that the layer may import. Defaults to none. */
+  /** npm packages that the module may import. Defaults to none. */
   readonly packages?: readonly string[] | 'everything';
-  /** If true, the layer may not use Node modules, clocks, randomness, timers or promises. */
+  /** If true, the module may not use Node modules, clocks, randomness, timers or promises. */
   readonly pure?: boolean;
 }
 
-/** Files that every layer may import. The exception is raft, which may import only the error type. */
+/**
+ * The product's folders, lowest first. A file imports only from its own folder and earlier ones, whatever its
+ * module allows. The entry points at the top of src/ stand above all.
+ */
+export const FOLDERS = [
+  ...['foundation', 'raft', 'storage', 'kv', 'wire', 'service', 'security'].map((name) => `src/${name}/`),
+  'transports/',
+  ...['node', 'client', 'layers', 'backup', 'api', 'transfer'].map((name) => `src/${name}/`),
+  ...['embedded', 'server', 'sim', 'cli', 'console'].map((name) => `src/${name}/`),
+];
+
+/** Files that every module may import. The exception is raft, which may import only the error type. */
 export const FOUNDATION = [
   'src/foundation/errors.ts',
   'src/foundation/ports.ts',
@@ -57,7 +68,7 @@ const MESSAGES = ['src/wire/messages/'];
 /** How a tool writes the keys of a collection. */
 const COLLECTION_RULES = ['src/layers/collections/keys.ts', 'src/layers/collections/loader.ts'];
 
-export const LAYERS: readonly Layer[] = [
+export const MODULES: readonly Module[] = [
   {
     name: 'durations',
     paths: ['src/foundation/durations.ts'],
@@ -472,16 +483,16 @@ function matchLength(path: string, pattern: string): number {
   return matches ? pattern.length : 0;
 }
 
-/** Returns the layer of a file, or undefined if no row matches. */
-export function layerOf(path: string): Layer | undefined {
-  let best: Layer | undefined;
+/** Returns the module of a file, or undefined if no row matches. */
+export function moduleOf(path: string): Module | undefined {
+  let best: Module | undefined;
   let bestLength = 0;
-  for (const layer of LAYERS) {
-    for (const pattern of layer.paths) {
+  for (const module of MODULES) {
+    for (const pattern of module.paths) {
       const length = matchLength(path, pattern);
       if (length > bestLength) {
         bestLength = length;
-        best = layer;
+        best = module;
       }
     }
   }
@@ -490,15 +501,15 @@ export function layerOf(path: string): Layer | undefined {
 
 /** Returns the reason why source file `from` may not import `to`, or undefined if the import is allowed. */
 export function importProblem(from: string, to: string, typeOnly: boolean): string | undefined {
-  const layer = layerOf(from);
-  if (layer === undefined) return `${from} is in no layer: give its folder a row in test/rules/modules.ts`;
-  if (layer.mayImport === 'everything' || layerOf(to) === layer) return undefined;
-  if (layer.mayImport.some((pattern) => matchLength(to, pattern) > 0)) return undefined;
-  const types = layer.mayImportTypes ?? [];
+  const module = moduleOf(from);
+  if (module === undefined) return `${from} is in no module: give its folder a row in test/rules/modules.ts`;
+  if (module.mayImport === 'everything' || moduleOf(to) === module) return undefined;
+  if (module.mayImport.some((pattern) => matchLength(to, pattern) > 0)) return undefined;
+  const types = module.mayImportTypes ?? [];
   if (types.some((pattern) => matchLength(to, pattern) > 0)) {
-    return typeOnly ? undefined : `${from}: ${layer.name} may import ${to} by \`import type\` only`;
+    return typeOnly ? undefined : `${from}: ${module.name} may import ${to} by \`import type\` only`;
   }
-  return `${from}: ${layer.name} may not import ${to}`;
+  return `${from}: ${module.name} may not import ${to}`;
 }
 
 export const packageOf = (specifier: string): string =>
@@ -509,12 +520,14 @@ export const packageOf = (specifier: string): string =>
  * is allowed.
  */
 export function packageProblem(from: string, specifier: string): string | undefined {
-  const layer = layerOf(from);
-  if (layer === undefined) return `${from} is in no layer: give its folder a row in test/rules/modules.ts`;
+  const module = moduleOf(from);
+  if (module === undefined) return `${from} is in no module: give its folder a row in test/rules/modules.ts`;
   if (specifier.startsWith('node:')) {
-    return layer.pure ? `${from}: ${layer.name} is pure and may not import ${specifier}` : undefined;
+    return module.pure ? `${from}: ${module.name} is pure and may not import ${specifier}` : undefined;
   }
-  if (layer.packages === 'everything') return undefined;
+  if (module.packages === 'everything') return undefined;
   const name = packageOf(specifier);
-  return layer.packages?.includes(name) ? undefined : `${from}: ${layer.name} may not import package ${name}`;
+  return module.packages?.includes(name)
+    ? undefined
+    : `${from}: ${module.name} may not import package ${name}`;
 }

@@ -2,7 +2,7 @@
  * Source rules that the compiler and the linter do not enforce. Each rule takes one source and returns its
  * violations as `path:line: why`. source_rules.test.ts tests each rule and runs them all over the project.
  */
-import { layerOf } from './modules.ts';
+import { moduleOf } from './modules.ts';
 import { lineAt, type SourceFile } from './source_file.ts';
 
 export const MAX_LINES = 800;
@@ -23,7 +23,7 @@ const IMPURE =
 
 /** Consensus and the state machine must be pure, synchronous functions of their inputs. */
 export const pureFolders: Rule = (file) =>
-  layerOf(file.path)?.pure === true
+  moduleOf(file.path)?.pure === true
     ? findAll(file, file.code, IMPURE, (name) => `${name} in a pure folder`)
     : [];
 
@@ -42,7 +42,7 @@ const IN_BROWSER = 'src/console/';
 
 /** Product code must get time and randomness through ports, so that the simulator can run it unchanged. */
 export const portsOnly: Rule = (file) => {
-  if (!isProduct(file.path) || layerOf(file.path)?.mayImport === 'everything') return [];
+  if (!isProduct(file.path) || moduleOf(file.path)?.mayImport === 'everything') return [];
   if (REAL_PORTS.has(file.path) || file.path.startsWith(IN_BROWSER)) return [];
   return findAll(
     file,
