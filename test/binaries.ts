@@ -53,6 +53,7 @@ const PACKAGES = {
  * Maps binaries that Debian lacks to conda-forge packages. micromamba installs each into its own directory.
  */
 const CONDA_PACKAGES = {
+  actionlint: 'actionlint',
   bun: 'bun',
   consul: 'consul',
   deno: 'deno',

@@ -1,0 +1,33 @@
+# Runs .ci/run for the other workflows.
+name: Linux
+
+on:
+  workflow_call:
+    inputs:
+      full:
+        description: Run .ci/run --full
+        type: boolean
+        default: false
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ inputs.full && 360 || 75 }}
+    # .ci/run installs Debian 12's packages as root. Tests mount small disks and create network namespaces,
+    # and wait for killed processes to be reaped.
+    container:
+      image: node:20-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The gate on speed builds an earlier commit.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run ${{ inputs.full && '--full' || '' }}
