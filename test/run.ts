@@ -5,7 +5,7 @@
  * Slow tests run real processes and timers, so a machine stall can fail them. The runner retries each failed
  * slow file once, in isolation and with the same seeds, so that a deterministic bug fails again. A file that
  * then passes counts as passed, but its first output stays visible and a `flaky:` line above the totals names
- * it.
+ * it. More than MAX_FLAKY_FILES of them fail the run.
  *
  * The last line is `N passed, N failed`, plus `, N skipped` if any were skipped.
  */
@@ -24,6 +24,7 @@ import { idleShare, processorTimes } from './runner/idle_time.ts';
 import {
   findTestFiles,
   groupIntoProcesses,
+  isInDefaultRun,
   LONG_FILES,
   recordSeconds,
   type TestFile,
@@ -32,16 +33,22 @@ import { type FileResult, runInOneProcess, stopTestProcesses } from './runner/te
 
 const USAGE = `usage: npm test -- [OPTIONS] [WORD...]
 
-  WORD         only the files whose path contains one of the words, long files included
-  --quick      leave out *.slow.test.ts
-  --full       add the long files, and give random tests their full time budget
-  --changed    only the files nearest to the uncommitted edits, as many as fit in a minute
-  --since REV  with --changed: the edits since a git revision (HEAD)
-  --install    install the programs that the tests need (apt-get as root, micromamba)
-  --no-skips   fail if a test is skipped
-  --coverage   measure line coverage, and fail below ${LINE_COVERAGE_PERCENT} %
-  --record     store the durations of the files that pass in test/runner/seconds.json
-  --jobs N     processes at a time (2)`;
+Without options: the quick tests that need no other program, and a cluster of three real nodes.
+
+  WORD               only the files whose path contains one of the words, slow and long files included
+  --quick            every file but *.slow.test.ts
+  --all              every file but the long ones
+  --full             every file, and random tests with their full time budget
+  --changed          only the files nearest to the uncommitted edits, as many as fit in a minute
+  --since REV        with --changed: the edits since a git revision (HEAD)
+  --install          install the programs that the tests need (apt-get as root, micromamba)
+  --no-skips         fail if a test is skipped
+  --allow-skip TEXT  with --no-skips: allow the skips whose line contains the text
+  --coverage         measure line coverage, and fail below ${LINE_COVERAGE_PERCENT} % (which takes --all)
+  --record           store the durations of the files that pass in test/runner/seconds.json
+  --jobs N           processes at a time (2)`;
+const HOW_TO_RUN_THE_REST =
+  'more tests: `npm test -- --all` (about half an hour, needs other programs) or `npm test -- --full` (hours)';
 
 /** The limits only end a file that hangs, so they leave room for a slow and busy machine. */
 const QUICK_LIMIT_MS = 180_000;
@@ -50,15 +57,19 @@ const SLOW_LIMIT_MS = 600_000;
 const MIN_IDLE_RATIO = 0.3;
 const CPU_SAMPLE_INTERVAL_MS = 3_000;
 const MAX_EXTRA_JOBS = 2;
+/** One stall of the machine can fail the two files that are running. */
+const MAX_FLAKY_FILES = 2;
 
 const flag = { type: 'boolean', default: false } as const;
 const OPTIONS = {
   quick: flag,
+  all: flag,
   full: flag,
   changed: flag,
   since: { type: 'string', default: 'HEAD' },
   install: flag,
   'no-skips': flag,
+  'allow-skip': { type: 'string' },
   coverage: flag,
   record: flag,
   help: flag,
@@ -67,6 +78,8 @@ const OPTIONS = {
 const { values: options, positionals: words } = orUsage(() =>
   parseArgs({ allowPositionals: true, options: OPTIONS }),
 );
+
+const isDefaultRun = words.length === 0 && !(options.quick || options.all || options.full || options.changed);
 
 /** Ends the process with the usage if `read` finds fault with the command line. */
 function orUsage<T>(read: () => T): T {
@@ -96,6 +109,7 @@ function selectFiles(): TestFile[] {
   const unmatched = words.find((word) => !files.some((file) => matches(file, word)));
   if (unmatched !== undefined) throw new Error(`no test file matches ${JSON.stringify(unmatched)}`);
   if (options.changed) return testsOfChanges(files, options.since);
+  if (isDefaultRun) return files.filter(isInDefaultRun);
   const long = files.filter(({ name }) => LONG_FILES.includes(name));
   if (words.length > 0 || long.length === 0) return files;
   if (options.full) {
@@ -114,6 +128,7 @@ function environmentOf(file: TestFile): NodeJS.ProcessEnv {
     // Node parses this whole file at each start. Only long files download anything.
     ...(!LONG_FILES.includes(file.name) && { NODE_EXTRA_CA_CERTS: undefined }),
     ...(options.full && { KVORUM_FULL: '1' }),
+    ...(options.record && { KVORUM_RECORDING: '1' }),
     ...(options.coverage && coverageVariables(file)),
   };
 }
@@ -181,6 +196,11 @@ async function retryFailed(results: readonly FileResult[]): Promise<FileResult[]
   return runAll(files, 1);
 }
 
+function isAllowedSkip(line: string): boolean {
+  const allowed = options['allow-skip'];
+  return !options['no-skips'] || (!!allowed && line.includes(allowed));
+}
+
 /** Returns whether the run passed. */
 async function main(): Promise<boolean> {
   const jobs = orUsage(() => parseJobs(options.jobs));
@@ -206,11 +226,16 @@ async function main(): Promise<boolean> {
   const problems = results.filter(({ failed }) => failed > 0).map(({ file }) => file.name);
   if (results.length === 0 && !options.changed) problems.push('no test file matches');
   if (!isCovered) problems.push(`line coverage is below ${LINE_COVERAGE_PERCENT} %`);
-  if (options['no-skips'] && skips.length > 0) problems.push('--no-skips allows no skipped test');
+  const forbidden = skips.filter((line) => !isAllowedSkip(line));
+  if (forbidden.length > 0) problems.push(`--no-skips forbids ${forbidden.length} of the skips`);
+  const flaky = retries.filter(({ failed }) => failed === 0);
+  if (flaky.length > MAX_FLAKY_FILES)
+    problems.push(`${flaky.length} files are flaky, allowed: ${MAX_FLAKY_FILES}`);
   for (const line of skips) console.log(`skipped: ${line}`);
-  for (const { file, failed } of retries) if (failed === 0) console.log(`flaky: ${file.name}`);
+  for (const { file } of flaky) console.log(`flaky: ${file.name}`);
   for (const problem of problems) console.log(`failed: ${problem}`);
   if (retries.length > 0) console.log(`retried: ${retries.length}`);
+  if (isDefaultRun) console.log(HOW_TO_RUN_THE_REST);
   const sum = (name: 'passed' | 'failed'): number => results.reduce((total, one) => total + one[name], 0);
   const skipped = skips.length > 0 ? `, ${skips.length} skipped` : '';
   console.log(`${sum('passed')} passed, ${sum('failed')} failed${skipped}`);

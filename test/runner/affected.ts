@@ -73,6 +73,6 @@ export function testsOfChanges(files: readonly TestFile[], revision: string): Te
     `${changed.length} files differ from ${revision}, and ${affected.length} test files depend on them`,
   );
   if (chosen.length < affected.length)
-    console.log(`only the nearest ${chosen.length} fit in a minute: npm test runs the others`);
+    console.log(`only the nearest ${chosen.length} fit in a minute: npm test -- --all runs the others`);
   return chosen;
 }

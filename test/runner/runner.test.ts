@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { findTestFiles, LONG_FILES } from './test_files.ts';
+import { CLUSTER_FILES, findTestFiles, LONG_FILES, unrecordedFiles } from './test_files.ts';
 import { type FileResult, runInOneProcess } from './test_process.ts';
 
 const RUNNER = fileURLToPath(new URL('../run.js', import.meta.url));
@@ -47,7 +47,12 @@ function folderWith(sources: Readonly<Record<string, string>>): string {
   return root;
 }
 
-function runIn(root: string, ...args: string[]): { status: number | null; lines: string[] } {
+interface Run {
+  readonly status: number | null;
+  readonly lines: string[];
+}
+
+function runExactly(root: string, ...args: string[]): Run {
   const env = { ...process.env, KVORUM_TEST_ROOT: root, NODE_V8_COVERAGE: '' };
   const { status, stdout } = spawnSync(process.execPath, [RUNNER, '--jobs', '1', ...args], {
     env,
@@ -56,7 +61,9 @@ function runIn(root: string, ...args: string[]): { status: number | null; lines:
   return { status, lines: stdout.trim().split('\n') };
 }
 
-function run(files: Readonly<Record<string, string>>): { status: number | null; lines: string[] } {
+const runIn = (root: string, ...args: string[]): Run => runExactly(root, '--all', ...args);
+
+function run(files: Readonly<Record<string, string>>): Run {
   return runIn(
     folderWith(Object.fromEntries(Object.entries(files).map(([name, fails]) => [name, testSource(fails)]))),
   );
@@ -79,6 +86,18 @@ test('the test runner passes a slow test that succeeds on retry, and shows both 
   assert.equal(lines.slice(-3), ['flaky: b.slow.test.js', 'retried: 1', '2 passed, 0 failed']);
   assert.ok(lines.includes('life 1 of it'), 'what the first run printed');
   assert.ok(lines.some((line) => line.startsWith('ok   b.slow.test.js')));
+});
+
+test('the test runner allows two flaky files, and fails on a third', () => {
+  const two = { 'a.slow.test.js': 'life === 1', 'b.slow.test.js': 'life === 1' };
+  assert.is(run(two).status, 0);
+  const { status, lines } = run({ ...two, 'c.slow.test.js': 'life === 1' });
+  assert.is(status, 1);
+  assert.equal(lines.slice(-3), [
+    'failed: 3 files are flaky, allowed: 2',
+    'retried: 3',
+    '3 passed, 0 failed',
+  ]);
 });
 
 test('the test runner fails a slow test that fails twice', () => {
@@ -164,6 +183,9 @@ test('the test runner counts and lists skips, and fails on them with --no-skips'
     '2 passed, 0 failed, 3 skipped',
   ]);
   assert.is(runIn(root, '--no-skips', 'a.test').status, 1);
+  assert.is(runIn(root, '--no-skips', '--allow-skip', 'needs z', 'b.test').status, 0);
+  const other = runIn(root, '--no-skips', '--allow-skip', 'needs z', 'b.test', 'c.test');
+  assert.equal([other.status, other.lines.at(-2)], [1, 'failed: --no-skips forbids 1 of the skips']);
 });
 
 test('the test runner starts the longest file first, and updates recorded durations on request', () => {
@@ -180,15 +202,36 @@ test('the test runner omits long-running files without --full, and reports no sk
   const root = folderWith({ 'a.test.js': testSource('false'), [LONG_FILES[0]!]: testSource('false') });
   const { lines } = runIn(root);
   assert.equal([lines[0], lines.at(-1)], ['1 files; 1 long ones run only with --full', '1 passed, 0 failed']);
-  assert.is(runIn(root, '--full').lines.at(-1), '2 passed, 0 failed');
+  assert.is(runExactly(root, '--full').lines.at(-1), '2 passed, 0 failed');
 });
 
-test('every entry in the list of long-running tests names an existing file', () => {
+test('the test runner runs the quick files and a cluster by default, and says how to run the rest', () => {
+  const passing = testSource('false');
+  const root = folderWith({
+    'a.test.js': passing,
+    'b.test.js': `// needs: etcd\n${passing}`,
+    'c.slow.test.js': passing,
+    [CLUSTER_FILES[0]!]: passing,
+  });
+  const { lines } = runExactly(root);
+  assert.equal(verdicts(lines), ['ok end_to_end', 'ok a']);
+  assert.match(lines.at(-2)!, /`npm test -- --all`.*`npm test -- --full`/);
+  assert.equal(verdicts(runExactly(root, 'c.slow').lines), ['ok c']);
+});
+
+test('every entry in the lists of long files and cluster files names an existing file', () => {
   const names = findTestFiles().map(({ name }) => name);
   assert.equal(
-    LONG_FILES.filter((name) => !names.includes(name)),
+    [...LONG_FILES, ...CLUSTER_FILES].filter((name) => !names.includes(name)),
     [],
   );
 });
+
+// A run with --record stores its durations only after this test.
+if (process.env['KVORUM_RECORDING'] === undefined)
+  test('every test file has a recorded duration', () => {
+    const names = unrecordedFiles();
+    assert.is(names.length, 0, `run \`npm test -- --record ${names.join(' ')}\`, and commit seconds.json`);
+  });
 
 test.run();

@@ -1,9 +1,16 @@
-/** The test files: which exist, which are long, how long each takes, and which share a process. */
+/** The test files: which exist, which run when, how long each takes, and which share a process. */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { declaredBinaries } from '../binaries.ts';
 
 export const projectRoot = fileURLToPath(new URL('../../..', import.meta.url));
+
+/** The slow files that a plain `npm test` runs. Each starts three real nodes, and needs no other program. */
+export const CLUSTER_FILES: readonly string[] = [
+  'end_to_end/failover.slow.test.js',
+  'end_to_end/paused_leader.slow.test.js',
+];
 
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
@@ -85,6 +92,16 @@ export function findTestFiles(): TestFile[] {
       const seconds = record[name] ?? (slow ? NEW_SLOW_SECONDS : NEW_QUICK_SECONDS);
       return { name, path, source: readFileSync(sourcePath, 'utf8'), slow, seconds };
     });
+}
+
+export function isInDefaultRun({ name, slow, source }: TestFile): boolean {
+  return slow ? CLUSTER_FILES.includes(name) : declaredBinaries(source).length === 0;
+}
+
+/** Returns the names of the files that have no recorded duration. */
+export function unrecordedFiles(): string[] {
+  const record = readRecord();
+  return findTestFiles().flatMap(({ name }) => (name in record ? [] : name));
 }
 
 /** Stores the measured durations. Keeps those of other files, as long as the files exist. */
