@@ -21,7 +21,7 @@ import { skip } from './skip.ts';
 
 /** Maps each binary to the Debian package that provides it. */
 const PACKAGES = {
-  chromium: 'chromium',
+  'chromium-headless-shell': 'chromium-headless-shell',
   curl: 'curl',
   jq: 'jq',
   mmdebstrap: 'mmdebstrap',

@@ -42,6 +42,7 @@ Without options: the quick tests that need no other program, and a cluster of th
   --changed          only the files nearest to the uncommitted edits, as many as fit in a minute
   --since REV        with --changed: the edits since a git revision (HEAD)
   --install          install the programs that the tests need (apt-get as root, micromamba)
+  --install-only     install them, and run no test
   --no-skips         fail if a test is skipped
   --allow-skip TEXT  with --no-skips: allow the skips whose line contains the text
   --coverage         measure line coverage, and fail below ${LINE_COVERAGE_PERCENT} % (which takes --all)
@@ -68,6 +69,7 @@ const OPTIONS = {
   changed: flag,
   since: { type: 'string', default: 'HEAD' },
   install: flag,
+  'install-only': flag,
   'no-skips': flag,
   'allow-skip': { type: 'string' },
   coverage: flag,
@@ -205,7 +207,12 @@ function isAllowedSkip(line: string): boolean {
 async function main(): Promise<boolean> {
   const jobs = orUsage(() => parseJobs(options.jobs));
   const files = orUsage(selectFiles);
-  if (options.install) installMissing([...new Set(files.flatMap(({ source }) => declaredBinaries(source)))]);
+  const programs = [...new Set(files.flatMap(({ source }) => declaredBinaries(source)))];
+  if (options.install || options['install-only']) {
+    const missing = installMissing(programs);
+    console.log(`${programs.length - missing.length} of ${programs.length} programs are installed`);
+    if (options['install-only']) return missing.length === 0;
+  }
   if (options.coverage) clearCoverage();
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {

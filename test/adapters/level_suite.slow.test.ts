@@ -1,7 +1,7 @@
 /** Runs abstract-level's own suite on every store of store_sources.ts. Each database has its own prefix. */
 import { createRequire } from 'node:module';
 import type { Readable } from 'node:stream';
-import { inspect } from 'node:util';
+import { inspect, isDeepStrictEqual } from 'node:util';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/index.ts';
 import { KvorumLevel } from '../../src/layers/adapters/level.ts';
@@ -21,8 +21,21 @@ interface Row {
   readonly ok?: boolean;
 }
 
-// Neither package has types for these.
 const require = createRequire(import.meta.url);
+
+/**
+ * tape's comparison throws a dozen exceptions for each object, to learn its type. That takes half of the
+ * suite's time, so it gets only the values that Node's stricter comparison does not find equal.
+ */
+function speedUpComparisons(): void {
+  const path = createRequire(require.resolve('tape')).resolve('deep-equal');
+  const isEqual: (a: unknown, b: unknown, options: unknown) => boolean = require(path);
+  const faster: typeof isEqual = (a, b, options) => isDeepStrictEqual(a, b) || isEqual(a, b, options);
+  require.cache[path]!.exports = faster;
+}
+speedUpComparisons();
+
+// Neither package has types for these.
 const tape: { createHarness(): Harness } = require('tape');
 const levelSuite: (options: { test: Harness; factory(options?: object): unknown }) => void =
   require('abstract-level/test');

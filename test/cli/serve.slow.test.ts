@@ -15,6 +15,7 @@ import {
   MAIN,
   PACKED_MAIN,
   type ProcessResult,
+  reuseCommandProcess,
   serve,
   startLocal,
   statusOf,
@@ -25,6 +26,8 @@ import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 
 const MIB = 1024 * 1024;
+
+reuseCommandProcess();
 
 function serveArgs(data: string, ...args: string[]): string[] {
   return ['serve', '--data', data, '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', ...args];
@@ -85,49 +88,49 @@ test('reports an invalid setting with the given value and the allowed values', a
     writeFileSync(file, text);
     return serveArgs(`${data}/node`, '--config', file);
   };
-  await Promise.all([
-    assertRejected(
-      withConfig('{"storage":{"segmentSizeBytes":5}}'),
-      /storage\.segmentSizeBytes is 5, allowed: at least 65536 \[CONFIG_INVALID\]/,
-    ),
-    assertRejected(withConfig('{"storage":{"colour":"blue"}}'), /unknown setting storage\.colour/),
-    assertRejected(withConfig('{"node":3}'), /line 1: .*node is 3, allowed/),
-    assertRejected(withConfig('{'), /is not JSON/),
-    assertRejected(withConfig('[1]'), /must contain an object of settings/),
-    assertRejected(serveArgs(`${data}/node`, '--config', `${data}/none.json`), /none\.json can't be read/),
-    assertRejected(serveArgs(`${data}/node`, '--config', ''), /settings file is empty/),
-    assertRejected(
-      serveArgs(`${data}/node`, '--durability', 'maybe'),
-      /"maybe", allowed: fsync, os, relaxed/,
-    ),
-    assertRejected(serveArgs(`${data}/node`, '--log-level', 'loud'), /node\.logLevel is "loud"/),
-    assertRejected(serveArgs(`${data}/node`, '--id', '1'), /--id requires --cluster/),
-    assertRejected(serveArgs(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/),
-    assertRejected(
-      serveArgs(`${data}/node`, '--cluster', '1=a:1', '--id', '1'),
-      /ID=PEERHOST:PORT\/CLIENTHOST:PORT/,
-    ),
-    // The initial members are validated under the directory lock, so these commands need separate
-    // directories.
-    assertRejected(
-      serveArgs(`${data}/other`, '--cluster', '1=a:1/a:2', '--id', '2'),
-      /node 2 is not in the list/,
-    ),
-    assertRejected(
-      serveArgs(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'),
-      /mutually exclusive/,
-    ),
-    assertRejected(['serve'], /required option '--data <directory>' not specified/),
-    assertRejected(
-      ['serve', '--data', data, '--listen', 'here'],
-      /server\.clientListen is "here", allowed: must be HOST:PORT/,
-    ),
-    assertRejected(['local', '--nodes', '10', '--data', `${data}/l`], /--nodes is 10, allowed: 1 to 9/),
-    assertRejected(
-      ['local', '--base-port', '65530', '--data', `${data}/l`],
-      /--base-port is 65530, allowed: 1 to/,
-    ),
-  ]);
+  // One at a time: started together, they would share the processors and all approach their time limit.
+  await assertRejected(
+    withConfig('{"storage":{"segmentSizeBytes":5}}'),
+    /storage\.segmentSizeBytes is 5, allowed: at least 65536 \[CONFIG_INVALID\]/,
+  );
+  await assertRejected(withConfig('{"storage":{"colour":"blue"}}'), /unknown setting storage\.colour/);
+  await assertRejected(withConfig('{"node":3}'), /line 1: .*node is 3, allowed/);
+  await assertRejected(withConfig('{'), /is not JSON/);
+  await assertRejected(withConfig('[1]'), /must contain an object of settings/);
+  await assertRejected(
+    serveArgs(`${data}/node`, '--config', `${data}/none.json`),
+    /none\.json can't be read/,
+  );
+  await assertRejected(serveArgs(`${data}/node`, '--config', ''), /settings file is empty/);
+  await assertRejected(
+    serveArgs(`${data}/node`, '--durability', 'maybe'),
+    /"maybe", allowed: fsync, os, relaxed/,
+  );
+  await assertRejected(serveArgs(`${data}/node`, '--log-level', 'loud'), /node\.logLevel is "loud"/);
+  await assertRejected(serveArgs(`${data}/node`, '--id', '1'), /--id requires --cluster/);
+  await assertRejected(serveArgs(`${data}/no-id`, '--cluster', '1=a:1/a:2'), /--cluster needs --id/);
+  await assertRejected(
+    serveArgs(`${data}/node`, '--cluster', '1=a:1', '--id', '1'),
+    /ID=PEERHOST:PORT\/CLIENTHOST:PORT/,
+  );
+  await assertRejected(
+    serveArgs(`${data}/other`, '--cluster', '1=a:1/a:2', '--id', '2'),
+    /node 2 is not in the list/,
+  );
+  await assertRejected(
+    serveArgs(`${data}/node`, '--cluster', '1=a:1/a:2', '--join', 'a:2'),
+    /mutually exclusive/,
+  );
+  await assertRejected(['serve'], /required option '--data <directory>' not specified/);
+  await assertRejected(
+    ['serve', '--data', data, '--listen', 'here'],
+    /server\.clientListen is "here", allowed: must be HOST:PORT/,
+  );
+  await assertRejected(['local', '--nodes', '10', '--data', `${data}/l`], /--nodes is 10, allowed: 1 to 9/);
+  await assertRejected(
+    ['local', '--base-port', '65530', '--data', `${data}/l`],
+    /--base-port is 65530, allowed: 1 to/,
+  );
 });
 
 test('rejects a --join-file without a valid address, and an https --listen-metrics-urls', async () => {

@@ -1,5 +1,5 @@
 /**
- * Drives the console in headless Chromium. A test file declares `chromium` among its needs (binaries.ts).
+ * Drives the console in headless Chromium. A test file declares BROWSER among its needs (binaries.ts).
  *
  * Invariant: a visit fails on any finding of axe-core, error in the page, violation of the content security
  * policy, or request to another host.
@@ -14,6 +14,8 @@ import { startTestServer, type TestServer } from '../api/conformance/one_server.
 import { requireBinaries } from '../binaries.ts';
 import { Pauses } from './pauses.ts';
 
+/** The full browser also renders its own window for each visit, which costs more than the page. */
+const BROWSER = 'chromium-headless-shell';
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const NO_BACKGROUND_CONNECTIONS = [
   ...['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-sync'],
@@ -82,7 +84,7 @@ export async function visit(
   use: (visit: Visit) => Promise<void>,
   { isThorough = PICTURES !== undefined, maxPauseMs }: VisitOptions = {},
 ): Promise<void> {
-  const executablePath = requireBinaries(['chromium'])?.chromium;
+  const executablePath = requireBinaries([BROWSER])?.[BROWSER];
   if (executablePath === undefined) return;
   browser ??= chromium.launch({ executablePath, args: NO_BACKGROUND_CONNECTIONS });
   const context = await (await browser).newContext({ viewport: DESKTOP, colorScheme: 'light' });

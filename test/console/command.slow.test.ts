@@ -1,5 +1,5 @@
 /** `kvorum console`, and the address that `kvorum serve` prints. */
-// needs: chromium
+// needs: chromium-headless-shell
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';

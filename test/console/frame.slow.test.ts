@@ -1,5 +1,5 @@
 /** The console's frame in a browser: read-only mode, tokens, and a node that goes away. */
-// needs: chromium
+// needs: chromium-headless-shell
 import * as assert from 'uvu/assert';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { test } from '../suite.ts';

@@ -1,5 +1,5 @@
 /** The flows of the Keys view on a small store. */
-// needs: chromium
+// needs: chromium-headless-shell
 import { test } from '../suite.ts';
 import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './browser.ts';
 import { fillStore, KEY_FLOWS } from './key_flows.ts';

@@ -1,5 +1,5 @@
 /** Every flow of the console on a million keys, 100,000 records and 100,000 jobs, in every look. */
-// needs: chromium
+// needs: chromium-headless-shell
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
 import { thrownBy } from '../outcomes.ts';
@@ -22,7 +22,7 @@ for (const { title, run } of [...KEY_FLOWS, ...PANEL_FLOWS])
   test(title, () => visit(node.url, (one) => run(one, node), STRICT));
 
 test('fails a visit when the page pauses, violates its policy or has a finding', async () => {
-  if (requireBinaries(['chromium']) === undefined) return;
+  if (requireBinaries(['chromium-headless-shell']) === undefined) return;
   const misbehave = `new Promise((resolve) => setTimeout(() => {
     for (let i = 0; i < 3e7; i++) window.sum = Math.sin(i + (window.sum ?? 0));
     document.querySelector('main').append(document.createElement('button'));

@@ -1,5 +1,5 @@
 /** The console's views of the cluster, leases, locks, queues and users, in a browser. */
-// needs: chromium
+// needs: chromium-headless-shell
 import * as assert from 'uvu/assert';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';

@@ -1,5 +1,5 @@
 /** The console's panels with three nodes, a backup, an embedded store and many leases, in every look. */
-// needs: chromium
+// needs: chromium-headless-shell
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';

@@ -52,6 +52,15 @@ async function failureOf(
   return (await simulator.runSeed({ ...bug.settings, seed, ops })).failure;
 }
 
+/** The outcomes of runs without a bug. A run is deterministic, and several bugs share one. */
+const controlRuns = new Map<string, OperatorRun['failure']>();
+
+async function failureWithout(bug: PlantedBug, seed: number, ops: number): Promise<OperatorRun['failure']> {
+  const run = JSON.stringify([bug.operatorStep, bug.settings, seed, ops]);
+  if (!controlRuns.has(run)) controlRuns.set(run, await failureOf(modules.build, bug, seed, ops));
+  return controlRuns.get(run);
+}
+
 async function searchSeeds({
   name,
   seed: first,
@@ -67,7 +76,7 @@ async function searchSeeds({
       const failure = await failureOf(copy, bug, seed, ops);
       if (failure === undefined) continue;
       const { invariant, message } = failure;
-      const without = await failureOf(modules.build, bug, seed, ops);
+      const without = await failureWithout(bug, seed, ops);
       return {
         seed,
         invariant,

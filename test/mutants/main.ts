@@ -7,12 +7,12 @@
  * without the bug. The last line is `N passed, N failed`. The exit code is 1 if a bug was missed.
  */
 import { type ChildProcess, fork } from 'node:child_process';
-import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import type { MutantResult, MutantTask } from './hunt.ts';
+import { removeMutant } from './plant.ts';
 import { OPS, PLANTED_BUGS, type PlantedBug, SEEDS } from './planted.ts';
 
 const here = dirname(fileURLToPath(import.meta.url));
@@ -28,8 +28,8 @@ const USAGE = `usage: npm run mutants -- [OPTIONS]
 
 Example: npm run mutants -- --only lease`;
 
-/** Time limit per bug. */
-const BUG_TIMEOUT_MS = 5 * 60_000;
+/** Time limit per bug. `.ci/run` gives this program only the processor time that the tests leave. */
+const BUG_TIMEOUT_MS = 20 * 60_000;
 /** Tunes the heap for many short-lived objects, as in run_many.ts. */
 const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256'];
 
@@ -149,7 +149,8 @@ async function main(): Promise<number> {
     hunter.close();
   };
   await Promise.all(Array.from({ length: Math.min(jobs, bugs.length) }, work));
-  if (!keep) await rm(join(here, '..', '..', 'mutants'), { recursive: true, force: true });
+  // A killed process leaves its copy. Other copies may belong to a test that is running.
+  if (!keep) for (const { name } of bugs) await removeMutant(join(here, '..', '..', 'mutants', name));
   console.log(`${((performance.now() - beganMs) / 1_000).toFixed(0)} s`);
   console.log(`${passed} passed, ${bugs.length - passed} failed`);
   return passed === bugs.length ? 0 : 1;

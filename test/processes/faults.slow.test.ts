@@ -6,10 +6,12 @@ import { parseHistory } from '../../src/sim/history/model/history.ts';
 import { type Command, killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually, sleep, until } from '../waiting.ts';
-import { ownerOf, participant } from './participants.ts';
+import { loadRecorder, ownerOf } from './participants.ts';
 
 const PROCESSES = 8;
 const FAULTS = process.env['KVORUM_FULL'] === '1' ? 200 : 20;
+/** Processes that load before the calls begin. Beside the calls, loading takes many times as long. */
+const PRELOADED = PROCESSES + 17;
 /** Long enough for the guests to give up their connections and send their calls again. */
 const LONG_PAUSE_MS = 2_500;
 const PROGRESS_BYTES = 10_000;
@@ -19,11 +21,16 @@ test('stays linearizable, and applies each increment once, when owners are kille
   const directory = temporaryDirectory();
   const [path, file] = [`${directory}/data`, `${directory}/history.jsonl`];
   const running = new Map<number, Command>();
-  const start = async (at: number): Promise<void> => {
+  const load = (at: number): Promise<() => Promise<Command>> => {
     const storage = { durability: at % 2 === 0 ? 'fsync' : 'os' } as const;
     // A participant exits on any error, so no call may fail.
     const config = { storage, node: { requestTimeoutMs: LIMIT_MS } };
-    const command = await participant('record', { path, config }, file);
+    return loadRecorder({ path, config }, file);
+  };
+  const loaded: (() => Promise<Command>)[] = [];
+  while (loaded.length < PRELOADED) loaded.push(await load(loaded.length));
+  const start = async (at: number): Promise<void> => {
+    const command = await (loaded.shift() ?? (await load(at)))();
     running.set(command.pid, command);
   };
   const progress = async (): Promise<void> => {

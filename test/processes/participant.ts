@@ -1,10 +1,18 @@
 /** A process that opens a shared directory: `participant.js ROLE OPTIONS_JSON [FILE]`. */
+import { once } from 'node:events';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { open, stringCodec } from '../../src/index.ts';
 
 const KEYS = 3;
 const [role, options = '', file = ''] = process.argv.slice(2);
+if (role === 'record') {
+  const keepAlive = setInterval(() => undefined, 60_000);
+  const signalled = once(process, 'SIGUSR2');
+  console.log('loaded');
+  await signalled;
+  clearInterval(keepAlive);
+}
 const store = await open({ shared: true, ...(JSON.parse(options) as object), codec: stringCodec });
 console.log('open');
 

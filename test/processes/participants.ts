@@ -6,10 +6,21 @@ import { Command } from '../end_to_end/processes.ts';
 
 const main = fileURLToPath(new URL('./participant.js', import.meta.url));
 
-export async function participant(role: string, options: OpenOptions, file = ''): Promise<Command> {
-  const command = new Command([role, JSON.stringify(options), file], { main });
+export async function participant(role: string, options: OpenOptions): Promise<Command> {
+  const command = new Command([role, JSON.stringify(options)], { main });
   await command.line(/^open$/);
   return command;
+}
+
+/** Loads a participant that records a history in `file`. It opens the store when the result is called. */
+export async function loadRecorder(options: OpenOptions, file: string): Promise<() => Promise<Command>> {
+  const command = new Command(['record', JSON.stringify(options), file], { main });
+  await command.line(/^loaded$/);
+  return async () => {
+    command.child.kill('SIGUSR2');
+    await command.line(/^open$/);
+    return command;
+  };
 }
 
 /** Throws while the lock changes hands. */

@@ -15,8 +15,17 @@ const MODULES_PER_FILE = 2_000;
  * Slow tests that run without coverage. They exercise code that other tests cover, and measuring would make
  * them 50% slower.
  */
-const NO_COVERAGE =
-  /^(storage\/trees|raft|differential|foreign|docs|package|releases|drill|deploy|chaos|operator|threads|kv|end_to_end|sim\/(check|node_versions)|node\/.*(crash|repair|disk|room)).*\.slow\.test\.js$/;
+const NO_COVERAGE: readonly RegExp[] = [
+  // Other people's programs and suites, the manual and the package.
+  /^(differential|foreign|docs|package|releases|drill|deploy|examples|console|secured)\//,
+  /^adapters\/.*_suite\./,
+  /^api\/etcd\/(etcdctl|clients_of_cluster|real_node)\./,
+  // Random runs, crashes and load.
+  /^(raft|chaos|operator|threads|kv|end_to_end|fuzz|limits|storage\/trees|sim\/check)\//,
+  /^(sim\/node_versions|processes\/faults|replica\/processes|api\/large_responses|transfer\/round_trip)\./,
+  /^node\/.*(crash|repair|disk|room|space|account|small_store|large_)/,
+  /^storage\/(log|tables)\/.*_crash\./,
+];
 
 export function clearCoverage(): void {
   rmSync(RAW_DIRECTORY, { recursive: true, force: true });
@@ -24,9 +33,10 @@ export function clearCoverage(): void {
 }
 
 /** Returns the environment variables of a test process in a run with coverage. */
-export function coverageVariables({ name }: TestFile): NodeJS.ProcessEnv {
+export function coverageVariables({ name, slow }: TestFile): NodeJS.ProcessEnv {
+  const isMeasured = !slow || !NO_COVERAGE.some((pattern) => pattern.test(name));
   // Commands that run without coverage use the bundled CLI, which starts faster.
-  return { NODE_V8_COVERAGE: NO_COVERAGE.test(name) ? undefined : RAW_DIRECTORY, KVORUM_TEST_PACKED: '1' };
+  return { NODE_V8_COVERAGE: isMeasured ? RAW_DIRECTORY : undefined, KVORUM_TEST_PACKED: '1' };
 }
 
 /** Returns the counters that a process wrote, or none if it was killed while it wrote them. */

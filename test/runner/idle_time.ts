@@ -1,4 +1,7 @@
-/** Measures this machine's idle CPU time between two samples. */
+/**
+ * Measures this machine's idle CPU time between two samples. Time spent at a low priority counts as idle,
+ * because a test would get it.
+ */
 import { cpus } from 'node:os';
 
 export interface ProcessorTimes {
@@ -10,7 +13,7 @@ export function processorTimes(): ProcessorTimes {
   const times = cpus().map((one) => one.times);
   const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
   return {
-    idleMs: sum(times.map(({ idle }) => idle)),
+    idleMs: sum(times.map(({ idle, nice }) => idle + nice)),
     allMs: sum(times.flatMap((one) => Object.values(one))),
   };
 }
