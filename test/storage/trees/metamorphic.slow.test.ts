@@ -1,5 +1,5 @@
 /**
- * A longer version of metamorphic.test.ts, with large flushes, multi-megabyte values and many option sets.
+ * A longer metamorphic_short.slow.test.ts, with large flushes, multi-megabyte values and many option sets.
  *
  * KVORUM_TREE_MS sets the time budget per tree. KVORUM_TREE_SEED sets the first seed.
  */

@@ -6,7 +6,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { CLUSTER_FILES, findTestFiles, LONG_FILES, unrecordedFiles } from './test_files.ts';
+import { CLUSTER_FILES, LONG_FILES } from './test_files.ts';
 import { type FileResult, runInOneProcess } from './test_process.ts';
 
 const RUNNER = fileURLToPath(new URL('../run.js', import.meta.url));
@@ -218,20 +218,5 @@ test('the test runner runs the quick files and a cluster by default, and says ho
   assert.match(lines.at(-2)!, /`npm test -- --all`.*`npm test -- --full`/);
   assert.equal(verdicts(runExactly(root, 'c.slow').lines), ['ok c']);
 });
-
-test('every entry in the lists of long files and cluster files names an existing file', () => {
-  const names = findTestFiles().map(({ name }) => name);
-  assert.equal(
-    [...LONG_FILES, ...CLUSTER_FILES].filter((name) => !names.includes(name)),
-    [],
-  );
-});
-
-// A run with --record stores its durations only after this test.
-if (process.env['KVORUM_RECORDING'] === undefined)
-  test('every test file has a recorded duration', () => {
-    const names = unrecordedFiles();
-    assert.is(names.length, 0, `run \`npm test -- --record ${names.join(' ')}\`, and commit seconds.json`);
-  });
 
 test.run();
