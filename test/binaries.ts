@@ -2,7 +2,7 @@
  * Finds and installs the third-party programs that some tests need.
  *
  * A test file declares them in a comment such as `// needs: etcd, etcdctl`, and calls `requireBinaries`,
- * which skips if one is missing. Only `npm test -- --install` installs them (`installMissing`).
+ * which skips if one is missing. Only the runner's `--install` installs them (`installMissing`).
  */
 import { spawnSync } from 'node:child_process';
 import {
@@ -165,7 +165,7 @@ function installHint(missing: readonly BinaryName[]): string {
       .map((name) => `copy ${UNPACKED_PACKAGES[name]}'s program from Debian 13 to ${FIXED_PATHS[name]}`),
     ...missing.filter(isNpmName).map((name) => `npm ${npmArguments(NPM_PACKAGES[name]).join(' ')}`),
   ];
-  return `${missing.join(', ')} not installed; run npm test -- --install, or: ${ways.join('; ')}`;
+  return `${missing.join(', ')} not installed; run npm test -- --all --install, or: ${ways.join('; ')}`;
 }
 
 /** Returns the paths of the named programs. If any is missing, skips (skip.ts) and returns undefined. */

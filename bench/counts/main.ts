@@ -25,6 +25,7 @@ const USAGE = `usage: npm run gate -- [OPTIONS]
   --against REV    compare with a git revision, or a release such as 0.2.0, instead of the reference
   --only GROUP     ${GROUPS.join(' or ')}
   --move           if the gate passes, make HEAD the reference
+  --build-only     build the version to compare with, and count nothing
   --install        install valgrind if it is missing (as root on Debian)`;
 
 const git = (...args: string[]): string => execFileSync('git', args, { cwd: ROOT, encoding: 'utf8' }).trim();
@@ -117,19 +118,24 @@ async function runGate(against: string, groups: readonly Group[], accepted: read
 
 async function main(): Promise<boolean> {
   const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
-  const { values } = parseArgs({ options: { against: text, only: text, move: flag, install: flag } });
+  const options = { against: text, only: text, move: flag, install: flag, 'build-only': flag };
+  const { values } = parseArgs({ options });
   const groups = GROUPS.filter((group) => group === (values.only ?? group));
   if (groups.length === 0) throw new Error(`--only is ${values.only}, allowed: ${GROUPS.join(', ')}`);
   if (values.move && (values.against ?? values.only) !== undefined)
     throw new Error('--move needs the whole gate: remove --against and --only');
   if (values.move && git('status', '--porcelain') !== '')
     throw new Error('--move needs all changes committed');
-  if (values.install ? installMissing(['valgrind']).length > 0 : findBinary('valgrind') === undefined)
-    throw new Error('valgrind is not installed: run with --install, or apt-get install valgrind');
   cleanUpAtExit();
   const reference = referenceSchema.parse(JSON.parse(readFileSync(REFERENCE_FILE, 'utf8')));
   const accepted = values.against === undefined ? reference.accepted : [];
   const against = values.against ?? available(reference.commit);
+  if (values['build-only']) {
+    console.log(`built ${await libraryOf(against)}`);
+    return true;
+  }
+  if (values.install ? installMissing(['valgrind']).length > 0 : findBinary('valgrind') === undefined)
+    throw new Error('valgrind is not installed: run with --install, or apt-get install valgrind');
   const { passed, failed, hasGain } = await runGate(against, groups, accepted);
   if (failed === 0 && values.move) {
     const moved = { commit: git('rev-parse', 'HEAD'), accepted: [] };
