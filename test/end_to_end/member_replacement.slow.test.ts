@@ -9,7 +9,17 @@ import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
-import { killAll, kvorum, type ServedNode, serve, statusOf, temporaryDirectory } from './processes.ts';
+import {
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  type ServedNode,
+  serve,
+  statusOf,
+  temporaryDirectory,
+} from './processes.ts';
+
+reuseCommandProcess();
 
 const directory = temporaryDirectory();
 

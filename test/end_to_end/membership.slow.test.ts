@@ -13,12 +13,15 @@ import {
   killAll,
   kvorum,
   type ProcessResult,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   statusOf,
   temporaryDirectory,
 } from './processes.ts';
 import { contents, RecordedWriter } from './recorded_writer.ts';
+
+reuseCommandProcess();
 
 const MIB = 1024 * 1024;
 /** Retains little of the log, so that a node needs a snapshot after some downtime. */

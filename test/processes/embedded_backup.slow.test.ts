@@ -4,12 +4,20 @@ import { existsSync, renameSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
 import { type BackupOptions, open, type Store, stringCodec } from '../../src/index.ts';
-import { Command, killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { rejects } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
 import { sleep, until } from '../waiting.ts';
 import { participant } from './participants.ts';
+
+reuseCommandProcess();
 
 const LIMIT_MS = 30_000;
 const MIB = 1024 * 1024;

@@ -7,6 +7,10 @@ import { open, stringCodec } from '../../src/index.ts';
 const KEYS = 3;
 const [role, options = '', file = ''] = process.argv.slice(2);
 if (role === 'record') {
+  // `open` and a takeover would load these only when they need them.
+  await import('../../src/embedded/open.ts');
+  await import('../../src/embedded/processes/open_shared.ts');
+  await import('../../src/embedded/processes/owner.ts');
   const keepAlive = setInterval(() => undefined, 60_000);
   const signalled = once(process, 'SIGUSR2');
   console.log('loaded');

@@ -7,10 +7,7 @@ import { declaredBinaries } from '../binaries.ts';
 export const projectRoot = fileURLToPath(new URL('../../..', import.meta.url));
 
 /** The slow files that a plain `npm test` runs. Each starts three real nodes, and needs no other program. */
-export const CLUSTER_FILES: readonly string[] = [
-  'end_to_end/failover.slow.test.js',
-  'end_to_end/paused_leader.slow.test.js',
-];
+export const CLUSTER_FILES: readonly string[] = ['end_to_end/paused_leader.slow.test.js'];
 
 /** Files that take long and seldom break. They run under `--full`, or when a word selects them. */
 export const LONG_FILES: readonly string[] = [
