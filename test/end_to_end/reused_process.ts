@@ -6,6 +6,7 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
+import { OPTIMIZE_LATER } from '../runner/node_flags.ts';
 import type { CommandTask } from './command_host.ts';
 
 const HOST = fileURLToPath(new URL('./command_host.js', import.meta.url));
@@ -83,7 +84,11 @@ export class ReusedProcess {
   }
 
   #start({ env }: CommandTask): ChildProcess {
-    this.#child = fork(HOST, { env, execArgv: [], stdio: ['ignore', 'pipe', 'pipe', 'ipc'] });
+    this.#child = fork(HOST, {
+      env,
+      execArgv: [...OPTIMIZE_LATER],
+      stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
+    });
     return this.#child.on('exit', () => {
       this.#child = undefined;
     });

@@ -11,6 +11,7 @@ import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
+import { OPTIMIZE_LATER } from '../runner/node_flags.ts';
 import type { MutantResult, MutantTask } from './hunt.ts';
 import { removeMutant } from './plant.ts';
 import { OPS, PLANTED_BUGS, type PlantedBug, SEEDS } from './planted.ts';
@@ -31,7 +32,7 @@ Example: npm run mutants -- --only lease`;
 /** Time limit per bug. `.ci/run` gives this program only the processor time that the tests leave. */
 const BUG_TIMEOUT_MS = 20 * 60_000;
 /** Tunes the heap for many short-lived objects, as in run_many.ts. */
-const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256'];
+const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256', ...OPTIMIZE_LATER];
 
 /** Tests bugs sequentially in a child process, and replaces the process if a bug kills it. */
 class MutantRunner {

@@ -36,7 +36,7 @@ if (other !== undefined) {
   // Releases of Node differ in their buffers, files, threads and sockets.
   test(`passes the quick tests of threads, embedded stores and the log when run on Node ${major}`, () => {
     run(other, RUNNER, '--quick', '--no-skips', 'threads', 'embedded', 'storage/log');
-    run(other, RUNNER, '--no-skips', 'embedded.slow');
+    run(other, RUNNER, '--no-skips', 'embedded.slow', 'readers_stress_short');
   });
 }
 
