@@ -122,7 +122,8 @@ async function checkMutant(
   const how = `seed ${seed}, by ${invariant}: ${message.split('\n')[0]}`;
   if (!bug.by.includes(invariant))
     return { ok: false, text: `${how}, which is not what it must bring about` };
-  return { ok: true, text: how };
+  // A change of the product shifts the runs, and each seed that misses costs a whole run.
+  return { ok: true, text: seed === bug.seed ? how : `${how} (set its seed to ${seed} in planted.ts)` };
 }
 
 async function main(): Promise<number> {
