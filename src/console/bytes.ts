@@ -20,7 +20,7 @@ export interface KeyName {
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 export const utf8 = (text: string): Uint8Array<ArrayBuffer> =>
-  Uint8Array.from(new TextEncoder().encode(text));
+  new TextEncoder().encode(text) as Uint8Array<ArrayBuffer>;
 
 /** Returns undefined if the bytes are not valid UTF-8. */
 export function textOf(bytes: Uint8Array): string | undefined {

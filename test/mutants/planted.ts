@@ -241,7 +241,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-without-quorum',
-    seed: 5,
+    seed: 8,
     what: 'A leader answers linearizable reads without asking whether it still leads: stale reads after a partition or a pause.',
     file: 'src/raft/leader.js',
     by: ['revision', 'linearizability', 'read level'],
@@ -255,7 +255,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-before-applied',
-    seed: 14,
+    seed: 15,
     what: 'A linearizable read is served as soon as its index is confirmed, not once this node has applied it.',
     file: 'src/node/replication/read_barrier.js',
     by: ['revision', 'linearizability', 'read level'],
@@ -376,7 +376,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'failed-sync-tried-again',
-    seed: 7,
+    seed: 8,
     what: 'A failed fdatasync is tried again and believed: the kernel has dropped the pages and calls them clean.',
     file: 'src/storage/log/writer/group_commit.js',
     by: ['directory after a crash', 'durability'],
@@ -418,7 +418,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'snapshot-older-than-its-index',
-    seed: 13,
+    seed: 21,
     what: 'A snapshot takes its index and state when its records have been flushed, not as of them: what was applied meanwhile is lost to whoever installs it.',
     file: 'src/node/replication/snapshots.js',
     by: ['equal state at an equal index'],
@@ -523,7 +523,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'lease-reset-at-election',
-    seed: 1,
+    seed: 5,
     what: 'A new leader gives every lease its whole time again: with elections often enough none ever ends.',
     file: 'src/node/background/expiry.js',
     by: ['lease'],
@@ -582,7 +582,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'lock-line-read-anywhere',
-    seed: 4,
+    seed: 7,
     what: 'Who stands in front is asked of any node, as it happens to be: one that lags behind shows nobody.',
     file: 'src/client/recipes/lock_queue.js',
     by: ['contention'],
@@ -700,7 +700,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'find-ignores-marks',
-    seed: 4,
+    seed: 7,
     what: 'A find reads only the entries of an index: it misses the records of a release without its function.',
     file: 'src/layers/collections/finds.js',
     by: ['index'],
@@ -709,7 +709,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'undo-repeats-a-unique-value',
-    seed: 2,
+    seed: 7,
     what: 'A writer that does not declare a unique index skips its check: an undo gives a value to two records.',
     file: 'src/layers/collections/rules.js',
     by: ['index'],
@@ -741,7 +741,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'transaction-ends-a-lost-job',
-    seed: 1,
+    seed: 3,
     what: 'A transaction that acknowledges a job commits without the claim: its effects happen twice.',
     file: 'src/client/transactions/attempt.js',
     by: ['queue'],
@@ -768,7 +768,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'replica-takes-an-earlier-read-index',
-    seed: 1,
+    seed: 2,
     what: 'A linearizable read of a replica shares a request for a read index that is already in flight: it misses a write that was acknowledged since.',
     file: 'src/embedded/replica/log_follower.js',
     by: ['revision'],
@@ -861,7 +861,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'stream-goes-on-after-a-gap',
-    seed: 6,
+    seed: 9,
     what: 'A byte stream over a message bus takes what comes after a lost message as if nothing were missing: a frame that went in pieces arrives with the bytes of others in it.',
     file: 'src/foundation/nats/bus_stream.js',
     by: ['frame order'],

@@ -109,12 +109,10 @@ function classify(text: string): Uint8Array {
 }
 
 function blank(text: string, kinds: Uint8Array, blanked: (kind: number) => boolean): string {
-  let out = '';
-  for (let i = 0; i < text.length; i++) {
-    const char = text[i]!;
-    out += char !== '\n' && blanked(kinds[i]!) ? ' ' : char;
-  }
-  return out;
+  const units = Buffer.from(text, 'utf16le');
+  for (let i = 0; i < text.length; i++)
+    if (blanked(kinds[i]!) && text[i] !== '\n') units.writeUInt16LE(0x20, 2 * i);
+  return units.toString('utf16le');
 }
 
 export function lineAt(text: string, offset: number): number {
