@@ -9,6 +9,7 @@ import { ANY, KnownOptions, type Rules } from '../client/requests/known_options.
 import { CODEC, FLAG } from '../client/requests/option_names.ts';
 import type { Codec, Tuple } from '../client/types/store_types.ts';
 import { keepProcessAlive } from '../foundation/close_on_exit.ts';
+import { LOGGER } from './hook_rules.ts';
 import { openAlone } from './open_alone.ts';
 import {
   type AnyOptions,
@@ -32,7 +33,7 @@ const OPEN_RULES: Rules<AnyOptions> = {
   backup: ANY,
   config: ANY,
   readers: ANY,
-  logger: ANY,
+  logger: LOGGER,
   keys: ANY,
   codec: CODEC,
   tracer: ANY,

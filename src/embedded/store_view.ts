@@ -24,6 +24,7 @@ import { USER_SPACE_END, USER_SPACE_START } from '../kv/model/keyspace.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { refuseAdvance } from './test_time.ts';
 import { getMany } from './threads/get_many.ts';
+import type { ReaderThread } from './threads/reader_thread.ts';
 import { type ReadersSource, StoreReaders } from './threads/store_readers.ts';
 
 const FIRST_KEY = {
@@ -75,15 +76,15 @@ export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
     advanceTime: refuseAdvance,
     async getMany(keys: readonly AnyKey[], input: ReadCallOptions = {}, extra?: unknown): Promise<unknown[]> {
       const call = OPTIONS.getMany.check(input, strict, extra);
-      const running = readers.threads.filter((reader) => reader.running);
+      const idle = (): ReaderThread[] => readers.threads.filter((reader) => reader.idle);
       const isLatest = call.revision === undefined && call.atTimeMs === undefined;
-      if (running.length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
+      if (idle().length === 0 || !isLatest || !Array.isArray(keys)) return getManyHere(keys, call);
       // A scan tells the revision that the call's level requires, and deletes the expired keys first.
       const { core } = internalsOf(store);
       const { revision } = await channel.scan({ ...FIRST_KEY, ...readOptionsOf(call, core.seen) }, call);
       core.observeRevision(revision);
       const values = await withSignalAndTimeout(call, false, ports.timers, () =>
-        getMany(keys.map(flatKey), revision, running, (key) => store.get(key, { revision })),
+        getMany(keys.map(flatKey), revision, idle(), (key) => store.get(key, { revision })),
       );
       if (codec === undefined) return values;
       const { decode } = checkedCodec(codec);

@@ -20,6 +20,7 @@ import { StreamTransport } from '../../transports/stream_transport.ts';
 import { ANY, KnownOptions } from '../client/requests/known_options.ts';
 import { FLAG } from '../client/requests/option_names.ts';
 import type { Store } from '../client/types/store_types.ts';
+import { LOGGER, MIDDLEWARE } from '../embedded/hook_rules.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { BoundedWarnings, processWarnings } from '../foundation/observability/logger.ts';
@@ -107,13 +108,13 @@ const SERVER_OPTIONS = new KnownOptions<ServerOptions>(
   {
     path: ANY,
     config: ANY,
-    logger: ANY,
+    logger: LOGGER,
     founders: ANY,
     join: ANY,
     joinAs: ANY,
     learner: FLAG,
     etcdListenIfFree: ANY,
-    middleware: ANY,
+    middleware: MIDDLEWARE,
     tracer: ANY,
     strict: FLAG,
   },
@@ -131,6 +132,11 @@ function checkedOptions(given: ServerOptions, extra: unknown): CheckedOptions {
     throw new KvError('INVALID_ARGUMENT', 'startServer needs a directory: startServer({ path })');
   refuseEmptyPath(options.path);
   const founders = options.founders && FOUNDERS.check(options.founders, strict);
+  if (founders && !Array.isArray(founders.members))
+    throw new KvError(
+      'INVALID_ARGUMENT',
+      'founders needs members: an array of { id, peerAddress, clientAddress }',
+    );
   return {
     ...options,
     logger: options.logger ?? processWarnings,

@@ -52,7 +52,9 @@ export interface ServiceCall {
 }
 
 export interface Middleware {
-  /** Runs before the call. Throw a `KvError` to reject the call. */
+  /**
+   * Runs before the call. Throw a `KvError` to reject the call. It is not awaited, so it must not be async.
+   */
   begin?(call: ServiceCall): void;
   /**
    * Runs after the call. What it throws is logged. On success, `error` is undefined and `answer` is the

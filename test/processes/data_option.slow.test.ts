@@ -61,6 +61,19 @@ test("applies a server's users and rights, and leaves the directory to it when i
   }
 });
 
+test("a server's guest does not take over after another process has had the directory", async () => {
+  const path = newPath();
+  const server = await startServer({ path, config, logger: silentLogger });
+  await using script = await open({ path, shared: true, codec: stringCodec });
+  await script.put('a', '1');
+  await server.stop();
+  const visitor = await open({ path, shared: true });
+  assert.is(await script.get('a'), '1');
+  await visitor.close();
+  await rejects(script.get('a', { timeoutMs: 1_000 }), 'UNAVAILABLE');
+  await (await startServer({ path, config, logger: silentLogger })).stop();
+});
+
 test("works through a running member, and never opens a stopped member's directory alone", async () => {
   const paths = [newPath(), newPath()] as const;
   const options = { config, logger: silentLogger };

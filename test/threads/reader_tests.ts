@@ -411,6 +411,38 @@ export function readerTests(kind: 'tables' | 'rocksdb'): void {
       assert.is(await codeOrMessageOf(store.getMany(['a', ''])), 'INVALID_ARGUMENT');
     }));
 
+  const MANY_KEYS = Array.from({ length: 200 }, (_, i) => `k${i}`);
+
+  test('getMany does not wait for a reader thread that runs a module', () =>
+    withStore(async (store) => {
+      const gate = new Int32Array(new SharedArrayBuffer(4));
+      const busy = store.readers[0]!.run(readerModule('return Atomics.wait(args, 0, 0, 20_000);'), gate);
+      try {
+        assert.is((await store.getMany(MANY_KEYS, { timeoutMs: 5_000 })).length, 200);
+      } finally {
+        Atomics.store(gate, 0, 1);
+        Atomics.notify(gate, 0);
+        await busy;
+      }
+    }));
+
+  test('replaces a reader thread whose module has closed its reader', () =>
+    withStore(async (store) => {
+      await store.put('a', 'one');
+      for (const target of ['reader', 'reader.store']) {
+        assert.is(await store.readers[0]!.run(readerModule(`await ${target}.close(); return 1;`)), 1);
+        assert.is((await store.getMany(MANY_KEYS)).length, 200);
+        assert.is(await store.readers[0]!.run(readerModule("return text(reader.get('a'));")), 'one');
+      }
+    }));
+
+  test("keeps the name and the code of a module's error", () =>
+    withStore(async (store) => {
+      const body = "throw Object.assign(new Error('gone'), { name: 'Missing', code: 'ENOENT', retry() {} });";
+      const error = await store.readers[0]!.run<never>(readerModule(body)).catch((thrown) => thrown);
+      assert.equal([error.name, error.code, error.message], ['Missing', 'ENOENT', 'gone']);
+    }));
+
   test('rejects an invalid number of reader threads and releases the data directory', async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-readers-'));
     assert.is(await codeOrMessageOf(open({ path, readers: 61 })), 'CONFIG_INVALID');

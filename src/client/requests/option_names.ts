@@ -34,7 +34,7 @@ import { ANY, KnownOptions, type Rules, type Signature, type ValueRule } from '.
 import type { Topic } from './vocabulary.ts';
 
 /** A rule for an option where null means the default. */
-function rule(allowed: string, accepts: (value: NonNullable<unknown>) => boolean): ValueRule {
+export function rule(allowed: string, accepts: (value: NonNullable<unknown>) => boolean): ValueRule {
   return { allowed, accepts: (value) => value === null || value === undefined || accepts(value) };
 }
 export const oneOf = (...values: readonly unknown[]): ValueRule =>

@@ -84,7 +84,7 @@ export class Participant {
       const { path } = this.#options;
       return dialDirectory(path)
         .once('connect', () => {
-          this.#isServersGuest = belongsToServer(path);
+          this.#isServersGuest ||= belongsToServer(path);
         })
         .once('close', () => {
           this.#polling ??= this.#pollForOwner().finally(() => {

@@ -7,7 +7,6 @@
  */
 import type { Key } from '../../client/types/store_types.ts';
 import type { Reader } from './reader.ts';
-import type { ReaderThread } from './reader_thread.ts';
 
 /** Below this many keys per thread, the messaging overhead outweighs the gain. */
 const MIN_KEYS_PER_THREAD = 32;
@@ -17,6 +16,10 @@ interface Packed {
   /** Length of each item, or `ABSENT` for a missing one. */
   readonly lengths: Uint32Array;
   readonly bytes: Uint8Array;
+}
+
+interface Thread {
+  run<Result>(moduleUrl: string, args: unknown): Promise<Result>;
 }
 
 interface GetManyArgs {
@@ -56,7 +59,7 @@ export const GET_MANY = 'kvorum:get-many';
 export async function getMany(
   keys: readonly Key[],
   revision: number,
-  threads: readonly ReaderThread[],
+  threads: readonly Thread[],
   readLocal: (key: Key) => Promise<Uint8Array | undefined>,
 ): Promise<(Uint8Array | undefined)[]> {
   const count = Math.min(threads.length, Math.floor(keys.length / MIN_KEYS_PER_THREAD));

@@ -87,10 +87,12 @@ export class Reader {
   readonly #handle: ReaderHandle;
   readonly #requestTimeoutMs: number;
   readonly #keyBuffer = new KeyBuffer();
+  readonly #onClose: (() => void) | undefined;
   #closed = false;
 
   /** Use `attachReader` to create a reader. */
-  constructor(handle: ReaderHandle, ports: Ports) {
+  constructor(handle: ReaderHandle, ports: Ports, onClose?: () => void) {
+    this.#onClose = onClose;
     this.#clock = ports.clock;
     if (handle.storeThread === threadId) {
       throw new KvError(
@@ -223,13 +225,14 @@ export class Reader {
     return { revision: result.revision, deleted: result.type === 'delete' && result.deleted > 0 };
   }
 
-  /** Closes the reader and frees its slot. The store stays open. */
+  /** Closes the reader and frees its slot. The store stays open, and a later `run` gets a new thread. */
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#client.close();
     this.#tables?.close();
     this.#handle.port.close();
+    this.#onClose?.();
   }
 
   #checkOpen(): ReaderView {

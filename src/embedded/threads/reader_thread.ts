@@ -4,15 +4,17 @@
  *
  * Invariants:
  * - Every `run` settles: with the function's result or error, or with an error if the thread exits.
- * - The next `run` replaces a worker that has exited.
+ * - The next `run` replaces a worker that has exited, or whose reader a module has closed.
  */
+
 import { Worker } from 'node:worker_threads';
 import { KvError } from '../../foundation/errors.ts';
 import { workerFile } from '../../foundation/worker_file.ts';
+import { GET_MANY } from './get_many.ts';
 import type { ReaderHandle } from './mailbox.ts';
 import type { Reader } from './reader.ts';
 import type { ReaderHub } from './reader_hub.ts';
-import { deserializeKvError, type RunMessage, type RunOutcome, type WorkerStart } from './thread_messages.ts';
+import { deserializeKvError, type RunMessage, type RunReply, type WorkerStart } from './thread_messages.ts';
 
 /** The default export of a module passed to `run`. */
 export type ReaderFunction<Args = unknown, Result = unknown> = (
@@ -21,6 +23,7 @@ export type ReaderFunction<Args = unknown, Result = unknown> = (
 ) => Result | Promise<Result>;
 
 interface PendingRun {
+  readonly isModule: boolean;
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -38,6 +41,7 @@ export class ReaderThread {
   /** Resolves when the worker has exited and its slot is free. */
   #exited: Promise<void> = Promise.resolve();
   #lastRunId = 0;
+  #isReaderClosed = false;
 
   /** Instances are created by `open`. */
   constructor(hub: ReaderHub, index: number) {
@@ -48,6 +52,13 @@ export class ReaderThread {
   /** Whether a store-managed worker is running. */
   get running(): boolean {
     return this.#worker !== undefined;
+  }
+
+  /** Whether a worker is running, and no module of the application keeps it busy. */
+  get idle(): boolean {
+    return (
+      this.running && !this.#isReaderClosed && ![...this.#runs.values()].some(({ isModule }) => isModule)
+    );
   }
 
   /**
@@ -69,7 +80,7 @@ export class ReaderThread {
     return new Promise((resolve, reject) => {
       const message: RunMessage = { id, moduleUrl: url, args };
       worker.postMessage(message);
-      this.#runs.set(id, { resolve, reject });
+      this.#runs.set(id, { isModule: url !== GET_MANY, resolve, reject });
       worker.ref();
     });
   }
@@ -111,8 +122,9 @@ export class ReaderThread {
         ? new Worker(text ?? '', { ...options, eval: true })
         : new Worker(SCRIPT, options);
     this.#worker = worker;
+    this.#isReaderClosed = false;
     let failure: unknown;
-    worker.on('message', (outcome: RunOutcome) => this.#settle(outcome));
+    worker.on('message', (outcome: RunReply) => this.#settle(outcome));
     worker.on('error', (error) => {
       failure = error;
     });
@@ -126,14 +138,23 @@ export class ReaderThread {
     return worker;
   }
 
-  #settle(outcome: RunOutcome): void {
+  #settle(outcome: RunReply): void {
     const run = this.#runs.get(outcome.id);
     if (run === undefined) return;
     this.#runs.delete(outcome.id);
-    // An idle worker must not keep the process alive.
-    if (this.#runs.size === 0) this.#worker?.unref();
-    if ('result' in outcome) run.resolve(outcome.result);
-    else run.reject('kvError' in outcome ? deserializeKvError(outcome.kvError) : outcome.error);
+    this.#isReaderClosed = outcome.isReaderClosed;
+    const settle = (): void => {
+      if ('result' in outcome) run.resolve(outcome.result);
+      else if ('kvError' in outcome) run.reject(deserializeKvError(outcome.kvError));
+      else run.reject(outcome.fields ? Object.assign(outcome.error as Error, outcome.fields) : outcome.error);
+    };
+    if (this.#runs.size > 0) settle();
+    else if (outcome.isReaderClosed) this.terminate().then(settle, run.reject);
+    else {
+      // An idle worker must not keep the process alive.
+      this.#worker?.unref();
+      settle();
+    }
   }
 
   #failRuns(cause: unknown): void {

@@ -19,11 +19,23 @@ export interface RunMessage {
   readonly args: unknown;
 }
 
-/** The worker's response to a `RunMessage`. */
 export type RunOutcome =
   | { readonly id: number; readonly result: unknown }
   | { readonly id: number; readonly kvError: PlainKvError }
-  | { readonly id: number; readonly error: unknown };
+  | { readonly id: number; readonly error: unknown; readonly fields?: object | undefined };
+
+/** The worker's response to a `RunMessage`. */
+export type RunReply = RunOutcome & { readonly isReaderClosed: boolean };
+
+/** Returns what structured clone drops of another error: its name, and plain fields such as `code`. */
+export function fieldsOf(error: unknown): object | undefined {
+  if (!(error instanceof Error)) return undefined;
+  const plain = Object.entries(error).filter(([, value]) => /^(string|number|boolean)$/.test(typeof value));
+  // A DOMException's name cannot be assigned.
+  return error instanceof DOMException
+    ? undefined
+    : { name: String(error.name), ...Object.fromEntries(plain) };
+}
 
 export interface PlainKvError {
   readonly code: ErrorCode;

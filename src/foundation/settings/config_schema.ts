@@ -290,7 +290,12 @@ const server = z.strictObject({
     .describe(
       "Comma-separated host names that browsers may use for this node, in addition to its addresses, `localhost` and the members' names; `*` for all.",
     ),
-  maxConnections: number(1, 1_000_000, 20_000, 'Maximum number of client connections.'),
+  maxConnections: number(
+    1,
+    1_000_000,
+    20_000,
+    'Maximum number of client connections, counted separately for the binary protocol and for HTTP.',
+  ),
   maxConnectionsPerAddress: number(
     1,
     1_000_000,
