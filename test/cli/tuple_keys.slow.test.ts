@@ -2,8 +2,8 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { shownKey, shownTuple } from '../../src/cli/keys/key_syntax.ts';
-import { parseTuple, tupleWordAt } from '../../src/client/requests/tuple_syntax.ts';
 import { connect } from '../../src/client/connect.ts';
+import { parseTuple, tupleWordAt } from '../../src/client/requests/tuple_syntax.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { open } from '../../src/embedded/open.ts';
 import { collection } from '../../src/layers/collections.ts';

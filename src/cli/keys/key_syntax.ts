@@ -6,12 +6,13 @@
  * - Without a flag, text that looks like a tuple is one only if the store has that tuple and lacks that text.
  * - Without `--tuple`, a pipe gets a tuple as base64, which programs may rely on.
  */
+
+import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 import { decodeTuple, tupleText } from '../../client/requests/tuples.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
 import { hasCode } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
-import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 
 export interface KeyFlags {
   /** False with `--no-tuple`. */

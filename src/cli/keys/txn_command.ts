@@ -21,6 +21,7 @@
  * next character. Each condition or operation of a nested `txn` is one quoted word.
  */
 import type { Command } from 'commander';
+import { tupleWordAt } from '../../client/requests/tuple_syntax.ts';
 import type {
   AnyKey,
   IncrementFields,
@@ -42,7 +43,6 @@ import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, entryLine } from './entry_format.ts';
 import { inStore, type KeyFlags, keyParser, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { warnOfBypass } from './record_writes.ts';
-import { tupleWordAt } from '../../client/requests/tuple_syntax.ts';
 
 interface TxnFlags extends KeyFlags {
   if: string[];

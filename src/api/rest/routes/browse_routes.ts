@@ -255,9 +255,7 @@ const SEARCH_ROUTE = jsonRoute({
 
 const Version = z.object({
   revision: count.describe('The revision of the change. Read the value with `revision=`.'),
-  timeMs: count
-    .optional()
-    .describe('Unix time of the change, as precise as a read by time.'),
+  timeMs: count.optional().describe('Unix time of the change, as precise as a read by time.'),
   type: z.enum(['put', 'delete']),
   sizeBytes: count,
   previewBase64: z.string().describe(`The first ${PREVIEW_BYTES} bytes of the value.`),
