@@ -33,7 +33,7 @@ import { type FileResult, runInOneProcess, stopTestProcesses } from './runner/te
 
 const USAGE = `usage: npm test -- [OPTIONS] [WORD...]
 
-Without options: the quick tests that need no other program, and a cluster of three real nodes.
+Without options: the quick files that take under 3 s and need no other program, and three real nodes.
 
   WORD               only the files whose path contains one of the words, slow and long files included
   --quick            every file but *.slow.test.ts

@@ -211,6 +211,8 @@ test('the test runner runs the quick files and a cluster by default, and says ho
     'a.test.js': passing,
     'b.test.js': `// needs: etcd\n${passing}`,
     'c.slow.test.js': passing,
+    'd.test.js': passing,
+    'seconds.json': '{ "d.test.js": 3 }',
     [CLUSTER_FILES[0]!]: passing,
   });
   const { lines } = runExactly(root);

@@ -50,6 +50,8 @@ export const LONG_FILES: readonly string[] = [
   'server/memory_limit.slow.test.js',
 ];
 
+/** The few quick files that take longer would double the time of a plain `npm test`. */
+const DEFAULT_RUN_SECONDS = 3;
 const FILES_PER_PROCESS = 30;
 /** Estimates for files that have no recorded duration. */
 const NEW_QUICK_SECONDS = 1;
@@ -91,8 +93,9 @@ export function findTestFiles(): TestFile[] {
     });
 }
 
-export function isInDefaultRun({ name, slow, source }: TestFile): boolean {
-  return slow ? CLUSTER_FILES.includes(name) : declaredBinaries(source).length === 0;
+export function isInDefaultRun({ name, slow, source, seconds }: TestFile): boolean {
+  if (slow) return CLUSTER_FILES.includes(name);
+  return seconds < DEFAULT_RUN_SECONDS && declaredBinaries(source).length === 0;
 }
 
 /** Returns the names of the files that have no recorded duration. */
