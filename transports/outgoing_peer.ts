@@ -99,7 +99,7 @@ export class OutgoingPeer {
   #lastGoodEndpoint: string | undefined;
   readonly #settings: OutgoingPeerSettings;
   readonly #events: OutgoingPeerEvents;
-  /** The failed attempts since the last stable connection. */
+  /** The number of failed connection attempts since the last stable connection. */
   #failures = 0;
   /** The active connection, or the attempt to establish one. */
   #current: Attempt | undefined;

@@ -4,12 +4,14 @@
  *
  * Invariant: the terminal is restored by `close` and on any exit that the process can observe.
  */
-import { setTimeout as sleep } from 'node:timers/promises';
+
 import type { ReadStream, WriteStream } from 'node:tty';
 import type { Command } from 'commander';
 import type { AdminClient } from '../../client/cluster/admin.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { realPorts } from '../../foundation/real_ports.ts';
+import { sleep } from '../../foundation/sleep.ts';
 import { type ClusterSample, viewOf } from '../../service/cluster_view.ts';
 import type { MembersResponse } from '../../wire/messages/messages.ts';
 import { type GlobalOptions, withAdmin } from '../endpoints.ts';
@@ -62,7 +64,7 @@ async function takeSample(
 
 async function printOnce(admin: AdminClient, isJson: boolean): Promise<void> {
   const before = await takeSample(admin, undefined);
-  await sleep(FIRST_INTERVAL_MS);
+  await sleep(realPorts(), FIRST_INTERVAL_MS);
   const view = viewOf(before, await takeSample(admin, before), Date.now());
   if (isJson) return printJson(view);
   print(plainTable(view));
@@ -98,7 +100,9 @@ async function runLive(admin: AdminClient, intervalMs: number): Promise<void> {
   screen.open();
   try {
     draw();
-    for (let waitMs = FIRST_INTERVAL_MS; await sleepUnlessAborted(waitMs, quit.signal); waitMs = intervalMs) {
+    for (let waitMs = FIRST_INTERVAL_MS; ; waitMs = intervalMs) {
+      await sleep(realPorts(), waitMs, quit.signal);
+      if (quit.signal.aborted) break;
       try {
         const next = await takeSample(admin, now, quit.signal);
         [before, now, problem] = [now, next, ''];
@@ -115,16 +119,6 @@ async function runLive(admin: AdminClient, intervalMs: number): Promise<void> {
     restoreSignals();
   }
   if (endedBy !== undefined) process.exitCode = signalExitStatus(endedBy);
-}
-
-/** Sleeps for `ms`. Returns false if the signal aborts. */
-async function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<boolean> {
-  try {
-    await sleep(ms, undefined, { signal });
-  } catch (error) {
-    if (!signal.aborted) throw error;
-  }
-  return !signal.aborted;
 }
 
 /** Switches to the alternate screen, hides the cursor and disables line wrapping. */

@@ -1,6 +1,6 @@
 /**
- * One of those who have a shared directory open: it is the owner, or a guest that takes over when the owner
- * is gone (docs/internals/decisions/0026_the_lock_holder_serves_the_others.md).
+ * A store or command that has a shared directory open. It is the owner, or a guest that takes over when the
+ * owner is gone (docs/internals/decisions/0026_the_lock_holder_serves_the_others.md).
  *
  * Invariants:
  * - Only the directory lock decides who owns. A paused owner keeps it, and its guests wait.

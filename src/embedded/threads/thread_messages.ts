@@ -27,7 +27,7 @@ export type RunOutcome =
 /** The worker's response to a `RunMessage`. */
 export type RunReply = RunOutcome & { readonly isReaderClosed: boolean };
 
-/** Returns what structured clone drops of another error: its name, and plain fields such as `code`. */
+/** Returns an error's name and its primitive fields, such as `code`, which structured clone drops. */
 export function fieldsOf(error: unknown): object | undefined {
   if (!(error instanceof Error)) return undefined;
   const plain = Object.entries(error).filter(([, value]) => /^(string|number|boolean)$/.test(typeof value));

@@ -35,7 +35,7 @@ export async function storeAs(
   return createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
 }
 
-/** Changes a local response within the call, so that many reads never hold their whole values at once. */
+/** Maps a synchronous response synchronously, so that concurrent reads do not all retain large values. */
 function changed<T>(response: MaybePromise<T>, changes: (response: T) => Partial<T>): MaybePromise<T> {
   const change = (one: T): T => ({ ...one, ...changes(one) });
   return response instanceof Promise ? response.then(change) : change(response);
