@@ -9,12 +9,15 @@ import { startEmbeddedNode } from '../../src/embedded/embedded_node.ts';
 import { keepProcessAlive } from '../../src/foundation/close_on_exit.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { connect, open, type Store } from '../../src/index.ts';
+import { connect, open, richCodec, type Store } from '../../src/index.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { killAll, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { contentOf, fill, stateOf } from './content.ts';
 import { KEPT_RELEASES, levelOf, unpackProgram } from './kept_program.ts';
 
@@ -27,6 +30,21 @@ async function storedLevel(path: string): Promise<number> {
   const { level } = await node.features.status();
   await keepProcessAlive(() => node.stop());
   return level;
+}
+
+/** Needs level 1 or 2. The release that created the store goes to its highest level instead. */
+async function grantAction({ auth }: Store, level: number): Promise<void> {
+  await auth.addRole('keepers');
+  await auth.grantAction('keepers', level === 1 ? 'backup' : 'replica');
+}
+
+/** Needs level 3. */
+async function claimAtQuota(store: Store): Promise<void> {
+  const jobs = queue(store, 'jobs');
+  await jobs.enqueue('x');
+  await store.maintenance.setQuota(['queue', 'jobs'], { maxBytes: 1 });
+  await until(async () => (await store.maintenance.quotas()).every(({ counted }) => counted));
+  await (await jobs.claim({ waitMs: 30_000 }))!.ack();
 }
 
 test('a store that uses no new feature opens in each earlier release, and again in this one', async () => {
@@ -56,16 +74,12 @@ for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
     test(`release ${release} reopens its store when ${raiser} has raised it to level ${level}`, async () => {
       const earlier = await importLibrary(unpackProgram(release).index);
       const path = temporaryDirectory();
-      const raise = async ({ auth }: Store): Promise<void> => {
-        await auth.addRole('keepers');
-        await auth.grantAction('keepers', level === 1 ? 'backup' : 'replica');
-      };
       let store = await earlier.open({ path });
       await store.put('a', '1');
-      if (isOwnRaise) await raise(store);
+      if (isOwnRaise) await grantAction(store, level);
       await store.close();
       store = await open({ path });
-      if (!isOwnRaise) await raise(store);
+      if (!isOwnRaise) await (level < 3 ? grantAction(store, level) : claimAtQuota(store));
       // Neither write needs a higher level.
       await store.increment('n');
       await store.put('of this release', 'x');
@@ -77,6 +91,45 @@ for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
       await store.close();
     });
 }
+
+test("release 0.4.0 and this one read each other's rich values, indexes, marks, jobs and schedules", async () => {
+  const current = { open, richCodec, collection, queue };
+  const index = pathToFileURL(unpackProgram('0.4.0').index);
+  const modules = ['index', 'collections', 'queue'].map((name) => import(new URL(`${name}.js`, index).href));
+  const earlier: typeof current = Object.assign({}, ...(await Promise.all(modules)));
+  const ann = { name: 'ANN', born: new Date(5), sums: new Map([['a', 2n ** 70n]]) };
+  const openWith = async (release: typeof current, path: string) => {
+    const store = await release.open({ path });
+    const codec = release.richCodec<typeof ann>();
+    const users = release.collection<typeof ann>(store, 'users', {
+      codec,
+      indexes: { pair: { fields: ['name', 'born'] }, lower: { by: ({ name }) => name.toLowerCase() } },
+    });
+    const undeclared = release.collection<typeof ann>(store, 'users', { codec });
+    return { store, users, undeclared, jobs: release.queue<typeof ann>(store, 'jobs', { codec }) };
+  };
+  for (const [writing, reading] of [
+    [earlier, current],
+    [current, earlier],
+  ] as const) {
+    const path = temporaryDirectory();
+    const writer = await openWith(writing, path);
+    await writer.users.ready();
+    await writer.undeclared.put(['shop', 1], ann);
+    await writer.jobs.enqueueMany([{ payload: ann }, { payload: ann, id: 'urgent', priority: 5 }]);
+    await writer.jobs.schedule('leap', ann, { cron: '0 7 29 2 *', timeZone: 'Europe/Berlin' });
+    const schedules = await writer.jobs.schedules();
+    await writer.store.close();
+
+    const { store, users, jobs } = await openWith(reading, path);
+    for (const found of [await users.findOne('pair', ['ANN', ann.born]), await users.findOne('lower', 'ann')])
+      assert.equal([found?.id, found?.value], [['shop', 1], ann]);
+    assert.equal(await jobs.schedules(), schedules);
+    const job = await jobs.claim({ waitMs: 30_000 });
+    assert.equal([job?.id, job?.payload], ['urgent', ann]);
+    await store.close();
+  }
+});
 
 test('increment works against a node of release 0.2.0, which rejects new operations', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];

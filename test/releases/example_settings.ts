@@ -67,6 +67,42 @@ const DISASTERS: PageSetting = {
   replace: { '10 min ago': '$moment', '/mnt/backup': './backup' },
 };
 
+const NOT_RUN_SINCE_0_3 = {
+  'docs/internals/benchmarking.md': SCRIPTS,
+  'docs/internals/testing.md': SCRIPTS,
+  'docs/operations/coming_from_etcd.md': 'needs an etcd with the data of Kubernetes',
+  'docs/operations/kubernetes.md': KUBERNETES,
+  'docs/security/authentication.md:5': '`kvorum local` takes fixed ports of the machine',
+};
+const SETTINGS_SINCE_0_3: ReleaseExamples['settings'] = {
+  'README.md': README,
+  'docs/getting_started.md': README,
+  'docs/guide/from_redis.md': {
+    before: [
+      'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
+    ],
+  },
+  'docs/guide/import_and_export.md': ONE_NODE,
+  'docs/guide/leases_and_locks.md': LEASES,
+  'docs/guide/transactions.md': ONE_NODE,
+  'docs/operations/backup_and_restore.md': BACKUP,
+  'docs/operations/deploy.md': DEPLOY,
+  'docs/operations/disaster_recovery.md': DISASTERS,
+  'docs/operations/growing.md': {
+    before: [
+      'kvorum --data ./shop put order/1 paid',
+      '',
+      'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" -ge 2 ]; do sleep 0.2; done',
+    ],
+  },
+  'docs/operations/membership.md': MEMBERS,
+  'docs/operations/monitoring.md': ONE_NODE,
+  'docs/operations/nats.md': NATS,
+  'docs/operations/tracing.md': TRACING,
+  'docs/reference/configuration.md': CONFIGURATION,
+  'docs/reference/rest.md': ONE_NODE,
+};
+
 export const EXAMPLES: Readonly<Record<string, ReleaseExamples>> = {
   '0.2.0': {
     programs: 13,
@@ -107,39 +143,19 @@ export const EXAMPLES: Readonly<Record<string, ReleaseExamples>> = {
       'docs/guide/testing_your_app.md:47': EXCERPT,
       'docs/guide/testing_your_app.md:82': EXCERPT,
       'docs/guide/testing_your_app.md:131': EXCERPT,
-      'docs/internals/benchmarking.md': SCRIPTS,
-      'docs/internals/testing.md': SCRIPTS,
-      'docs/operations/coming_from_etcd.md': 'needs an etcd with the data of Kubernetes',
-      'docs/operations/kubernetes.md': KUBERNETES,
-      'docs/security/authentication.md:5': '`kvorum local` takes fixed ports of the machine',
+      ...NOT_RUN_SINCE_0_3,
     },
-    settings: {
-      'README.md': README,
-      'docs/getting_started.md': README,
-      'docs/guide/from_redis.md': {
-        before: [
-          'kvorum serve --data ./one; in_background redis redis-server --bind 127.0.0.1 --protected-mode no; until grep -q Ready redis.out; do sleep 0.05; done',
-        ],
-      },
-      'docs/guide/import_and_export.md': ONE_NODE,
-      'docs/guide/leases_and_locks.md': LEASES,
-      'docs/guide/transactions.md': ONE_NODE,
-      'docs/operations/backup_and_restore.md': BACKUP,
-      'docs/operations/deploy.md': DEPLOY,
-      'docs/operations/disaster_recovery.md': DISASTERS,
-      'docs/operations/growing.md': {
-        before: [
-          'kvorum --data ./shop put order/1 paid',
-          '',
-          'until [ "$(kvorum member list --endpoints 10.0.0.1:7400 | grep -c voter)" -ge 2 ]; do sleep 0.2; done',
-        ],
-      },
-      'docs/operations/membership.md': MEMBERS,
-      'docs/operations/monitoring.md': ONE_NODE,
-      'docs/operations/nats.md': NATS,
-      'docs/operations/tracing.md': TRACING,
-      'docs/reference/configuration.md': CONFIGURATION,
-      'docs/reference/rest.md': ONE_NODE,
+    settings: SETTINGS_SINCE_0_3,
+  },
+  '0.4.0': {
+    programs: 79,
+    commands: 58,
+    notRun: {
+      'docs/guide/testing_your_app.md:48': EXCERPT,
+      'docs/guide/testing_your_app.md:83': EXCERPT,
+      'docs/guide/testing_your_app.md:132': EXCERPT,
+      ...NOT_RUN_SINCE_0_3,
     },
+    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE },
   },
 };

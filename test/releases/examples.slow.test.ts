@@ -2,10 +2,10 @@
  * Runs the programs and command lines from the manuals of earlier releases against this build. Never edit
  * the kept examples to suit a later release.
  *
- * Commands are expensive. Without `--full`, a page's commands are left to test/docs/ for as long as one page
- * of today's manual has them all, in their order.
+ * Most pages do not change between releases. Without `--full`, a page's programs or commands are not run again
+ * if one page of a later release has them all, in their order. test/docs/ runs those of today's manual.
  */
-// needs: etcdctl, nats-server, curl, openssl, redis-server
+// needs: etcdctl, nats-server, curl, jq, openssl, redis-server
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
@@ -19,22 +19,27 @@ import { EXAMPLES } from './example_settings.ts';
 import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
 
 const IS_FULL = process.env['KVORUM_FULL'] === '1';
-const binaries = requireBinaries(['etcdctl', 'nats-server', 'curl', 'openssl', 'redis-server']);
+const binaries = requireBinaries(['etcdctl', 'nats-server', 'curl', 'jq', 'openssl', 'redis-server']);
 
-/** Returns the lines of the shell blocks, without comments. */
-const commandsIn = (blocks: readonly Block[]): string[] =>
-  blocks
-    .filter(({ language }) => language === 'sh')
-    .flatMap(({ text }) => text.split('\n').map((line) => line.replace(/\s+# .*/, '')))
-    .filter((line) => line !== '');
+/** Returns each program, and each command line without its comment. `runPage` ignores `npm install`. */
+const stepsIn = (blocks: readonly Block[]): string[] =>
+  blocks.flatMap((block) => {
+    if (block.language !== 'sh') return isProgram(block) ? [block.text] : [];
+    const lines = block.text.split('\n').map((line) => line.replace(/\s+# .*/, ''));
+    return lines.filter((line) => !/^(npm install [^&;|]*)?$/.test(line));
+  });
 
-const TODAY = PAGES.map((page) => commandsIn(blocksOf(page)));
+/** The steps of each page that has a test. Today's README has one only with `--full`. */
+const tested = PAGES.filter((page) => page !== 'README.md').map((page) => stepsIn(blocksOf(page)));
 
-function isInTodaysManual(blocks: readonly Block[]): boolean {
-  const wanted = commandsIn(blocks);
-  const matched = (lines: readonly string[]): number =>
-    lines.reduce((count, line) => (line === wanted[count] ? count + 1 : count), 0);
-  return TODAY.some((lines) => matched(lines) === wanted.length);
+/** Returns whether the blocks need a test, and notes that they get one. */
+function claimTest(blocks: readonly Block[]): boolean {
+  const wanted = stepsIn(blocks);
+  const matched = (steps: readonly string[]): number =>
+    steps.reduce((count, step) => (step === wanted[count] ? count + 1 : count), 0);
+  if (!IS_FULL && tested.some((steps) => matched(steps) === wanted.length)) return false;
+  tested.push(wanted);
+  return true;
 }
 
 function byPage(blocks: readonly Block[]): [string, Block[]][] {
@@ -43,7 +48,7 @@ function byPage(blocks: readonly Block[]): [string, Block[]][] {
 }
 
 // The manual of 0.1.0 is not kept.
-for (const release of KEPT_RELEASES.filter((one) => one !== '0.1.0')) {
+for (const release of KEPT_RELEASES.filter((one) => one !== '0.1.0').reverse()) {
   const examples = EXAMPLES[release];
   assert.ok(examples, `EXAMPLES has no row for ${release}`);
   const all: Block[] = JSON.parse(readFileSync(join(FIXTURES_DIR, release, 'examples.json'), 'utf8'));
@@ -52,16 +57,19 @@ for (const release of KEPT_RELEASES.filter((one) => one !== '0.1.0')) {
   const passed = { programs: 0, commands: 0 };
   let programs: Promise<PagePrograms> | undefined;
 
-  for (const [page, blocks] of byPage(runnable.filter(isProgram)))
-    test(`runs the programs of ${page} of release ${release}`, async () => {
-      programs ??= PagePrograms.start(binaries?.['nats-server']);
-      await (await programs).run(blocks);
-      passed.programs += blocks.length;
-    });
+  for (const [page, blocks] of byPage(runnable.filter(isProgram))) {
+    if (!claimTest(blocks)) passed.programs += blocks.length;
+    else
+      test(`runs the programs of ${page} of release ${release}`, async () => {
+        programs ??= PagePrograms.start(binaries?.['nats-server']);
+        await (await programs).run(blocks);
+        passed.programs += blocks.length;
+      });
+  }
   test.after(async () => (await programs)?.stop());
 
   for (const [page, blocks] of byPage(runnable.filter((block) => !isProgram(block)))) {
-    if (!IS_FULL && isInTodaysManual(blocks)) passed.commands += blocks.length;
+    if (!claimTest(blocks)) passed.commands += blocks.length;
     else
       test(`runs the commands of ${page} of release ${release}`, async () => {
         await runPage(page, blocks, examples.settings[page]);

@@ -5,7 +5,7 @@
  *     program.json.br := brotli of { "texts": { "PATH": "..." }, "binaries": { "PATH": "BASE64" } }
  *
  * `lib/node/main.js` is the `kvorum` command, and `lib/node/index.js` is the library. From 0.3.0 on,
- * `collections.js` lies beside it.
+ * `collections.js` lies beside it, and from 0.4.0 on, `queue.js`.
  */
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -17,7 +17,7 @@ const FILE = 'program.json.br';
 export const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
 export const KEPT_RELEASES = readdirSync(FIXTURES_DIR);
 /** The highest feature level of each kept release. */
-const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1, '0.3.0': 2 };
+const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1, '0.3.0': 2, '0.4.0': 3 };
 
 export function levelOf(release: string): number {
   const level = LEVELS[release];

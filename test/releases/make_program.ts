@@ -19,6 +19,7 @@ const { outputFiles } = await build({
     main: 'build/src/cli/main.js',
     index: 'build/src/index.js',
     collections: 'build/src/layers/collections.js',
+    queue: 'build/src/layers/queue.js',
   },
   bundle: true,
   splitting: true,

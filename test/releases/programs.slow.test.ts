@@ -9,7 +9,14 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import * as assert from 'uvu/assert';
 import { ROOT } from '../docs/blocks.ts';
-import { killAll, kvorum, type ServedNode, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  type ServedNode,
+  serve,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
@@ -85,7 +92,25 @@ const COMMANDS: Readonly<
     ['upgrade status --json', 0, /^\{"level":[2-9]/],
     ['del stock/ --prefix --yes', 0, /revision \d+\n$/],
   ],
+  '0.4.0': [
+    ['queue add tasks {"n":1} --id first --priority 5', 0, /^first\n$/],
+    ['queue get tasks first', 0, /"state": ?"ready"/],
+    ['queue jobs mails --state dead', 0, /plain.*no address/],
+    ['queue schedules reports', 0, /yearly.*0 7 29 2 \*/],
+    ['queue cancel tasks first', 0, /./],
+    ['queue get tasks first', 2, /^$/],
+    ['quota set tasks --queue --keys 100', 0, /^set\n$/],
+    ['role add workers', 0, /./],
+    ['role grant workers readwrite tasks --queue', 0, /./],
+    ['collection indexes users', 0, /place.*ready/],
+    ['collection check users', 0, /./],
+    ['export --collection users', 0, /Oslo/],
+    ['collection drop-index users place', 0, /./],
+    ['upgrade status --json', 0, /^\{"level":[3-9]/],
+  ],
 };
+
+reuseCommandProcess();
 
 for (const release of readdirSync(PROGRAMS)) {
   const directory = temporaryDirectory();
