@@ -1,29 +1,59 @@
 /**
- * `npm run build`: runs the steps whose files have changed. All paths in scripts/ are relative to the
- * project's root, where npm runs it.
- *
- * Node 20 cannot run TypeScript, so package.json first has esbuild bundle this folder into build/build.mjs.
+ * `npm run build [TARGET...]`: runs the steps whose files have changed. It checks no types: `npm run types`
+ * does. All paths in scripts/ are relative to the project's root.
  */
-import { command, entryPoints, threads } from './bundles.ts';
-import { consoleAssets, consoleTypes } from './console.ts';
+import { bcryptThread, command, entryPoints, storageThreads } from './bundles.ts';
+import { consoleAssets } from './console.ts';
+import { PRODUCT_FOLDERS, removeStaleOutputs, sourceFolders, stripTypes } from './modules.ts';
 import { notices } from './notices.ts';
-import { packageTypes } from './package_types.ts';
+import { declarations, packageTypes } from './package_types.ts';
+import { announce } from './progress.ts';
 import { runIfChanged, type Step } from './step.ts';
-import { removeStaleOutputs, typescript } from './typescript.ts';
-import { wasm } from './wasm.ts';
+import { debugWasm, wasm } from './wasm.ts';
 
-/** Each stage reads the outputs of the stages before it. The steps of a stage run in parallel. */
-const STAGES: readonly (readonly Step[])[] = [
-  [typescript, wasm, consoleTypes, consoleAssets],
-  [threads, packageTypes],
-  [entryPoints, command],
-  [notices],
-];
+interface Target {
+  readonly folders: readonly string[];
+  /** Each stage reads the outputs of the stages before it. The steps of a stage run in parallel. */
+  readonly stages: readonly (readonly Step[])[];
+}
 
-removeStaleOutputs();
-for (const steps of STAGES) {
-  const results = await Promise.allSettled(steps.map(runIfChanged));
-  const failures = results.filter((result) => result.status === 'rejected');
-  for (const { reason } of failures) console.error(String(reason));
-  if (failures.length > 0) process.exit(1);
+const TARGETS = new Map<string, Target>([
+  // What users install.
+  [
+    'package',
+    {
+      folders: PRODUCT_FOLDERS,
+      stages: [
+        [declarations, wasm, consoleAssets, bcryptThread],
+        [storageThreads, packageTypes],
+        [entryPoints, command],
+        [notices],
+      ],
+    },
+  ],
+  // Every source as a module of its own, which is all that most tests need.
+  ['modules', { folders: sourceFolders(), stages: [[wasm, consoleAssets, bcryptThread], [debugWasm]] }],
+]);
+
+async function buildTarget(name: string): Promise<void> {
+  const target = TARGETS.get(name);
+  if (target === undefined)
+    throw new Error(
+      `unknown build target ${JSON.stringify(name)}, allowed: ${[...TARGETS.keys()].join(', ')}`,
+    );
+  await stripTypes(target.folders);
+  for (const steps of target.stages) {
+    const results = await Promise.allSettled(steps.map((step) => runIfChanged(step, announce)));
+    const failures = results.filter((result) => result.status === 'rejected');
+    if (failures.length > 0) throw new Error(failures.map(({ reason }) => String(reason)).join('\n'));
+  }
+}
+
+try {
+  removeStaleOutputs();
+  for (const name of process.argv.length > 2 ? process.argv.slice(2) : TARGETS.keys())
+    await buildTarget(name);
+} catch (error) {
+  console.error(error instanceof Error ? error.message : error);
+  process.exit(1);
 }

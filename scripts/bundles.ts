@@ -10,11 +10,6 @@ import { type BuildOptions, build, type Plugin } from 'esbuild';
 import { CONSOLE_ASSETS } from './console.ts';
 import { filesBelow, type Step } from './step.ts';
 
-const THREADS = [
-  'build/src/storage/tables/jobs/job_worker',
-  'build/src/embedded/threads/reader_worker',
-  'build/src/security/bcrypt_worker',
-];
 /** The entry points, as paths below src/. Each bundle has the name of its file. */
 export const ENTRIES = [
   ...['index', 'client', 'otel', 'readers'],
@@ -79,13 +74,13 @@ function removeOutputs(step: Step): void {
  * Bundles each worker thread into a string in NAME_code.js, next to the compiled worker. Bundled applications
  * start their threads from that string.
  */
-export const threads: Step = {
-  name: 'threads',
+const threadsStep = (name: string, threads: readonly string[]): Step => ({
+  name,
   inputs,
-  outputs: () => THREADS.map((thread) => `${thread}_code.js`),
+  outputs: () => threads.map((thread) => `${thread}_code.js`),
   async run() {
     const imported: string[] = [];
-    for (const thread of THREADS) {
+    for (const thread of threads) {
       const { outputFiles, metafile } = await build({
         ...OPTIONS,
         entryPoints: [`${thread}.js`],
@@ -102,7 +97,14 @@ export const threads: Step = {
     }
     return imported;
   },
-};
+});
+
+export const storageThreads = threadsStep('threads', [
+  'build/src/storage/tables/jobs/job_worker',
+  'build/src/embedded/threads/reader_worker',
+]);
+/** The unbundled modules start this thread from its string too. */
+export const bcryptThread = threadsStep('bcrypt_thread', ['build/src/security/bcrypt_worker']);
 
 /**
  * Builds build/esm/ for `import` and build/commonjs/ for `require`.
@@ -112,6 +114,7 @@ export const threads: Step = {
  */
 export const entryPoints: Step = {
   name: 'entry_points',
+  activity: 'bundling the library',
   inputs,
   outputs: () =>
     ['build/esm', 'build/commonjs']
@@ -171,6 +174,7 @@ async function declareCommonJsTypes(entry: string): Promise<void> {
  */
 export const command: Step = {
   name: 'command',
+  activity: 'bundling the command',
   inputs,
   outputs: () => filesBelow(COMMAND_FOLDER),
   async run() {

@@ -1,13 +1,12 @@
 /**
- * Type-checks the web console against the DOM, and bundles it into one script and one stylesheet. They are
- * embedded in a module, so that every bundle of the server contains them.
+ * Bundles the web console into one script and one stylesheet. They are embedded in a module, so that every
+ * bundle of the server contains them.
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { build } from 'esbuild';
 import { filesBelow, type Step } from './step.ts';
-import { compile } from './typescript.ts';
 
 const FOLDER = 'src/console';
 export const CONSOLE_ASSETS = 'build/src/api/console/assets_code.js';
@@ -16,13 +15,6 @@ const inputs = (): string[] => [
   ...['scripts/console.ts', 'tsconfig.json', 'package-lock.json'],
   ...filesBelow(FOLDER),
 ];
-
-export const consoleTypes: Step = {
-  name: 'console_types',
-  inputs,
-  outputs: () => [],
-  run: () => compile(`${FOLDER}/tsconfig.json`).then(() => []),
-};
 
 export const consoleAssets: Step = {
   name: 'console_assets',

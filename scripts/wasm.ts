@@ -17,13 +17,27 @@ const FLAGS = [
   ...['--initialMemory', '1', '--maximumMemory', '65536'],
 ];
 
+const inputs = (): string[] => [
+  'scripts/wasm.ts',
+  'node_modules/assemblyscript/package.json',
+  ...filesBelow('assembly'),
+];
+
+export const debugWasm: Step = {
+  name: 'debug_wasm',
+  activity: 'compiling the engine with assertions, for the tests',
+  inputs,
+  outputs: () => [DEBUG],
+  run: () => compile(DEBUG, '--debug').then(() => []),
+};
+
 export const wasm: Step = {
   name: 'wasm',
-  inputs: () => ['scripts/wasm.ts', 'node_modules/assemblyscript/package.json', ...filesBelow('assembly')],
-  outputs: () => [RELEASE, DEBUG, EMBEDDED],
+  activity: 'compiling the engine to WebAssembly',
+  inputs,
+  outputs: () => [RELEASE, EMBEDDED],
   async run() {
     await compile(RELEASE, '-O3', '--noAssert', '--converge');
-    await compile(DEBUG, '--debug');
     mkdirSync(dirname(EMBEDDED), { recursive: true });
     writeFileSync(EMBEDDED, `export const code = '${readFileSync(RELEASE, 'base64')}';\n`);
     return [];

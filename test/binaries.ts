@@ -74,16 +74,20 @@ const CONDA_PACKAGES = {
 const UNPACKED_PACKAGES = { etcd35: 'etcd-server', 'node-arm64': 'nodejs:arm64' } as const;
 const UNPACKED_SUITE = 'trixie';
 
-/** Maps libraries that need a newer Node, and so cannot be development dependencies, to npm packages. */
-const NPM_PACKAGES = { keyv6: 'keyv@6' } as const;
+/** Maps libraries that fail on some Nodes, and so cannot be development dependencies, to npm packages. */
+const NPM_PACKAGES = { keyv6: 'keyv@6', 'level-rocksdb': 'level-rocksdb@5' } as const;
 
 const programFolder = (packageName: string): string =>
-  join(homedir(), '.cache', 'kvorum-tests', 'programs', packageName.replace(/[= :-]+/g, '-'));
+  join(homedir(), '.cache', 'kvorum-tests', 'programs', packageName.replace(/[=@ :-]+/g, '-'));
+
+/** With this folder as NODE_PATH, the product finds its optional peer `level-rocksdb`. */
+export const ROCKSDB_MODULES = join(programFolder(NPM_PACKAGES['level-rocksdb']), 'node_modules');
 
 /** The files of libraries and of particular versions, which a search of the PATH cannot find. */
 const FIXED_PATHS: Readonly<Record<string, string>> = {
   etcd35: join(programFolder(UNPACKED_PACKAGES.etcd35), 'usr', 'bin', 'etcd'),
   keyv6: join(programFolder(NPM_PACKAGES.keyv6), 'node_modules', 'keyv', 'dist', 'index.mjs'),
+  'level-rocksdb': join(ROCKSDB_MODULES, 'level-rocksdb', 'package.json'),
   node20: join(programFolder(CONDA_PACKAGES.node20), 'bin', 'node'),
   node24: join(programFolder(CONDA_PACKAGES.node24), 'bin', 'node'),
   'node-arm64': join(programFolder(UNPACKED_PACKAGES['node-arm64']), 'usr', 'bin', 'node'),

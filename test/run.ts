@@ -12,7 +12,7 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../src/foundation/errors.ts';
-import { declaredBinaries, installMissing, searchPath } from './binaries.ts';
+import { declaredBinaries, installMissing, ROCKSDB_MODULES, searchPath } from './binaries.ts';
 import { testsOfChanges } from './runner/affected.ts';
 import {
   clearCoverage,
@@ -21,11 +21,13 @@ import {
   reportCoverage,
 } from './runner/coverage.ts';
 import { idleShare, processorTimes } from './runner/idle_time.ts';
+import { buildPackage, usesPackage } from './runner/package_use.ts';
 import {
   findTestFiles,
   groupIntoProcesses,
   isInDefaultRun,
   LONG_FILES,
+  needsRocksDb,
   recordSeconds,
   type TestFile,
 } from './runner/test_files.ts';
@@ -43,6 +45,7 @@ Without options: the quick files that take under 3 s and need no other program, 
   --since REV        with --changed: the edits since a git revision (HEAD)
   --install          install the programs that the tests need (apt-get as root, micromamba)
   --install-only     install them, and run no test
+  --no-build         take the package in build/ as it is
   --no-skips         fail if a test is skipped
   --allow-skip TEXT  with --no-skips: allow the skips whose line contains the text
   --coverage         measure line coverage, and fail below ${LINE_COVERAGE_PERCENT} % (which takes --all)
@@ -70,6 +73,7 @@ const OPTIONS = {
   since: { type: 'string', default: 'HEAD' },
   install: flag,
   'install-only': flag,
+  'no-build': flag,
   'no-skips': flag,
   'allow-skip': { type: 'string' },
   coverage: flag,
@@ -130,7 +134,7 @@ function environmentOf(file: TestFile): NodeJS.ProcessEnv {
     // Node parses this whole file at each start. Only long files download anything.
     ...(!LONG_FILES.includes(file.name) && { NODE_EXTRA_CA_CERTS: undefined }),
     ...(options.full && { KVORUM_FULL: '1' }),
-    ...(options.record && { KVORUM_RECORDING: '1' }),
+    NODE_PATH: needsRocksDb(file) ? ROCKSDB_MODULES : undefined,
     ...(options.coverage && coverageVariables(file)),
   };
 }
@@ -213,6 +217,8 @@ async function main(): Promise<boolean> {
     console.log(`${programs.length - missing.length} of ${programs.length} programs are installed`);
     if (options['install-only']) return missing.length === 0;
   }
+  if (usesPackage(files)) process.env['KVORUM_TEST_PACKED'] = '1';
+  if (process.env['KVORUM_TEST_PACKED'] === '1' && !options['no-build'] && !buildPackage()) return false;
   if (options.coverage) clearCoverage();
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {

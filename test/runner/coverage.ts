@@ -35,8 +35,7 @@ export function clearCoverage(): void {
 /** Returns the environment variables of a test process in a run with coverage. */
 export function coverageVariables({ name, slow }: TestFile): NodeJS.ProcessEnv {
   const isMeasured = !slow || !NO_COVERAGE.some((pattern) => pattern.test(name));
-  // Commands that run without coverage use the bundled CLI, which starts faster.
-  return { NODE_V8_COVERAGE: isMeasured ? RAW_DIRECTORY : undefined, KVORUM_TEST_PACKED: '1' };
+  return { NODE_V8_COVERAGE: isMeasured ? RAW_DIRECTORY : undefined };
 }
 
 /** Returns the counters that a process wrote, or none if it was killed while it wrote them. */

@@ -1,6 +1,6 @@
 /** The test files: which exist, which run when, how long each takes, and which share a process. */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { join, relative } from 'node:path';
+import { join, relative, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { declaredBinaries } from '../binaries.ts';
 
@@ -84,7 +84,7 @@ export function findTestFiles(): TestFile[] {
     .map((entry) => join(entry.parentPath, entry.name))
     .sort()
     .flatMap((path) => {
-      const name = relative(builtRoot, path);
+      const name = relative(builtRoot, path).replaceAll(sep, '/');
       const sourcePath = rootOverride ? path : join(projectRoot, 'test', name.replace(/\.js$/, '.ts'));
       if (!existsSync(sourcePath)) return [];
       const slow = name.endsWith('.slow.test.js');
@@ -98,11 +98,8 @@ export function isInDefaultRun({ name, slow, source, seconds }: TestFile): boole
   return seconds < DEFAULT_RUN_SECONDS && declaredBinaries(source).length === 0;
 }
 
-/** Returns the names of the files that have no recorded duration. */
-export function unrecordedFiles(): string[] {
-  const record = readRecord();
-  return findTestFiles().flatMap(({ name }) => (name in record ? [] : name));
-}
+export const needsRocksDb = ({ source }: TestFile): boolean =>
+  declaredBinaries(source).includes('level-rocksdb');
 
 /** Stores the measured durations. Keeps those of other files, as long as the files exist. */
 export function recordSeconds(measured: ReadonlyMap<string, number>): void {
@@ -124,7 +121,8 @@ export function totalSeconds(files: readonly TestFile[]): number {
  * name, so the groups are the same on every machine.
  */
 export function groupIntoProcesses(files: readonly TestFile[], jobs: number): TestFile[][] {
-  const isAlone = ({ slow, source }: TestFile): boolean => slow || /^\/\/ alone: /m.test(source);
+  const isAlone = (file: TestFile): boolean =>
+    file.slow || needsRocksDb(file) || /^\/\/ alone: /m.test(file.source);
   const groups = files.filter(isAlone).map((file) => [file]);
   const sharing = files.filter((file) => !isAlone(file));
   // A small selection is still spread over the jobs.

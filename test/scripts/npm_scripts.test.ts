@@ -8,17 +8,20 @@ import { test } from '../suite.ts';
 const { scripts }: { scripts: Record<string, string> } = JSON.parse(
   readFileSync(join(projectRoot, 'package.json'), 'utf8'),
 );
-const BUILD = 'npm run --silent build';
+const BUILD = 'node scripts/bootstrap.mjs';
 
 /** The compiled programs that the scripts run, without `build/` and the extension. */
 const programs = Object.entries(scripts).flatMap(([name, line]) =>
-  [...line.matchAll(/\bbuild\/(\S+)\.js\b/g)].map(([, path]) => ({ name, path })),
+  [...line.matchAll(/\bbuild\/(\S+)\.js\b/g)].map(([, path]) => ({
+    name,
+    path: path!.replace(/^esm\//, 'src/'),
+  })),
 );
 
 test('every npm script that runs compiled code builds first', () => {
   assert.ok(programs.some(({ name }) => name === 'test'));
   assert.equal(
-    programs.filter(({ name }) => scripts[`pre${name}`] !== BUILD),
+    programs.filter(({ name }) => !scripts[`pre${name}`]?.startsWith(BUILD)),
     [],
   );
 });

@@ -3,8 +3,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, w
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { removeStaleOutputs } from '../../scripts/modules.ts';
 import { filesBelow, runIfChanged, type Step } from '../../scripts/step.ts';
-import { removeStaleOutputs } from '../../scripts/typescript.ts';
 import { test } from '../suite.ts';
 
 const start = process.cwd();
