@@ -1,6 +1,6 @@
 /**
  * Child process of main.ts. For each planted bug it receives, it runs the simulator or the careless operator
- * on the mutated build until a run fails, then reports the result. The same run must pass without the bug.
+ * on the mutated build until a run fails as expected. Each run that fails must pass without the bug.
  *
  * It is a separate process because a bug may also hang, crash or exhaust memory.
  */
@@ -30,7 +30,7 @@ export interface Detection {
   readonly without: string | undefined;
 }
 
-/** `found` is undefined if no run failed. */
+/** `found` is the last run that failed, if any. */
 export interface MutantResult {
   readonly found: Detection | undefined;
 }
@@ -71,20 +71,22 @@ async function searchSeeds({
   const bug = PLANTED_BUGS.find((one) => one.name === name);
   if (bug === undefined) throw new Error(`there is no planted bug ${name}`);
   const copy = await modules.plant(bug);
+  let found: Detection | undefined;
   try {
     for (let seed = first; seed < first + seeds; seed++) {
       const failure = await failureOf(copy, bug, seed, ops);
       if (failure === undefined) continue;
       const { invariant, message } = failure;
       const without = await failureWithout(bug, seed, ops);
-      return {
+      found = {
         seed,
         invariant,
         message,
         without: without === undefined ? undefined : `${without.invariant}: ${without.message}`,
       };
+      if (without !== undefined || bug.by.includes(invariant)) break;
     }
-    return undefined;
+    return found;
   } finally {
     if (!keep) await removeMutant(copy);
   }

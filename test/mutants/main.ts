@@ -2,9 +2,8 @@
  * `npm run mutants` plants each known bug in a copy of the build and checks that the simulator detects it. A
  * simulator that misses planted bugs proves nothing.
  *
- * Each search starts at the seed known to expose the bug. --search starts at seed 1 and prints the first such
- * seed, for the table in planted.ts. The run must fail with a violation expected for that bug, and must pass
- * without the bug. The last line is `N passed, N failed`. The exit code is 1 if a bug was missed.
+ * One of the seeds must fail with a violation expected for that bug, and must pass without the bug. The last
+ * line is `N passed, N failed`. The exit code is 1 if a bug was missed.
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { availableParallelism } from 'node:os';
@@ -20,16 +19,15 @@ const here = dirname(fileURLToPath(import.meta.url));
 const USAGE = `usage: npm run mutants -- [OPTIONS]
 
   --only WORD    bugs whose name contains it
-  --search       start with seed 1 and print the first seed that finds the bug
-  --seed N       the first seed (the one that is known to find the bug)
-  --seeds N      how many seeds
+  --seed N       the first seed (1)
+  --seeds N      how many seeds at most (${SEEDS})
   --ops N        calls of the clients in each run
   --jobs N       processes (2)
   --keep         keep the copies of the build with the bugs in them
 
 Example: npm run mutants -- --only lease`;
 
-/** Time limit per bug. `.ci/run` gives this program only the processor time that the tests leave. */
+/** Time limit per bug. It only ends a run that hangs. */
 const BUG_TIMEOUT_MS = 20 * 60_000;
 /** Tunes the heap for many short-lived objects, as in run_many.ts. */
 const NODE_FLAGS = ['--max-semi-space-size=32', '--initial-old-space-size=256', ...OPTIMIZE_LATER];
@@ -72,7 +70,6 @@ function options() {
   const { values } = parseArgs({
     options: {
       only: { type: 'string', default: '' },
-      search: { type: 'boolean', default: false },
       seeds: { type: 'string' },
       seed: { type: 'string' },
       ops: { type: 'string' },
@@ -90,7 +87,6 @@ function options() {
   };
   return {
     only: values.only,
-    search: values.search,
     keep: values.keep,
     seeds: number('seeds'),
     seed: number('seed'),
@@ -121,13 +117,12 @@ async function checkMutant(
     return { ok: false, text: `seed ${seed} fails without the bug too, by ${without}` };
   const how = `seed ${seed}, by ${invariant}: ${message.split('\n')[0]}`;
   if (!bug.by.includes(invariant))
-    return { ok: false, text: `${how}, which is not what it must bring about` };
-  // A change of the product shifts the runs, and each seed that misses costs a whole run.
-  return { ok: true, text: seed === bug.seed ? how : `${how} (set its seed to ${seed} in planted.ts)` };
+    return { ok: false, text: `no seed violates ${bug.by.join(' or ')}; last failure: ${how}` };
+  return { ok: true, text: how };
 }
 
 async function main(): Promise<number> {
-  const { only, search, keep, seeds, seed, ops, jobs } = options();
+  const { only, keep, seeds, seed, ops, jobs } = options();
   const bugs = PLANTED_BUGS.filter(({ name }) => name.includes(only));
   if (bugs.length === 0) throw new Error(`no planted bug has "${only}" in its name`);
   const beganMs = performance.now();
@@ -139,7 +134,7 @@ async function main(): Promise<number> {
       const bugMs = performance.now();
       const { ok, text } = await checkMutant(hunter, bug, {
         name: bug.name,
-        seed: seed ?? (search ? 1 : bug.seed),
+        seed: seed ?? 1,
         seeds: seeds ?? SEEDS,
         ops: ops ?? bug.ops ?? OPS,
         keep,

@@ -5,33 +5,26 @@
  *
  * Invariants:
  * - The original build is never modified.
- * - An edit that does not match exactly once is an error, so the bug table cannot go stale.
  * - Copies live under build/mutants/, where they resolve the project's packages and are not published.
  */
-import { existsSync } from 'node:fs';
-import { mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
-import { dirname, join, relative } from 'node:path';
+import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { transform } from 'esbuild';
 import type { PlantedBug } from './planted.ts';
+import { mutatedSource } from './source_edit.ts';
 
 const RELATIVE_IMPORT = /(\bfrom\s*|\bimport\s*\(?\s*)(['"])(\.{1,2}\/[^'"]+)\2/g;
 
-/**
- * Returns the text of the bug's file with its edits applied.
- * @throws Error naming the bug, if its source file is gone or an edit does not match exactly once
- */
-export async function mutatedSource(build: string, bug: PlantedBug): Promise<string> {
-  // The compiler keeps the output of a source that was moved or merged. An edit would still match there.
-  const source = bug.file.replace(/\.js$/, '.ts');
-  if (!existsSync(join(build, '..', source))) throw new Error(`${bug.name}: ${source} does not exist`);
-  let text = await readFile(join(build, bug.file), 'utf8');
-  if (bug.edits.length === 0) throw new Error(`${bug.name}: no edits`);
-  for (const { find, replace } of bug.edits) {
-    const parts = text.split(find);
-    if (parts.length !== 2)
-      throw new Error(`${bug.name}: found ${parts.length - 1} times in ${bug.file}, wanted once:\n${find}`);
-    text = parts.join(replace);
-  }
-  return text;
+const moduleOf = (path: string): string => path.replace(/\.ts$/, '.js');
+
+/** Compiles the bug's file. Its imports still end in `.ts`. */
+export async function mutatedModule(bug: PlantedBug): Promise<{ file: string; text: string }> {
+  const { path, code } = mutatedSource(bug);
+  const tsconfigRaw = await readFile(new URL('../../../tsconfig.json', import.meta.url), 'utf8');
+  const sourcefile = `${path} with ${bug.name}`;
+  const compiled = await transform(code, { loader: 'ts', target: 'es2023', tsconfigRaw, sourcefile });
+  return { file: moduleOf(path), text: compiled.code };
 }
 
 /** The modules of a build and their import graph. Paths are relative to `build`. */
@@ -66,17 +59,16 @@ export class ModuleGraph {
 
   /** Creates the mutated copy and returns its directory, which has the same layout as `build`. */
   async plant(bug: PlantedBug): Promise<string> {
-    const changed = await mutatedSource(this.build, bug);
+    const changed = await mutatedModule(bug);
     const copy = join(this.build, 'mutants', bug.name);
     await rm(copy, { recursive: true, force: true });
-    const copied = this.#dependentsOf(bug.file);
+    const copied = this.#dependentsOf(changed.file);
     for (const file of copied) {
       const target = join(copy, file);
       await mkdir(dirname(target), { recursive: true });
-      const text = file === bug.file ? changed : this.#texts.get(file)!;
-      await writeFile(target, this.#rewriteImports(text, file, copy, copied));
+      const text = file === changed.file ? changed.text : this.#texts.get(file)!;
+      await writeFile(target, this.#rewriteImports(text, file, copied));
     }
-    await symlink(join('..', '..', 'wasm'), join(copy, 'wasm'));
     return copy;
   }
 
@@ -87,11 +79,11 @@ export class ModuleGraph {
   }
 
   /** Redirects imports of modules that were not copied to the original build. */
-  #rewriteImports(text: string, file: string, copy: string, copied: ReadonlySet<string>): string {
-    return text.replace(RELATIVE_IMPORT, (whole, before: string, quote: string, path: string) => {
-      const target = join(dirname(file), path);
-      if (copied.has(target)) return whole;
-      return `${before}${quote}${relative(dirname(join(copy, file)), join(this.build, target))}${quote}`;
+  #rewriteImports(text: string, file: string, copied: ReadonlySet<string>): string {
+    return text.replace(RELATIVE_IMPORT, (_, before: string, _quote: string, path: string) => {
+      const target = join(dirname(file), moduleOf(path));
+      const url = copied.has(target) ? moduleOf(path) : pathToFileURL(join(this.build, target)).href;
+      return `${before}${JSON.stringify(url)}`;
     });
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Bugs that occurred in real stores of this kind, each expressed as a local edit of the compiled code.
+ * Bugs that occurred in real stores of this kind, each expressed as a local edit of the source.
  *
  * plant.ts applies one bug at a time to a copy of the build, so none reaches the package.
  * test/rules/planted_bugs.test.ts checks that each edit still applies. main.ts checks that the simulator or
@@ -15,7 +15,7 @@ export interface PlantedBug {
   readonly name: string;
   /** Describes the bug and the guarantee that it breaks. */
   readonly what: string;
-  /** Path of the compiled file, relative to build/. */
+  /** The name of a source file in any folder of src/. */
   readonly file: string;
   readonly edits: readonly Edit[];
   /** Faults, sizes and settings that expose the bug. By default the seed determines them. */
@@ -24,23 +24,21 @@ export interface PlantedBug {
   readonly operatorStep?: string;
   /** The violations expected from this bug. Any other violation does not count as detection. */
   readonly by: readonly string[];
-  /**
-   * The first seed that exposes the bug, as printed by `npm run mutants -- --search`. The simulator must
-   * detect the bug within `SEEDS` seeds from this one.
-   */
-  readonly seed: number;
   /** Number of client calls per run. Defaults to `OPS`. */
   readonly ops?: number;
 }
 
-/** `find` must occur exactly once. */
+/** `find` must occur exactly once, as whole tokens (source_edit.ts). `replace` is not type-checked. */
 export interface Edit {
   readonly find: string;
   readonly replace: string;
 }
 
-/** Number of seeds within which a bug must be detected. */
-export const SEEDS = 20;
+/**
+ * Number of seeds within which a bug must be detected. Any change of the product may shift all runs, so even
+ * a bug that one seed in twenty exposes must be unlikely to escape.
+ */
+export const SEEDS = 100;
 /** Default number of client calls per run. */
 export const OPS = 600;
 
@@ -116,18 +114,16 @@ const SPLIT_VOTES: FaultPlan = {
 export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'commit-old-term',
-    seed: 6,
     what: 'A leader commits entries of an earlier term by counting replicas (Raft paper, figure 8): a later leader may replace them.',
-    file: 'src/raft/leader.js',
+    file: 'leader.ts',
     by: ['commit rule'],
     settings: { kinds: ['leaderChurn'], config: { raft: { maxAppendBytes: 4 * 1024 } } },
     edits: [{ find: ' || index < state.termStartIndex)', replace: ')' }],
   },
   {
     name: 'vote-before-sync',
-    seed: 1,
     what: 'A vote goes out before it is on disk: after a power loss the node votes again in the same term, and two leaders are elected.',
-    file: 'src/raft/election.js',
+    file: 'election.ts',
     by: ['term goes back', 'vote is lost'],
     settings: { kinds: ['powerCutAfter', 'moveLeader'] },
     edits: [
@@ -139,9 +135,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'vote-not-synced',
-    seed: 1,
     what: 'Term and vote are written but not synced when no entry goes along: they may be lost after having been answered.',
-    file: 'src/raft/raft.js',
+    file: 'raft.ts',
     by: ['term goes back', 'vote is lost'],
     settings: { kinds: ['powerCutAfter', 'moveLeader'] },
     edits: [
@@ -153,9 +148,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'vote-twice',
-    seed: 1,
     what: 'A node votes for every candidate of a term that asks: two leaders in one term.',
-    file: 'src/raft/election.js',
+    file: 'election.ts',
     by: ['vote', 'election safety'],
     settings: { nodes: 5, kinds: ['leaderChurn', 'delay'], faults: SPLIT_VOTES },
     edits: [
@@ -167,23 +161,21 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'no-election-restriction',
-    seed: 3,
     what: 'Votes are given without comparing logs: a leader may lack what was committed.',
-    file: 'src/raft/state/raft_log_view.js',
+    file: 'raft_log_view.ts',
     by: ['leader completeness'],
     settings: { kinds: ['leaderChurn'] },
     edits: [
       {
-        find: 'return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex);',
-        replace: 'return lastIndex >= 0;',
+        find: 'lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.lastIndex)',
+        replace: 'lastIndex >= 0',
       },
     ],
   },
   {
     name: 'no-log-matching',
-    seed: 1,
     what: 'A follower appends without checking that its log agrees up to there.',
-    file: 'src/raft/follower.js',
+    file: 'follower.ts',
     by: ['state-machine safety', 'leader completeness'],
     settings: { kinds: ['leaderChurn'] },
     edits: [
@@ -195,9 +187,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'append-acknowledged-before-sync',
-    seed: 4,
     what: 'A follower acknowledges entries that are written but not synced (unless term, vote or commit index went along): a quorum that loses power loses an acknowledged write.',
-    file: 'src/node/replication/ready_loop.js',
+    file: 'ready_loop.ts',
     by: ['durability'],
     settings: { kinds: ['powerCutAfter'] },
     edits: [
@@ -212,24 +203,22 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   // the closest bug that does cause harm.
   {
     name: 'late-append-cuts-log',
-    seed: 2,
     what: 'An append that comes late cuts the log behind it although all its entries are there: what was acknowledged after it is gone.',
-    file: 'src/raft/follower.js',
+    file: 'follower.ts',
     by: ['acknowledged entries stay'],
     settings: { kinds: ['reorder', 'duplicate', 'delay'] },
     edits: [
       {
-        find: 'if (skip === entries.length)\n        return;',
+        find: 'if (skip === entries.length) return;',
         replace:
-          'if (skip === entries.length) {\n        const end = Math.max(prevIndex + skip, view.commitIndex);\n        if (end < view.lastIndex) { view.truncateAfter(end); history.truncateAfter(end); }\n        return;\n    }',
+          'if (skip === entries.length) { const end = Math.max(prevIndex + skip, view.commitIndex); if (end < view.lastIndex) { view.truncateAfter(end); history.truncateAfter(end); } return; }',
       },
     ],
   },
   {
     name: 'read-before-own-term',
-    seed: 1,
     what: 'A new leader serves linearizable reads before an entry of its own term is committed: it may not know yet what is.',
-    file: 'src/raft/leader.js',
+    file: 'leader.ts',
     by: ['revision', 'linearizability', 'read level'],
     settings: { nodes: 3, kinds: ['leaderChurn', 'delay'], faults: LEADERS_CUT_OFF_OVER_SLOW_LINKS },
     edits: [
@@ -241,9 +230,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-without-quorum',
-    seed: 8,
     what: 'A leader answers linearizable reads without asking whether it still leads: stale reads after a partition or a pause.',
-    file: 'src/raft/leader.js',
+    file: 'leader.ts',
     by: ['revision', 'linearizability', 'read level'],
     settings: { nodes: 3, kinds: ['leaderChurn'], faults: LEADERS_CUT_OFF },
     edits: [
@@ -255,9 +243,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'read-before-applied',
-    seed: 15,
     what: 'A linearizable read is served as soon as its index is confirmed, not once this node has applied it.',
-    file: 'src/node/replication/read_barrier.js',
+    file: 'read_barrier.ts',
     by: ['revision', 'linearizability', 'read level'],
     settings: { broker: false, parts: ['leases', 'nested', 'quotas'] },
     edits: [{ find: 'else if (state.index <= appliedIndex)', replace: 'else if (state.index > 0)' }],
@@ -266,9 +253,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   // so the old and new majorities always overlap.
   {
     name: 'half-is-a-majority',
-    seed: 1,
     what: 'Half of an even number of voters counts as a majority for entries and for votes: two halves that share nobody.',
-    file: 'src/raft/configuration.js',
+    file: 'configuration.ts',
     by: ['election safety', 'state-machine safety', 'leader completeness', 'contact with a quorum'],
     settings: { kinds: ['partition', 'leaderChurn'], nodes: 4 },
     edits: [
@@ -278,18 +264,16 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'leader-without-quorum-stays',
-    seed: 2,
     what: 'A leader that hears of no quorum goes on leading: half cut off, it keeps those that still hear it from electing one that could work.',
-    file: 'src/raft/leader.js',
+    file: 'leader.ts',
     by: ['contact with a quorum', 'liveness'],
     settings: { broker: false },
     edits: [{ find: 'if (!hasActiveQuorum(state)) {', replace: 'if (!hasActiveQuorum(state) && false) {' }],
   },
   {
     name: 'log-cut-past-flush',
-    seed: 19,
     what: 'The log is cut up to what is applied, not to what the tree holds durably: a restart finds a gap.',
-    file: 'src/node/background/housekeeping.js',
+    file: 'housekeeping.ts',
     by: ['directory after a crash', 'durability'],
     settings: {
       kinds: ['crash', 'powerCutAt'],
@@ -306,9 +290,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'applied-index-apart',
-    seed: 1,
     what: 'A flush records a later applied index than its data has: entries in between are not replayed after a restart.',
-    file: 'src/storage/engine/engine.js',
+    file: 'engine.ts',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'stop'] },
     edits: [
@@ -321,64 +304,58 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'flush-without-state',
-    seed: 1,
     what: 'Sessions are not part of what a flush makes durable: after a restart a repeated write is refused or applied again.',
-    file: 'src/kv/sessions.js',
+    file: 'sessions.ts',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'stop', 'clientReset'] },
     edits: [{ find: 'return states;', replace: 'return [];' }],
   },
   {
     name: 'manifest-without-directory-sync',
-    seed: 1,
     what: 'The rename of the manifest is not synced: a power loss brings the old one back, after the log was cut and its tables were removed.',
-    file: 'src/storage/tables/format/manifest.js',
+    file: 'manifest.ts',
     by: ['directory after a crash', 'durability'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [
       {
-        find: "step = 'sync the directory of';\n        await disk.syncDirectory(directory);",
+        find: "step = 'sync the directory of'; await disk.syncDirectory(directory);",
         replace: "step = 'sync the directory of';",
       },
     ],
   },
   {
     name: 'manifest-before-sync',
-    seed: 1,
     what: 'The new manifest is renamed over the old one before its bytes are on disk.',
-    file: 'src/storage/tables/format/manifest.js',
+    file: 'manifest.ts',
     by: ['directory after a crash'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
-    edits: [{ find: 'beforeSync();\n        await file.sync();', replace: 'beforeSync();' }],
+    edits: [{ find: 'beforeSync(); await file.sync();', replace: 'beforeSync();' }],
   },
   {
     name: 'tables-without-directory-sync',
-    seed: 1,
     what: 'The names of new tables are not synced before a manifest names them: after a power loss they are missing.',
-    file: 'src/storage/tables/table_store.js',
+    file: 'table_store.ts',
     by: ['directory after a crash'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [{ find: 'if (added.length > 0) {', replace: 'if (added.length < 0) {' }],
   },
   {
     name: 'segment-without-directory-sync',
-    seed: 1,
     what: 'A new segment of the log is written to before its name is synced: a power loss takes it with all that was acknowledged in it.',
-    file: 'src/storage/log/writer/segment_space.js',
+    file: 'segment_space.ts',
     by: ['durability', 'directory after a crash'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [
       {
-        find: 'await awaitSync(disk.syncDirectory(path));\n            if (!segment.isRecycled)',
+        find: 'await awaitSync(disk.syncDirectory(path)); if (!segment.isRecycled)',
         replace: 'if (!segment.isRecycled)',
       },
     ],
   },
   {
     name: 'failed-sync-tried-again',
-    seed: 8,
     what: 'A failed fdatasync is tried again and believed: the kernel has dropped the pages and calls them clean.',
-    file: 'src/storage/log/writer/group_commit.js',
+    file: 'group_commit.ts',
     by: ['directory after a crash', 'durability'],
     settings: { kinds: ['syncError', 'crash'] },
     edits: [
@@ -390,23 +367,21 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'retry-applied-twice',
-    seed: 8,
     what: 'A repeated write of a session is applied again.',
-    file: 'src/kv/sessions.js',
+    file: 'sessions.ts',
     by: ['session'],
     settings: { kinds: ['clientReset', 'clientSilence', 'crash'] },
     edits: [
       {
-        find: 'const slot = session.slots.get(sequence);\n        if (slot === undefined)\n            return undefined;',
-        replace: 'const slot = undefined;\n        return undefined;',
+        find: 'const slot = session.slots.get(sequence); if (slot === undefined) return undefined;',
+        replace: 'const slot = undefined; return undefined;',
       },
     ],
   },
   {
     name: 'sessions-lost-in-snapshot',
-    seed: 1,
     what: 'A node that takes over a snapshot forgets the sessions: it applies a repeated write differently from the others.',
-    file: 'src/kv/state_machine.js',
+    file: 'state_machine.ts',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'partition', 'clientReset'] },
     edits: [
@@ -418,9 +393,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'snapshot-older-than-its-index',
-    seed: 21,
     what: 'A snapshot takes its index and state when its records have been flushed, not as of them: what was applied meanwhile is lost to whoever installs it.',
-    file: 'src/node/replication/snapshots.js',
+    file: 'snapshots.ts',
     by: ['equal state at an equal index'],
     settings: {
       kinds: ['addMember', 'slowDisk'],
@@ -430,29 +404,27 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       {
         find: 'const file = await store.create(view);',
         replace:
-          'const applied = { index: applier.appliedIndex, term: applier.appliedTerm, state: applier.capture() };\n            const file = await store.create({ applied, next: (bytes) => view.next(bytes) });',
+          'const applied = { index: applier.appliedIndex, term: applier.appliedTerm, state: applier.capture() }; const file = await store.create({ applied, next: (bytes) => view.next(bytes) });',
       },
     ],
   },
   {
     name: 'watch-lost-when-slow',
-    seed: 4,
     what: 'Events that come while a watcher is slow and its queue is full are dropped.',
-    file: 'src/kv/watch/watch_hub.js',
+    file: 'watch_hub.ts',
     by: ['watch'],
     settings: { kinds: ['clientDelay'] },
     edits: [
       {
-        find: 'watcher.nextRevision = revision;\n        watcher.synced = false;',
+        find: 'watcher.nextRevision = revision; watcher.synced = false;',
         replace: 'watcher.nextRevision = revision + 1;',
       },
     ],
   },
   {
     name: 'watch-lost-at-install',
-    seed: 1,
     what: 'Watchers are not sent to the history when a snapshot replaces the store: what it jumped over is lost to them.',
-    file: 'src/node/calls/reads/watches.js',
+    file: 'watches.ts',
     by: ['watch'],
     settings: {
       kinds: ['partition', 'pause', 'hold'],
@@ -462,18 +434,17 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'watch-jumps-over-compaction',
-    seed: 1,
     what: 'A watcher that needs compacted history goes on behind it instead of ending with COMPACTED: what lies between is lost to it without a word.',
-    file: 'src/kv/watch/watch_hub.js',
+    file: 'watch_hub.ts',
     by: ['watch'],
     settings: { config: { node: { historyRevisions: 20 } } },
     edits: [
       {
-        find: 'if (fromRevision !== 0 && fromRevision < oldestWatchable)\n            throw compactedError(fromRevision, oldestWatchable);',
+        find: 'if (fromRevision !== 0 && fromRevision < oldestWatchable) throw compactedError(fromRevision, oldestWatchable);',
         replace: '',
       },
       {
-        find: 'if (watcher.synced || watcher.nextRevision >= oldestWatchable)\n                continue;\n            this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));',
+        find: 'if (watcher.synced || watcher.nextRevision >= oldestWatchable) continue; this.finish(watcher, compactedError(watcher.nextRevision, oldestWatchable));',
         replace:
           'if (!watcher.synced && watcher.nextRevision < oldestWatchable) watcher.nextRevision = oldestWatchable;',
       },
@@ -485,9 +456,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'expiry-reset-at-restart',
-    seed: 1,
     what: 'Keys get their whole time to live again when a node takes over the state, as leases did at elections.',
-    file: 'src/kv/state_machine.js',
+    file: 'state_machine.ts',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'stop'] },
     edits: [
@@ -499,19 +469,17 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'store-time-by-wall-clock',
-    seed: 1,
     what: 'The time of entries is the wall clock of the node that leads: where it is set ahead, keys go too early.',
-    file: 'src/node/replication/store_clock.js',
+    file: 'store_clock.ts',
     by: ['lease'],
     ops: 1000,
     settings: { kinds: ['clockJump', 'moveLeader'] },
-    edits: [{ find: 'if (!this.#known)\n            this.#set(Math.max', replace: 'this.#set(Math.max' }],
+    edits: [{ find: 'if (!this.#known) this.#set(Math.max', replace: 'this.#set(Math.max' }],
   },
   {
     name: 'revision-lost-at-restart',
-    seed: 1,
     what: 'The revision starts anew from what is in the tree after a restart or a snapshot: it goes down.',
-    file: 'src/kv/state_machine.js',
+    file: 'state_machine.ts',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'stop'] },
     edits: [
@@ -523,9 +491,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'lease-reset-at-election',
-    seed: 5,
     what: 'A new leader gives every lease its whole time again: with elections often enough none ever ends.',
-    file: 'src/node/background/expiry.js',
+    file: 'expiry.ts',
     by: ['lease'],
     ops: 1200,
     settings: { kinds: ['moveLeader'], parts: ['leases'] },
@@ -533,29 +500,27 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       {
         find: 'this.#leaderSinceMs = nowMs;',
         replace:
-          "this.#leaderSinceMs = nowMs;\n            const leases = this.#options.stateMachine.leases.ids();\n            if (leases.length > 0) this.#options.propose(encodeCommand({ type: 'leaseRenew', leases })).catch(() => undefined);",
+          "this.#leaderSinceMs = nowMs; const leases = this.#options.stateMachine.leases.ids(); if (leases.length > 0) this.#options.propose(encodeCommand({ type: 'leaseRenew', leases })).catch(() => undefined);",
       },
     ],
   },
   {
     name: 'lease-forgets-renewals',
-    seed: 1,
     what: 'A keep-alive is answered and changes nothing: a lease that is kept alive ends all the same.',
-    file: 'src/kv/lease_table.js',
+    file: 'lease_table.ts',
     by: ['lease'],
     settings: { kinds: ['moveLeader'], parts: ['leases'] },
     edits: [
       {
-        find: 'lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER);\n        this.rows.setExpiry(lease.place, lease.expiresAtMs);\n        return true;',
+        find: 'lease.expiresAtMs = Math.min(nowMs + lease.ttlMs, Number.MAX_SAFE_INTEGER); this.rows.setExpiry(lease.place, lease.expiresAtMs); return true;',
         replace: 'return true;',
       },
     ],
   },
   {
     name: 'nested-compare-skipped',
-    seed: 1,
     what: 'The comparisons of a transaction within another one are not looked at: its first branch is always taken.',
-    file: 'src/kv/txn_plan.js',
+    file: 'txn_plan.ts',
     by: ['nested transaction'],
     settings: { kinds: ['crash'], parts: ['nested'] },
     edits: [
@@ -567,24 +532,22 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'lock-given-out-of-line',
-    seed: 1,
     what: 'Whoever waits for a lock has it as soon as its neighbour in front is gone, without a look at who stands before that one: who gives up waiting hands on what it never had.',
-    file: 'src/client/recipes/lock_queue.js',
+    file: 'lock_queue.ts',
     by: ['contention'],
     settings: { kinds: ['crash', 'clientSilence'], parts: ['locks'] },
     edits: [
       {
-        find: 'await waitForDeletion(store, predecessor, revision + 1, signal);\n',
+        find: 'await waitForDeletion(store, predecessor, revision + 1, signal);',
         replace:
-          'await waitForDeletion(store, predecessor, revision + 1, signal);\n            return await checkStillQueued(store, place);\n',
+          'await waitForDeletion(store, predecessor, revision + 1, signal); return await checkStillQueued(store, place);',
       },
     ],
   },
   {
     name: 'lock-line-read-anywhere',
-    seed: 7,
     what: 'Who stands in front is asked of any node, as it happens to be: one that lags behind shows nobody.',
-    file: 'src/client/recipes/lock_queue.js',
+    file: 'lock_queue.ts',
     by: ['contention'],
     settings: { kinds: ['delay', 'partition'], parts: ['locks'] },
     edits: [
@@ -596,9 +559,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'lock-kept-past-its-lease',
-    seed: 10,
     what: 'The holder of a lock counts its time from when a renewal that never came should have come: it goes on after the store has given the lock to another.',
-    file: 'src/client/locks/lease_keeper.js',
+    file: 'lease_keeper.ts',
     by: ['contention'],
     settings: { kinds: ['clientSilence'], parts: ['locks'] },
     edits: [
@@ -610,9 +572,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'auth-not-checked-at-apply',
-    seed: 10,
     what: 'Rights are looked at where a write is taken up, and not again where it is applied: one that was on its way when its right was withdrawn goes through.',
-    file: 'src/kv/state_machine.js',
+    file: 'state_machine.ts',
     by: ['rights'],
     settings: { nodes: 3, kinds: ['delay'], parts: ['rights'], faults: CLIENTS_AT_A_SLOW_FOLLOWER },
     edits: [
@@ -624,9 +585,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'quota-forgets-expiry',
-    seed: 1,
     what: 'What expires goes on counting for its quotas, as if it were still there.',
-    file: 'src/kv/key_writer.js',
+    file: 'key_writer.ts',
     by: ['quota'],
     settings: { kinds: ['crash'], parts: ['quotas', 'leases'] },
     edits: [
@@ -638,36 +598,32 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'quota-looked-at-before-the-write',
-    seed: 2,
     what: 'A write is let in while its prefix is below its limit, however much it adds.',
-    file: 'src/kv/quotas.js',
+    file: 'quotas.ts',
     by: ['quota'],
     settings: { kinds: ['moveLeader'], parts: ['quotas'] },
     edits: [{ find: 'quota.bytes + bytes > maxBytes', replace: 'quota.bytes >= maxBytes' }],
   },
   {
     name: 'quota-lost-at-restart',
-    seed: 2,
     what: 'Quotas are not taken over with the state at a start: that node counts and refuses nothing.',
-    file: 'src/kv/state_machine.js',
+    file: 'state_machine.ts',
     by: ['equal state at an equal index'],
     settings: { kinds: ['crash', 'stop'], parts: ['quotas'] },
     edits: [{ find: 'this.quotas.restore(state.quotas ?? []);', replace: 'this.quotas.restore([]);' }],
   },
   {
     name: 'increments-share-a-sum',
-    seed: 1,
     what: 'Every increment of a transaction writes the sum of the first.',
-    file: 'src/kv/transactions.js',
+    file: 'transactions.ts',
     by: ['counter'],
     settings: { kinds: ['crash'], parts: ['counters'] },
     edits: [{ find: 'this.plan.sums[this.nextSum++]', replace: 'this.plan.sums[0]' }],
   },
   {
     name: 'key-ends-in-the-revision-before',
-    seed: 1,
     what: 'A transaction appends the revision before its own to a key.',
-    file: 'src/kv/transactions.js',
+    file: 'transactions.ts',
     by: ['counter'],
     settings: { kinds: ['crash'], parts: ['counters'] },
     edits: [
@@ -676,9 +632,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'transaction-misses-a-phantom',
-    seed: 1,
     what: 'A transaction compares only the keys that a range returned: it commits although another has added one.',
-    file: 'src/client/transactions/attempt.js',
+    file: 'attempt.ts',
     by: ['serializable'],
     settings: { kinds: ['delay'], parts: ['applications'] },
     edits: [
@@ -691,36 +646,32 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'stale-index-entry',
-    seed: 2,
     what: 'A collection removes index entries only when it deletes a record: those of a replaced value stay.',
-    file: 'src/layers/collections/rules.js',
+    file: 'rules.ts',
     by: ['index'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: '([key]) => !kept.has(key)', replace: '() => kept.size === 0' }],
   },
   {
     name: 'find-ignores-marks',
-    seed: 7,
     what: 'A find reads only the entries of an index: it misses the records of a release without its function.',
-    file: 'src/layers/collections/finds.js',
+    file: 'finds.ts',
     by: ['index'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: 'if (extra.length > 0)', replace: 'if (false)' }],
   },
   {
     name: 'undo-repeats-a-unique-value',
-    seed: 7,
     what: 'A writer that does not declare a unique index skips its check: an undo gives a value to two records.',
-    file: 'src/layers/collections/rules.js',
+    file: 'rules.ts',
     by: ['index'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: 'const owner = isUnique ?', replace: 'const owner = isUnique && index.isDeclared ?' }],
   },
   {
     name: 'mirror-shows-half-a-revision',
-    seed: 1,
     what: 'A watch by revision yields each event alone: a mirror shows a part of a transaction.',
-    file: 'src/client/store_streams.js',
+    file: 'store_streams.ts',
     by: ['mirror'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [
@@ -732,45 +683,40 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'job-acknowledged-by-an-old-claim',
-    seed: 1,
     what: 'A queue ignores the fence of a claim: a worker whose job was taken back acknowledges it too.',
-    file: 'src/wire/queue/job_moves.js',
+    file: 'job_moves.ts',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: "this.#keys.key(['active', id]), fence)", replace: "this.#keys.key(['none']), 0)" }],
   },
   {
     name: 'transaction-ends-a-lost-job',
-    seed: 3,
     what: 'A transaction that acknowledges a job commits without the claim: its effects happen twice.',
-    file: 'src/client/transactions/attempt.js',
+    file: 'attempt.ts',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: '[...own, ...reads]', replace: 'reads' }],
   },
   {
     name: 'schedule-fires-on-each-leader',
-    seed: 1,
     what: 'A run does not advance its schedule in the store: the next leader fires it again.',
-    file: 'src/node/queues/due_moves.js',
+    file: 'due_moves.ts',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: 'isLeftOut ? [next] : [next, run]', replace: '[run]' }],
   },
   {
     name: 'job-id-forgotten-early',
-    seed: 1,
     what: 'An id is free as soon as its job has ended, despite rememberMs: a repeated enqueue runs twice.',
-    file: 'src/wire/queue/job_moves.js',
+    file: 'job_moves.ts',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
     edits: [{ find: ", this.unchanged(['seen', id], 0)]", replace: ']' }],
   },
   {
     name: 'replica-takes-an-earlier-read-index',
-    seed: 2,
     what: 'A linearizable read of a replica shares a request for a read index that is already in flight: it misses a write that was acknowledged since.',
-    file: 'src/embedded/replica/log_follower.js',
+    file: 'log_follower.ts',
     by: ['revision'],
     settings: { kinds: ['delay'], parts: ['replicas'] },
     edits: [
@@ -782,36 +728,32 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'replica-misses-its-own-write',
-    seed: 1,
     what: "A replica's write returns before the copy has it: a weak read of the same process misses it.",
-    file: 'src/embedded/replica/replica_channel.js',
+    file: 'replica_channel.ts',
     by: ['replica own write'],
     settings: { kinds: ['delay'], parts: ['replicas'] },
     edits: [{ find: 'await this.#replica.sawWrite(result.revision);', replace: ';' }],
   },
   {
     name: 'put-into-a-dead-range',
-    seed: 19,
     what: 'A range that a scan found deleted stays so after a put into it: later scans miss the key.',
-    file: 'src/storage/engine/dead_ranges.js',
+    file: 'dead_ranges.ts',
     by: ['revision', 'equal state at an equal index'],
     settings: { kinds: ['delay'] },
     edits: [{ find: 'this.#split(key);', replace: ';' }],
   },
   {
     name: 'cached-range-shows-the-newest',
-    seed: 1,
     what: 'A range through the block cache ignores its revision: a read of the past shows later writes.',
-    file: 'src/storage/tables/lookup/cached_ranges.js',
+    file: 'cached_ranges.ts',
     by: ['revision'],
     settings: { kinds: ['stop'] },
     edits: [{ find: 'this.#scratch.address, revision,', replace: 'this.#scratch.address, Infinity,' }],
   },
   {
     name: 'quota-counted-twice',
-    seed: 14,
     what: 'A count of what lies under a prefix is added whether it is still waited for or not: what two leaders have counted counts twice.',
-    file: 'src/kv/quotas.js',
+    file: 'quotas.ts',
     by: ['quota'],
     settings: { kinds: ['leaderChurn', 'moveLeader'], parts: ['quotas'] },
     edits: [
@@ -823,9 +765,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'limits-of-the-node-at-apply',
-    seed: 1,
     what: 'Entries are applied by the settings of the node that applies them: after a start with lower limits it refuses what was acknowledged, and its state is another one.',
-    file: 'src/kv/state_machine.js',
+    file: 'state_machine.ts',
     by: ['equal state at an equal index'],
     settings: { nodes: 3, kinds: ['newSettings'], faults: A_NODE_WITH_LOWER_LIMITS },
     edits: [
@@ -841,18 +782,16 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'founder-without-its-disk-votes',
-    seed: 1,
     what: 'A founder takes part at once after its start, also with an empty directory: it votes again in a term in which it has voted, and for a leader that lacks what it had acknowledged.',
-    file: 'src/node/checks/start_check.js',
+    file: 'start_check.ts',
     by: ['vote', 'damage is not noticed'],
     settings: { kinds: ['emptyDisk', 'moveLeader'] },
     edits: [{ find: 'this.#passed = this.#othersNeeded() === 0;', replace: 'this.#passed = true;' }],
   },
   {
     name: 'end-of-the-log-not-missed',
-    seed: 1,
     what: 'How far the log was durable is not looked at when it is opened: one that has lost its newest file after a stop in good order counts as whole.',
-    file: 'src/storage/log/recovery/recovery.js',
+    file: 'recovery.ts',
     by: ['damage is not noticed'],
     settings: { kinds: ['lostLogEnd'] },
     edits: [
@@ -861,51 +800,45 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'stream-goes-on-after-a-gap',
-    seed: 9,
     what: 'A byte stream over a message bus takes what comes after a lost message as if nothing were missing: a frame that went in pieces arrives with the bytes of others in it.',
-    file: 'src/foundation/nats/bus_stream.js',
+    file: 'bus_stream.ts',
     by: ['frame order'],
     settings: { nodes: 3, kinds: ['drop'], broker: true },
     edits: [{ find: 'if (at !== this.#receivedBytes) {', replace: 'if (at < 0) {' }],
   },
   {
     name: 'repeated-message-taken-twice',
-    seed: 1,
     what: 'A byte stream over a message bus takes a message that comes twice as new bytes: its frames are delivered twice.',
-    file: 'src/foundation/nats/bus_stream.js',
+    file: 'bus_stream.ts',
     by: ['frame order'],
     settings: { nodes: 3, kinds: ['duplicate'], broker: true },
     edits: [
       {
-        find: 'if (at + bytes.length <= this.#receivedBytes)\n            return;',
-        replace:
-          "if (at + bytes.length <= this.#receivedBytes) {\n            this.emit('data', bytes);\n            return;\n        }",
+        find: 'if (at + bytes.length <= this.#receivedBytes) return;',
+        replace: "if (at + bytes.length <= this.#receivedBytes) { this.emit('data', bytes); return; }",
       },
     ],
   },
   {
     name: 'restore-picks-a-history',
-    seed: 1,
     what: 'A restore takes the newest of several unrelated histories: after two clusters shared a place, or a node started empty, it returns the wrong store.',
-    file: 'src/backup/archive/restore_plan.js',
+    file: 'restore_plan.ts',
     operatorStep: 'sharePlace',
     by: ['restore-chooses'],
     edits: [{ find: 'if (histories.length === 1)', replace: 'if (histories.length >= 1)' }],
   },
   {
     name: 'restore-reuses-revisions',
-    seed: 1,
     what: 'A restore raises the revision from the restored point alone: revisions and fences fall below those of an earlier restore.',
-    file: 'src/node/offline/restore.js',
+    file: 'restore.ts',
     operatorStep: 'restoreSite',
     by: ['revisions-rise'],
     edits: [{ find: 'past.knownRevision ?? 0', replace: '0' }],
   },
   {
     name: 'restore-trusts-a-wrong-clock',
-    seed: 1,
     what: 'A restore to a time ignores that a wrong clock has dated the writes: it returns the store of another moment.',
-    file: 'src/backup/archived_past.js',
+    file: 'archived_past.ts',
     operatorStep: 'wrongClock',
     by: ['restore-moment'],
     edits: [
@@ -917,42 +850,38 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   {
     name: 'archive-is-audited-once',
-    seed: 3,
     what: 'An archiver checks its objects only at its start: after one is damaged or removed, the newest state stays lost.',
-    file: 'src/backup/archiver/archive_maintenance.js',
+    file: 'archive_maintenance.ts',
     operatorStep: 'damageObject',
     by: ['archive-heals'],
     edits: [{ find: ' && atMs - audited.atMs < AUDIT_INTERVAL_MS', replace: ' && atMs >= 0' }],
   },
   {
     name: 'archiver-trusts-the-cluster-id',
-    seed: 1,
     what: 'An archiver continues a generation if cluster id, index and term fit: a cluster that was rolled back is appended to its old archive.',
-    file: 'src/backup/archiver/history_anchor.js',
+    file: 'history_anchor.ts',
     operatorStep: 'rewindUnseen',
     by: ['one-history', 'never-existed', 'restore-moment', 'archive-heals'],
     edits: [
       {
-        find: 'return clusterId !== this.#point.clusterId || findFork(this.#point.lineage, lineage) !== undefined;',
-        replace: 'return clusterId !== this.#point.clusterId;',
+        find: '|| findFork(this.#point.lineage, lineage) !== undefined',
+        replace: '',
       },
       { find: 'const verdict = await this.#compareWitness(probe);', replace: "const verdict = 'same';" },
     ],
   },
   {
     name: 'emptied-founder-serves-on',
-    seed: 4,
     what: 'A founder that lost its disk and began a new store ignores the members that dial it: two stores answer at the addresses of one cluster.',
-    file: 'src/node/checks/fork_check.js',
+    file: 'fork_check.ts',
     operatorStep: 'wipe',
     by: ['members-agree'],
     edits: [{ find: 'if (!neverHadPeers || !isNew)', replace: 'if (!neverHadPeers || isNew)' }],
   },
   {
     name: 'client-follows-a-rollback',
-    seed: 1,
     what: 'A client compares the cluster id alone: it moves to a cluster that was rolled back or bootstrapped again, and its acknowledged writes are gone.',
-    file: 'src/client/cluster/known_cluster.js',
+    file: 'known_cluster.ts',
     operatorStep: 'rollBack',
     by: ['client-keeps-history'],
     edits: [{ find: 'if (fork !== undefined) {', replace: 'if (fork === null) {' }],

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { ModuleGraph, removeMutant } from './plant.ts';
+import { ModuleGraph, mutatedModule, removeMutant } from './plant.ts';
 import { PLANTED_BUGS } from './planted.ts';
 
 const build = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
@@ -12,7 +12,16 @@ const build = join(dirname(fileURLToPath(import.meta.url)), '..', '..');
 test('mutation testing defines at least 24 bugs, each with a unique name and a reason', () => {
   assert.ok(PLANTED_BUGS.length >= 24);
   assert.is(new Set(PLANTED_BUGS.map(({ name }) => name)).size, PLANTED_BUGS.length);
-  for (const { what, by } of PLANTED_BUGS) assert.ok(what.length > 40 && by.length > 0);
+  for (const { what, by, edits } of PLANTED_BUGS)
+    assert.ok(what.length > 40 && by.length > 0 && edits.length > 0);
+});
+
+test('every planted bug compiles, and changes its module', async () => {
+  for (const bug of PLANTED_BUGS) {
+    const { find } = bug.edits[0]!;
+    const unchanged = await mutatedModule({ ...bug, edits: [{ find, replace: find }] });
+    assert.ok((await mutatedModule(bug)).text !== unchanged.text, bug.name);
+  }
 });
 
 test('a mutant build copies only the mutated file and its importers, and shares the rest', async () => {
