@@ -2,6 +2,7 @@
  * Tests that data directories of earlier releases open and accept writes. Keys, retained history, leases,
  * users, roles and quotas must be intact.
  */
+// needs: level-rocksdb
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../src/index.ts';

@@ -2,6 +2,7 @@
  * Tests that a release refuses a directory whose feature level it does not support, by name and without
  * changing a byte, however the directory got that level. The earlier releases are the kept programs.
  */
+// needs: level-rocksdb
 // waits: for nodes that start and stop
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -239,7 +240,8 @@ test('a follower logs the raise only when its disk has space for the mark', () =
 
 test('earlier releases refuse a follower that got the level in a snapshot, and its recovery', async () => {
   const storage = { checkpointLogBytes: 1 << 20, logRetainBytes: 0, segmentSizeBytes: 128 << 10 };
-  const lab = await ClusterLab.start(3, { storage });
+  // The leader keeps a silent follower's entries for five rounds of housekeeping.
+  const lab = await ClusterLab.start(3, { storage }, undefined, 5);
   try {
     const leader = await lab.leader();
     const { id } = lab.follower(leader);
@@ -249,10 +251,10 @@ test('earlier releases refuse a follower that got the level in a snapshot, and i
     // `finish` would wait for the stopped member.
     await proposeLevel(leader, SUPPORTED_LEVEL);
     const raisedAt = log.lastIndex();
-    await until(async () => {
-      await putWithRetry(lab, 'large', 'x'.repeat(100_000));
-      return [...lab.nodes.values()].every(({ node }) => node.parts.storage.log.firstIndex() > raisedAt + 1);
-    }, 'the log to be truncated');
+    const isTruncated = ({ node }: LabNode): boolean => node.parts.storage.log.firstIndex() > raisedAt + 1;
+    // Enough for two checkpoints.
+    for (let i = 0; i < 25; i++) await putWithRetry(lab, 'large', 'x'.repeat(100_000));
+    await until(() => [...lab.nodes.values()].every(isTruncated), 'the log to be truncated', WAIT_MS);
     const { node } = await lab.startNode(id);
     await until(() => node.parts.replication.snapshots.installedCount > 0, 'the snapshot');
     lab.crash(id);

@@ -6,6 +6,7 @@ import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
 import { connect } from '../../src/index.ts';
+import { UPGRADE_POLL_MS } from '../../src/layers/queue/claim.ts';
 import { type Job, queue } from '../../src/layers/queue.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
@@ -15,6 +16,8 @@ import { RollingCluster } from './rolling_cluster.ts';
 
 const OPTIONS = { visibilityMs: 5_000, backoffMs: 20, concurrency: 4, maxAttempts: 10 };
 const LIMIT_MS = 60_000;
+/** Every seventh job fails once, so each of the three kinds of job does in every phase. */
+const JOBS_PER_PHASE = 21;
 
 test('runs every job when workers, producers and leaders of both releases take turns', async () => {
   const { main, index } = unpackProgram('0.3.0');
@@ -46,7 +49,7 @@ test('runs every job when workers, producers and leaders of both releases take t
   const isDone = (n: number): boolean => done.some((set) => set.has(n));
   async function produce(): Promise<void> {
     const from = count;
-    for (; count < from + 60; count += 3)
+    for (; count < from + JOBS_PER_PHASE; count += 3)
       await Promise.all([
         queues[0]!.enqueue(count),
         queues[1]!.enqueue(count + 1, { delayMs: 30, priority: 5 }),
@@ -55,8 +58,9 @@ test('runs every job when workers, producers and leaders of both releases take t
     await until(() => Array.from({ length: count }, (_, n) => n).every(isDone), 'all jobs', LIMIT_MS);
   }
 
-  await produce();
-  await sleep(2_500);
+  await until(() => refusals > 0, 'the refusal', LIMIT_MS);
+  // The new worker asks twice more meanwhile, and must not report that.
+  await Promise.all([produce(), sleep(2.5 * UPGRADE_POLL_MS)]);
   assert.equal([refusals, done[1]!.size], [1, 0]);
   const first = await cluster.leader();
   const [second, third] = cluster.members.filter((member) => member !== first);
