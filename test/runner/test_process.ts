@@ -2,7 +2,7 @@
  * Runs test files in one child process (host.ts) and reads each file's result from its output. uvu has no
  * timeouts, so this module kills a process whose current file exceeds its time limit.
  */
-import { spawn } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { SourceMap } from 'node:module';
 import { resolve as resolvePath } from 'node:path';
@@ -32,11 +32,14 @@ export interface ProcessOptions {
   onResult(result: FileResult): void;
 }
 
-const runningGroups = new Set<number>();
+/** Windows has no process groups. There, the children of a Node process end with it. */
+const HAS_GROUPS = process.platform !== 'win32';
+const running = new Set<ChildProcess>();
 
-function killGroup(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
+function killGroup(child: ChildProcess, signal: NodeJS.Signals = 'SIGKILL'): void {
   try {
-    process.kill(-pid, signal);
+    if (HAS_GROUPS) process.kill(-child.pid!, signal);
+    else child.kill(signal);
   } catch (error) {
     // The group is gone. macOS answers EPERM while it holds only zombies.
     if (!['ESRCH', 'EPERM'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error;
@@ -45,7 +48,7 @@ function killGroup(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
 
 /** Asks the running tests to clean up and exit. A signal to the runner does not reach their groups. */
 export function stopTestProcesses(): void {
-  for (const pid of runningGroups) killGroup(pid, 'SIGTERM');
+  for (const child of running) killGroup(child, 'SIGTERM');
 }
 
 /**
@@ -63,12 +66,11 @@ export function runInOneProcess(files: readonly TestFile[], options: ProcessOpti
     {
       cwd: projectRoot,
       env: options.env,
-      detached: true,
+      detached: HAS_GROUPS,
       stdio: ['ignore', 'pipe', 'pipe'],
     },
   );
-  const pid = child.pid!;
-  runningGroups.add(pid);
+  running.add(child);
   let index = 0;
   let output = '';
   let startedMs = performance.now();
@@ -76,7 +78,7 @@ export function runInOneProcess(files: readonly TestFile[], options: ProcessOpti
   const startTimer = (): NodeJS.Timeout =>
     setTimeout(() => {
       timedOut = true;
-      killGroup(pid);
+      killGroup(child);
     }, options.limitMs(files[index]!));
   let timer = startTimer();
   const finishFile = (problem: string | undefined): void => {
@@ -99,8 +101,8 @@ export function runInOneProcess(files: readonly TestFile[], options: ProcessOpti
   });
   return new Promise((resolve) => {
     child.on('close', (code, signal) => {
-      killGroup(pid);
-      runningGroups.delete(pid);
+      killGroup(child);
+      running.delete(child);
       if (timedOut) finishFile(`killed: took longer than ${options.limitMs(files[index]!) / 1000} s`);
       else finishFile(code === 0 ? undefined : `ended with ${signal ?? `exit code ${code}`}`);
       resolve(files.slice(index));
@@ -115,7 +117,7 @@ function resultOf(file: TestFile, printed: string, seconds: number, problem: str
   const completed = sumOf(output, 'Passed');
   const skips = output.match(/(?<=^[•✘ ]*skipped: ).*/gm) ?? [];
   // uvu counts a test that skipped itself as passed. The line of such a test starts with its quoted title.
-  const passed = completed - skips.filter((line) => line.startsWith('"')).length;
+  const passed = Math.max(0, completed - skips.filter((line) => line.startsWith('"')).length);
   // A file without tests must say why.
   const failure = problem ?? (total === 0 && skips.length === 0 ? 'ended' : undefined);
   const failed = Math.max(failure === undefined ? 0 : 1, total - completed);
@@ -136,8 +138,9 @@ function sumOf(output: string, name: string): number {
  * second, and only failures need it.
  */
 function withSourcePositions(output: string): string {
-  const position = /(?:file:\/\/)?(\/[^\s():]+\.js):(\d+):(\d+)/g;
-  return output.replace(position, (whole: string, path: string, line: string, column: string) => {
+  const position = /((?:file:\/\/(?:\/[A-Z]:)?)?\/[^\s():]+\.js):(\d+):(\d+)/g;
+  return output.replace(position, (whole: string, place: string, line: string, column: string) => {
+    const path = place.startsWith('file:') ? fileURLToPath(place) : place;
     if (!existsSync(`${path}.map`)) return whole;
     const map = new SourceMap(JSON.parse(readFileSync(`${path}.map`, 'utf8')));
     const entry = map.findEntry(Number(line) - 1, Number(column) - 1);
