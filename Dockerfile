@@ -7,7 +7,7 @@ WORKDIR /kvorum
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts
 COPY . .
-RUN npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
+RUN npm run build package && npm prune --omit=dev --ignore-scripts
 
 FROM node:24-bookworm-slim
 # Group 0 may write to the volume, because a container that is given another user id runs in that group.

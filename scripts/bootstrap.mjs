@@ -1,19 +1,25 @@
 /**
  * Starts the build (build.ts) with this program's arguments. It is JavaScript, because Node 20 cannot run
- * TypeScript, and it needs no package, because npm runs `prepare` in a linked clone without installing any.
+ * TypeScript, and it needs no package, because npm packs or links a clone without installing any.
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync, renameSync } from 'node:fs';
+import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)));
 
-if (!existsSync('node_modules/esbuild')) {
+/** Marks an installation that has not finished. */
+const INSTALLING = 'build/installing';
+
+if (!existsSync('node_modules/esbuild') || existsSync(INSTALLING)) {
+  mkdirSync('build', { recursive: true });
+  writeFileSync(INSTALLING, '');
   console.error('kvorum: installing the build tools with npm ci');
   // The flags override the settings that the calling npm passes on in the environment.
-  const flags = '--prefix . --global=false --include=dev --include=optional --ignore-scripts';
+  const flags = '--global=false --dry-run=false --include=dev --include=optional --ignore-scripts';
   const { status } = spawnSync(`npm ci ${flags}`, { shell: true, stdio: ['ignore', 2, 2] });
   if (status !== 0) process.exit(1);
+  rmSync(INSTALLING);
 }
 
 const { build } = await import('esbuild');

@@ -230,7 +230,10 @@ function systemInstaller(): Installer {
     find: (name) => findBinary(name),
     apt: aptWithoutServices,
     unpack: unpackNewerPackage,
-    npm: (spec) => runInstaller('npm', ['--engine-strict=false', ...npmArguments(spec)]),
+    npm: (spec) => {
+      mkdirSync(programFolder(spec), { recursive: true });
+      return runInstaller('npm', ['--engine-strict=false', ...npmArguments(spec)]);
+    },
     conda: (packageName) => {
       const micromamba = findBinary('micromamba');
       if (micromamba === undefined) return false;

@@ -9,6 +9,7 @@
  *
  * The last line is `N passed, N failed`, plus `, N skipped` if any were skipped.
  */
+import { spawnSync } from 'node:child_process';
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../src/foundation/errors.ts';
@@ -21,16 +22,17 @@ import {
   reportCoverage,
 } from './runner/coverage.ts';
 import { idleShare, processorTimes } from './runner/idle_time.ts';
-import { buildPackage, usesPackage } from './runner/package_use.ts';
 import {
   findTestFiles,
   groupIntoProcesses,
   isInDefaultRun,
   LONG_FILES,
   needsRocksDb,
+  projectRoot,
   recordSeconds,
   type TestFile,
 } from './runner/test_files.ts';
+import { hasBudget, usesPackage } from './runner/test_needs.ts';
 import { type FileResult, runInOneProcess, stopTestProcesses } from './runner/test_process.ts';
 
 const USAGE = `usage: npm test -- [OPTIONS] [WORD...]
@@ -41,6 +43,7 @@ Without options: the quick files that take under 3 s and need no other program, 
   --quick            every file but *.slow.test.ts
   --all              every file but the long ones
   --full             every file, and random tests with their full time budget
+  --long             what --full adds to --all, without the emulated platforms
   --changed          only the files nearest to the uncommitted edits, as many as fit in a minute
   --since REV        with --changed: the edits since a git revision (HEAD)
   --install          install the programs that the tests need (apt-get as root, micromamba)
@@ -52,7 +55,7 @@ Without options: the quick files that take under 3 s and need no other program, 
   --record           store the durations of the files that pass in test/runner/seconds.json
   --jobs N           processes at a time (2)`;
 const HOW_TO_RUN_THE_REST =
-  'more tests: `npm test -- --all` (about half an hour, needs other programs) or `npm test -- --full` (hours)';
+  'more tests: `npm test -- --all` (about 20 minutes, needs other programs) or `npm test -- --full` (hours)';
 
 /** The limits only end a file that hangs, so they leave room for a slow and busy machine. */
 const QUICK_LIMIT_MS = 180_000;
@@ -69,6 +72,7 @@ const OPTIONS = {
   quick: flag,
   all: flag,
   full: flag,
+  long: flag,
   changed: flag,
   since: { type: 'string', default: 'HEAD' },
   install: flag,
@@ -85,7 +89,8 @@ const { values: options, positionals: words } = orUsage(() =>
   parseArgs({ allowPositionals: true, options: OPTIONS }),
 );
 
-const isDefaultRun = words.length === 0 && !(options.quick || options.all || options.full || options.changed);
+const isDefaultRun =
+  words.length === 0 && !(options.quick || options.all || options.full || options.long || options.changed);
 
 /** Ends the process with the usage if `read` finds fault with the command line. */
 function orUsage<T>(read: () => T): T {
@@ -117,6 +122,10 @@ function selectFiles(): TestFile[] {
   if (options.changed) return testsOfChanges(files, options.since);
   if (isDefaultRun) return files.filter(isInDefaultRun);
   const long = files.filter(({ name }) => LONG_FILES.includes(name));
+  if (options.long)
+    return files.filter(
+      (file) => (long.includes(file) || hasBudget(file.name)) && !file.name.startsWith('platforms/'),
+    );
   if (words.length > 0 || long.length === 0) return files;
   if (options.full) {
     console.log(`${files.length} files, ${long.length} long ones among them`);
@@ -131,9 +140,10 @@ function environmentOf(file: TestFile): NodeJS.ProcessEnv {
     ...process.env,
     PATH: searchPath(),
     FORCE_COLOR: '0',
-    // Node parses this whole file at each start. Only long files download anything.
-    ...(!LONG_FILES.includes(file.name) && { NODE_EXTRA_CA_CERTS: undefined }),
-    ...(options.full && { KVORUM_FULL: '1' }),
+    // Node parses this whole file at each start. Only these files download anything.
+    ...(!LONG_FILES.includes(file.name) &&
+      !file.name.startsWith('package/') && { NODE_EXTRA_CA_CERTS: undefined }),
+    ...((options.full || options.long) && { KVORUM_FULL: '1' }),
     NODE_PATH: needsRocksDb(file) ? ROCKSDB_MODULES : undefined,
     ...(options.coverage && coverageVariables(file)),
   };
@@ -207,6 +217,12 @@ function isAllowedSkip(line: string): boolean {
   return !options['no-skips'] || (!!allowed && line.includes(allowed));
 }
 
+/** Returns whether the build succeeded. */
+function buildPackage(): boolean {
+  const args = ['scripts/bootstrap.mjs', 'package'];
+  return spawnSync(process.execPath, args, { cwd: projectRoot, stdio: 'inherit' }).status === 0;
+}
+
 /** Returns whether the run passed. */
 async function main(): Promise<boolean> {
   const jobs = orUsage(() => parseJobs(options.jobs));
@@ -217,7 +233,7 @@ async function main(): Promise<boolean> {
     console.log(`${programs.length - missing.length} of ${programs.length} programs are installed`);
     if (options['install-only']) return missing.length === 0;
   }
-  if (usesPackage(files)) process.env['KVORUM_TEST_PACKED'] = '1';
+  if (usesPackage(files.map(({ name }) => name))) process.env['KVORUM_TEST_PACKED'] = '1';
   if (process.env['KVORUM_TEST_PACKED'] === '1' && !options['no-build'] && !buildPackage()) return false;
   if (options.coverage) clearCoverage();
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {

@@ -4,10 +4,10 @@ name: Linux
 on:
   workflow_call:
     inputs:
-      full:
-        description: Run .ci/run --full
-        type: boolean
-        default: false
+      part:
+        description: The part of .ci/run --full
+        type: string
+        default: usual
 
 permissions:
   contents: read
@@ -15,7 +15,7 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.full && 360 || 75 }}
+    timeout-minutes: 60
     # .ci/run installs Debian 12's packages as root. Tests mount small disks and create network namespaces,
     # and wait for killed processes to be reaped.
     container:
@@ -30,4 +30,6 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run ${{ inputs.full && '--full' || '' }}
+      - run: .ci/run --full "$PART"
+        env:
+          PART: ${{ inputs.part }}

@@ -4,12 +4,17 @@ on:
   schedule:
     - cron: "17 1 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
 
 jobs:
   full:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [usual, long, coverage, bugs, node24, platforms]
     uses: ./.github/workflows/linux.yml
     with:
-      full: true
+      part: ${{ matrix.part }}

@@ -21,9 +21,7 @@ jobs:
 
   test:
     needs: version
-    uses: ./.github/workflows/linux.yml
-    with:
-      full: true
+    uses: ./.github/workflows/nightly.yml
 
   build:
     needs: test

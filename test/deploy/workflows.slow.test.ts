@@ -16,7 +16,15 @@ test('actionlint accepts the workflows, and finds a misspelt input in one', () =
   const all = lint([]);
   assert.is(all.status, 0, all.stdout + all.stderr);
   const linux = readFileSync(join(ROOT, '.github/workflows/linux.yml'), 'utf8');
-  assert.match(lint(['-'], linux.replace('inputs.full', 'inputs.ful')).stdout, '"ful" is not defined');
+  assert.match(lint(['-'], linux.replace('inputs.part', 'inputs.prat')).stdout, '"prat" is not defined');
+});
+
+test('the nightly workflow has a job for each part of the full run', () => {
+  const parts = /^PARTS=\((.+)\)$/m.exec(readFileSync(join(ROOT, '.ci/run'), 'utf8'))![1]!.split(' ');
+  assert.match(
+    readFileSync(join(ROOT, '.github/workflows/nightly.yml'), 'utf8'),
+    `part: [${parts.join(', ')}]`,
+  );
 });
 
 test.run();

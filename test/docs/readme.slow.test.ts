@@ -1,13 +1,13 @@
 /** Runs the README's commands in a fresh clone and checks their output. */
 // needs: etcdctl
-import { execFile, spawn } from 'node:child_process';
-import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { promisify } from 'node:util';
+import { spawn } from 'node:child_process';
+import { cpSync, mkdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { listenOn } from '../free_ports.ts';
+import { INSTALL_LINE, installLineFor, UserShell } from '../package/user_shell.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { blocksOf, ROOT } from './blocks.ts';
@@ -18,21 +18,18 @@ const PORTS = [7400, 7401, 7410, 7411, 7420, 7421, 2379];
 const parent = temporaryDirectory();
 const clone = join(parent, 'kvorum');
 const project = join(parent, 'project');
-const [start, tryIt, install, program] = blocksOf('README.md').map(({ text }) => text);
+const [start, tryIt] = blocksOf('README.md').map(({ text }) => text);
+const shell = new UserShell();
 
-/** Mimics a user's terminal by removing npm's script variables and the coverage setting. */
-const env = {
-  ...Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^npm_|^NODE_V8_COVERAGE$/.test(name)),
-  ),
-  KVORUM_ENDPOINTS: undefined,
-  ETCDCTL_API: '3',
-};
+test.before(async () => {
+  const files = await shell.run('git ls-files -z --cached --others --exclude-standard', ROOT);
+  for (const file of files.split('\0').filter((name) => name !== ''))
+    cpSync(join(ROOT, file), join(clone, file));
+  const author = 'git -c user.name=kvorum -c user.email=kvorum@localhost';
+  await shell.run(`git init -q; git add -A; ${author} commit -qm clone`, clone);
+});
 
-async function bash(script: string, cwd: string): Promise<string> {
-  const { stdout } = await promisify(execFile)('bash', ['-ec', script], { cwd, env, timeout: LIMIT_MS });
-  return stdout;
-}
+test.before.each(() => shell.run('git clean -qxdf', clone).then(() => {}));
 
 test('starts three nodes in a fresh clone, which respond as the README says', async () => {
   const servers = await Promise.all(PORTS.map(listenOn));
@@ -41,18 +38,9 @@ test('starts three nodes in a fresh clone, which respond as the README says', as
     servers.includes(undefined),
     `something listens at one of the ports ${PORTS}: npm start needs them`,
   );
-  const { stdout: files } = await promisify(execFile)(
-    'git',
-    ['ls-files', '-z', '--cached', '--others', '--exclude-standard'],
-    { cwd: ROOT, maxBuffer: 1 << 26 },
-  );
-  for (const file of files.split('\0').filter((name) => name !== '')) {
-    mkdirSync(dirname(join(clone, file)), { recursive: true });
-    cpSync(join(ROOT, file), join(clone, file));
-  }
   const [run] = start!.split('\n');
   assert.match(run!, /^npm ci && npm start /);
-  const nodes = spawn('bash', ['-c', run!], { cwd: clone, env, detached: true });
+  const nodes = spawn('bash', ['-c', run!], { cwd: clone, env: shell.env, detached: true });
   let output = '';
   for (const stream of [nodes.stdout, nodes.stderr]) stream.on('data', (chunk) => (output += chunk));
   try {
@@ -64,7 +52,7 @@ test('starts three nodes in a fresh clone, which respond as the README says', as
       },
       LIMIT_MS,
     );
-    const answers = await bash(tryIt!, clone);
+    const answers = await shell.run(tryIt!, clone);
     assert.match(answers, /^OK revision \d+\nhello\n?node[\s\S]*leader[\s\S]*greeting\nhello\n$/);
   } finally {
     process.kill(-nodes.pid!, 'SIGINT');
@@ -73,18 +61,14 @@ test('starts three nodes in a fresh clone, which respond as the README says', as
 });
 
 for (const [source, command] of [
-  ['the folder', install!],
-  ['a git URL', install!.replace('../kvorum', `git+file://${clone}`)],
+  ["the README's git URL", INSTALL_LINE],
+  ['a link to its folder', installLineFor('../kvorum')],
 ] as const)
-  test(`runs the program of the README when the package is installed from ${source}`, async () => {
-    const author = 'git -c user.name=kvorum -c user.email=kvorum@localhost';
-    await bash(`git init -q; git add -A; ${author} commit -qm clone --allow-empty`, clone);
+  test(`runs the program of the README when an unbuilt clone is installed by ${source}`, async () => {
     rmSync(project, { recursive: true, force: true });
     mkdirSync(project);
-    await bash(`npm init -y; ${command}`, project);
-    writeFileSync(join(project, 'app.mjs'), program!);
-    assert.is(await bash('node app.mjs', project), 'Ada 1\nuser/1 Ada\nI own it\n');
-    assert.is(await bash('node app.mjs', project), 'Ada 2\nuser/1 Ada\nalready taken\n');
+    await shell.run(`npm init -y; ${command}`, project);
+    await shell.checkReadmeProgram(project);
   });
 
 test.after(killAll);

@@ -65,7 +65,7 @@ test.before(async () => {
   const [packed] = readdirSync(directory).filter((name) => name.endsWith('.tgz'));
   file('package.json', JSON.stringify({ name: 'project', private: true }));
   const packages = ['typescript@5', '@types/node@20', 'webpack', 'webpack-cli', 'jest@29'];
-  const flags = ['--no-audit', '--no-fund', '--omit=optional', '--ignore-scripts', '--prefer-offline'];
+  const flags = ['--no-audit', '--no-fund', '--ignore-scripts', '--prefer-offline'];
   await run('npm', ['install', ...flags, join(directory, packed!), ...packages]);
 });
 

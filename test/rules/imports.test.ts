@@ -49,9 +49,7 @@ test('production code imports no tests, and only packages that are either instal
   const manifest: Record<string, object> = JSON.parse(
     readFileSync(join(projectRoot, 'package.json'), 'utf8'),
   );
-  const installed = ['dependencies', 'optionalDependencies', 'peerDependencies'].flatMap((field) =>
-    Object.keys(manifest[field]!),
-  );
+  const installed = ['dependencies', 'peerDependencies'].flatMap((field) => Object.keys(manifest[field]!));
   const notices = readFileSync(join(projectRoot, 'build', 'THIRD_PARTY_NOTICES.txt'), 'utf8');
   const bundled = [...notices.matchAll(/^-{80}\n\n(\S+) /gm)].map(([, name]) => name!);
   assert.equal(unshippedImports(product, [...installed, ...bundled]), []);

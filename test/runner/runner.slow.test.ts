@@ -54,7 +54,7 @@ interface Run {
 
 function runExactly(root: string, ...args: string[]): Run {
   const env = { ...process.env, KVORUM_TEST_ROOT: root, NODE_V8_COVERAGE: '' };
-  const { status, stdout } = spawnSync(process.execPath, [RUNNER, '--jobs', '1', ...args], {
+  const { status, stdout } = spawnSync(process.execPath, [RUNNER, '--no-build', '--jobs', '1', ...args], {
     env,
     encoding: 'utf8',
   });
@@ -203,6 +203,7 @@ test('the test runner omits long-running files without --full, and reports no sk
   const { lines } = runIn(root);
   assert.equal([lines[0], lines.at(-1)], ['1 files; 1 long ones run only with --full', '1 passed, 0 failed']);
   assert.is(runExactly(root, '--full').lines.at(-1), '2 passed, 0 failed');
+  assert.equal(verdicts(runExactly(root, '--long').lines), ['ok api']);
 });
 
 test('the test runner runs the quick files and a cluster by default, and says how to run the rest', () => {

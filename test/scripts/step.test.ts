@@ -3,7 +3,8 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, w
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { removeStaleOutputs } from '../../scripts/modules.ts';
+import { removeStaleOutputs, stripTypes } from '../../scripts/modules.ts';
+import { setPrepareScript } from '../../scripts/packed_manifest.ts';
 import { filesBelow, runIfChanged, type Step } from '../../scripts/step.ts';
 import { test } from '../suite.ts';
 
@@ -85,6 +86,43 @@ test('deletes the build outputs of a removed source file, and keeps generated mo
     kept.map((path) => `build/${path}`),
   );
   assert.not.ok(existsSync('build/src/moved'));
+});
+
+test('strips the types only of sources that were edited or have lost their module', async () => {
+  for (const name of ['a', 'b', 'c']) write(`src/${name}.ts`, 'export const n: number = 1;');
+  assert.is((await stripTypes(['src'])).length, 3);
+  write('src/a.ts', 'export const n: number = 22;');
+  rmSync('build/src/c.js');
+  assert.equal(await stripTypes(['src']), ['src/a.ts', 'src/c.ts']);
+  assert.match(readFileSync('build/src/a.js', 'utf8'), 'const n = 22;');
+  assert.equal(await stripTypes(['src']), []);
+});
+
+test('fails every build while a source has a syntax error', async () => {
+  write('src/a.ts', 'const = 1;');
+  for (let i = 0; i < 2; i++) assert.match(String(await stripTypes(['src']).catch(String)), 'src/a.ts:1:6');
+});
+
+test('rewrites the extension of every form of import, and of no other string', async () => {
+  const imports = [
+    "import './a.ts'",
+    "import {\nb\n} from '../b.ts'",
+    "export * from './c.ts'",
+    "import('./d.ts')",
+  ];
+  write('src/main.ts', [...imports, "b('./e.ts', `\nimport './f.ts'`)"].join(';\n'));
+  await stripTypes(['src']);
+  const names = readFileSync('build/src/main.js', 'utf8').match(/\b\w\.[jt]s/g);
+  assert.is(names?.join(' '), 'a.js b.js c.js d.js e.ts f.ts');
+});
+
+test('restores package.json byte for byte after an interrupted pack', () => {
+  const text = '{ "scripts": {\r\n"prepare": "build" } }';
+  write('package.json', text);
+  for (let i = 0; i < 2; i++) setPrepareScript(false);
+  assert.not.ok('prepare' in JSON.parse(readFileSync('package.json', 'utf8')).scripts);
+  setPrepareScript(true);
+  assert.is(readFileSync('package.json', 'utf8'), text);
 });
 
 test.run();
