@@ -25,6 +25,12 @@ export function skipUnlessLinux(feature: string): boolean {
   return process.platform !== 'linux';
 }
 
+/** Returns true, after a `skip`, on Windows. `feature` names what the test needs and Windows lacks. */
+export function skipOnWindows(feature: string): boolean {
+  if (process.platform === 'win32') skip(`needs ${feature}, which Windows lacks`);
+  return process.platform === 'win32';
+}
+
 /** Returns true, after a `skip`, where 127.0.0.1 is the only loopback address, as on macOS. */
 export async function skipUnlessLoopbackRange(): Promise<boolean> {
   const server = createServer().listen(0, '127.0.0.2');

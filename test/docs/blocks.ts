@@ -1,6 +1,6 @@
 /** Extracts the code blocks of the documentation verbatim. */
 import { readdirSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 export const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
@@ -14,13 +14,16 @@ export interface Block {
   readonly line: number;
 }
 
+/** Lists everything below a folder of the project, by its path from the root with `/` on every system. */
+export const pathsBelow = (folder: string): string[] =>
+  readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name.replaceAll(sep, '/')}`);
+
 /** The user-facing pages. Format specifications and design decisions have no runnable blocks. */
 export const PAGES: readonly string[] = [
   'README.md',
-  ...readdirSync(join(ROOT, 'docs'), { recursive: true, encoding: 'utf8' })
+  ...pathsBelow('docs')
     .sort()
-    .filter((name) => name.endsWith('.md') && !/^internals\/(formats|decisions)\//.test(name))
-    .map((name) => `docs/${name}`),
+    .filter((name) => name.endsWith('.md') && !/^docs\/internals\/(formats|decisions)\//.test(name)),
 ];
 
 export const textOf = (page: string): string => readFileSync(join(ROOT, page), 'utf8');

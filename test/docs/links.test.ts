@@ -3,7 +3,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join, posix } from 'node:path';
 import * as assert from 'uvu/assert';
 import { test } from '../suite.ts';
-import { PAGES, ROOT, textOf } from './blocks.ts';
+import { PAGES, pathsBelow, ROOT, textOf } from './blocks.ts';
 
 const FOLDERS = ['assembly', 'bench', 'deploy', 'docs', 'scripts', 'src', 'test', 'transports'];
 /** Copies of earlier releases, and tests whose samples name pages that do not exist. */
@@ -11,9 +11,7 @@ const EXEMPT = /^test\/(releases\/(kept|programs)\/|runner\/affected|docs\/links
 
 const FILES = [
   ...readdirSync(ROOT),
-  ...FOLDERS.flatMap((folder) =>
-    readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name}`),
-  ),
+  ...FOLDERS.flatMap(pathsBelow),
 ].filter((path) => !EXEMPT.test(path) && statSync(join(ROOT, path)).isFile());
 
 const withoutBlocks = (text: string): string => text.replace(/^```[\s\S]*?^```$/gm, '');

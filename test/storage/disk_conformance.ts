@@ -2,6 +2,8 @@
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError, type DiskErrorCode } from '../../src/storage/disk/disk.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { skipOnWindows } from '../skip.ts';
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 
@@ -123,6 +125,7 @@ export function diskConformance(
     await disk.remove(`${root}/x/y/c`);
     await rejectsWith('NOT_FOUND', () => disk.remove(`${root}/x/y/c`));
     await disk.syncDirectory(`${root}/x/y`);
+    if (!(disk instanceof NodeDisk && skipOnWindows('a sync of directories')))
     await rejectsWith('NOT_FOUND', () => disk.syncDirectory(`${root}/none`));
     await rejectsWith('NOT_FOUND', () => disk.readFile(`${root}/none`));
     await disk.removeTree(`${root}/x`);
@@ -144,6 +147,7 @@ export function diskConformance(
     assert.is(missing.path, `${root}/none`);
     await rejectsWith('NOT_FOUND', () => disk.link(`${root}/a`, `${root}/none/c`));
     await rejectsWith('PERMISSION', () => disk.link(`${root}/d`, `${root}/c`));
+    if (!(disk instanceof NodeDisk && skipOnWindows('a rename onto an open file')))
     await disk.rename(`${root}/a`, `${root}/d/b`);
     assert.equal(await disk.list(root), ['a', 'd'], 'renaming one name of a file to another does nothing');
     await disk.remove(`${root}/a`);

@@ -10,7 +10,7 @@ import * as assert from 'uvu/assert';
 import { lockDirectory } from '../../src/storage/disk/directory_lock.ts';
 import { DiskError, writeFully, writeFullySync } from '../../src/storage/disk/disk.ts';
 import { freeBytes, NodeDisk, toDiskError } from '../../src/storage/disk/node_disk.ts';
-import { skipUnlessLinux } from '../skip.ts';
+import { skipOnWindows, skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { diskConformance } from './disk_conformance.ts';
 
@@ -31,17 +31,18 @@ test('maps system errno values to disk error codes', () => {
     toDiskError(Object.assign(new Error('x'), { code: errno }), 'p').code;
   assert.is(code('ENOSPC'), 'NO_SPACE');
   assert.is(code('EDQUOT'), 'NO_SPACE');
-  // This is how Node.js reports an exceeded disk quota.
-  const quota = { errno: -constants.errno.EDQUOT, code: getSystemErrorName(-constants.errno.EDQUOT) };
-  const overQuota = toDiskError(Object.assign(new Error('Unknown system error'), quota), 'p');
-  assert.is(overQuota.code, 'NO_SPACE');
-  assert.match(overQuota.message, 'quota');
   assert.is(code('EACCES'), 'PERMISSION');
   assert.is(code('EROFS'), 'PERMISSION');
   assert.is(code('EIO'), 'IO');
   assert.is(toDiskError('text', 'p').code, 'IO');
   const already = new DiskError('LOCKED', 'p', 'x');
   assert.is(toDiskError(already, 'q'), already);
+  if (skipOnWindows('EDQUOT')) return;
+  // This is how Node.js reports an exceeded disk quota.
+  const quota = { errno: -constants.errno.EDQUOT, code: getSystemErrorName(-constants.errno.EDQUOT) };
+  const overQuota = toDiskError(Object.assign(new Error('Unknown system error'), quota), 'p');
+  assert.is(overQuota.code, 'NO_SPACE');
+  assert.match(overQuota.message, 'quota');
 });
 
 test('never counts free disk space in blocks larger than those of the file system', () => {
@@ -81,6 +82,7 @@ test('exists() returns false for a missing file and throws when the path cannot 
   const disk = new NodeDisk();
   const root = newRoot();
   assert.is(await disk.exists(`${root}/none`), false);
+  if (skipOnWindows('ENAMETOOLONG')) return;
   let caught: unknown;
   await disk.exists(`${root}/${'x'.repeat(300)}`).catch((error: unknown) => {
     caught = error;
@@ -110,6 +112,7 @@ test('resumes a short write at the right offset and fails when a write makes no 
   assert.match(message, /0 bytes written/);
 });
 
+const READABLE_LOCK = 'read access to a locked file';
 const LOCK_HOLDER_SCRIPT = `
   const { NodeDisk } = await import(process.argv[1]);
   await new NodeDisk().lock(process.argv[2]);
@@ -136,19 +139,20 @@ test('takes over the directory lock at once when its owner was killed with SIGKI
       caught = error;
     });
     assert.ok(caught instanceof DiskError && caught.code === 'LOCKED');
-    assert.match(String(caught), `process ${child.pid}`);
+    if (!skipOnWindows(READABLE_LOCK)) assert.match(String(caught), `process ${child.pid}`);
   } finally {
     child.kill('SIGKILL');
     await once(child, 'exit');
   }
   assert.ok(fs.existsSync(`${root}/LOCK`), 'the dead holder could not clean up');
   const held = await disk.lock(root);
-  assert.is(JSON.parse(fs.readFileSync(`${root}/LOCK`, 'utf8')).pid, process.pid);
+  if (!skipOnWindows(READABLE_LOCK)) assert.is(JSON.parse(fs.readFileSync(`${root}/LOCK`, 'utf8')).pid, process.pid);
   await held.release();
   assert.is(fs.existsSync(`${root}/LOCK`), false);
 });
 
 test('respects a LOCK file when its process is alive but its socket is not visible', async () => {
+  if (skipUnlessLinux('/proc')) return;
   const root = newRoot();
   const child = await startHolder(root);
   const seen = newRoot();
@@ -189,6 +193,7 @@ test('treats a LOCK file as stale when its process is a zombie', async () => {
 });
 
 test('refuses a directory whose lock socket is held even when no LOCK file is readable', async () => {
+  if (skipUnlessLinux('abstract sockets')) return;
   const root = newRoot();
   const stats = fs.statSync(root, { bigint: true });
   const server = createServer();

@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert';
 import { TlsCredentials } from '../../src/security/tls/tls_credentials.ts';
 import { testCertificates } from '../certificates.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
+import { skipOnWindows } from '../skip.ts';
 import { test } from '../suite.ts';
 import { TestTime } from '../test_time.ts';
 
@@ -87,6 +88,7 @@ const OUTAGES: Readonly<Record<string, readonly [begin: () => void, end: () => v
 };
 for (const [outage, [begin, end]] of Object.entries(OUTAGES))
   test(`keeps the previous TLS files, logs once and recovers when ${outage}`, async () => {
+    if (outage.includes('not private') && skipOnWindows('file modes')) return;
     const { time, logger, credentials, changes } = openCredentials();
     begin();
     await time.advance(5_000).finally(end);

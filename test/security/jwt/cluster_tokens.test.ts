@@ -8,6 +8,7 @@ import type { JwtTokens } from '../../../src/security/jwt/jwt_port.ts';
 import { openJwtTokens } from '../../../src/security/jwt/jwt_tokens.ts';
 import { killAll, temporaryDirectory } from '../../end_to_end/processes.ts';
 import { RecordedLogger } from '../../recorded_logger.ts';
+import { skipOnWindows } from '../../skip.ts';
 import { test } from '../../suite.ts';
 import { TestTime } from '../../test_time.ts';
 import { eventually } from '../../waiting.ts';
@@ -123,6 +124,7 @@ test('refuses to start with an unsuitable JWT key, and gives the reason', async 
     [`priv-key=${pub},sign-method=HS256`, 'contains a public key'],
     [`pub-key=${alone},priv-key=${priv},sign-method=ES256`, 'does not match the private key in'],
   ] as const) {
+    if (options.includes(shared) && skipOnWindows('file modes')) continue;
     const said = await errorText(open(`jwt,${options}`));
     assert.ok(said.startsWith('CONFIG_INVALID') && said.includes(why), said);
     assert.not.match(said, 'MIG', 'nothing of a key');
