@@ -15,6 +15,8 @@ const HEX_PART_BYTES = 4 * 1024;
 /** Bounds the size of formatted JSON. */
 const MAX_INDENT = 16;
 const SNIFFED_BYTES = 1024;
+/** 50 lines, as keys.css assumes, or the rest. */
+const BLOCK = /(?:[^\n]*\n){50}|.+/gs;
 
 export const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 
@@ -83,6 +85,9 @@ export function characterStart(bytes: Uint8Array, offset: number): number {
   return at;
 }
 
+/** Splits text into blocks of lines, of which the browser lays out only those on the screen. */
+export const blocksOf = (text: string): string[] => text.match(BLOCK) ?? [];
+
 export interface Part {
   readonly index: number;
   readonly count: number;
@@ -103,3 +108,6 @@ export function partOf(bytes: Uint8Array, format: Format, wanted: number): Part 
   };
   return { index, count, start: boundary(index), end: boundary(index + 1) };
 }
+
+/** Returns the index of the part of hex in which a part of text begins. */
+export const hexIndexOf = ({ start }: Part): number => Math.floor(start / HEX_PART_BYTES);

@@ -17,7 +17,7 @@ import {
 import { formatBytes, formatCount, formatSpan } from '../../src/console/format.ts';
 import { differenceOf, hunksOf } from '../../src/console/keys/difference.ts';
 import { bytesOfDraft, draftOf } from '../../src/console/keys/draft.ts';
-import { type Format, formatJson, parseHex, partOf } from '../../src/console/value_formats.ts';
+import { blocksOf, type Format, formatJson, parseHex, partOf } from '../../src/console/value_formats.ts';
 import { test } from '../suite.ts';
 
 const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
@@ -134,6 +134,25 @@ test('splits no character and no CRLF when a value has several parts', () => {
     const texts = parts.map(({ start, end }) => textOf(bytes.subarray(start, end))!);
     assert.ok(texts.join('') === value && !texts.some((text) => text.endsWith('\r')));
   }
+});
+
+test('loses no character when text is split into blocks of lines', () => {
+  for (const [text, count] of [
+    ['', 0],
+    ['\n'.repeat(100), 2],
+    [`${'a\r\n'.repeat(101)}\u2028😀`, 3],
+  ] as const)
+    assert.equal([blocksOf(text).join(''), blocksOf(text).length], [text, count]);
+});
+
+test('edits a part as hex, and keeps every byte, when only that part is no text', () => {
+  const value = new Uint8Array(100_000).fill(0x61).fill(0xff, 40_000, 40_001);
+  const parts = [0, 1, 2].map((index) => draftOf(value, 'text', index));
+  assert.equal(
+    parts.map(({ format, part }) => `${format} ${part.start}`),
+    ['text 0', 'hex 32768', 'text 65536'],
+  );
+  for (const draft of parts) assert.is(Buffer.compare(bytesOfDraft(draft), value), 0);
 });
 
 test('finds hunks that turn one list into the other, also when the edits are too many', () => {

@@ -9,6 +9,7 @@ import {
   editableHex,
   type Format,
   formatJson,
+  hexIndexOf,
   JSON_TOKEN,
   jsonProblem,
   type Part,
@@ -32,12 +33,13 @@ const LINE_END = /(\r\n|\r|\n)/;
 /** JSON on several lines has its author's layout, and is edited as it is. */
 const isOneLine = (text: string): boolean => !LINE_END.test(text.trim());
 
-/** Falls back to text if the value is no JSON of one part. REQUIRES: valid UTF-8, unless `wanted` is hex. */
+/** Falls back to text if the value is no JSON of one part, and to hex if the part is no UTF-8. */
 export function draftOf(base: Uint8Array, wanted: Format, index: number): Draft {
   const part = partOf(base, wanted, index);
   const bytes = base.subarray(part.start, part.end);
   if (wanted === 'hex') return { base, format: wanted, part, text: editableHex(bytes) };
-  const raw = textOf(bytes)!;
+  const raw = textOf(bytes);
+  if (raw === undefined) return draftOf(base, 'hex', hexIndexOf(part));
   const formatted = wanted === 'json' && part.count === 1 ? formatJson(raw) : undefined;
   const text = formatted && isOneLine(raw) ? formatted : raw.replace(BOM, '').replace(/\r\n?/g, '\n');
   return { base, format: formatted ? 'json' : 'text', part, text };

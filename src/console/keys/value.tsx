@@ -1,4 +1,8 @@
-/** Shows and edits a value, one part at a time, so that megabytes cost no more than kilobytes. */
+/**
+ * Shows and edits a value, one part at a time, so that megabytes cost no more than kilobytes.
+ *
+ * Invariant: of a value too large to format as JSON, only the first part and the shown part are decoded.
+ */
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { textOf, utf8 } from '../bytes.ts';
@@ -6,8 +10,10 @@ import { formatCount } from '../format.ts';
 import { useAction } from '../hooks.tsx';
 import { Button, ErrorLine } from '../ui/controls.tsx';
 import {
+  blocksOf,
   type Format,
   formatJson,
+  hexIndexOf,
   hexRows,
   isBinary,
   JSON_TOKEN,
@@ -66,7 +72,6 @@ function Bar({ format, offered, part: { index, count }, onShow, children }: BarP
 }
 
 function coloured(json: string): ComponentChildren {
-  if (json.length > MAX_COLOURED_CHARS) return json;
   const gaps = json.split(JSON_TOKEN);
   return json.match(JSON_TOKEN)!.map((token, at, tokens) => {
     const kind =
@@ -93,8 +98,9 @@ interface ValueProps {
 export function Value({ value, actions }: ValueProps) {
   const { isText, json, natural } = useMemo(() => {
     const json = value.length <= MAX_JSON_BYTES ? formatJson(textOf(value)) : undefined;
-    const natural: Format = json ? 'json' : isBinary(value) ? 'hex' : 'text';
-    return { isText: natural !== 'hex' || textOf(value) !== undefined, json: json && utf8(json), natural };
+    const first = value.subarray(0, partOf(value, 'text', 0).end);
+    const natural: Format = json ? 'json' : isBinary(first) ? 'hex' : 'text';
+    return { isText: natural !== 'hex' || textOf(first) !== undefined, json: json && utf8(json), natural };
   }, [value]);
   const [chosen, setChosen] = useState({ format: undefined as Format | undefined, index: 0 });
   const offered = { text: isText, json: Boolean(json), hex: true };
@@ -103,8 +109,25 @@ export function Value({ value, actions }: ValueProps) {
   const part = partOf(shown, format, chosen.index);
   const content = useMemo(() => {
     const bytes = shown.subarray(part.start, part.end);
-    if (format === 'hex') return hexRows(bytes, part.start).join('\n');
-    return format === 'json' && part.count === 1 ? coloured(textOf(bytes)!) : textOf(bytes);
+    if (shown.length === 0) return <p class="empty">The value is empty.</p>;
+    if (format === 'hex') return <pre class="hex">{hexRows(bytes, part.start).join('\n')}</pre>;
+    const text = textOf(bytes);
+    if (text === undefined)
+      return (
+        <p class="empty">This part is not UTF-8 text. In Hex, it begins in part {hexIndexOf(part) + 1}.</p>
+      );
+    const isColoured = format === 'json' && part.count === 1 && text.length <= MAX_COLOURED_CHARS;
+    return (
+      <pre class={format}>
+        {isColoured
+          ? coloured(text)
+          : blocksOf(text).map((block, at) => (
+              <span key={at} class="block">
+                {block}
+              </span>
+            ))}
+      </pre>
+    );
   }, [shown, format, part.index]);
   return (
     <>
@@ -118,7 +141,7 @@ export function Value({ value, actions }: ValueProps) {
       </Bar>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
       <section class="value scrolls" aria-label="Value" tabIndex={0}>
-        {value.length === 0 ? <p class="empty">The value is empty.</p> : <pre class={format}>{content}</pre>}
+        {content}
       </section>
     </>
   );
@@ -149,8 +172,8 @@ export function Editor({ draft, onChange, onCancel, onReview }: EditorProps) {
         if (draft.format !== 'json' || format !== 'text') throw error;
         value = bytesOfDraft({ ...draft, format });
       }
-      if (format !== 'hex' && textOf(value) === undefined) throw new Error('these bytes are not UTF-8 text');
       const next = draftOf(value, format, index);
+      if (next.format === 'hex' && format !== 'hex') throw new Error('these bytes are not UTF-8 text');
       if (next.format !== format) throw new Error('this is not a JSON object or array of up to 32 KiB');
       onChange(next);
     });
