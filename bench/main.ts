@@ -12,6 +12,7 @@ import { APPLICATION_SECTIONS, run as applications } from './applications/run.ts
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
 import { compareWith } from './compare.ts';
+import { run as webConsole } from './console.ts';
 import { TREE_VARIABLE } from './engine/peers/kvorum.ts';
 import { run as engine, SECTION_NAMES } from './engine/run.ts';
 import { run as failover } from './failover.ts';
@@ -58,6 +59,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   start: [start],
   small: [small],
   import: [importFiles],
+  console: [webConsole],
   soak: [soak],
   overwrites: [overwrites],
 };
@@ -66,7 +68,7 @@ const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -74,8 +76,8 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
   --only SECTION           engine, applications, layers: single sections (may be repeated): SECTIONS
-  --keys N                 engine: keys of the small cases; applications, processes: records (100000)
-  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records (1000000)
+  --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
+  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into build/bench_engine.svg
   --progress               engine: print every step on standard error

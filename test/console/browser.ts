@@ -7,15 +7,15 @@
 import { mkdirSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { type Browser, chromium, type Page } from 'playwright-core';
+import { type Browser, type CDPSession, chromium, type Page } from 'playwright-core';
 import type { Store } from '../../src/client/types/store_types.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { startTestServer, type TestServer } from '../api/conformance/one_server.ts';
 import { requireBinaries } from '../binaries.ts';
-import { Pauses } from './pauses.ts';
+import { PAGE_TOOLS } from './page_tools.ts';
 
 /** The full browser also renders its own window for each visit, which costs more than the page. */
-const BROWSER = 'chromium-headless-shell';
+export const BROWSER = 'chromium-headless-shell';
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const NO_BACKGROUND_CONNECTIONS = [
   ...['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-sync'],
@@ -50,6 +50,8 @@ export interface Visit {
   go(route: string): Promise<void>;
   /** Runs axe-core on what the page shows now. `name` is for messages and pictures. */
   check(name: string): Promise<void>;
+  /** Spares the wait for the page's next polls. Call it after a change that the page must notice by itself. */
+  poll(): Promise<void>;
   logIn(user: string, password: string): Promise<void>;
   /** Presses the button with exactly this name. While a dialog is open, it must be in the dialog. */
   press(name: string): Promise<void>;
@@ -66,43 +68,67 @@ export interface Flow {
 export interface VisitOptions {
   /** Checks both colour schemes and a phone's width. Default: only light, on a desktop. */
   readonly isThorough?: boolean;
-  /** Fails the visit if a task of the page, outside `check`, takes more processor time than this. */
-  readonly maxPauseMs?: number;
+  /** Continues in the page that the last visit loaded from this address, unless that visit met a login. */
+  readonly reusesPage?: boolean;
+}
+
+interface Tab {
+  readonly page: Page;
+  readonly devtools: CDPSession;
 }
 
 let browser: Promise<Browser> | undefined;
+/** The tab of the last visit, if that passed. A new one starts a process, and compiles every script again. */
+let spareTab: Tab | undefined;
 
 /** Call it in `test.after`. */
 export async function closeBrowser(): Promise<void> {
   await (await browser)?.close();
-  browser = undefined;
+  [browser, spareTab] = [undefined, undefined];
 }
 
-/** Opens `url` in a new browser profile. Skips the test without Chromium. */
+async function openTab(executablePath: string): Promise<Tab> {
+  browser ??= chromium.launch({ executablePath, args: NO_BACKGROUND_CONNECTIONS });
+  const page = await (await browser).newPage({ viewport: DESKTOP, colorScheme: 'light' });
+  await page.addInitScript(PAGE_TOOLS);
+  return { page, devtools: await page.context().newCDPSession(page) };
+}
+
+/** Unmounts the view. Leaving the page would end its process, because of its opener policy. */
+async function clearTab({ page }: Tab): Promise<void> {
+  for (const event of ['pageerror', 'console', 'request', 'response']) page.removeAllListeners(event);
+  await page.evaluate('pageTools.leaveView()');
+  await page.setViewportSize(DESKTOP);
+}
+
+/** Loads `url` in a tab with empty storage. Skips the test without Chromium. */
 export async function visit(
   url: string,
   use: (visit: Visit) => Promise<void>,
-  { isThorough = PICTURES !== undefined, maxPauseMs }: VisitOptions = {},
+  { isThorough = PICTURES !== undefined, reusesPage = false }: VisitOptions = {},
 ): Promise<void> {
   const executablePath = requireBinaries([BROWSER])?.[BROWSER];
   if (executablePath === undefined) return;
-  browser ??= chromium.launch({ executablePath, args: NO_BACKGROUND_CONNECTIONS });
-  const context = await (await browser).newContext({ viewport: DESKTOP, colorScheme: 'light' });
-  const page = await context.newPage();
+  const tab = spareTab ?? (await openTab(executablePath));
+  spareTab = undefined;
+  const { page, devtools } = tab;
   const problems: string[] = [];
-  const pauses = maxPauseMs === undefined ? undefined : new Pauses(await browser, page);
   page.on('pageerror', (error) => problems.push(`uncaught: ${error.stack}`));
   page.on('console', (message) => {
     // Violations of the policy arrive here. So does each error status, which is a normal answer of REST.
     const isRest = message.text().startsWith('Failed to load') && message.location().url.includes('/v1/');
     if (message.type() === 'error' && !isRest) problems.push(`console: ${message.text()}`);
   });
+  // The last visit's page polls its own node until it is replaced.
+  const origins = [url, page.url()].filter((one) => one.startsWith('http')).map((one) => new URL(one).origin);
   page.on('request', (request) => {
-    if (new URL(request.url()).origin !== new URL(url).origin) problems.push(`requested ${request.url()}`);
+    if (!origins.includes(new URL(request.url()).origin)) problems.push(`requested ${request.url()}`);
   });
 
   const examine = async (name: string): Promise<void> => {
-    if (!(await page.evaluate('"axe" in window'))) await page.evaluate(AXE);
+    // Unlike the `eval` of `page.evaluate`, this reuses the code that was compiled for an earlier page.
+    if (!(await page.evaluate('"axe" in window')))
+      await devtools.send('Runtime.evaluate', { expression: AXE });
     const found = await page.evaluate<string[]>(`// axe-core
       axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => [
         ...violations.flatMap(({ id, nodes }) => nodes.map((node) => id + ' ' + node.html + node.failureSummary)),
@@ -114,10 +140,8 @@ export async function visit(
     await page.screenshot({ path: join(PICTURES, `${name.replace(/\W+/g, '_')}.png`), caret: 'initial' });
   };
   const check = async (name: string): Promise<void> => {
-    await pauses?.stop();
     await examine(`${name} light`);
     if (isThorough) await examineVariants(name);
-    await pauses?.start();
   };
   const examineVariants = async (name: string): Promise<void> => {
     await page.emulateMedia({ colorScheme: 'dark' });
@@ -133,12 +157,14 @@ export async function visit(
     await scope.getByRole('button', { name, exact: true }).click();
   };
   try {
-    await pauses?.start();
-    await page.goto(url);
+    if (reusesPage && page.url() === `${url}#/reusable`) await page.goto(`${url}#/`);
+    // The answer is null if only the fragment has changed.
+    else if ((await page.goto(url)) === null) await page.reload();
     await use({
       page,
       check,
       press,
+      poll: () => page.evaluate('pageTools.pollNow()'),
       go: async (route) => void (await page.goto(`${url}#/${route}`)),
       see: (text) => page.getByText(text).filter({ visible: true }).first().waitFor(),
       async logIn(user, password) {
@@ -149,17 +175,15 @@ export async function visit(
         await dialog.waitFor({ state: 'detached' });
       },
     });
-    await pauses?.stop();
-    if (pauses !== undefined && pauses.longestMs > maxPauseMs!)
-      problems.push(`the page paused for ${pauses.longestMs} ms: ${pauses.cause}`);
     if (problems.length > 0) throw new Error(problems.splice(0).join('\n'));
+    await clearTab(tab);
+    spareTab = tab;
   } catch (error) {
     const shown = (await page.locator('body').ariaSnapshot()).slice(0, 2_000);
     throw new Error(
       [error instanceof Error ? error.stack : error, ...problems, `the page shows: ${shown}`].join('\n'),
     );
   } finally {
-    await pauses?.stop();
-    await context.close();
+    if (spareTab !== tab) await page.close();
   }
 }

@@ -4,11 +4,19 @@ import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { open } from '../../src/index.ts';
 import { text } from '../bytes.ts';
-import { Command, killAll, kvorum, PACKED_MAIN, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  PACKED_MAIN,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { closeBrowser, visit } from './browser.ts';
 
+reuseCommandProcess();
 test.after(() => closeBrowser().finally(killAll));
 
 async function startConsole(data: string, main?: string) {
@@ -51,7 +59,8 @@ test('edits the store of a running application, and goes on when that closes it'
 
 test('refuses a request without the secret or from another page, when the packed command opens the store', async () => {
   const data = join(temporaryDirectory(), 'data');
-  await kvorum(['--data', data, 'put', 'greeting', 'hello']);
+  const store = await open({ path: data });
+  await store.put('greeting', 'hello').finally(() => store.close());
   const { command, url, rest } = await startConsole(data, PACKED_MAIN);
   const { origin, hostname, port } = new URL(url);
   assert.is(hostname, '127.0.0.1');

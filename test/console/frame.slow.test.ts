@@ -68,12 +68,14 @@ test(
 
 test(
   'says so while the node does not respond, and when a route is unknown',
-  withVisit({}, async ({ page, go, see }, { store }) => {
+  withVisit({}, async ({ page, go, see, poll }, { store }) => {
     await see('greeting');
     await page.route('**/v1/**', (route) => route.abort());
+    await poll();
     await see('The node does not respond');
     await store.put('meanwhile', '');
     await page.unroute('**/v1/**');
+    await poll();
     await page.getByRole('region', { name: 'Key tree' }).getByText('meanwhile').waitFor();
     await go('nowhere');
     await see('No such view');

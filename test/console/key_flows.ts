@@ -6,17 +6,20 @@ import type { Store } from '../../src/client/types/store_types.ts';
 import { formatCount } from '../../src/console/format.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { text } from '../bytes.ts';
-import { until } from '../waiting.ts';
+import { eventually, until } from '../waiting.ts';
 import { type Flow, tuplesBelow, type Visit } from './browser.ts';
+import { keyboardOf } from './keyboard.ts';
 
 const numbered = (index: number): string => `many/${String(index).padStart(7, '0')}`;
 
-/** Writes a folder of `count` children, and after it the one key that a search must find. */
+/** Writes a folder of `count` children, up to 30 very long keys, and last the key that a search must find. */
 export async function fillStore(store: Store, count: number): Promise<void> {
   for (let from = 0; from < count; from += 1_000) {
     const keys = Array.from({ length: Math.min(1_000, count - from) }, (_, i) => numbered(from + i));
     await store.batch(keys.map((key) => ({ type: 'put', key, value: 'hay' })));
   }
+  for (let i = 0; i < Math.min(30, count / 1_000); i++)
+    await store.put(`large/keys/${i} ${'k'.repeat(60_000)}`, '');
   await store.put('stack/needle', 'a pin');
 }
 
@@ -31,6 +34,11 @@ async function edit({ page, go, press }: Visit, key: string, from: string, to: s
   await go(`keys?key=${key}`);
   await page.getByRole('heading', { name: key }).waitFor();
   await press('Edit');
+  await replaceText(page, from, to);
+}
+
+async function replaceText(page: Page, from: string, to: string): Promise<void> {
+  await editor(page).focus();
   const at = (await editor(page).inputValue()).indexOf(from);
   assert.ok(at >= 0, `the editor lacks ${from}`);
   await page.evaluate(`document.activeElement.setSelectionRange(${at}, ${at + from.length})`);
@@ -48,14 +56,33 @@ async function save(visit: Visit): Promise<void> {
   await confirm(visit, 'Save');
 }
 
+async function showPart({ page }: Visit, part: number): Promise<void> {
+  await page.getByLabel('Part').fill(String(part));
+  await page.keyboard.press('Enter');
+}
+
+/** A watch that is still connecting misses a write. */
+function writeUntilShown(
+  page: Page,
+  value: string,
+  write: (value: string) => Promise<unknown>,
+): Promise<boolean> {
+  return eventually(value, async () => {
+    await write(value);
+    await page.getByText(value).first().waitFor({ timeout: 500 });
+    return true;
+  });
+}
+
 export const KEY_FLOWS: readonly Flow[] = [
   {
     title: 'shows every kind of key when folders are opened, and pages through a large one',
-    async run({ page, press, see, check }, { store }) {
+    async run({ page, press, see, check, poll }, { store }) {
       await store.put('loose', '1');
       await store.put('colon:a:b', '2');
       await store.put(Uint8Array.of(0xff, 0xfe, 0x2f, 0x80), Uint8Array.of(0, 1, 0xff));
       await store.put(['people', 42, 7n], 'a tuple');
+      await poll();
       await link(page, 'loose').waitFor();
       await press('["people"]');
       await press('42');
@@ -100,10 +127,13 @@ export const KEY_FLOWS: readonly Flow[] = [
     title: "counts keys, changes a key's expiry, copies and downloads it, and deletes its folder",
     async run(visit, { store }) {
       const { page, press, see, check } = visit;
-      await store.put('doomed/a', 'größe', { ttlMs: 7_230_000 });
+      await store.put('doomed/a', 'größe', { ttlMs: 9_000_000 });
       await store.put('doomed/b/c', '');
       await store.put('doomed0', '');
-      await page.reload();
+      // The view counts when it is opened.
+      await visit.go('none');
+      await see('No such view');
+      await visit.go('keys');
       await see(`${formatCount(await store.count())} keys, `);
       await tree(page).getByRole('button', { name: 'doomed/' }).getByText('2', { exact: true }).waitFor();
       await press('doomed/');
@@ -123,11 +153,16 @@ export const KEY_FLOWS: readonly Flow[] = [
         ['10m', 10],
         ['', undefined],
       ] as const) {
+        const fromMs = Date.now();
         await press('Change expiry');
         await page.getByLabel('Expires after').fill(ttl);
         await confirm(visit, 'Change');
         const { expiresAtMs } = (await store.getEntry('doomed/a'))!;
-        assert.is(expiresAtMs && Math.round((expiresAtMs - Date.now()) / 60_000), minutes);
+        if (minutes === undefined) assert.is(expiresAtMs, undefined);
+        else {
+          const changedAtMs = expiresAtMs! - minutes * 60_000;
+          assert.ok(changedAtMs > fromMs - 1_000 && changedAtMs < Date.now() + 1_000, `${expiresAtMs}`);
+        }
         await page.getByText('Expires in').waitFor({ state: minutes ? 'visible' : 'detached' });
         await page
           .locator('.key-facts')
@@ -147,10 +182,9 @@ export const KEY_FLOWS: readonly Flow[] = [
   {
     title: "keeps a collection's index when a record is edited, and shows why it refuses a duplicate",
     async run(visit, { store }) {
-      const { page, go, press, see } = visit;
+      const { page, press, see } = visit;
       const users = collection(store, 'edited', { indexes: { email: { unique: true } } });
       for (const id of [1, 2]) await users.put(id, { email: `e${id}` });
-      await go('keys');
       await page.getByRole('searchbox').fill('["collection", "edited", "record"]');
       await link(page, '["collection", "edited", "record", 1]').click();
       await see(/"e1"/);
@@ -173,25 +207,18 @@ export const KEY_FLOWS: readonly Flow[] = [
     title: 'creates, edits and deletes a key when only the keyboard is used',
     async run({ page, go, see, check }, { store }) {
       const { keyboard } = page;
-      const tabTo = async (name: string): Promise<void> => {
-        const isThere = `[document.activeElement.ariaLabel, document.activeElement.textContent].includes('${name}')`;
-        for (let presses = 0; !(await page.evaluate(isThere)); presses++) {
-          assert.ok(presses < 40, `Tab does not reach ${name}`);
-          await keyboard.press('Tab');
-        }
-      };
-      const choose = (name: string) => tabTo(name).then(() => keyboard.press('Enter'));
+      const { tabTo, hit, answer } = keyboardOf(page);
       await store.put('typed/folder/old', 'old');
       await go('keys?prefix=typed/');
       await see('typed/folder/');
-      await tabTo('Key tree');
+      await tabTo(tree(page));
       await keyboard.press('ArrowDown');
       await keyboard.press('ArrowRight');
       await link(page, 'old').waitFor();
       await keyboard.press('ArrowDown');
       await keyboard.press('Enter');
       await see('Version');
-      await choose('New key');
+      await hit('New key');
       await page.getByRole('dialog').waitFor();
       await keyboard.press('End');
       await keyboard.type('old\n');
@@ -200,19 +227,18 @@ export const KEY_FLOWS: readonly Flow[] = [
       for (const typed of ['er', 'one']) await keyboard.type(typed).then(() => keyboard.press('Tab'));
       await keyboard.type('1h\n');
       await see('Expires in');
-      await choose('Edit');
+      await hit('Edit');
       await editor(page).waitFor();
       await keyboard.type('n');
       await keyboard.press('Control+Enter');
       await see('The key keeps its expiry.');
-      await choose('Save');
+      await answer('Save');
       await closed(page);
       assert.is(text(await store.get('typed/folder/older')), 'none');
-      await page.getByRole('button', { name: 'Delete', exact: true }).waitFor();
-      await choose('Delete');
+      await hit('Delete');
       await see('Delete this key?');
       await check('delete');
-      await choose('Delete');
+      await answer('Delete');
       await see('This key does not exist.');
       assert.equal(
         [await store.get('typed/folder/older'), text(await store.get('typed/folder/old'))],
@@ -248,6 +274,7 @@ export const KEY_FLOWS: readonly Flow[] = [
         Buffer.from('\ufeffone\r\ntwo\n3\rfour\r\n').toString('hex'),
       );
       await store.leases.revoke(lease.id);
+      await visit.poll();
       await visit.see('This key does not exist.');
 
       await store.put('exact/bytes', Uint8Array.of(0x61, 0xc3, 0x28, 0xff));
@@ -257,32 +284,82 @@ export const KEY_FLOWS: readonly Flow[] = [
     },
   },
   {
-    title: 'shows and edits a value in parts when it has the greatest size',
+    title:
+      'shows and edits a value in parts, and saves and downloads all of it, when it has the greatest size',
     async run(visit, { store }) {
       const { page, press, see } = visit;
       const value = `${'größer als alles\r\n'.repeat(419_000)}the end`;
       await store.put('large/text', value);
+      await page.evaluate(`{
+        const { decode } = TextDecoder.prototype;
+        TextDecoder.prototype.decode = function (bytes, options) {
+          if (this.fatal) window.mostDecoded = Math.max(window.mostDecoded ?? 0, bytes.length);
+          return decode.call(this, bytes, options);
+        };
+      }`);
       await visit.go('keys?key=large/text');
-      await page.getByLabel('Part').fill('999');
-      await page.keyboard.press('Enter');
+      await showPart(visit, 999);
+      const [download] = await Promise.all([page.waitForEvent('download'), press('Download')]);
+      assert.ok(readFileSync(await download.path()).equals(Buffer.from(value)));
       await see('the end');
       await edit(visit, 'large/text', 'the end', 'das Ende');
       await save(visit);
       assert.ok(text(await store.get('large/text')) === value.replace('the end', 'das Ende'));
       await press('Hex');
       await see('67 72 c3 b6');
+      assert.ok(await page.evaluate('mostDecoded < 40_000'), 'the page decodes more than a part');
       await visit.check('large value');
+      await store.delete('large/text');
+    },
+  },
+  {
+    title: 'copies every part of a value, and keeps the edits of two parts when a third is no text',
+    async run(visit, { store }) {
+      const { page, press, see } = visit;
+      const lines = Array.from({ length: 3_000 }, (_, n) => `line ${n} of a long größe.\n`).join('');
+      const copied = () => page.evaluate<string>('navigator.clipboard.readText()');
+      await store.put('parts/text', lines);
+      await visit.go('keys?key=parts/text');
+      await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+      await press('Copy value');
+      await see('The value is copied.');
+      assert.ok((await copied()) === lines);
+      // A selection includes the lines that are not laid out.
+      await page.evaluate('getSelection().selectAllChildren(document.querySelector(".value pre"))');
+      await page.keyboard.press('ControlOrMeta+c');
+      assert.ok((await copied()) === String(Buffer.from(lines).subarray(0, 32 * 1024)));
+
+      const mixed = (head: string) => Buffer.concat([Buffer.from(head), Uint8Array.of(0xff)]);
+      await store.put('parts/mixed', mixed(lines));
+      await edit(visit, 'parts/mixed', 'line 0', 'the first line');
+      await showPart(visit, 2);
+      await until(async () => (await editor(page).inputValue()).includes('line 2000'));
+      await replaceText(page, 'line 2000', 'middle');
+      await showPart(visit, 3);
+      await see('These bytes are not UTF-8 text');
+      await save(visit);
+      const edited = lines.replace('line 0', 'the first line').replace('line 2000', 'middle');
+      assert.ok(mixed(edited).equals((await store.get('parts/mixed'))!));
+      await see('the first line');
+      await visit.check('text in parts');
+      await showPart(visit, 3);
+      await see('This part is not UTF-8 text. In Hex, it begins in part 17.');
+    },
+  },
+  {
+    title: 'edits JSON as text when it has several parts, and shortens the longest keys',
+    async run(visit, { store }) {
+      const { press, see } = visit;
       const rows = Array.from({ length: 10_000 }, (_, id) => ({ id, on: [true] }));
       await store.put('large/json', JSON.stringify(rows));
-      for (let i = 0; i < 30; i++) await store.put(`large/keys/${i} ${'k'.repeat(60_000)}`, '');
       await visit.go('keys?key=large/json');
       await see('"id": 7,');
       await press('keys/');
-      await see(/^29 k+$/);
+      await see(/^0 k{1,999}$/);
       await edit(visit, 'large/json', 'true', 'null');
       await save(visit);
       assert.ok(text(await store.get('large/json')) === JSON.stringify(rows).replace('true', 'null'));
-      await store.deleteRange({ prefix: 'large/' });
+      await store.delete('large/json');
     },
   },
   {
@@ -393,7 +470,7 @@ export const KEY_FLOWS: readonly Flow[] = [
   },
   {
     title: 'shows live changes, and a bounded number when writes flood',
-    async run({ page, go, see, press, check }, { store }) {
+    async run({ page, go, see, press, check, poll }, { store }) {
       const changes = page.getByRole('region', { name: 'Live changes' });
       await store.put('live/before', '');
       await go('keys?prefix=live/');
@@ -402,31 +479,36 @@ export const KEY_FLOWS: readonly Flow[] = [
       await store.put('lively', 'outside the prefix');
       await store.put('live/first', 'hello');
       await changes.getByText('hello').waitFor();
+      await poll();
       await link(page, 'live/first').waitFor();
       assert.is(await changes.getByRole('listitem').count(), 1);
       await press('Pause');
       await store.delete('live/first');
       await press('Resume');
       await changes.getByText('delete').waitFor();
-      const flood = Array.from({ length: 1_000 }, (_, i) => ({
-        type: 'put' as const,
-        key: `live/flood/${i}`,
-        value: 'x'.repeat(200),
-      }));
-      const seesAfter = (shown: string, write: () => Promise<unknown>) =>
-        until(() => write().then(async () => (await changes.getByText(shown).count()) > 0), shown, 60_000);
-      await seesAfter('Some changes are not shown', () =>
-        Promise.all([1, 2, 3].map(() => store.batch(flood))),
-      );
-      await seesAfter('calm again', () => store.put('live/last', 'calm again'));
-      assert.ok((await changes.getByRole('listitem').count()) <= 50);
+      // More changes than the page keeps, and more bytes than it reads in two seconds.
+      const flood = (bytes: number) =>
+        store.batch(
+          Array.from({ length: 100 }, (_, i) => ({
+            type: 'put',
+            key: `live/flood/${i}`,
+            value: 'x'.repeat(bytes),
+          })),
+        );
+      await flood(200);
+      await changes.getByText('live/flood/99').waitFor();
+      await flood(12_000);
+      await see('Some changes are not shown');
+      await poll();
+      await writeUntilShown(page, 'calm again', (value) => store.put('live/last', value));
+      assert.is(await changes.getByRole('listitem').count(), 50);
       await check('live changes');
     },
   },
   {
     title: 'shows a user only the permitted keys, and keeps a draft when the login ends',
     async run(visit, { store }) {
-      const { page, press, see, logIn, check } = visit;
+      const { page, press, see, logIn, check, poll } = visit;
       const { auth } = store;
       await store.put('team/a/note', 'draft');
       await store.put('team/b/secret', 'hidden');
@@ -457,25 +539,22 @@ export const KEY_FLOWS: readonly Flow[] = [
 
         await visit.go('keys');
         await auth.grant('team-a', 'write', { prefix: 'drop/' });
+        await poll();
         await press('New key');
         await page.getByRole('textbox', { name: 'Key', exact: true }).fill('drop/w');
         await press('Create');
         await see('needs the right to read it');
         await press('Cancel');
         await auth.grant('team-a', 'read', tuplesBelow('granted'));
+        await poll();
         await see('This shows only tuples below ["granted"], the first of your 2');
-        await until(
-          async () => {
-            await store.put(['granted', 1], 'now watched');
-            return (await page.getByText('now watched').count()) > 0;
-          },
-          'a change in the new range',
-          30_000,
-        );
+        await writeUntilShown(page, 'now watched', (value) => store.put(['granted', 1], value));
 
         await auth.grant('team-a', 'readwrite', { prefix: 'team/a/' });
+        await poll();
         await edit(visit, 'team/a/note', 'draft', 'final');
         await auth.changePassword('zoë', 'another');
+        await poll();
         await see('Your login has expired.');
         await logIn('zoë', 'another');
         await save(visit);

@@ -11,6 +11,7 @@ test.before(async () => {
 });
 test.after(() => closeBrowser().finally(() => node.stop()));
 
-for (const { title, run } of KEY_FLOWS) test(title, () => visit(node.url, (one) => run(one, node)));
+for (const { title, run } of KEY_FLOWS)
+  test(title, () => visit(node.url, (one) => run(one, node), { reusesPage: true }));
 
 test.run();

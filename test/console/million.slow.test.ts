@@ -8,8 +8,6 @@ import { type ConsoleNode, closeBrowser, startConsoleNode, visit } from './brows
 import { fillStore, KEY_FLOWS } from './key_flows.ts';
 import { fillApplication, PANEL_FLOWS } from './panel_flows.ts';
 
-const STRICT = { isThorough: true, maxPauseMs: 100 };
-
 let node: ConsoleNode;
 test.before(async () => {
   node = await startConsoleNode();
@@ -19,29 +17,20 @@ test.before(async () => {
 test.after(() => closeBrowser().finally(() => node.stop()));
 
 for (const { title, run } of [...KEY_FLOWS, ...PANEL_FLOWS])
-  test(title, () => visit(node.url, (one) => run(one, node), STRICT));
+  test(title, () => visit(node.url, (one) => run(one, node), { isThorough: true }));
 
-test('fails a visit when the page pauses, violates its policy or has a finding', async () => {
+test('fails a visit when the page violates its policy or has a finding', async () => {
   if (requireBinaries(['chromium-headless-shell']) === undefined) return;
-  const misbehave = `new Promise((resolve) => setTimeout(() => {
-    for (let i = 0; i < 3e7; i++) window.sum = Math.sin(i + (window.sum ?? 0));
-    document.querySelector('main').append(document.createElement('button'));
-    document.body.setAttribute('style', 'color: red');
-    resolve();
-  }))`;
+  const misbehave = `document.querySelector('main').append(document.createElement('button'));
+    document.body.setAttribute('style', 'color: red')`;
   const error = await thrownBy(() =>
-    visit(
-      node.url,
-      async ({ page, see, check }) => {
-        await see('many/');
-        await page.evaluate(misbehave);
-        await check('misbehaviour');
-      },
-      { maxPauseMs: STRICT.maxPauseMs },
-    ),
+    visit(node.url, async ({ page, see, check }) => {
+      await see('many/');
+      await page.evaluate(misbehave);
+      await check('misbehaviour');
+    }),
   );
-  for (const found of ['the page paused', 'Content Security Policy', 'button-name'])
-    assert.match(String(error), found);
+  for (const found of ['Content Security Policy', 'button-name']) assert.match(String(error), found);
 });
 
 test.run();

@@ -2,18 +2,17 @@
  * What a user does in the views of the cluster, leases, locks, collections, queues and users, with the
  * keyboard alone.
  */
-import type { Locator, Page } from 'playwright-core';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
-import { until } from '../waiting.ts';
+import { eventually } from '../waiting.ts';
 import type { Flow } from './browser.ts';
+import { keyboardOf } from './keyboard.ts';
 
 const MARKUP = '<img src=x onerror=alert(1)>';
-const MAX_TABS = 150;
 const HOUR_MS = 3_600_000;
 
 /** Writes `count` jobs and as many records. */
@@ -30,53 +29,28 @@ export async function fillApplication(store: Store, count: number): Promise<void
   }
 }
 
-export function keyboardOf(page: Page) {
-  const { keyboard } = page;
-  const dialog = page.locator('dialog[open]');
-  const tabTo = async (target: Locator): Promise<void> => {
-    await target.waitFor();
-    const focused = target.and(page.locator(':focus'));
-    for (let tabs = 0; (await focused.count()) === 0; tabs++) {
-      assert.ok(tabs < MAX_TABS, `Tab does not reach ${target}`);
-      await keyboard.press('Tab');
-    }
-  };
-  const enter = async (target: Locator): Promise<void> => {
-    await tabTo(target);
-    await keyboard.press('Enter');
-  };
-  const answer = (name: string) => enter(dialog.getByRole('button', { name, exact: true }));
-  return {
-    answer,
-    follow: (name: string) => enter(page.getByRole('link', { name, exact: true }).first()),
-    hit: (name: string) => enter(page.getByRole('button', { name, exact: true })),
-    /** Typing into a menu selects the option that begins with the text. */
-    async type(label: string, text: string) {
-      await tabTo(page.getByLabel(new RegExp(`^${label}`)).and(page.locator('input, select')));
-      await keyboard.type(text);
-    },
-    async confirm(name: string) {
-      await answer(name);
-      await dialog.waitFor({ state: 'detached' });
-    },
-  };
-}
-
 export const PANEL_FLOWS: readonly Flow[] = [
   {
     title: 'shows load, a backup and an alarm when they appear on a single node',
-    async run({ page, go, see, check }, { store, server }) {
+    async run({ page, go, see, check, poll }, { store, server }) {
       await go('cluster');
       await see('The store runs on one node');
       await see('No continuous backup');
       const writes = page.getByRole('img', {
         name: /^Writes\/s in the last .*: from .* to (0\.)?[1-9]/,
       });
-      await until(async () => (await store.put('panels/load', '')) !== undefined && writes.isVisible());
+      await eventually('a rate of writes', async () => {
+        await store.put('panels/load', '');
+        await poll();
+        await writes.waitFor({ timeout: 500 });
+        return true;
+      });
       await server.service.archiveLog({ from: 1, archived: 0, reader: 'b', maxBytes: 1, waitMs: 0 });
+      await poll();
       await see('Log entries not yet archived');
       await check('cluster single');
       await store.maintenance.changeAlarm('raise', { type: 'nospace', member: 0 });
+      await poll();
       await see('Writes are rejected.');
       await check('cluster alarm');
       await go('leases');
@@ -84,6 +58,7 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await check('alarm elsewhere');
       await go('cluster');
       await store.maintenance.changeAlarm('clear', { type: 'nospace', member: 0 });
+      await poll();
       await see('Healthy');
     },
   },
@@ -117,7 +92,7 @@ export const PANEL_FLOWS: readonly Flow[] = [
   },
   {
     title: 'shows the first contender as the holder, and the next one when it leaves',
-    async run({ page, see, check }, { store, tcp }) {
+    async run({ page, see, check, poll }, { store, tcp }) {
       const { follow, type } = keyboardOf(page);
       // The holder's key sorts last.
       const contenders = [
@@ -139,8 +114,10 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await page.getByRole('row', { name: `waiter 1 ${MARKUP}` }).waitFor();
       await check('lock');
       await store.leases.revoke(0x3a02n);
+      await poll();
       await page.getByRole('row', { name: `holder ${MARKUP}` }).waitFor();
       await store.leases.revoke(0x3a01n);
+      await poll();
       await see('Nobody holds this lock.');
       await store.leases.revoke(BigInt.asIntN(64, BigInt(`0x${lease}`)));
     },
@@ -257,10 +234,10 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await type('Sought value', 'B\n');
       await page.getByText(MARKUP).waitFor({ state: 'detached' });
       await follow('"acme", 2');
+      await press('Edit');
+      await check('record');
       for (const mail of ['ann@example.com', 'cy@example.com']) {
-        if (mail.startsWith('ann')) await press('Edit');
         await page.getByRole('textbox', { name: 'Value' }).fill(JSON.stringify({ mail, name: 'Cy' }));
-        await check('record');
         await press('Review and save');
         await page.getByRole('dialog').waitFor();
         await press('Save');

@@ -6,9 +6,20 @@ import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { test } from '../suite.ts';
 import { type ConsoleNode, closeBrowser, PHONE, startConsoleNode, tuplesBelow, visit } from './browser.ts';
-import { keyboardOf, PANEL_FLOWS } from './panel_flows.ts';
+import { keyboardOf } from './keyboard.ts';
+import { PANEL_FLOWS } from './panel_flows.ts';
 
-test.after(closeBrowser);
+const REUSING = { reusesPage: true };
+
+/** The node of the flows, and one with the rows of `fill`. */
+let shared: ConsoleNode;
+let filled: ConsoleNode;
+test.before(async () => {
+  shared = await startConsoleNode();
+  filled = await startConsoleNode();
+  await fill(filled);
+});
+test.after(() => closeBrowser().finally(() => Promise.all([shared.stop(), filled.stop()])));
 
 async function withNode(use: (node: ConsoleNode) => Promise<void>, config?: ConfigInput): Promise<void> {
   const node = await startConsoleNode(config);
@@ -26,14 +37,14 @@ async function fill({ store }: ConsoleNode): Promise<void> {
   const jobs = queue(store, 'q', { maxAttempts: 1 });
   await jobs.enqueue('payload');
   await (await jobs.claim())!.fail('refused');
-  await store.auth.addUser('ann', 'pw');
+  await store.auth.addUser('ann', undefined);
   await store.auth.addRole('app');
   await store.auth.grant('app', 'read', { prefix: 'app/' });
   await store.auth.grantRole('ann', 'app');
 }
 
 for (const { title, run } of PANEL_FLOWS)
-  test(title, () => withNode((node) => visit(node.url, (one) => run(one, node))));
+  test(title, () => visit(shared.url, (one) => run(one, shared), REUSING));
 
 test('offers no change when the console is read-only', () =>
   withNode(
@@ -66,10 +77,11 @@ test('explains what is missing when the user lacks a right', () =>
   withNode(async (node) => {
     await fill(node);
     const { auth } = node.store;
+    await auth.changePassword('ann', 'pw');
     await auth.addUser('root', 'pw');
     await auth.grantRole('root', 'root');
     await auth.enable();
-    await visit(`${node.url}#/users`, async ({ page, see, check, logIn }) => {
+    await visit(`${node.url}#/users`, async ({ page, see, check, logIn, poll }) => {
       const { follow, hit, answer } = keyboardOf(page);
       await logIn('ann', 'pw');
       await see('Managing users and roles needs the admin action');
@@ -83,6 +95,7 @@ test('explains what is missing when the user lacks a right', () =>
       await follow('Queues');
       await see('No queue that you may read has jobs.');
       await node.store.auth.grant('app', 'read', { prefix: encodeTuple(['queue', 'q']) });
+      await poll();
       await page.getByRole('row', { name: 'q 0 0 0 1' }).waitFor();
       await follow('Leases');
       await hit('Revoke 7');
@@ -95,29 +108,29 @@ test('explains what is missing when the user lacks a right', () =>
   }));
 
 test('shows users, roles and rights without a reload when another client changes them', () =>
-  withNode(async (node) => {
-    const { auth } = node.store;
-    await fill(node);
-    await visit(node.url, async ({ go, see }) => {
-      await go('users');
-      await see('1 key range');
-      await auth.addRole('later');
-      await see('later');
-      await go('users?user=ann');
-      await see('Grant role');
-      await auth.grantRole('ann', 'later');
-      await see('later');
-      await go('users?role=later');
-      await see('No rights on keys.');
-      await auth.grant('later', 'read', tuplesBelow('queue'));
-      await see('tuples below ["queue"]');
-    });
+  visit(filled.url, async ({ go, see, poll }) => {
+    const { auth } = filled.store;
+    await go('users');
+    await see('1 key range');
+    await auth.addRole('later');
+    await poll();
+    await see('later');
+    await go('users?user=ann');
+    await see('Grant role');
+    await auth.grantRole('ann', 'later');
+    await poll();
+    await see('later');
+    await go('users?role=later');
+    await see('No rights on keys.');
+    await auth.grant('later', 'read', tuplesBelow('queue'));
+    await poll();
+    await see('tuples below ["queue"]');
   }));
 
 test('shows every cell and button of a row when the screen is a phone', () =>
-  withNode(async (node) => {
-    await fill(node);
-    await visit(node.url, async ({ page, go, see, check }) => {
+  visit(
+    filled.url,
+    async ({ page, go, see, check }) => {
       await page.setViewportSize(PHONE);
       for (const [route, text] of Object.entries({ leases: 'Revoke', 'queues?queue=q': 'refused' })) {
         await go(route);
@@ -127,20 +140,22 @@ test('shows every cell and button of a row when the screen is a phone', () =>
         assert.is(await page.evaluate(overflow), 0, route);
         await check(`narrow ${route}`);
       }
-    });
-  }));
+    },
+    REUSING,
+  ));
 
-test('splits keys at the delimiter that most of them have', () =>
-  withNode(async ({ url, store }) => {
-    for (const key of ['user:1', 'user:2', 'a/b']) await store.put(key, '');
-    await visit(url, ({ press }) => press('user:'));
-  }));
+test('splits keys at the delimiter that most of them have', async () => {
+  for (const key of ['user:1', 'user:2']) await filled.store.put(key, '');
+  await visit(filled.url, ({ press }) => press('user:'), REUSING);
+});
 
-test('sends no request when a browser would resolve a name such as ".." to another path', () =>
-  withNode(async (node) => {
-    await fill(node);
-    await node.store.auth.addUser('..', undefined);
-    await visit(`${node.url}#/users?user=..`, ({ see }) => see('A browser cannot address'));
-  }));
+test('sends no request when a browser would resolve a name such as ".." to another path', async () => {
+  await filled.store.auth.addUser('..', undefined);
+  await visit(
+    filled.url,
+    ({ go, see }) => go('users?user=..').then(() => see('A browser cannot address')),
+    REUSING,
+  );
+});
 
 test.run();

@@ -15,7 +15,8 @@ import {
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { closeBrowser, startConsoleNode, visit } from './browser.ts';
-import { keyboardOf, PANEL_FLOWS } from './panel_flows.ts';
+import { keyboardOf } from './keyboard.ts';
+import { PANEL_FLOWS } from './panel_flows.ts';
 
 test.after(closeBrowser);
 test.after(killAll);
