@@ -95,16 +95,16 @@ test('a cluster keeps accepting writes through the lifecycle events of its Kuber
 
   const { leader } = (await statusOf(endpoints))[0]!;
   const leading = founders[leader - 1]!;
-  const startedMs = performance.now();
   leading.signal('SIGTERM');
+  // The kubelet ends a pod that hangs.
+  const kill = setTimeout(() => leading.signal('SIGKILL'), graceMs).unref();
   await eventually('it is unready first', async () => {
     const [status, text] = (await leading.probe('/readyz'))!;
     return status === 503 && /^\[-\]shutdown failed/m.test(text) ? true : undefined;
   });
   assert.equal(await leading.probe('/livez'), [200, 'ok\n']);
   await moreWrites();
-  assert.is(await leading.ended, 0, leading.output);
-  assert.ok(performance.now() - startedMs < graceMs / 2);
+  assert.is(await leading.ended.finally(() => clearTimeout(kill)), 0, leading.output);
   leading.start();
   await waitUntilReady(leading);
 

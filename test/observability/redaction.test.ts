@@ -62,17 +62,12 @@ test('redacts secret fields by name at any depth, and limits the size of the cop
   assert.ok(JSON.stringify(redactValue(circle)).length < 200);
 });
 
-test('redacts long strings quickly', () => {
-  const startedMs = performance.now();
-  for (const text of [
-    'a@'.repeat(500_000),
-    'x://'.repeat(250_000),
-    'password='.repeat(100_000),
-    'basic '.repeat(150_000),
-    `https://${'a'.repeat(900_000)}@`,
-  ])
-    redactText(text);
-  assert.ok(performance.now() - startedMs < 5_000);
+// Quadratic time would be hours for each of these, which the runner reports as a hang.
+test('redacts megabytes of text that almost matches everywhere', () => {
+  for (const text of ['a@'.repeat(2e6), 'x://'.repeat(1e6), 'basic '.repeat(1e6)])
+    assert.ok(redactText(text) === text);
+  for (const text of ['password='.repeat(5e5), `https://${'a'.repeat(4e6)}@`])
+    assert.ok(redactText(text).length < 100);
 });
 
 test.run();

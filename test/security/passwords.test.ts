@@ -1,5 +1,7 @@
 /** Tests password hashes: format, verification and computational cost. */
 
+import crypto from 'node:crypto';
+import { syncBuiltinESMExports } from 'node:module';
 import * as assert from 'uvu/assert';
 import { MAX_PASSWORD_BYTES, SALT_BYTES, ScryptPasswords } from '../../src/security/passwords.ts';
 import { codeOf } from '../outcomes.ts';
@@ -53,21 +55,24 @@ test('treats a password with a trailing NUL byte as a different password', async
 });
 
 test('does the same hashing work for an unknown user as for a wrong password', async () => {
-  const passwords = new ScryptPasswords({ logN: 13, onThisThread: true });
+  const passwords = new ScryptPasswords({ logN: 5, onThisThread: true });
   const hash = await passwords.hash('p', salt);
-  const timed = async (of: Uint8Array | undefined): Promise<number> => {
-    const before = process.cpuUsage();
-    for (let i = 0; i < 8; i++) await passwords.verify('wrong', of);
-    const { user, system } = process.cpuUsage(before);
-    return user + system;
+  const { scryptSync } = crypto;
+  const work: unknown[] = [];
+  crypto.scryptSync = (password, usedSalt, keyBytes, cost) => {
+    work.push([password, keyBytes, cost?.N, cost?.r, cost?.p]);
+    return scryptSync(password, usedSalt, keyBytes, cost);
   };
-  await timed(hash);
-  const wrong = await timed(hash);
-  const nobody = await timed(undefined);
-  assert.ok(
-    nobody > wrong / 3 && nobody < wrong * 3,
-    `${nobody} us of nobody, ${wrong} us of a wrong password`,
-  );
+  syncBuiltinESMExports();
+  try {
+    for (const stored of [hash, undefined]) {
+      await passwords.verify('wrong', stored);
+      assert.equal(work.splice(0), [['wrong', 32, 2 ** 5, 8, 1]]);
+    }
+  } finally {
+    crypto.scryptSync = scryptSync;
+    syncBuiltinESMExports();
+  }
 });
 
 test('rejects password checks above the queue limit, and recovers after the flood', async () => {

@@ -51,8 +51,9 @@ const tlsOptionsFor = ({ certificate: certFile, key: keyFile }: CertificateFiles
 });
 const connectClient = (tls: ConnectOptions['tls'], endpoint = node.tcp): Promise<Store> =>
   connect({ endpoints: [endpoint], tls, timeoutMs: 5_000 });
+/** A client that retries a rejection until its timeout makes the test hang. */
 const connectError = async (tls: ConnectOptions['tls'], endpoint = node.tcp): Promise<string> => {
-  const { code, message } = await failureOf(connectClient(tls, endpoint));
+  const { code, message } = await failureOf(connect({ endpoints: [endpoint], tls, timeoutMs: DAY_MS }));
   return `${code} ${message}`;
 };
 
@@ -66,7 +67,6 @@ test('the client reads and writes over TLS with a certificate given as files or 
 
 test('the client fails immediately with the reason when its TLS connection is rejected', async () => {
   const expired = certificates.issue('old', { nowMs: Date.now() - 100 * DAY_MS, days: 10 });
-  const startedMs = performance.now();
   assert.match(
     await connectError({ caFile: ca.certificate }),
     /^AUTH_FAILED the node requires a client certificate/,
@@ -84,8 +84,6 @@ test('the client fails immediately with the reason when its TLS connection is re
     await connectError({ ...tlsOptionsFor(client), serverName: 'other.example' }),
     /^AUTH_FAILED .*does not match the host name/,
   );
-  // The rejections must be quick: each attempt would take five seconds if it timed out.
-  assert.ok(performance.now() - startedMs < 8_000);
   const plain = await startTestServer();
   assert.match(await connectError({ caFile: ca.certificate }, plain.tcp), /^UNSUPPORTED .*does not use TLS/);
   await plain.stop();
