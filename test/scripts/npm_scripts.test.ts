@@ -8,17 +8,20 @@ import { test } from '../suite.ts';
 const { scripts }: { scripts: Record<string, string> } = JSON.parse(
   readFileSync(join(projectRoot, 'package.json'), 'utf8'),
 );
-const BUILD = 'npm run --silent build';
+const BUILD = 'node scripts/bootstrap.mjs';
 
 /** The compiled programs that the scripts run, without `build/` and the extension. */
 const programs = Object.entries(scripts).flatMap(([name, line]) =>
-  [...line.matchAll(/\bbuild\/(\S+)\.js\b/g)].map(([, path]) => ({ name, path })),
+  [...line.matchAll(/\bbuild\/(\S+)\.js\b/g)].map(([, path]) => ({
+    name,
+    path: path!.replace(/^esm\//, 'src/'),
+  })),
 );
 
 test('every npm script that runs compiled code builds first', () => {
   assert.ok(programs.some(({ name }) => name === 'test'));
   assert.equal(
-    programs.filter(({ name }) => scripts[`pre${name}`] !== BUILD),
+    programs.filter(({ name }) => !scripts[`pre${name}`]?.startsWith(BUILD)),
     [],
   );
 });
@@ -30,6 +33,10 @@ test('every program that an npm script runs has a source file and is compiled', 
     programs.filter(({ path }) => !isBuilt(path)),
     [],
   );
+});
+
+test('an installation and npm start build only the package', () => {
+  for (const name of ['prepare', 'prestart']) assert.is(scripts[name], `${BUILD} package`, name);
 });
 
 test.run();
