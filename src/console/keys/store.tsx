@@ -71,7 +71,8 @@ export function useLive<T>(
 
 export async function readValue(key: Key, revision: number, signal?: AbortSignal) {
   const response = await send('GET', 'kv', { query: { keyBase64: btoa(key), revision }, signal });
-  return new Uint8Array(await response.arrayBuffer());
+  // A blob is read in pieces, while a response joins all its bytes in one task.
+  return new Uint8Array(await (await response.blob()).arrayBuffer());
 }
 
 /** Resolves to null if the key does not exist. Fetches the value only if it differs from `known`. */

@@ -12,10 +12,11 @@ import { seeded } from '../../seeded.ts';
 import { test } from '../../suite.ts';
 import { type HistoryPlan, simulate } from './histories.ts';
 
+const IS_FULL = process.env['KVORUM_FULL'] === '1';
 /** Number of operations on a single key. Checking time grows superlinearly with it. */
-const CONTENDED_OPS = process.env['KVORUM_FULL'] === '1' ? 3_000 : 1_500;
+const CONTENDED_OPS = IS_FULL ? 3_000 : 1_500;
 /** About twice the steps of the hardest history. */
-const MAX_STEPS = 1e9;
+const MAX_STEPS = IS_FULL ? 30_000_000 : 3_500_000;
 
 function check(name: string, plan: HistoryPlan): void {
   const right = simulate(plan, seeded(plan.operations + plan.processes));
