@@ -1,5 +1,5 @@
 /**
- * Opens the configured tree. RocksDB is imported on demand because its binding is an optional dependency. The
+ * Opens the configured tree. RocksDB is imported on demand because its binding is an optional peer. The
  * built-in tables tree flushes and compacts in a worker thread on the real disk, and in time slices on this
  * thread with any other disk.
  */
@@ -13,6 +13,9 @@ import { InlineRunner } from './tables/jobs/job_runner.ts';
 import { WorkerRunner } from './tables/jobs/worker_runner.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
 import type { Tree } from './tree.ts';
+
+/** The entries of a tree's directory that belong to RocksDB (rocksdb/generation.ts). */
+export const ROCKSDB_ENTRY = /^(CURRENT(\.tmp)?|rocksdb-\d+)$/;
 
 /** @throws KvError TREE_UNAVAILABLE, CORRUPT, STORAGE_FAILED, UNAVAILABLE; DiskError */
 export async function openTree(

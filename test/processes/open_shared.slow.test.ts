@@ -214,8 +214,6 @@ test('refuses options that cannot be shared, and creates nothing', async () => {
   await rejects(share(path, { readers: 1 }), 'INVALID_ARGUMENT');
   await rejects(share(path, { config: { storage: { durability: 'relaxed' } } }), 'CONFIG_INVALID');
   assert.not.ok(existsSync(path));
-  await using _owner = await share(path);
-  await rejects(share(path, { config: { storage: { tree: 'rocksdb' } } }), 'CONFIG_INVALID');
 });
 
 test('fails and releases the lock when the socket cannot be created', async () => {

@@ -2,6 +2,7 @@
  * Kills a process while it flushes to a RocksDB tree. The tree must contain only complete flushes, including
  * all acknowledged ones.
  */
+// needs: level-rocksdb
 import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

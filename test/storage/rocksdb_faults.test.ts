@@ -18,7 +18,7 @@ import {
   levelOpen,
   rocksDbError,
 } from '../../src/storage/rocksdb/level_binding.ts';
-import { probeRocksDb } from '../../src/storage/rocksdb/rocksdb_probe.ts';
+import { isUnusablePackage, probeRocksDb } from '../../src/storage/rocksdb/rocksdb_probe.ts';
 import { RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';
 import {
   decodeState,
@@ -53,7 +53,7 @@ test('reports the cause and a remedy when the RocksDB binding aborts during its 
   await withPackage(source, async (packageName) => {
     const error = await failureOf(probeRocksDb({ timers, packageName }));
     assert.is(error.code, 'TREE_UNAVAILABLE');
-    assert.match(error.message, 'SIGABRT');
+    assert.match(error.message, /SIGABRT|exit code 134/);
     assert.match(error.message, 'std::bad_alloc');
     assert.match(error.message, 'storage.tree "tables"');
   });
@@ -63,10 +63,12 @@ test('distinguishes a RocksDB binding that throws, one that hangs and one that i
   await withPackage("throw new Error('no native build was found')", async (packageName) => {
     const error = await failureOf(probeRocksDb({ timers, packageName }));
     assert.match(error.message, 'no native build was found');
+    assert.ok(isUnusablePackage(error));
   });
   await withPackage('for (;;);', async (packageName) => {
     const error = await failureOf(probeRocksDb({ timers, packageName, limitMs: 300 }));
     assert.match(error.message, 'timed out after 300 ms');
+    assert.not.ok(isUnusablePackage(error));
   });
   const missing = await failureOf(probeRocksDb({ timers, packageName: 'kvorum-no-such-package' }));
   assert.is(missing.code, 'TREE_UNAVAILABLE');

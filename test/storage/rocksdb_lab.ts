@@ -5,10 +5,10 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { KvError } from '../../src/foundation/errors.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import type { LevelOpen } from '../../src/storage/rocksdb/level_binding.ts';
+import { isUnusablePackage } from '../../src/storage/rocksdb/rocksdb_probe.ts';
 import { loadRocksDb, RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';
 import { skip } from '../skip.ts';
 
@@ -20,8 +20,8 @@ export async function loadOrSkip(): Promise<LevelOpen | undefined> {
   try {
     return await loadRocksDb(ports.timers);
   } catch (error) {
-    if (!(error instanceof KvError) || error.code !== 'TREE_UNAVAILABLE') throw error;
-    skip(error.message);
+    if (!isUnusablePackage(error)) throw error;
+    skip(`the RocksDB backend is not available: ${error.details['problem']}`);
     return undefined;
   }
 }

@@ -2,6 +2,7 @@
  * Runs the tree conformance suite on RocksDB, plus RocksDB-specific tests of incomplete flushes, directories
  * and corruption.
  */
+// needs: level-rocksdb
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import * as assert from 'uvu/assert';
 import type { StoredRecord } from '../../src/foundation/record.ts';

@@ -1,6 +1,6 @@
 /** Tests the reader threads of an embedded store: the API, its errors and thread termination. */
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
@@ -35,6 +35,7 @@ async function withStore(
   const durability = { durability: 'os', tree, ...config.storage } as const;
   const store = await open({ path, readers, config: { ...config, storage: durability } });
   try {
+    assert.is(existsSync(join(path, 'tree', 'CURRENT')), tree === 'rocksdb');
     await run(store);
   } finally {
     await store.close();

@@ -3,6 +3,7 @@
  * is off because the values are incompressible, and the memtable is as large as Kvorum's. Loading the binding
  * can crash the process, so the parent probes it first.
  */
+import { createRequire } from 'node:module';
 import { z } from 'zod';
 import type { Dataset } from '../data.ts';
 import { assertAbsent, type Durability, type EngineStore, inFlight, type ScanTotals } from '../peer.ts';
@@ -43,9 +44,7 @@ const databaseSchema = z.custom<Database>(
 );
 
 async function openDatabase(directory: string): Promise<Database> {
-  const name = 'level-rocksdb';
-  const module: { readonly default?: unknown } = await import(name);
-  const factory = factorySchema.parse(module.default);
+  const factory = factorySchema.parse(createRequire(import.meta.url)('level-rocksdb'));
   const options = {
     keyEncoding: 'binary',
     valueEncoding: 'binary',

@@ -126,7 +126,7 @@ async function refuseUnshareable({ options, path, config }: OpenSettings): Promi
       'storage.durability is "relaxed", allowed with `shared`: fsync, os. A killed owner would lose writes that other processes have seen',
     );
   const created = (await identityIn(path))?.tree ?? tree;
-  if (created !== tree)
+  if (created === 'rocksdb' && tree !== 'rocksdb')
     throw new KvError(
       'CONFIG_INVALID',
       `storage.tree is "${tree}", but ${path} was created with "${created}"`,

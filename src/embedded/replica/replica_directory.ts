@@ -16,6 +16,7 @@ import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { verifyChecksummed, writeChecksummedJson } from '../../node/directory/checksummed_json.ts';
+import { chooseTree } from '../../node/directory/tree_choice.ts';
 import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { openTree } from '../../storage/open_tree.ts';
@@ -26,7 +27,7 @@ const FILE = 'replica.json';
 const schema = z.object({
   formatVersion: z.literal(1),
   clusterId: z.string(),
-  tree: z.string(),
+  tree: z.enum(['tables', 'rocksdb']),
   terms: z.array(z.object({ term: z.number(), mark: z.string() })),
 });
 
@@ -62,22 +63,25 @@ export async function openReplicaDirectory(
   await refuseOtherData(disk, path);
   await makeDurableDirectory(disk, path);
   const lock = await disk.lock(path, true);
+  let kind = config.storage.tree;
   let newestTerm = -1;
   const record = async (lineage: Lineage): Promise<void> => {
     const newest = lineage.terms.at(-1)?.term ?? 0;
     if (newest <= newestTerm) return;
     const terms = lineage.terms.map(({ term, mark }) => ({ term, mark }));
-    const document = { formatVersion: 1, clusterId: cluster.clusterId, tree: config.storage.tree, terms };
+    const document = { formatVersion: 1, clusterId: cluster.clusterId, tree: kind, terms };
     await writeChecksummedJson(disk, path, FILE, document);
     newestTerm = newest;
   };
   const treePath = `${path}/copy`;
   const open = async (): Promise<Tree> => {
     await makeDurableDirectory(disk, treePath);
-    return openTree(config.storage.tree, disk, treePath, ports, config.storage);
+    return openTree(kind, disk, treePath, ports, config.storage);
   };
   try {
-    let tree = (await disk.exists(treePath)) ? await openIfPartOf(cluster, open, options) : undefined;
+    const known = (await disk.exists(treePath)) ? await readKnown(options) : undefined;
+    kind = await chooseTree(options, known?.tree);
+    let tree = known && (await openIfPartOf(cluster, known, kind, open, options));
     if (tree === undefined) {
       // The old copy must be gone for good before the file names another history.
       if (await disk.exists(treePath)) await disk.removeTree(treePath);
@@ -107,23 +111,30 @@ async function refuseOtherData(disk: Disk, path: string): Promise<void> {
   await refuseForeignDirectory(disk, path);
 }
 
+function discardCopy({ path, logger }: DirectoryOptions, reason: string, error?: unknown): undefined {
+  logger.warn(`discarding the replica's copy, because ${reason}`, { path, error });
+}
+
+async function readKnown(options: DirectoryOptions): Promise<z.infer<typeof schema> | undefined> {
+  const text = new TextDecoder().decode(await options.disk.readFile(`${options.path}/${FILE}`));
+  try {
+    return verifyChecksummed(JSON.parse(text), schema);
+  } catch (error) {
+    return discardCopy(options, `${FILE} is corrupt or from a newer release`, error);
+  }
+}
+
 /** Returns the existing copy if the cluster's history contains its last entry. */
 async function openIfPartOf(
   { clusterId, lineage }: ClusterHistory,
+  known: z.infer<typeof schema>,
+  kind: Tree['kind'],
   open: () => Promise<Tree>,
-  { disk, path, config, logger }: DirectoryOptions,
+  options: DirectoryOptions,
 ): Promise<Tree | undefined> {
-  const discard = (reason: string, error?: unknown): undefined =>
-    void logger.warn(`discarding the replica's copy, because ${reason}`, { path, error });
-  const text = new TextDecoder().decode(await disk.readFile(`${path}/${FILE}`));
-  let known: z.infer<typeof schema>;
-  try {
-    known = verifyChecksummed(JSON.parse(text), schema);
-  } catch (error) {
-    return discard(`${FILE} is corrupt or from a newer release`, error);
-  }
+  const discard = (reason: string, error?: unknown): undefined => discardCopy(options, reason, error);
   if (known.clusterId !== clusterId) return discard(`it belongs to cluster ${known.clusterId}`);
-  if (known.tree !== config.storage.tree) return discard('storage.tree has changed');
+  if (known.tree !== kind) return discard('storage.tree has changed');
   let tree: Tree;
   try {
     tree = await open();

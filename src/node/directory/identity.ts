@@ -1,5 +1,6 @@
 /**
- * The node identity stored in a data directory. It is written once at creation and checked at every start.
+ * The node identity stored in a data directory. It is written at creation and checked at every start. Only
+ * `tree` ever changes (rocksdb_conversion.ts).
  *
  *     node.json := { formatVersion, clusterId, nodeId, tree, configuration, promote, checksum }
  *
@@ -94,12 +95,17 @@ export async function readIdentity(disk: Disk, path: string): Promise<Identity |
 }
 
 export async function writeIdentity(disk: Disk, path: string, identity: Identity): Promise<void> {
+  // Write the epoch record first: node.json without it looks like a directory that predates epochs.
+  await writeFirstRecord(disk, path, identity);
+  await replaceIdentity(disk, path, identity);
+}
+
+/** Atomically writes node.json alone. */
+export async function replaceIdentity(disk: Disk, path: string, identity: Identity): Promise<void> {
   const { clusterId, nodeId, tree, promote } = identity;
   const configuration: unknown = JSON.parse(
     new TextDecoder().decode(encodeConfiguration(identity.configuration)),
   );
-  // Write the epoch record first: node.json without it looks like a directory that predates epochs.
-  await writeFirstRecord(disk, path, identity);
   const document = { formatVersion: FORMAT_VERSION, clusterId, nodeId, tree, configuration, promote };
   await writeChecksummedJson(disk, path, FILE, document);
 }

@@ -33,7 +33,7 @@ import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts'
 import { StorageEngine } from '../../storage/engine/engine.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
-import { openTree } from '../../storage/open_tree.ts';
+import { openTree, ROCKSDB_ENTRY } from '../../storage/open_tree.ts';
 import { mayRetainMemtables, processMemory, versionCacheBytes } from '../../storage/process_memory.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
@@ -56,6 +56,7 @@ import { type Identity, readIdentity, writeIdentity } from './identity.ts';
 import { recordRelease, withReleaseHint } from './last_release.ts';
 import { LevelMark } from './level_mark.ts';
 import { LineageRecord } from './lineage_record.ts';
+import { chooseTree } from './tree_choice.ts';
 
 /** Holds the new cluster's node.json while `kvorum recover` installs its files (recover.ts). */
 export const RECOVERY_DIRECTORY = 'recovery';
@@ -91,6 +92,8 @@ interface OpenStorageOptions {
   readonly create: () => Promise<Identity>;
   readonly logger?: Logger | undefined;
   readonly publisher?: MemtablePublisher | undefined;
+  /** Fails instead of converting a RocksDB directory. */
+  readonly keepsRocksDb?: boolean | undefined;
 }
 
 /** @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, TREE_UNAVAILABLE, NO_SPACE, STORAGE_FAILED */
@@ -136,19 +139,27 @@ async function openLocked(
   for (const name of ['log', 'tree', 'snapshots']) await makeDurableDirectory(disk, `${path}/${name}`);
   let identity = await readIdentity(disk, path);
   const isNew = identity === undefined;
-  if (identity === undefined) {
-    identity = await options.create();
-    await writeIdentity(disk, path, identity);
-  }
-  if (identity.tree !== config.storage.tree) {
+  if (identity?.tree === 'rocksdb' && config.storage.tree !== 'rocksdb') {
     throw new KvError(
       'CONFIG_INVALID',
-      `storage.tree is "${config.storage.tree}", but ${path} was created with "${identity.tree}", and the backend of a data directory cannot be changed: set storage.tree (--tree) to "${identity.tree}", or use an empty directory`,
+      `storage.tree is "${config.storage.tree}", but ${path} was created with "${identity.tree}": set storage.tree (--tree) to "${identity.tree}", or use an empty directory`,
     );
+  }
+  const kind = await chooseTree(options, identity?.tree);
+  if (identity === undefined) {
+    identity = { ...(await options.create()), tree: kind };
+    await writeIdentity(disk, path, identity);
   }
   await checkTreeVersion(disk, path, identity);
   const log = await openLog(options, identity);
   opened.push(log);
+  if (
+    identity.tree === 'rocksdb' ||
+    (await disk.list(`${path}/tree`)).some((name) => ROCKSDB_ENTRY.test(name))
+  ) {
+    const { settleTree } = await import('./rocksdb_conversion.ts');
+    identity = await settleTree(options, identity, kind, log);
+  }
   const snapshots = await SnapshotStore.open({ disk, path: `${path}/snapshots` });
   opened.push(snapshots);
   const context: TreeRecoveryContext = { disk, path, identity, log, snapshots };

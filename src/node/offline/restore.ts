@@ -30,6 +30,7 @@ import { recordRelease } from '../directory/last_release.ts';
 import { markNewLog } from '../directory/level_mark.ts';
 import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
+import { chooseTree } from '../directory/tree_choice.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { levelCommand, refuseNewerLevel, SUPPORTED_LEVEL } from '../upgrade/features.ts';
 import { buildDirectoryAtomically, createLogAt } from './new_directory.ts';
@@ -65,7 +66,8 @@ interface RestoreResult {
  * @throws KvError INVALID_ARGUMENT (non-empty directory or invalid number), CORRUPT, NOT_FOUND, NO_SPACE,
  * STORAGE_FAILED
  */
-export async function restoreDirectory(options: RestoreOptions): Promise<RestoreResult> {
+export async function restoreDirectory(given: RestoreOptions): Promise<RestoreResult> {
+  const options = await withChosenTree(given);
   const { disk, file } = options;
   return buildDirectoryAtomically(options, async (tempPath) => {
     if (!(await disk.exists(file))) throw new KvError('NOT_FOUND', `snapshot file not found: ${file}`);
@@ -76,6 +78,14 @@ export async function restoreDirectory(options: RestoreOptions): Promise<Restore
       await reader.close();
     }
   });
+}
+
+async function withChosenTree<T extends NewDirectoryOptions>(options: T): Promise<T> {
+  const { config } = options;
+  return {
+    ...options,
+    config: { ...config, storage: { ...config.storage, tree: await chooseTree(options) } },
+  };
 }
 
 async function buildDataDirectory(
@@ -138,10 +148,11 @@ export interface PointInTimeRestoreResult {
  *
  * @throws KvError as restoreDirectory and openAtPointInTime
  */
-export function restoreToPointInTime(
-  options: NewDirectoryOptions,
+export async function restoreToPointInTime(
+  given: NewDirectoryOptions,
   past: PointInTimeSource,
 ): Promise<PointInTimeRestoreResult> {
+  const options = await withChosenTree(given);
   const { disk, ports, config } = options;
   return buildDirectoryAtomically(options, async (tempPath) => {
     const store = await openAtPointInTime({ disk, path: `${tempPath}/tree`, ports, config }, past);
@@ -169,11 +180,12 @@ export function restoreToPointInTime(
  * @param digest Identifies the source's content.
  * @throws KvError as restoreDirectory; IMPORT_FAILED
  */
-export function restoreImported(
-  options: NewDirectoryOptions,
+export async function restoreImported(
+  given: NewDirectoryOptions,
   digest: Uint8Array,
   steps: AsyncIterable<ImportStep>,
 ): Promise<Omit<RestoreResult, 'records'>> {
+  const options = await withChosenTree(given);
   const { disk, ports, config, bumpRevision } = options;
   return buildDirectoryAtomically(options, async (tempPath) => {
     const path = `${tempPath}/tree`;

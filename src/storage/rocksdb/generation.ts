@@ -66,6 +66,34 @@ export class Generation {
   }
 }
 
+/**
+ * Lists the databases, and names the active one. Without one, only the first database can exist.
+ * @throws KvError CORRUPT; DiskError
+ */
+export async function findGenerations(
+  disk: Disk,
+  path: string,
+): Promise<{ readonly numbers: readonly number[]; readonly current: number | undefined }> {
+  const names = await disk.list(path);
+  const numbers = names.flatMap((name) => DIRECTORY.exec(name)?.[1] ?? []).map(Number);
+  if (!names.includes('CURRENT')) {
+    if (numbers.some((number) => number !== 1)) throw missingCurrentError(path);
+    return { numbers, current: undefined };
+  }
+  const text = Buffer.from(await disk.readFile(`${path}/CURRENT`)).toString('latin1');
+  const match = DIRECTORY.exec(text.endsWith('\n') ? text.slice(0, -1) : '');
+  if (match === null)
+    throw new KvError('CORRUPT', `${path}/CURRENT does not contain a valid RocksDB directory name`);
+  const current = Number(match[1]);
+  if (!numbers.includes(current))
+    throw new KvError('CORRUPT', `${path}/CURRENT points to rocksdb-${current}, which is missing`);
+  return { numbers, current };
+}
+
+export function missingCurrentError(path: string): KvError {
+  return new KvError('CORRUPT', `${path} contains a RocksDB database, but the CURRENT file is missing`);
+}
+
 export class GenerationFiles {
   readonly #disk: Disk;
   readonly #path: string;
@@ -83,11 +111,8 @@ export class GenerationFiles {
    */
   async openCurrent(): Promise<Generation> {
     await this.#disk.makeDirectory(this.#path);
-    const numbers = await this.#listGenerations();
-    const current = await this.#readCurrent();
-    if (current === undefined) return this.#openFirst(numbers);
-    if (!numbers.includes(current))
-      throw new KvError('CORRUPT', `${this.#path}/CURRENT points to rocksdb-${current}, which is missing`);
+    const { numbers, current } = await findGenerations(this.#disk, this.#path);
+    if (current === undefined) return this.#openFirst();
     const generation = await this.#openDatabase(current, false);
     for (const number of numbers) if (number !== current) await this.remove(number);
     return generation;
@@ -125,34 +150,14 @@ export class GenerationFiles {
   /**
    * Handles a missing CURRENT. That file is written before first use, so any flushed data means corruption.
    */
-  async #openFirst(numbers: readonly number[]): Promise<Generation> {
-    const missing = new KvError(
-      'CORRUPT',
-      `${this.#path} contains a RocksDB database, but the CURRENT file is missing`,
-    );
-    if (numbers.some((number) => number !== 1)) throw missing;
+  async #openFirst(): Promise<Generation> {
     const generation = await this.#openDatabase(1, true);
     if ((await generation.readState()) !== undefined) {
       await generation.close();
-      throw missing;
+      throw missingCurrentError(this.#path);
     }
     await this.makeCurrent(1);
     return generation;
-  }
-
-  async #readCurrent(): Promise<number | undefined> {
-    const path = `${this.#path}/CURRENT`;
-    if (!(await this.#disk.exists(path))) return undefined;
-    const text = Buffer.from(await this.#disk.readFile(path)).toString('latin1');
-    const match = DIRECTORY.exec(text.endsWith('\n') ? text.slice(0, -1) : '');
-    if (match === null)
-      throw new KvError('CORRUPT', `${path} does not contain a valid RocksDB directory name`);
-    return Number(match[1]);
-  }
-
-  async #listGenerations(): Promise<number[]> {
-    const matches = (await this.#disk.list(this.#path)).map((name) => DIRECTORY.exec(name));
-    return matches.filter((match) => match !== null).map((match) => Number(match[1]));
   }
 
   async #openDatabase(number: number, createIfMissing: boolean): Promise<Generation> {

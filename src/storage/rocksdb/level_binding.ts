@@ -46,6 +46,7 @@ export type LevelOpen = (directory: string, createIfMissing: boolean) => Promise
 
 const METHODS = ['batch', 'getMany', 'iterator', 'approximateSize', 'close'] as const;
 const MIB = 1024 * 1024;
+/** reader/ must be able to read whatever RocksDB writes with these. */
 const OPTIONS = {
   keyEncoding: 'binary',
   valueEncoding: 'binary',

@@ -2,15 +2,24 @@
  * Tests in a child process whether level-rocksdb can be loaded. Its prebuilt binary from 2021 aborts the
  * process with an uncatchable `std::bad_alloc` on some Node builds, including official builds of Node 20.12,
  * 22 and 24.
+ *
+ * Invariant: a failure that may pass never marks the package as unusable, which leads to a one-way conversion.
  */
 import { spawn } from 'node:child_process';
+import { existsSync } from 'node:fs';
 // The package path is passed as an argument, so that bundlers do not try to resolve it.
 import nodeModule from 'node:module';
+import { isAbsolute, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 
-const SCRIPT = "require(process.argv[1]); process.stdout.write('loaded');";
+const SCRIPT =
+  "const fs = require('fs'); fs.writeSync(1, 'started'); require(process.argv[1]); fs.writeSync(1, 'loaded');";
+const CRASH_SIGNAL = /^SIG(ABRT|SEGV|ILL|TRAP|FPE)$/;
+/** Faults of the machine, as Node and the dynamic linker report them. */
+const MACHINE_FAULT =
+  /\bE(AGAIN|NOMEM|[MN]FILE|IO|ACCES|PERM|BUSY)\b|out of memory|cannot allocate|failed to map|too many open|temporarily unavailable|permission denied|input\/output error/i;
 const PROBE_TIMEOUT_MS = 30_000;
 const MAX_OUTPUT_BYTES = 4096;
 
@@ -21,38 +30,67 @@ export interface ProbeOptions {
   readonly limitMs?: number;
 }
 
+function unusableError(problem: string, remedy: string): KvError {
+  return new KvError(
+    'TREE_UNAVAILABLE',
+    `the RocksDB backend is not available: ${problem}. Either ${remedy}, or start the store's program or server, which converts it to storage.tree "tables".`,
+    { details: { reason: 'unusable', problem } },
+  );
+}
+
+/** Returns true if the probe found that the package is not installed, or that this Node cannot load it. */
+export function isUnusablePackage(error: unknown): error is KvError {
+  return error instanceof KvError && error.details['reason'] === 'unusable';
+}
+
 /**
  * Tries to load the package in a child process.
  * @returns The URL from which to import the package.
- * @throws KvError TREE_UNAVAILABLE with the cause and a remedy.
+ * @throws KvError TREE_UNAVAILABLE if the package is unusable, or the test was inconclusive.
  */
 export async function probeRocksDb(options: ProbeOptions): Promise<string> {
-  const packageName = options.packageName ?? 'level-rocksdb';
-  let path: string;
+  const name = options.packageName ?? 'level-rocksdb';
   try {
-    path = nodeModule
-      .createRequire(import.meta.url ?? pathToFileURL(`${process.cwd()}/`).href)
-      .resolve(packageName);
+    const path = findPackage(name);
+    if (path === undefined)
+      throw unusableError(`the package ${name} is not installed`, `npm install ${name}@5`);
+    const problem = await loadInChild(path, options.timers, options.limitMs ?? PROBE_TIMEOUT_MS);
+    if (problem === undefined) return pathToFileURL(path).href;
+    throw unusableError(
+      `${name} cannot be loaded by Node ${process.version} (${problem})`,
+      'run a Node that its binary works on',
+    );
   } catch (cause) {
-    throw treeUnavailableError(
-      `the package ${packageName} is not installed`,
-      `npm install ${packageName}@5`,
-      cause,
+    if (isUnusablePackage(cause)) throw cause;
+    throw new KvError(
+      'TREE_UNAVAILABLE',
+      `cannot test whether ${name} loads (${messageOf(cause)}): try again, or uninstall it to use the built-in tables`,
+      { cause },
     );
   }
-  const problem = await loadInChild(path, options.timers, options.limitMs ?? PROBE_TIMEOUT_MS);
-  if (problem !== undefined) {
-    throw treeUnavailableError(
-      `${packageName} cannot be loaded by Node ${process.version} (${problem})`,
-      'build it from source for this Node (npm rebuild rocksdb --build-from-source) or run a Node that its binary works on',
-    );
-  }
-  return pathToFileURL(path).href;
 }
 
-/** Returns a description of the failure, or undefined if the package loaded. */
+/** Also searches from the main script, because a linked or bundled Kvorum does not lie beside its peers. */
+function findPackage(name: string): string | undefined {
+  const main = process.argv[1] ?? '';
+  const origins = [import.meta.url ?? pathToFileURL(`${process.cwd()}/`).href];
+  // With `node .`, the main script is a directory.
+  if (isAbsolute(main)) origins.push(join(main, 'index.js'));
+  for (const origin of origins) {
+    const { resolve } = nodeModule.createRequire(origin);
+    try {
+      return resolve(name);
+    } catch (error) {
+      // Node reports a package that it cannot read as missing, for example without a free file descriptor.
+      if (resolve.paths(name)?.some((folder) => existsSync(join(folder, name, 'package.json')))) throw error;
+    }
+  }
+  return undefined;
+}
+
+/** Returns why the package does not load, or undefined if it does. Rejects if the package is not at fault. */
 function loadInChild(path: string, timers: Timers, limitMs: number): Promise<string | undefined> {
-  return new Promise((resolve) => {
+  return new Promise((resolve, reject) => {
     // Set the input type explicitly, because NODE_OPTIONS may change it.
     const child = spawn(process.execPath, ['--input-type=commonjs', '-e', SCRIPT, path], {
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -64,21 +102,27 @@ function loadInChild(path: string, timers: Timers, limitMs: number): Promise<str
       timedOut = true;
       child.kill('SIGKILL');
     });
-    child.stdout.on('data', (chunk) => {
+    // Without free file descriptors, the child has no streams.
+    child.stdout?.on('data', (chunk) => {
       if (stdout.length < MAX_OUTPUT_BYTES) stdout += String(chunk);
     });
-    child.stderr.on('data', (chunk) => {
+    child.stderr?.on('data', (chunk) => {
       if (stderr.length < MAX_OUTPUT_BYTES) stderr += String(chunk);
     });
-    const end = (problem: string | undefined) => {
+    child.on('error', (error) => {
       limit.cancel();
-      resolve(problem);
-    };
-    child.on('error', (error) => end(error.message));
+      reject(error);
+    });
     child.on('close', (code, signal) => {
-      if (timedOut) end(`timed out after ${limitMs} ms`);
-      else if (code === 0 && stdout.includes('loaded')) end(undefined);
-      else end([signal ?? `exit code ${code}`, errorLine(stderr)].filter(Boolean).join(': '));
+      limit.cancel();
+      const problem = [signal ?? `exit code ${code}`, errorLine(stderr)].filter(Boolean).join(': ');
+      // A process that is killed on Windows exits with 1 and prints nothing.
+      const hasCrashed =
+        signal === null ? code !== 0 && (code !== 1 || stderr !== '') : CRASH_SIGNAL.test(signal);
+      if (timedOut) reject(new Error(`timed out after ${limitMs} ms`));
+      else if (code === 0 && stdout.includes('loaded')) resolve(undefined);
+      else if (hasCrashed && stdout.includes('started') && !MACHINE_FAULT.test(stderr)) resolve(problem);
+      else reject(new Error(problem));
     });
   });
 }
@@ -87,12 +131,4 @@ function loadInChild(path: string, timers: Timers, limitMs: number): Promise<str
 function errorLine(stderr: string): string {
   const lines = stderr.split('\n').filter((line) => line.trim() !== '');
   return (lines.find((line) => /Error|what\(\)|abort/i.test(line)) ?? lines.at(-1) ?? '').trim();
-}
-
-function treeUnavailableError(what: string, remedy: string, cause?: unknown): KvError {
-  return new KvError(
-    'TREE_UNAVAILABLE',
-    `the RocksDB backend is not available: ${what}. Either use storage.tree "tables" (in a new directory), or ${remedy}.`,
-    { cause },
-  );
 }

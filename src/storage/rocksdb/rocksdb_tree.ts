@@ -53,14 +53,18 @@ interface RocksDbTreeOptions {
   readonly binding?: LevelOpen;
 }
 
+let loaded: LevelOpen | undefined;
+
 /**
- * Probes and loads level-rocksdb.
+ * Probes and loads level-rocksdb, unless it is loaded already.
  * @throws KvError TREE_UNAVAILABLE with the cause and a remedy.
  */
 export async function loadRocksDb(timers: Timers): Promise<LevelOpen> {
+  if (loaded !== undefined) return loaded;
   const url = await probeRocksDb({ timers });
   const binding: unknown = await import(/* webpackIgnore: true */ url);
-  return levelOpen(binding);
+  loaded = levelOpen(binding);
+  return loaded;
 }
 
 export class RocksDbTree implements Tree {

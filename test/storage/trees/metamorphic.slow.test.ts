@@ -3,6 +3,7 @@
  *
  * KVORUM_TREE_MS sets the time budget per tree. KVORUM_TREE_SEED sets the first seed.
  */
+// needs: level-rocksdb
 import { firstSeed, timeBudgetMs } from '../../budget.ts';
 import { test } from '../../suite.ts';
 import { runSeed } from './metamorphic_run.ts';

@@ -5,6 +5,7 @@
  * KVORUM_TREE_SEEDS sets the number of seeds. KVORUM_TREE_SEED runs a single seed. KVORUM_TREE_PROGRAM
  * replays the program that a failure printed.
  */
+// needs: level-rocksdb
 
 import * as assert from 'uvu/assert';
 import { test } from '../../suite.ts';

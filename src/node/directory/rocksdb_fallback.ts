@@ -1,0 +1,47 @@
+/**
+ * Decides which tree a directory gets when `storage.tree` is "rocksdb". Imported only in that case.
+ *
+ * Invariants:
+ * - A directory that has the built-in tables keeps them.
+ * - The tables replace RocksDB only if its package is certain not to load, and never without a warning.
+ */
+import { type Logger, processWarnings } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
+import { isUnusablePackage } from '../../storage/rocksdb/rocksdb_probe.ts';
+import { loadRocksDb } from '../../storage/rocksdb/rocksdb_tree.ts';
+import type { Tree } from '../../storage/tree.ts';
+
+export interface FallbackOptions {
+  readonly path: string;
+  readonly ports: Ports;
+  readonly logger?: Logger | undefined;
+  /** Fails instead of giving up RocksDB. */
+  readonly keepsRocksDb?: boolean | undefined;
+}
+
+/**
+ * @param existing The directory's tree, or undefined if it is new.
+ * @throws KvError TREE_UNAVAILABLE if the package may load at another time
+ */
+export async function rocksDbOrTables(
+  { path, ports, logger = processWarnings, keepsRocksDb }: FallbackOptions,
+  existing: Tree['kind'] | undefined,
+): Promise<Tree['kind']> {
+  let what = `${path} has the built-in tables and keeps them: remove the setting`;
+  if (existing !== 'tables') {
+    try {
+      await loadRocksDb(ports.timers);
+      return 'rocksdb';
+    } catch (error) {
+      if (!isUnusablePackage(error) || keepsRocksDb) throw error;
+      const action = existing === undefined ? `creating ${path} with` : `converting ${path} to`;
+      what = `${error.details['problem']}: ${action} the built-in tables, which it keeps from now on`;
+    }
+  }
+  const message = `storage.tree is "rocksdb", but ${what}`;
+  // The default logger drops warnings.
+  if (logger === processWarnings) emitWarning(message, 'KVORUM_ROCKSDB_FALLBACK');
+  else logger.warn(message, { path });
+  return 'tables';
+}
