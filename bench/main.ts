@@ -8,6 +8,8 @@
 import { cpus } from 'node:os';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../src/foundation/errors.ts';
+import { realPorts } from '../src/foundation/real_ports.ts';
+import { probeRocksDb } from '../src/storage/rocksdb/rocksdb_probe.ts';
 import { APPLICATION_SECTIONS, run as applications } from './applications/run.ts';
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
@@ -210,6 +212,8 @@ async function main(): Promise<void> {
   let parsed: Arguments;
   try {
     parsed = parse();
+    // Without the binding, the store would fall back to its own tables.
+    if (process.env[TREE_VARIABLE] === 'rocksdb') await probeRocksDb({ timers: realPorts().timers });
   } catch (error) {
     console.error(
       `bench: ${error instanceof Error ? error.message : String(error)}\n--help shows the options`,

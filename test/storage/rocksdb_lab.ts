@@ -10,6 +10,7 @@ import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import type { LevelOpen } from '../../src/storage/rocksdb/level_binding.ts';
 import { isUnusablePackage } from '../../src/storage/rocksdb/rocksdb_probe.ts';
 import { loadRocksDb, RocksDbTree } from '../../src/storage/rocksdb/rocksdb_tree.ts';
+import { requireBinaries } from '../binaries.ts';
 import { skip } from '../skip.ts';
 
 export const ports = realPorts();
@@ -21,7 +22,7 @@ export async function loadOrSkip(): Promise<LevelOpen | undefined> {
     return await loadRocksDb(ports.timers);
   } catch (error) {
     if (!isUnusablePackage(error)) throw error;
-    skip(`the RocksDB backend is not available: ${error.details['problem']}`);
+    if (requireBinaries(['level-rocksdb']) !== undefined) skip(`the RocksDB backend is not available: ${error.details['problem']}`);
     return undefined;
   }
 }

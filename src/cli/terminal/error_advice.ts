@@ -277,8 +277,8 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     unsure: true,
   },
   TREE_UNAVAILABLE: {
-    means: '`storage.tree` is `rocksdb`, and that package is not installed or its binary does not load.',
-    help: 'npm install level-rocksdb',
+    means: '`level-rocksdb` does not load and the directory was not converted, or its storage backend was removed.',
+    help: 'Try again, or start the store without that package to convert it.',
   },
   UNSUPPORTED: { means: 'The operation is not supported; the message says why.' },
   NOT_FOUND: { means: 'The requested resource does not exist.' },

@@ -140,7 +140,7 @@ const storage = z.strictObject({
   tree: z
     .enum(['tables', 'rocksdb'])
     .default('tables')
-    .describe('Storage engine. `rocksdb` needs the optional package `level-rocksdb`.'),
+    .describe('Storage engine. Without a usable `level-rocksdb`, `rocksdb` becomes `tables` for good.'),
   durability: z
     .enum(['fsync', 'os', 'relaxed'])
     .default('fsync')

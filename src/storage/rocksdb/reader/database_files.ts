@@ -8,7 +8,7 @@
  * - Nothing is written.
  * - The rows are the result of a prefix of the write batches: replay ends at the first missing one.
  * - Memory holds the logs, which RocksDB limits to two write buffers. Each level, and each table of level 0,
- *   adds one open file, its index and one block.
+ *   adds one open file, its index and the blocks read ahead.
  */
 import type { Disk } from '../../disk/disk.ts';
 import { compareWrites, corruptFileError, Fields, type Write } from './encoding.ts';

@@ -30,6 +30,7 @@ const FORMAT_AND_MAGIC = Buffer.from('04000000f7cff485b741e288', 'hex');
 const CRC32C = 1;
 const SNAPPY = 1;
 const TRAILER_BYTES = 5;
+const READ_AHEAD_BYTES = 256 * 1024;
 const KEY_SUFFIX_BYTES = 8;
 
 /** A table as the manifest describes it. */
@@ -46,19 +47,20 @@ export async function* readTable(disk: Disk, table: TableFile): AsyncGenerator<W
   try {
     if (file.sizeBytes() !== table.sizeBytes)
       throw corruptFileError(table.path, 0, `${file.sizeBytes()} bytes, expected ${table.sizeBytes}`);
-    const footer = await readRange(file, Math.max(0, table.sizeBytes - FOOTER_BYTES), FOOTER_BYTES);
+    const read = rangeReader(file);
+    const footer = await read(Math.max(0, table.sizeBytes - FOOTER_BYTES), FOOTER_BYTES);
     if (
       footer.fixed(1) !== CRC32C ||
       !footer.bytes.subarray(-FORMAT_AND_MAGIC.length).equals(FORMAT_AND_MAGIC)
     )
       throw footer.corrupt('damaged footer, or unsupported table format');
-    const expected = await readWriteCount(file, await readBlock(file, footer));
-    const index = await readBlock(file, footer);
+    const expected = await readWriteCount(read, await readBlock(read, footer));
+    const index = await readBlock(read, footer);
     let count = 0;
     while (index.hasMore) {
       if (index.varint() !== 0) throw index.corrupt('unsupported index encoding');
       index.lengthPrefixed();
-      const block = await readBlock(file, index);
+      const block = await readBlock(read, index);
       const writes = entriesOf(block).map(([key, value]) => parseWrite(block, key, value));
       if (writes.length === 0) throw block.corrupt('empty data block');
       if (count === 0 && compareWrites(writes[0]!, table.smallest) !== 0)
@@ -80,32 +82,42 @@ export function parseWrite(source: Fields, dataKey: Buffer, value: Buffer | unde
 }
 
 /** Also rejects meta blocks that would change the meaning of the data, such as range deletions. */
-async function readWriteCount(file: DiskFile, metaindex: Fields): Promise<number> {
+async function readWriteCount(read: ReadRange, metaindex: Fields): Promise<number> {
   let count: Buffer | undefined;
   for (const [key, handle] of entriesOf(metaindex)) {
     const name = String(key);
     if (name.startsWith('fullfilter.')) continue;
     if (name !== 'rocksdb.properties') throw metaindex.corrupt(`unsupported block ${JSON.stringify(name)}`);
-    const properties = entriesOf(await readBlock(file, metaindex.over(handle)));
+    const properties = entriesOf(await readBlock(read, metaindex.over(handle)));
     count = properties.find(([property]) => String(property) === 'rocksdb.num.entries')?.[1];
   }
   if (count === undefined) throw metaindex.corrupt('missing table properties');
   return metaindex.over(count).varint();
 }
 
-async function readRange(file: DiskFile, offset: number, length: number): Promise<Fields> {
-  if (offset + length <= file.sizeBytes()) {
-    const bytes = Buffer.allocUnsafe(length);
-    if ((await file.read(bytes, offset)) === length) return new Fields(bytes, file.path, offset);
-  }
-  throw corruptFileError(file.path, offset, 'a block extends past the end of the file');
+type ReadRange = (offset: number, length: number) => Promise<Fields>;
+
+/** Reads ahead, because data blocks follow each other. Bytes that it has returned stay valid. */
+function rangeReader(file: DiskFile): ReadRange {
+  let ahead = Buffer.alloc(0);
+  let start = 0;
+  return async (offset, length) => {
+    const left = file.sizeBytes() - offset;
+    if (length > left) throw corruptFileError(file.path, offset, 'a block extends past the end of the file');
+    if (offset < start || offset + length > start + ahead.length) {
+      const bytes = Buffer.allocUnsafe(Math.min(left, Math.max(length, READ_AHEAD_BYTES)));
+      ahead = bytes.subarray(0, await file.read(bytes, offset));
+      start = offset;
+    }
+    return new Fields(ahead.subarray(offset - start, offset - start + length), file.path, offset);
+  };
 }
 
 /** Consumes a handle, and returns the entries of its block. */
-async function readBlock(file: DiskFile, handle: Fields): Promise<Fields> {
+async function readBlock(read: ReadRange, handle: Fields): Promise<Fields> {
   const offset = handle.varint();
   const size = handle.varint();
-  const stored = await readRange(file, offset, size + TRAILER_BYTES);
+  const stored = await read(offset, size + TRAILER_BYTES);
   const body = stored.take(size);
   const compression = stored.fixed(1);
   if (stored.fixed(4) !== maskedCrc(stored.bytes.subarray(0, size + 1)))
