@@ -22,7 +22,8 @@ export async function loadOrSkip(): Promise<LevelOpen | undefined> {
     return await loadRocksDb(ports.timers);
   } catch (error) {
     if (!isUnusablePackage(error)) throw error;
-    if (requireBinaries(['level-rocksdb']) !== undefined) skip(`the RocksDB backend is not available: ${error.details['problem']}`);
+    if (requireBinaries(['level-rocksdb']) !== undefined)
+      skip(`the RocksDB backend is not available: ${error.details['problem']}`);
     return undefined;
   }
 }

@@ -277,7 +277,8 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
     unsure: true,
   },
   TREE_UNAVAILABLE: {
-    means: '`level-rocksdb` does not load and the directory was not converted, or its storage backend was removed.',
+    means:
+      '`level-rocksdb` does not load and the directory was not converted, or its storage backend was removed.',
     help: 'Try again, or start the store without that package to convert it.',
   },
   UNSUPPORTED: { means: 'The operation is not supported; the message says why.' },
