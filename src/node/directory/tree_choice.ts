@@ -1,17 +1,46 @@
-/** Chooses a directory's tree. Loads RocksDB's code only if the settings ask for RocksDB. */
+/**
+ * Chooses a directory's tree. Loads RocksDB's code only if `storage.tree` asks for it.
+ *
+ * Invariants:
+ * - A directory that has the built-in tables keeps them.
+ * - The tables replace RocksDB only if its package is certain not to load, and never without a warning.
+ */
+import { type Logger, processWarnings } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import type { Tree } from '../../storage/tree.ts';
-import type { FallbackOptions } from './rocksdb_fallback.ts';
+
+interface ChoiceOptions {
+  readonly config: Config;
+  readonly path: string;
+  readonly ports: Ports;
+  readonly logger?: Logger | undefined;
+  /** Fails instead of giving up RocksDB. */
+  readonly keepsRocksDb?: boolean | undefined;
+}
 
 /**
- * @param existing The directory's tree, unless it is new.
- * @throws KvError TREE_UNAVAILABLE
+ * @param existing The directory's tree, or undefined if it is new.
+ * @throws KvError TREE_UNAVAILABLE if the package may load at another time
  */
 export async function chooseTree(
-  options: FallbackOptions & { readonly config: Config },
+  { config, path, ports, logger = processWarnings, keepsRocksDb }: ChoiceOptions,
   existing?: Tree['kind'],
 ): Promise<Tree['kind']> {
-  if (options.config.storage.tree === 'tables') return 'tables';
-  const { rocksDbOrTables } = await import('./rocksdb_fallback.ts');
-  return rocksDbOrTables(options, existing);
+  if (config.storage.tree === 'tables') return 'tables';
+  let what = `${path} has the built-in tables and keeps them: remove the setting`;
+  if (existing !== 'tables') {
+    const { tryLoadRocksDb } = await import('../../storage/rocksdb/rocksdb_tree.ts');
+    const error = await tryLoadRocksDb(ports.timers);
+    if (error === undefined) return 'rocksdb';
+    if (keepsRocksDb) throw error;
+    const action = existing === undefined ? `creating ${path} with` : `converting ${path} to`;
+    what = `${error.details['problem']}: ${action} the built-in tables, which it keeps from now on`;
+  }
+  const message = `storage.tree is "rocksdb", but ${what}`;
+  // The default logger drops warnings.
+  if (logger === processWarnings) emitWarning(message, 'KVORUM_ROCKSDB_FALLBACK');
+  else logger.warn(message, { path });
+  return 'tables';
 }

@@ -3,7 +3,7 @@
  * process with an uncatchable `std::bad_alloc` on some Node builds, including official builds of Node 20.12,
  * 22 and 24.
  *
- * Invariant: a failure that may pass never marks the package as unusable, which leads to a one-way conversion.
+ * Invariant: a failure that may pass never marks the package as unusable, which starts a one-way conversion.
  */
 import { spawn } from 'node:child_process';
 import { existsSync } from 'node:fs';

@@ -34,7 +34,7 @@ import {
   levelOpen,
   rocksDbError,
 } from './level_binding.ts';
-import { probeRocksDb } from './rocksdb_probe.ts';
+import { isUnusablePackage, probeRocksDb } from './rocksdb_probe.ts';
 import { removeRows, removeSuperseded } from './row_cleaner.ts';
 import { encodeRowKey, encodeRowValue, encodeState, RECORDS_END, STATE_KEY } from './row_codec.ts';
 import { everyRow, NEXT, newestRecord, RowsSnapshot, STOP, scanRows, versionRows } from './row_reader.ts';
@@ -65,6 +65,17 @@ export async function loadRocksDb(timers: Timers): Promise<LevelOpen> {
   const binding: unknown = await import(/* webpackIgnore: true */ url);
   loaded = levelOpen(binding);
   return loaded;
+}
+
+/** Like `loadRocksDb`, but returns the error if the package is certain not to load. */
+export async function tryLoadRocksDb(timers: Timers): Promise<KvError | undefined> {
+  try {
+    await loadRocksDb(timers);
+    return undefined;
+  } catch (error) {
+    if (isUnusablePackage(error)) return error;
+    throw error;
+  }
 }
 
 export class RocksDbTree implements Tree {

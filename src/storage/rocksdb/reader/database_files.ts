@@ -1,6 +1,6 @@
 /**
- * Reads a RocksDB database without the binding, by merging its tables and write-ahead logs. It knows only what
- * RocksDB 6.17 writes with the options of level_binding.ts.
+ * Reads a RocksDB database without the binding, by merging its tables and write-ahead logs. It knows only
+ * what RocksDB 6.17 writes with the options of level_binding.ts.
  *
  *     log record := sequence:u64 count:u32 (0 key | 1 key value)*
  *

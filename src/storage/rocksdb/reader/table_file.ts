@@ -10,7 +10,7 @@
  *     handle      := offset size
  *     data key    := key type:u8 sequence:u56
  *
- * Numbers without a type are varints. The metaindex names the filter, which is not needed, and the properties.
+ * Numbers without a type are varints. The metaindex names the filter, which is unused, and the properties.
  *
  * Invariant: a block is used only after its checksum is verified.
  */
