@@ -35,8 +35,6 @@ export interface EmbeddedNodeOptions {
   readonly publisher?: MemtablePublisher | undefined;
   /** Also refuses a sole voter that has learners, and a node whose log adds members. */
   readonly refusesMember?: boolean | undefined;
-  /** Fails instead of converting a RocksDB directory. */
-  readonly keepsRocksDb?: boolean | undefined;
 }
 
 /**
@@ -64,7 +62,6 @@ export async function startEmbeddedNode(options: EmbeddedNodeOptions): Promise<K
     batching: 'turn',
     embedded: true,
     publisher,
-    keepsRocksDb: options.keepsRocksDb,
     onEnd: (error) => {
       fatalError = error;
     },

@@ -42,8 +42,6 @@ export interface NodeOptions {
   readonly tracer?: Tracer | undefined;
   /** Shares the engine's memory with reader threads. */
   readonly publisher?: MemtablePublisher | undefined;
-  /** Fails instead of converting a RocksDB directory. */
-  readonly keepsRocksDb?: boolean | undefined;
   /** Additional metrics for the node's status. */
   readonly metrics?: MetricsSource | undefined;
   /** Called on the leader after an automatic member replacement. */

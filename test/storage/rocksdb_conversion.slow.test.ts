@@ -102,11 +102,16 @@ test('gives a new or restored directory the tables, and warns a program that has
   }
 });
 
-test('does not convert for check, for --data, or when the setting is "tables"', async () => {
+test('converts for a command with --data, which worked with the package', async () => {
+  const path = extracted();
+  await (await routeToDirectory(path, {})).close();
+  assert.is((await readIdentity(realDisk, path))?.tree, 'tables');
+});
+
+test('does not convert for check, or when the setting is "tables"', async () => {
   const path = extracted();
   const before = filesOf(path);
   assert.is((await checkDirectory(realDisk, path, () => undefined)).node.tree, 'rocksdb');
-  await rejects(routeToDirectory(path, {}), 'TREE_UNAVAILABLE');
   await rejects(open({ path }), 'CONFIG_INVALID');
   await rejects(open({ path, shared: true }), 'CONFIG_INVALID');
   assert.equal(filesOf(path), before);

@@ -27,7 +27,7 @@ const MAX_IDLE_POLLS = 25;
 /** What the node's own work shows as, and the standard streams, which show even while they are idle. */
 const INCONCLUSIVE_RESOURCE = /^(FSReq|CloseReq|Immediate|MessagePort|PipeWrap|TTYWrap|.*WriteWrap)/;
 
-export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger' | 'keepsRocksDb'>;
+export type OwnerOptions = Pick<EmbeddedNodeOptions, 'path' | 'config' | 'logger'>;
 
 export interface Owner {
   readonly node: KvorumNode;
@@ -37,9 +37,9 @@ export interface Owner {
 }
 
 /** @throws KvError as `startEmbeddedNode` */
-export async function startOwner({ path, config, logger, keepsRocksDb }: OwnerOptions): Promise<Owner> {
+export async function startOwner({ path, config, logger }: OwnerOptions): Promise<Owner> {
   const disk = new SharedDisk();
-  const node = await startEmbeddedNode({ path, config, logger, disk, keepsRocksDb, refusesMember: true });
+  const node = await startEmbeddedNode({ path, config, logger, disk, refusesMember: true });
   const { socket, failure } = disk;
   if (socket === undefined) {
     await node.stop();

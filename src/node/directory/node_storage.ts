@@ -92,8 +92,6 @@ interface OpenStorageOptions {
   readonly create: () => Promise<Identity>;
   readonly logger?: Logger | undefined;
   readonly publisher?: MemtablePublisher | undefined;
-  /** Fails instead of converting a RocksDB directory. */
-  readonly keepsRocksDb?: boolean | undefined;
 }
 
 /** @throws KvError LOCKED, CORRUPT, CONFIG_INVALID, TREE_UNAVAILABLE, NO_SPACE, STORAGE_FAILED */

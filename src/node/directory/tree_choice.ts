@@ -16,8 +16,6 @@ interface ChoiceOptions {
   readonly path: string;
   readonly ports: Ports;
   readonly logger?: Logger | undefined;
-  /** Fails instead of giving up RocksDB. */
-  readonly keepsRocksDb?: boolean | undefined;
 }
 
 /**
@@ -25,7 +23,7 @@ interface ChoiceOptions {
  * @throws KvError TREE_UNAVAILABLE if the package may load at another time
  */
 export async function chooseTree(
-  { config, path, ports, logger = processWarnings, keepsRocksDb }: ChoiceOptions,
+  { config, path, ports, logger = processWarnings }: ChoiceOptions,
   existing?: Tree['kind'],
 ): Promise<Tree['kind']> {
   if (config.storage.tree === 'tables') return 'tables';
@@ -34,7 +32,6 @@ export async function chooseTree(
     const { tryLoadRocksDb } = await import('../../storage/rocksdb/rocksdb_tree.ts');
     const error = await tryLoadRocksDb(ports.timers);
     if (error === undefined) return 'rocksdb';
-    if (keepsRocksDb) throw error;
     const action = existing === undefined ? `creating ${path} with` : `converting ${path} to`;
     what = `${error.details['problem']}: ${action} the built-in tables, which it keeps from now on`;
   }
