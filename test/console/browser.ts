@@ -50,7 +50,7 @@ export interface Visit {
   go(route: string): Promise<void>;
   /** Runs axe-core on what the page shows now. `name` is for messages and pictures. */
   check(name: string): Promise<void>;
-  /** Spares the wait for the page's next polls. Call it after a change that the page must notice by itself. */
+  /** Skips the wait for the next polls. Call it after a change that the page must notice by itself. */
   poll(): Promise<void>;
   logIn(user: string, password: string): Promise<void>;
   /** Presses the button with exactly this name. While a dialog is open, it must be in the dialog. */

@@ -1,11 +1,11 @@
-/** Functions that the tests add to the page. They are text, because the tests are compiled without the DOM. */
+/** Functions that the tests add to the page. They are text, because the tests have no DOM types. */
 
 export interface PageTools {
   /** Empties the storage, and goes to a route without a view: `reusable`, or `used` after a login. */
   leaveView(): Promise<void>;
   /** Ends the waits between polls now. The 30 s between counts are not such a wait. */
   pollNow(): void;
-  /** Estimates the presses of Tab that reach the element: negative for Shift+Tab, 0 only if it has the focus. */
+  /** Estimates the presses of Tab that reach the element: negative for Shift+Tab, 0 only if focused. */
   tabsTo(element: unknown): number;
 }
 

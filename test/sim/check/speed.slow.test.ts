@@ -1,5 +1,5 @@
 /**
- * Bounds the checker's work with 100,000 operations on 50 keys, and with thousands of contended operations on one
+ * Tests checker speed with 100,000 operations on 50 keys, and with thousands of contended operations on one
  * key. Each history is checked both intact and with a violation at the end.
  *
  * The limit is in steps of the search, which do not depend on the machine.
