@@ -1,26 +1,31 @@
 /**
  * Tests `signal` and `timeoutMs` of every call, on an embedded store and on a network client. Each is tested
- * with a healthy store and with an unresponsive one.
+ * with a healthy store and with an unresponsive one. Calls on an unresponsive store run in virtual time.
  */
 
 import { getEventListeners } from 'node:events';
 import * as assert from 'uvu/assert';
+import { connectWith } from '../../src/client/connect_with.ts';
 import { createStore } from '../../src/client/store.ts';
 import type { CallOptions, Store } from '../../src/client/types/store_types.ts';
 import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import { KvError } from '../../src/foundation/errors.ts';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
-import { connect, open } from '../../src/index.ts';
+import type { TimerHandle } from '../../src/foundation/ports.ts';
+import { open } from '../../src/index.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
 import { test } from '../suite.ts';
+import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep } from '../waiting.ts';
 import { EVERY_CALL, prepare, type StoreCall } from './every_call.ts';
 import { FaultyProxy } from './faulty_proxy.ts';
 
-/** A cancelled or timed-out call must end within this time. */
+useVirtualTime({ paced: true });
+
+/** A cancelled or timed-out call on an unresponsive store must end within this virtual time. */
 const SETTLE_LIMIT_MS = 1_000;
 const HUGE_TIMEOUTS_MS = [2 ** 31, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY];
 /**
@@ -35,6 +40,12 @@ interface Subject {
   works(run: (store: Store) => Promise<void>): Promise<void>;
   /** Calls `run` with a store that hangs on every call that needs another node. */
   stuck(run: (store: Store) => Promise<void>): Promise<void>;
+}
+
+/** Lets virtual time run about five times as fast, for work that waits only for timeouts. */
+function hurried(work: Promise<void>): Promise<void> {
+  const timer = setInterval(() => blockFor(4), 1);
+  return work.finally(() => clearInterval(timer));
 }
 
 const embedded: Subject = {
@@ -64,7 +75,7 @@ const embedded: Subject = {
         maxSessionResults: limits.maxSessionResults,
       });
       try {
-        await run(store);
+        await hurried(run(store));
       } finally {
         // Close the leader's store too: it keeps the lease of its lock alive.
         await Promise.all([store.close(), leader.store.close()]);
@@ -89,7 +100,7 @@ async function withServer(run: (proxy: FaultyProxy, store: Store) => Promise<voi
     },
   });
   proxy.target = clientListen;
-  const store = await connect({ endpoints: [proxy.address] });
+  const store = await connectWith({ endpoints: [proxy.address] }, testPorts);
   try {
     await prepare(store);
     await run(proxy, store);
@@ -106,7 +117,7 @@ const clustered: Subject = {
   stuck: (run) =>
     withServer(async (proxy, store) => {
       proxy.toServer = () => false;
-      await run(store);
+      await hurried(run(store));
       proxy.toServer = () => true;
       proxy.cut();
     }),
@@ -116,9 +127,11 @@ type Outcome = { readonly value: unknown } | { readonly error: KvError };
 
 /** Returns the outcome of a call. Fails the test if the call is slow or throws anything but a KvError. */
 async function outcome(call: StoreCall, store: Store, options: CallOptions, when: string): Promise<Outcome> {
-  let timer: NodeJS.Timeout | undefined;
+  let timer: TimerHandle | undefined;
   const late = new Promise<never>((_resolve, reject) => {
-    timer = setTimeout(() => reject(new Error(`${call.name}, ${when}: not over yet`)), SETTLE_LIMIT_MS * 5);
+    timer = testPorts.timers.after(SETTLE_LIMIT_MS * 5, () =>
+      reject(new Error(`${call.name}, ${when}: not over yet`)),
+    );
   });
   const ended = call.run(store, options).then(
     (value): Outcome => ({ value }),
@@ -130,7 +143,7 @@ async function outcome(call: StoreCall, store: Store, options: CallOptions, when
   try {
     return await Promise.race([ended, late]);
   } finally {
-    clearTimeout(timer);
+    timer?.cancel();
   }
 }
 
@@ -237,11 +250,11 @@ for (const { name, works, stuck } of [embedded, clustered]) {
         if (call.endsQuietly) return undefined;
         for (const timeoutMs of [0, 1, 20]) {
           const { signal } = new AbortController();
-          const beganMs = performance.now();
+          const beganMs = testPorts.clock.monotonicMs();
           const code = codeOf(await outcome(call, store, { timeoutMs, signal }, `timeoutMs ${timeoutMs}`));
           if (code !== 'fine' && !TIMEOUT_CODES.includes(code))
             return `ended with ${code} for ${timeoutMs} ms`;
-          const tookMs = performance.now() - beganMs;
+          const tookMs = testPorts.clock.monotonicMs() - beganMs;
           if (tookMs > SETTLE_LIMIT_MS) return `took ${Math.round(tookMs)} ms of ${timeoutMs}`;
           const left = checkListenerLeak(signal);
           if (left !== undefined) return left;

@@ -1,13 +1,20 @@
 /** Tests `connect({ reads })` on three voters and a learner, by counting which of them answer. */
 // waits: for probes, which a node gets once a second
 import * as assert from 'uvu/assert';
+import { connectWith } from '../../src/client/connect_with.ts';
 import { connect, KvError, type Store, stringCodec } from '../../src/index.ts';
 import { rejects } from '../outcomes.ts';
 import { type LinkedMember, LinkedMembers } from '../server/linked_members.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 
-type Texts = Store<string, string, string>;
+// The clients and the links use virtual time, so a stalled machine expires no read.
+useVirtualTime({ paced: true });
+/** Clients compare expiry times with their wall clock, so it must be that of the nodes. */
+const ports = { ...testPorts, clock: { ...testPorts.clock, wallMs: Date.now } };
+
+type Texts = Store<string, string, Uint8Array>;
 const LEVELS = ['linearizable', 'sequential', 'eventual'] as const;
 type Level = (typeof LEVELS)[number];
 /** Below the two seconds after which an attempt is given up without hedging. */
@@ -26,7 +33,7 @@ test.after(() => members.stop());
 
 async function client(reads?: 'leader' | 'spread' | 'nearest'): Promise<Texts> {
   const endpoints = members.endpoints.slice(0, 1);
-  const store = await connect({ endpoints, reads, keys: 'utf8', codec: stringCodec, timeoutMs: 20_000 });
+  const store = (await connectWith({ endpoints, reads, timeoutMs: 20_000 }, ports)).withCodec(stringCodec);
   await store.put('k', 'v');
   return store;
 }
@@ -42,7 +49,12 @@ async function servers(store: Texts, level: Level = 'linearizable'): Promise<Lin
 /** Reads until exactly these members answer. A read that fails or crawls meanwhile fails the test. */
 function untilServedBy(store: Texts, wanted: readonly LinkedMember[], level?: Level): Promise<void> {
   const ids = (some: readonly LinkedMember[]): string => `${some.map(({ server }) => server.nodeId).sort()}`;
-  const holds = async (): Promise<boolean> => ids(await servers(store, level)) === ids(wanted);
+  const holds = async (): Promise<boolean> => {
+    if (ids(await servers(store, level)) === ids(wanted)) return true;
+    // The choice changes only with the next probe.
+    await sleep(50);
+    return false;
+  };
   return until(holds, `${level} reads on ${ids(wanted)}`, 30_000);
 }
 

@@ -1,6 +1,7 @@
 /**
  * Tests failover in a three-node `kvorum local` cluster: killing the leader under load, and restarting the
- * whole cluster after a clean stop and after a kill.
+ * whole cluster after a clean stop and after a kill. node/write_pause.test.ts bounds the pause, in virtual
+ * time.
  */
 
 import * as assert from 'uvu/assert';
@@ -18,8 +19,6 @@ import {
   temporaryDirectory,
 } from './processes.ts';
 import { contents, RecordedWriter } from './recorded_writer.ts';
-
-const LONGEST_PAUSE_MS = 1_500;
 
 const data = temporaryDirectory();
 const basePort = await localBasePort(3);
@@ -42,30 +41,24 @@ async function allContents(): Promise<string[][]> {
   return Promise.all(cluster.endpoints.map((endpoint) => contents(endpoint)));
 }
 
-test('loses no acknowledged write and pauses under 1.5 s when the leader is killed three times', async () => {
+test('loses no acknowledged write, and resumes on the two other nodes, when the leader is killed three times', async () => {
   cluster = await startLocal(3, data, basePort);
   const writer = await RecordedWriter.start(cluster.endpoints);
   const pausesMs: number[] = [];
   let lastTerm = 0;
   for (let round = 0; round < 3; round++) {
-    const before = writer.acknowledged;
-    await eventually('writes to go on', () => (writer.acknowledged > before + 200 ? true : undefined));
+    await writer.progress(200);
     const nodes = await waitForLeader();
     const leader = nodes.find(({ role }) => role === 'leader')!;
     assert.ok(leader.term > lastTerm, 'a killed leader is followed by one of a later term');
     lastTerm = leader.term;
     writer.takeLongestPauseMs();
-    const atKill = writer.acknowledged;
+    // While `kvorum local` is paused, it cannot restart the killed node.
+    signal(cluster.command.pid, 'SIGSTOP');
     signal(leader.pid, 'SIGKILL');
-    await eventually('a write after the kill', () => (writer.acknowledged > atKill + 200 ? true : undefined));
+    await writer.progress(200).finally(() => signal(cluster.command.pid, 'SIGCONT'));
     pausesMs.push(Math.round(writer.takeLongestPauseMs()));
-    // `kvorum local` restarts the killed node automatically.
-    await eventually('the killed node to be back', async () => {
-      const back = (await statusOf(cluster.endpoints)).find(({ id }) => id === leader.id);
-      if (back === undefined || back.pid === leader.pid) return undefined;
-      killOnExit(back.pid);
-      return back;
-    });
+    await writer.throttledDuring(waitForRestart(leader, round + 1));
   }
   console.log(`pauses of the writer: ${pausesMs.join(', ')} ms; acknowledged: ${writer.acknowledged}`);
   await writer.stop();
@@ -76,8 +69,16 @@ test('loses no acknowledged write and pauses under 1.5 s when the leader is kill
   assert.equal(one, two);
   assert.equal(one, three);
   await writer.close();
-  assert.ok(Math.max(...pausesMs) < LONGEST_PAUSE_MS, `the longest pause was ${Math.max(...pausesMs)} ms`);
 });
+
+/** Waits until `kvorum local` has restarted `restarts` nodes, and the killed one responds. */
+async function waitForRestart(killed: NodeStatus, restarts: number): Promise<void> {
+  const back = await eventually('the killed node to be back', async () => {
+    if (cluster.command.stderr.split('is back as pid').length <= restarts) return undefined;
+    return (await statusOf(cluster.endpoints)).find(({ id, pid }) => id === killed.id && pid !== killed.pid);
+  });
+  killOnExit(back.pid);
+}
 
 /**
  * Waits until all three nodes respond and one is the leader. Applied indexes rarely match under load, so they
@@ -113,11 +114,8 @@ test('keeps every acknowledged write when all nodes are killed under load', asyn
   for (const pid of pids) signal(pid, 'SIGKILL');
   await cluster.command.ended;
   await eventually('the nodes to be gone', () => (pids.some(alive) ? undefined : true));
-  cluster = await startLocal(3, data, basePort);
-  const atRestart = writer.acknowledged;
-  await eventually('the same client to go on', () =>
-    writer.acknowledged > atRestart + 100 ? true : undefined,
-  );
+  cluster = await writer.throttledDuring(startLocal(3, data, basePort));
+  await writer.progress(100);
   await writer.stop();
   await writer.verify();
   await waitForConvergence();

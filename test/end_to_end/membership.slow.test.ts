@@ -8,7 +8,7 @@ import { connect } from '../../src/index.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { eventually, sleep, until } from '../waiting.ts';
 import {
   killAll,
   kvorum,
@@ -94,16 +94,12 @@ async function assertSameContents(endpoints: string[]): Promise<void> {
 test('scales from one node to three and back under load without losing acknowledged writes', async () => {
   const first = await start(0);
   const writer = await RecordedWriter.start([endpointOf(0)], { valueBytes: 1_000 });
-  const goesOn = (): Promise<unknown> => {
-    const before = writer.acknowledged;
-    return eventually('writes to go on', () => (writer.acknowledged > before + 300 ? true : undefined));
-  };
-  await goesOn();
-  const second = await start(1, ['--join', endpointOf(0)]);
+  await writer.progress(300);
+  const second = await writer.throttledDuring(start(1, ['--join', endpointOf(0)]));
   await waitForNode(endpointOf(0), second.id, isVoter);
-  const third = await start(2, ['--join', endpointOf(1)]);
+  const third = await writer.throttledDuring(start(2, ['--join', endpointOf(1)]));
   await waitForNode(endpointOf(0), third.id, isVoter);
-  await goesOn();
+  await writer.progress(300);
   const members = JSON.parse((await succeeds(['member', 'list', '--json'], endpointOf(2))).stdout).members;
   assert.equal(
     members.map(({ id, role }: { id: number; role: string }) => [id, role]),
@@ -113,15 +109,15 @@ test('scales from one node to three and back under load without losing acknowled
   // Transfer leadership to the third node, to test removing a leader.
   await succeeds(['move-leader', String(third.id)], endpointOf(0));
   await waitForNode(endpointOf(0), third.id, ({ role }) => role === 'leader');
-  await goesOn();
+  await writer.progress(300);
   await succeeds(['member', 'remove', String(third.id)], endpointOf(0));
   const removed = await third.command.ended;
   assert.is(removed.status, 0, removed.stderr);
   assert.match(removed.stderr, /was removed from its cluster/);
-  await goesOn();
+  await writer.progress(300);
   await succeeds(['member', 'remove', String(second.id)], endpointOf(0));
   assert.is((await second.command.ended).status, 0);
-  await goesOn();
+  await writer.progress(300);
   const nodes = await statusOf([endpointOf(0)]);
   assert.equal(
     nodes.map(({ id, role }) => [id, role]),
@@ -154,14 +150,15 @@ test('a new node and a node behind the compacted log both catch up by snapshot',
   const segments = (): string[] => readdirSync(`${data}/node-1/log`).filter((name) => name.endsWith('.log'));
   // Write until the leader has deleted every segment that could hold the third node's next entry.
   const old = segments();
-  const began = performance.now();
   let round = 0;
-  while (segments().some((name) => old.includes(name))) {
-    // The leader retains the log for an unresponsive follower for a few seconds.
-    assert.ok(performance.now() - began < 60_000, `the log was not cut: ${segments().length} segments`);
+  const isTruncated = async (): Promise<boolean> => {
     round++;
     await Promise.all(Array.from({ length: 20 }, (_, i) => store.put(`big/${i}`, value + round)));
-  }
+    // The leader retains the log for an unresponsive follower for a few seconds, however much is written.
+    await sleep(200);
+    return !segments().some((name) => old.includes(name));
+  };
+  await until(isTruncated, 'the log to be truncated', 60_000);
   const { revision } = await store.put('last', 'one');
   await store.close();
 

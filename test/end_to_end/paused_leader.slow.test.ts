@@ -1,13 +1,13 @@
 /**
  * A leader that resumes after a five-second pause (a suspended VM, a long GC) must neither serve stale reads
- * nor lose writes.
+ * nor lose writes. node/write_pause.test.ts bounds the writer's pause, in virtual time.
  */
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { connect, type Store } from '../../src/index.ts';
 import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { eventually, sleep } from '../waiting.ts';
 import {
   killAll,
   killOnExit,
@@ -20,6 +20,7 @@ import {
 import { contents, RecordedWriter } from './recorded_writer.ts';
 
 const PAUSE_MS = 5_000;
+const MARKS = 50;
 
 test('a leader paused for 5 s serves no stale linearizable read and loses no acknowledged write', async () => {
   const cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
@@ -33,21 +34,22 @@ test('a leader paused for 5 s serves no stale linearizable read and loses no ack
   await eventually('writes', () => (writer.acknowledged > 300 ? true : undefined));
 
   writer.takeLongestPauseMs();
-  const asleepMs = performance.now();
   signal(leader.pid, 'SIGSTOP');
+  const pause = sleep(PAUSE_MS);
   const earlyReads = Array.from({ length: 20 }, () => read(reader));
-  let marked = 0;
-  while (performance.now() - asleepMs < PAUSE_MS) {
+  // The others elect a leader, and the writer moves to it, before the old one resumes.
+  await writer.progress(300);
+  const pauseMs = writer.takeLongestPauseMs();
+  let floor = 0;
+  while (floor < MARKS) {
     try {
-      await mark.put('mark', String(marked + 1));
-      marked++;
+      await mark.put('mark', String(floor + 1));
+      floor++;
     } catch (error) {
       if (!(error instanceof KvError && error.retryable)) throw error;
     }
   }
-  const pauseMs = writer.takeLongestPauseMs();
-  assert.ok(marked > 0, 'the others elected a leader and took writes meanwhile');
-  const floor = marked;
+  await writer.throttledDuring(pause);
   signal(leader.pid, 'SIGCONT');
   const lateReads = Array.from({ length: 50 }, () => read(reader));
   // Reads that started after the mark was acknowledged must see it. Earlier reads may return any value up to
@@ -71,7 +73,6 @@ test('a leader paused for 5 s serves no stale linearizable read and loses no ack
     return same ? true : undefined;
   });
   console.log(`pause of the writer: ${Math.round(pauseMs)} ms; acknowledged: ${writer.acknowledged}`);
-  assert.ok(pauseMs < 3_000, `the writer waited ${pauseMs} ms`);
   await Promise.all([writer.close(), mark.close(), reader.close()]);
   await cluster.command.stop();
 });

@@ -8,8 +8,10 @@
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
 import { connect, type Store } from '../../src/index.ts';
+import { eventually, sleep } from '../waiting.ts';
 
 const ATTEMPT_MS = 10_000;
+const THROTTLED_PAUSE_MS = 50;
 
 interface Lane {
   readonly key: string;
@@ -23,6 +25,7 @@ export class RecordedWriter {
   readonly #lanes: Lane[];
   readonly #valueBytes: number;
   #running = true;
+  #isThrottled = false;
   #lastMs = performance.now();
   #longestPauseMs = 0;
   #failures: unknown[] = [];
@@ -51,6 +54,24 @@ export class RecordedWriter {
     return this.#lanes.reduce((sum, lane) => sum + lane.acknowledged, 0);
   }
 
+  /** Waits until more than `count` further writes are acknowledged, and one in every lane. */
+  async progress(count: number): Promise<void> {
+    const total = this.acknowledged + count;
+    const before = this.#lanes.map(({ acknowledged }) => acknowledged);
+    await eventually(`${count} more writes`, () => {
+      const hasEveryLane = this.#lanes.every(({ acknowledged }, at) => acknowledged > before[at]!);
+      return (hasEveryLane && this.acknowledged > total) || undefined;
+    });
+  }
+
+  /** Writes at a low rate during a wait, such as for a process to start, which full load would only prolong. */
+  throttledDuring<T>(wait: Promise<T>): Promise<T> {
+    this.#isThrottled = true;
+    return wait.finally(() => {
+      this.#isThrottled = false;
+    });
+  }
+
   /** Longest time between two acknowledgements since the last call. */
   takeLongestPauseMs(): number {
     const pauseMs = Math.max(this.#longestPauseMs, performance.now() - this.#lastMs);
@@ -60,6 +81,7 @@ export class RecordedWriter {
 
   async #write(lane: Lane): Promise<void> {
     while (this.#running) {
+      if (this.#isThrottled) await sleep(THROTTLED_PAUSE_MS);
       const number = lane.acknowledged + 1;
       lane.tried = number;
       try {

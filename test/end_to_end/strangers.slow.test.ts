@@ -16,10 +16,9 @@ const CLOSED_WITHIN_MS = 15_000;
  * Sends bytes and waits until the server closes the connection. With `half`, the client half-closes it, as if
  * it had died mid-frame.
  */
-function sendAndAwaitClose(port: number, bytes: Uint8Array, half = false): Promise<number> {
+function sendAndAwaitClose(port: number, bytes: Uint8Array, half = false): Promise<void> {
   return new Promise((resolve, reject) => {
     const socket = dial(port, '127.0.0.1');
-    const startedMs = performance.now();
     const timer = setTimeout(() => {
       socket.destroy();
       reject(
@@ -31,7 +30,7 @@ function sendAndAwaitClose(port: number, bytes: Uint8Array, half = false): Promi
     socket.on('error', () => undefined);
     socket.on('close', () => {
       clearTimeout(timer);
-      resolve(performance.now() - startedMs);
+      resolve();
     });
     socket.resume();
     if (half) socket.end(bytes);

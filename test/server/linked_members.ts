@@ -6,6 +6,7 @@ import { type Server, startServer } from '../../src/server/start_server.ts';
 import type { ServiceCall } from '../../src/service/pipeline.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
+import { testPorts } from '../virtual_time.ts';
 import { until } from '../waiting.ts';
 
 const addressOf = (port: number): string => `127.0.0.1:${port}`;
@@ -24,7 +25,7 @@ class Link {
       const to = connect({ port: target, host: '127.0.0.1', noDelay: true });
       to.pipe(from);
       from.on('data', (chunk) => {
-        this.#held.push({ to, chunk, atMs: performance.now() });
+        this.#held.push({ to, chunk, atMs: testPorts.clock.monotonicMs() });
         this.#deliver();
       });
       for (const socket of [from, to]) {
@@ -40,7 +41,7 @@ class Link {
   }
 
   #deliver(): void {
-    const dueMs = performance.now() - this.delayMs;
+    const dueMs = testPorts.clock.monotonicMs() - this.delayMs;
     while (!this.isPaused && this.#held[0] !== undefined && this.#held[0].atMs <= dueMs) {
       const { to, chunk } = this.#held.shift()!;
       if (!to.destroyed) to.write(chunk);

@@ -221,26 +221,32 @@ testEach(
   async (store) => {
     const { revision } = await store.put('other', '');
     const controller = new AbortController();
-    const options = { prefix: 'p/', progressMs: 10, signal: controller.signal };
-    const [near, far] = [1, 4].map((ahead) => {
+    const options = { prefix: 'p/', signal: controller.signal };
+    const watch = (ahead: number, progressMs: number) => {
       const seen: string[] = [];
       const ended = (async () => {
-        for await (const update of store.watchRevisions({ ...options, fromRevision: revision + ahead }))
+        for await (const update of store.watchRevisions({
+          ...options,
+          progressMs,
+          fromRevision: revision + ahead,
+        }))
           seen.push(`${update.type} ${update.revision - revision}`);
       })();
       return { seen, ended };
-    });
-    // A node reports progress unasked only every 5 s.
+    };
+    const [near, far, unasked] = [watch(1, 10), watch(4, 10), watch(1, 3_600_000)];
     for (let ahead = 1; ahead <= 4; ahead++) {
       await store.put('other', '');
-      await until(() => near!.seen.includes(`progress ${ahead}`), 'progress', 3_000);
+      await until(() => near.seen.includes(`progress ${ahead}`), 'progress');
     }
-    await until(() => far!.seen.includes('progress 4'));
+    await until(() => far.seen.includes('progress 4'));
     controller.abort();
-    await Promise.all([near!.ended, far!.ended]);
+    await Promise.all([near.ended, far.ended, unasked.ended]);
+    // A node also reports progress to all watches every 5 s, which must not be what the others saw.
+    assert.not.ok([1, 2, 3].every((ahead) => unasked.seen.includes(`progress ${ahead}`)));
     // Resuming after the revision just before the start repeats nothing, so that one may be reported.
     assert.equal(
-      [near!.seen.filter((one) => one !== 'progress 0'), far!.seen.filter((one) => one !== 'progress 3')],
+      [near.seen.filter((one) => one !== 'progress 0'), far.seen.filter((one) => one !== 'progress 3')],
       [[1, 2, 3, 4].map((ahead) => `progress ${ahead}`), ['progress 4']],
     );
   },
