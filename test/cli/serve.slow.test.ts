@@ -5,15 +5,15 @@
 import { closeSync, openSync, readdirSync, readFileSync, statSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { connect } from '../../src/client/connect.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
+import { MAIN, PACKED_MAIN } from '../end_to_end/entry_points.ts';
 import {
   Command,
   killAll,
   killOnExit,
   kvorum,
   localBasePort,
-  MAIN,
-  PACKED_MAIN,
   type ProcessResult,
   reuseCommandProcess,
   serve,
@@ -150,9 +150,9 @@ test('kvorum check passes an intact directory and finds a flipped bit in log, ma
     storage: { memtableSizeBytes: MIB, checkpointLogBytes: MIB, segmentSizeBytes: 256 * 1024 },
   };
   const node = await serve({ data, clientPort, peerPort, config });
-  const value = Buffer.alloc(200_000, 'v');
-  for (let i = 0; i < 12; i++)
-    await kvorum(['put', `key-${i}`, '-', '--endpoints', node.endpoint], { input: value });
+  const store = await connect({ endpoints: [node.endpoint], timeoutMs: 30_000 });
+  for (let i = 0; i < 12; i++) await store.put(`key-${i}`, Buffer.alloc(200_000, 'v'));
+  await store.close();
   const tables = (): string[] => readdirSync(`${data}/tree/tables`).filter((name) => name.endsWith('.kvt'));
   await eventually('a table', () => (tables().length > 0 ? true : undefined));
   await node.command.stop();
@@ -206,6 +206,7 @@ test('kvorum local starts a cluster, prints usage, restarts a dead node and stop
   const before = await statusOf(endpoints);
   const victim = before.find(({ role }) => role === 'follower')!;
   process.kill(victim.pid, 'SIGKILL');
+  await eventually('the restart', () => command.stderr.includes('is back') || undefined);
   const back = await eventually('the node to be back', async () =>
     (await statusOf(endpoints)).find(({ id, pid }) => id === victim.id && pid !== victim.pid),
   );

@@ -9,6 +9,7 @@ import {
   Command,
   killAll,
   kvorum,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   temporaryDirectory,
@@ -18,6 +19,8 @@ import { freePorts } from '../free_ports.ts';
 import { skipUnlessLinux } from '../skip.ts';
 import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
+
+reuseCommandProcess();
 
 const directory = temporaryDirectory();
 let node: ServedNode;

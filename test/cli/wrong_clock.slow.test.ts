@@ -1,7 +1,6 @@
 /** Tests the commands that name a time against a server whose clock, or whose caller's clock, is wrong. */
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
 import * as assert from 'uvu/assert';
 import { ClusterLogSource } from '../../src/backup/archiver/log_source.ts';
 import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
@@ -12,12 +11,12 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import { startArchiver } from '../backup/archive_lab.ts';
+import { MEASURABLE_MAIN } from '../end_to_end/entry_points.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 
 const HOUR_MS = 3_600_000;
-const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
 const UNDO = ['restore', '--into-cluster', '--prefix', 'app/', '--exact', '--yes'];
 const data = temporaryDirectory();
 const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: 'none' } };
@@ -26,8 +25,10 @@ const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0
 function run(address: string, args: readonly string[], aheadMs = 0): Promise<string> {
   const skew = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${aheadMs};`;
   return new Promise((resolve) =>
-    execFile(process.execPath, ['--import', skew, MAIN, '--endpoints', address, ...args], (error, out, err) =>
-      resolve(`exit ${error?.code ?? 0}\n${out}${err}`),
+    execFile(
+      process.execPath,
+      ['--import', skew, MEASURABLE_MAIN, '--endpoints', address, ...args],
+      (error, out, err) => resolve(`exit ${error?.code ?? 0}\n${out}${err}`),
     ),
   );
 }

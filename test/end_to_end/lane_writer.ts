@@ -15,8 +15,9 @@
  * acknowledgement. On a violation it prints `bad ...` and exits with status 1. The pipe may be full, so a
  * lane waits until its `ok` line is written. At most one operation per lane thus has an unknown outcome.
  */
-import { type BatchOperation, open, type Store } from '../../src/index.ts';
+import type { BatchOperation, Store } from '../../src/index.ts';
 import { sleep } from '../waiting.ts';
+import { importPackage } from './entry_points.ts';
 
 const KEYS = 150;
 const LARGE_BYTES = 300_000;
@@ -187,6 +188,7 @@ async function read(store: Store, lanes: number): Promise<never> {
 async function run(): Promise<void> {
   const [path = '', config = '{}', counts = '[]'] = process.argv.slice(2);
   const acknowledged: number[] = JSON.parse(counts);
+  const { open } = await importPackage();
   const store = await open({ path, config: JSON.parse(config) });
   const start = await check(store, acknowledged);
   for (const [lane, number] of start.entries()) await printLine(`at ${lane} ${number}`);

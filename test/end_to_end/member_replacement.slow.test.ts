@@ -8,7 +8,7 @@ import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { eventually, sleep } from '../waiting.ts';
 import {
   killAll,
   kvorum,
@@ -21,6 +21,8 @@ import {
 
 reuseCommandProcess();
 
+/** The replacement takes seconds, and each poll opens connections to all nodes. */
+const POLL_MS = 250;
 const directory = temporaryDirectory();
 
 test('replaces a killed member with the spare node, and tells it so when it restarts', async () => {
@@ -46,13 +48,17 @@ test('replaces a killed member with the spare node, and tells it so when it rest
   const spare = await start(3, '--join', nodes[0]!.endpoint, '--standby');
   const endpoints = [...nodes, spare].map(({ endpoint }) => endpoint);
   const find = (test: (node: NodeStatus) => boolean): Promise<NodeStatus> =>
-    eventually('such a node', async () => (await statusOf(endpoints)).find(test));
+    eventually('such a node', async () => {
+      await sleep(POLL_MS);
+      return (await statusOf(endpoints)).find(test);
+    });
 
   const dead = nodes.find(({ id }) => id !== 1)!;
   const { id: leader } = await find(({ role }) => role === 'leader');
   if (leader === dead.id) await kvorum(['move-leader', '1', '--endpoints', endpoints.join()]);
   dead.command.child.kill('SIGKILL');
   const list = await eventually('the list of members to say so', async () => {
+    await sleep(POLL_MS);
     const { stdout } = await kvorum(['member', 'list', '--endpoints', endpoints.join()]);
     return /dead since.*replaced in/.test(stdout) ? stdout : undefined;
   });

@@ -14,12 +14,15 @@ import {
   killAll,
   kvorum,
   localBasePort,
+  reuseCommandProcess,
   type ServedNode,
   serve,
   startLocal,
   statusOf,
   temporaryDirectory,
 } from './processes.ts';
+
+reuseCommandProcess();
 
 const WITHOUT_ETCD = ['--etcd-listen', 'none'];
 

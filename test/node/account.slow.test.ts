@@ -11,6 +11,7 @@ import { put, range, txn } from '../kv/commands.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { testPorts } from '../virtual_time.ts';
+import { until } from '../waiting.ts';
 import { ClusterLab } from './cluster_lab.ts';
 import { startSingleNode } from './single_node.ts';
 
@@ -43,6 +44,15 @@ function flush({ parts }: KvorumNode): Promise<void> {
   return engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
 }
 
+/** The election timeout is long, so that costly work causes no election. The first one does not wait for it. */
+async function startCluster(): Promise<ClusterLab> {
+  const lab = ClusterLab.create(3, { ...CONFIG, raft: { electionTicks: 100 } }, 1);
+  const nodes = await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
+  await until(() => nodes.every(({ node }) => node.parts.checks.start.passed), 'the start checks');
+  lab.node(1).node.parts.replication.raft.campaign();
+  return lab;
+}
+
 /** Runs a test on a single node and in a cluster, with the data in memtables and in tables. */
 function everywhere(title: string, work: (subject: Subject) => Promise<void>): void {
   for (const place of ['memtables', 'tables']) {
@@ -53,7 +63,7 @@ function everywhere(title: string, work: (subject: Subject) => Promise<void>): v
       await run(store, node).finally(() => store.close());
     });
     test(`${title} (cluster, ${place})`, async () => {
-      const lab = await ClusterLab.start(3, { ...CONFIG, raft: { electionTicks: 100 } });
+      const lab = await startCluster();
       const leader = await lab.leader();
       await run(lab.follower(leader).store, leader.node).finally(() => lab.stop());
     });

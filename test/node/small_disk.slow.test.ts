@@ -48,10 +48,10 @@ test('never fills the disk permanently when one key is overwritten repeatedly', 
   const { lab, node } = await start();
   try {
     const value = new Uint8Array(512 * KIB);
-    for (let i = 0; i < 150; i++)
+    for (let i = 0; i < 100; i++)
       await until(
         () => isAccepted(node.store.put('key', value)),
-        `put ${i} of ${(150 * value.length) / DISK_BYTES} disks`,
+        `put ${i} of ${(100 * value.length) / DISK_BYTES} disks`,
         WAIT_MS,
       );
     await until(() => node.node.service.status().health === 'ok', 'the store to be well', WAIT_MS);

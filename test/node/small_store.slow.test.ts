@@ -1,11 +1,11 @@
 /** Tests that an embedded store sleeps while nothing is due, and gives back disk space when it is quiet. */
 import * as assert from 'uvu/assert';
-import { sleep } from '../../src/foundation/sleep.ts';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
 import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep } from '../waiting.ts';
 import { startSingleNode } from './single_node.ts';
 import { PausablePorts } from './sleepy_ports.ts';
 
@@ -21,6 +21,14 @@ test.after.each(() => {
   for (const node of nodes.splice(0)) node.halt();
 });
 
+/** Waits in steps of 10 ms, because each virtual millisecond costs many turns of the event loop. */
+async function wait(ms: number): Promise<void> {
+  for (const endMs = testPorts.clock.monotonicMs() + ms; testPorts.clock.monotonicMs() < endMs; ) {
+    blockFor(9);
+    await sleep(1);
+  }
+}
+
 async function start(disk = new MemoryDisk(), durability: 'fsync' | 'os' = 'fsync', node = {}, storage = {}) {
   const ports = new PausablePorts();
   const counts = { callbacks: 0 };
@@ -35,11 +43,9 @@ async function start(disk = new MemoryDisk(), durability: 'fsync' | 'os' = 'fsyn
   const config = { storage: { ...DEFAULT_SIZES, ...storage, durability }, node };
   const started = await startSingleNode(disk, config, 'turn', { ports, embedded: true });
   nodes.push(started.node);
-  const wait = (ms: number) => sleep(new PausablePorts(), ms);
   return {
     ...started,
     ports,
-    wait,
     log: started.node.parts.storage.log,
     async callbacksIn(ms: number) {
       const before = counts.callbacks;
@@ -73,13 +79,13 @@ for (const durability of ['fsync', 'os'] as const)
   test(`sleeps when idle, and a write with durability ${durability} wakes it`, async () => {
     const lab = await start(undefined, durability);
     await lab.store.put('far', 'x', { ttlMs: 3_600_000 });
-    await lab.wait(3_000);
+    await wait(3_000);
     assert.ok((await lab.callbacksIn(30_000)) <= 4);
     assert.ok(await lab.store.get('far', { level: 'sequential' }));
     assert.ok((await lab.callbacksIn(20_000)) <= 3, 'a read leaves it asleep');
     await lab.store.put('near', 'x', { ttlMs: 50 });
     const { revision } = lab.node.parts.storage.stateMachine;
-    await lab.wait(300);
+    await wait(300);
     assert.is(lab.node.parts.storage.stateMachine.revision, revision + 1, 'the key was deleted');
     await lab.store.close();
   });
@@ -97,9 +103,9 @@ test('deletes a key or a lease on time that falls due while it sleeps', async ()
 test('tells a watch within two seconds what expired while the machine was suspended', async () => {
   const lab = await start();
   await lab.store.put('a', 'x', { ttlMs: 3_600_000 });
-  await lab.wait(3_000);
+  await wait(3_000);
   const ms = await msUntilDelete(lab, 'a', async () => {
-    await lab.wait(1_100);
+    await wait(1_100);
     lab.ports.wallOffsetMs = 7_200_000;
   });
   assert.ok(ms <= 2_100, `${ms}`);
@@ -107,7 +113,7 @@ test('tells a watch within two seconds what expired while the machine was suspen
 });
 
 test('answers a call on time that waits for the clock', async () => {
-  const { store, wait, ports } = await start();
+  const { store, ports } = await start();
   await store.put('a', 'x');
   await wait(3_000);
   const sinceMs = ports.clock.monotonicMs();
@@ -139,7 +145,7 @@ for (const durability of ['fsync', 'os'] as const)
       const last = lab.log.lastIndex();
       if (when === 'closes') await lab.store.close();
       else {
-        await lab.wait(25_000);
+        await wait(25_000);
         lab.node.halt();
         disk.crash('all', Math.random);
       }
@@ -220,7 +226,7 @@ test('shrinks to its retained history once it is quiet', async () => {
     (_, n) => ({ type: 'put', key: `k${n}`, value: 'x'.repeat(KIB) }) as const,
   );
   for (let n = 0; n < 400; n++) await lab.store.batch(puts);
-  await lab.wait(30_000);
+  await wait(30_000);
   const bytes = (await bytesIn(disk, 'node/log')) + (await bytesIn(disk, 'node/tree/tables'));
   assert.ok(bytes < 8 * MIB, `${bytes}`);
   await lab.store.close();
@@ -237,7 +243,7 @@ test('stays near its retained history under slow overwrites', async () => {
   let mostBytes = 0;
   for (let second = 0; second < 90; second++) {
     await lab.store.batch(puts);
-    await lab.wait(1_000);
+    await wait(1_000);
     if (second % 5 === 0)
       mostBytes = Math.max(
         mostBytes,

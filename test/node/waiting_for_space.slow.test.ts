@@ -13,6 +13,8 @@ useVirtualTime();
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const VALUE = new Uint8Array(300 * KIB);
+/** Over twice the size of a disk of 16 MiB. */
+const OVERWRITES = 120;
 
 async function withLab(
   diskMiB: readonly number[],
@@ -42,8 +44,8 @@ for (const nodes of [1, 3])
   test(`accepts every overwrite of one key when the total exceeds the disk size (${nodes} nodes)`, () =>
     withLab(new Array(nodes).fill(16), async (lab) => {
       const { store } = await lab.leader();
-      for (let i = 0; i < 200; i++) await store.put('key', VALUE);
-      assert.is((await store.getEntry('key'))?.version, 200);
+      for (let i = 0; i < OVERWRITES; i++) await store.put('key', VALUE);
+      assert.is((await store.getEntry('key'))?.version, OVERWRITES);
     }));
 
 test('accepts every write and keeps recent history when a backup stalls', () =>

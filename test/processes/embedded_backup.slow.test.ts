@@ -20,6 +20,7 @@ import { participant } from './participants.ts';
 reuseCommandProcess();
 
 const LIMIT_MS = 30_000;
+const STATUS_POLL_MS = 200;
 const MIB = 1024 * 1024;
 
 function places(): { path: string; to: string } {
@@ -39,12 +40,13 @@ async function statusOf(to: string): Promise<{ ranges: { to: { revision: number 
   return JSON.parse((await kvorum(['backup', 'status', '--to', to, '--json'])).stdout || '{"ranges":[]}');
 }
 
-const archived = (to: string, revision: number): Promise<void> =>
-  until(
-    async () => ((await statusOf(to)).ranges.at(-1)?.to.revision ?? 0) >= revision,
-    'the backup',
-    LIMIT_MS,
-  );
+async function archived(to: string, revision: number): Promise<void> {
+  const isArchived = async (): Promise<boolean> => {
+    await sleep(STATUS_POLL_MS);
+    return ((await statusOf(to)).ranges.at(-1)?.to.revision ?? 0) >= revision;
+  };
+  await until(isArchived, 'the backup', LIMIT_MS);
+}
 
 test('archives the last write when a short program ends without closing its store', async () => {
   const { path, to } = places();

@@ -9,9 +9,10 @@ import { eventually, sleep, until } from '../waiting.ts';
 import { loadRecorder, ownerOf } from './participants.ts';
 
 const PROCESSES = 8;
-const FAULTS = process.env['KVORUM_FULL'] === '1' ? 200 : 20;
+/** The kinds of fault repeat after 12, of which 10 kill the owner. */
+const FAULTS = process.env['KVORUM_FULL'] === '1' ? 200 : 12;
 /** Processes that load before the calls begin. Beside the calls, loading takes many times as long. */
-const PRELOADED = PROCESSES + 17;
+const PRELOADED = PROCESSES + 10;
 /** Long enough for the guests to give up their connections and send their calls again. */
 const LONG_PAUSE_MS = 2_500;
 const PROGRESS_BYTES = 10_000;

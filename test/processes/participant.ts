@@ -2,15 +2,14 @@
 import { once } from 'node:events';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { open, stringCodec } from '../../src/index.ts';
+import { importPackage } from '../end_to_end/entry_points.ts';
 
+const { open, stringCodec } = await importPackage();
 const KEYS = 3;
 const [role, options = '', file = ''] = process.argv.slice(2);
 if (role === 'record') {
-  // `open` and a takeover would load these only when they need them.
-  await import('../../src/embedded/open.ts');
-  await import('../../src/embedded/processes/open_shared.ts');
-  await import('../../src/embedded/processes/owner.ts');
+  // Loads the modules of an owner, which a takeover would otherwise load beside the others' calls.
+  await (await open({ path: `${file}.${process.pid}`, shared: true })).close();
   const keepAlive = setInterval(() => undefined, 60_000);
   const signalled = once(process, 'SIGUSR2');
   console.log('loaded');

@@ -1,6 +1,7 @@
 /** An application that never closes its replica. Arguments: what to do, the endpoint, the directory. */
-import { open, stringCodec } from '../../src/index.ts';
+import { importPackage } from '../end_to_end/entry_points.ts';
 
+const { open, stringCodec } = await importPackage();
 const [what, join, path] = process.argv.slice(2) as [string, string, string];
 const config = { storage: { memtableSizeBytes: 1024 * 1024 } };
 const store = await open({ path, join, config, codec: stringCodec });

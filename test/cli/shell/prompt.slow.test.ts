@@ -5,9 +5,9 @@ import { readdirSync, readFileSync, readlinkSync, statSync, writeFileSync } from
 import { stripVTControlCharacters } from 'node:util';
 import * as assert from 'uvu/assert';
 import { connect, type Store } from '../../../src/index.ts';
+import { MEASURABLE_MAIN } from '../../end_to_end/entry_points.ts';
 import {
   killAll,
-  MAIN,
   type ServedNode,
   serve,
   signal,
@@ -40,7 +40,7 @@ class Terminal {
   #pid = 0;
 
   constructor(args: string, env: NodeJS.ProcessEnv = {}) {
-    const command = `sh -c 'echo "pid $$"; exec ${process.execPath} ${MAIN} ${args}'`;
+    const command = `sh -c 'echo "pid $$"; exec ${process.execPath} ${MEASURABLE_MAIN} ${args}'`;
     const script = `trap : INT; stty cols 120 rows 20; a=$(stty -g); ${command}; s=$?; [ $a = $(stty -g) ] && echo "restored $s"`;
     const own = { TERM: 'xterm', SHELL: '/bin/sh', KVORUM_ENDPOINTS: node.endpoint, KVORUM_HISTORY: '' };
     this.#child = spawn('script', ['-qec', script, '/dev/null'], { env: { ...process.env, ...own, ...env } });

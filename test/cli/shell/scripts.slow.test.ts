@@ -3,11 +3,11 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { MEASURABLE_MAIN } from '../../end_to_end/entry_points.ts';
 import {
   Command,
   killAll,
   kvorum,
-  MAIN,
   type ServedNode,
   serve,
   temporaryDirectory,
@@ -26,7 +26,7 @@ test.before(async () => {
 
 const env = () => ({ KVORUM_ENDPOINTS: node.endpoint, KVORUM_HISTORY: `${directory}/history` });
 const run = (input: string | Uint8Array, ...options: string[]) =>
-  kvorum([...options, 'shell'], { input, env: env(), main: MAIN });
+  kvorum([...options, 'shell'], { input, env: env(), main: MEASURABLE_MAIN });
 const withoutPuts = (output: string): string => output.replaceAll(/^OK revision \d+\n/gm, '');
 
 test('prints plain lines when a script has a BOM, CRLF, comments and continued lines', async () => {
@@ -126,14 +126,18 @@ test('runs no line when no node can be reached', async () => {
 });
 
 test('ends a script when a signal arrives, after its command has cleaned up', async () => {
-  const script = new Command(['shell'], { input: 'lock held\nput after signal', env: env(), main: MAIN });
+  const script = new Command(['shell'], {
+    input: 'lock held\nput after signal',
+    env: env(),
+    main: MEASURABLE_MAIN,
+  });
   await script.line(/^held/);
   assert.is((await script.stop('SIGINT')).status, 130);
   assert.is((await run('count held\ncount after')).stdout, '0\n0\n');
 });
 
 test('answers each line and exits when the pipe stays open', async () => {
-  const child = spawn(process.execPath, [MAIN, 'shell', '--endpoints', node.endpoint]);
+  const child = spawn(process.execPath, [MEASURABLE_MAIN, 'shell', '--endpoints', node.endpoint]);
   whenTestEnds(() => child.kill('SIGKILL'));
   child.stdin.write('count absent\n');
   assert.is(String(await once(child.stdout, 'data')), '0\n');

@@ -63,6 +63,17 @@ export const WORDS = [...new Set([...PUBLIC_NAMES, ...FOREIGN, ...vocabulary(), 
   (word) => word !== STOPPER,
 );
 
+/** Returns a call's error as text. Captures no stack traces, which cost more than the refusal itself. */
+async function refusalOf(call: () => unknown): Promise<string> {
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
+  try {
+    return String(await thrownBy(call));
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
+  }
+}
+
 /**
  * Returns the words that a call knows, without running it.
  * @throws Error if the call neither knows nor refuses a word
@@ -74,7 +85,7 @@ export async function knownWords(
 ): Promise<string[]> {
   const known: string[] = [];
   for (const word of words) {
-    const message = String(await thrownBy(() => call({ [word]: 'x', ...base, [STOPPER]: 'x' })));
+    const message = await refusalOf(() => call({ [word]: 'x', ...base, [STOPPER]: 'x' }));
     const refused = /has no option (\w+)/.exec(message)?.[1];
     // A schema may refuse the value before it sees the other name.
     if (refused === STOPPER || message.includes(`${word} is "x"`)) known.push(word);
