@@ -5,7 +5,6 @@
 import { closeSync, openSync, readdirSync, readFileSync, statSync, writeFileSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
-import { connect } from '../../src/client/connect.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { MAIN, PACKED_MAIN } from '../end_to_end/entry_points.ts';
 import {
@@ -150,9 +149,9 @@ test('kvorum check passes an intact directory and finds a flipped bit in log, ma
     storage: { memtableSizeBytes: MIB, checkpointLogBytes: MIB, segmentSizeBytes: 256 * 1024 },
   };
   const node = await serve({ data, clientPort, peerPort, config });
-  const store = await connect({ endpoints: [node.endpoint], timeoutMs: 30_000 });
-  for (let i = 0; i < 12; i++) await store.put(`key-${i}`, Buffer.alloc(200_000, 'v'));
-  await store.close();
+  const value = Buffer.alloc(200_000, 'v');
+  for (let i = 0; i < 12; i++)
+    await kvorum(['put', `key-${i}`, '-', '--endpoints', node.endpoint], { input: value });
   const tables = (): string[] => readdirSync(`${data}/tree/tables`).filter((name) => name.endsWith('.kvt'));
   await eventually('a table', () => (tables().length > 0 ? true : undefined));
   await node.command.stop();
