@@ -6,13 +6,14 @@ import { closeSync, openSync, readdirSync, readFileSync, statSync, writeFileSync
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
-import { MAIN, PACKED_MAIN } from '../end_to_end/entry_points.ts';
 import {
   Command,
   killAll,
   killOnExit,
   kvorum,
   localBasePort,
+  MAIN,
+  PACKED_MAIN,
   type ProcessResult,
   reuseCommandProcess,
   serve,

@@ -11,8 +11,7 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { startServer } from '../../src/server/start_server.ts';
 import { startArchiver } from '../backup/archive_lab.ts';
-import { MEASURABLE_MAIN } from '../end_to_end/entry_points.ts';
-import { temporaryDirectory } from '../end_to_end/processes.ts';
+import { MEASURABLE_MAIN, temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 

@@ -17,7 +17,7 @@
  */
 import type { BatchOperation, Store } from '../../src/index.ts';
 import { sleep } from '../waiting.ts';
-import { importPackage } from './entry_points.ts';
+import { importPackage } from './import_package.ts';
 
 const KEYS = 150;
 const LARGE_BYTES = 300_000;

@@ -12,17 +12,33 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { connectAdmin } from '../../src/client/cluster/admin.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import type { NodeStatus } from '../../src/wire/messages/messages.ts';
 import { freePorts, reservePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
-import { MAIN, UNMEASURED_MAIN } from './entry_points.ts';
 import { type ProcessResult, ReusedProcess } from './reused_process.ts';
 
-export * from './entry_points.ts';
 export type { ProcessResult };
 
+const IS_PACKED = process.env['KVORUM_TEST_PACKED'] === '1';
+/** The unbundled CLI entry point. */
+export const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.url));
+/** The bundled CLI as shipped in the package. Its startup costs half as much. */
+export const PACKED_MAIN = fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url));
+/**
+ * The entry point for commands that are excluded from coverage. Runs without `--coverage` use the unbundled
+ * CLI, because the compiler alone does not update the bundle.
+ */
+export const UNMEASURED_MAIN = IS_PACKED ? PACKED_MAIN : MAIN;
+/** The entry point for commands that count whenever coverage is measured. */
+export const MEASURABLE_MAIN = process.env['NODE_V8_COVERAGE'] ? MAIN : UNMEASURED_MAIN;
+/** The URL of the package's entry point, for programs that are excluded from coverage. */
+export const UNMEASURED_INDEX = new URL(
+  IS_PACKED ? '../../esm/index.js' : '../../src/index.js',
+  import.meta.url,
+).href;
 const WAIT_MS = 30_000;
 const STOP_WAIT_MS = 15_000;
 const EXIT_GRACE_MS = 3_000;

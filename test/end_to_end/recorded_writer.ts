@@ -64,7 +64,7 @@ export class RecordedWriter {
     });
   }
 
-  /** Writes at a low rate during a wait, such as for a process to start, which full load would only prolong. */
+  /** Writes at a low rate during a wait, such as for a process to start, which full load would prolong. */
   throttledDuring<T>(wait: Promise<T>): Promise<T> {
     this.#isThrottled = true;
     return wait.finally(() => {

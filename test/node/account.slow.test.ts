@@ -44,7 +44,7 @@ function flush({ parts }: KvorumNode): Promise<void> {
   return engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
 }
 
-/** The election timeout is long, so that costly work causes no election. The first one does not wait for it. */
+/** The election timeout is long, so that costly work causes no election. Node 1 campaigns at once. */
 async function startCluster(): Promise<ClusterLab> {
   const lab = ClusterLab.create(3, { ...CONFIG, raft: { electionTicks: 100 } }, 1);
   const nodes = await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));

@@ -12,7 +12,8 @@ const config = {
 };
 
 for (const [fault, limitMs] of [
-  ['killed', 1_500],
+  // Followers do not wait for the election timeout when the leader refuses connections.
+  ['killed', tickMs * electionTicks],
   ['paused', 3_000],
 ] as const)
   test(`acknowledges a write within ${limitMs} ms when the leader is ${fault}`, async () => {

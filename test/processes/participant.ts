@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { openSync, writeSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { importPackage } from '../end_to_end/entry_points.ts';
+import { importPackage } from '../end_to_end/import_package.ts';
 
 const { open, stringCodec } = await importPackage();
 const KEYS = 3;

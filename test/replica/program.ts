@@ -1,5 +1,5 @@
 /** An application that never closes its replica. Arguments: what to do, the endpoint, the directory. */
-import { importPackage } from '../end_to_end/entry_points.ts';
+import { importPackage } from '../end_to_end/import_package.ts';
 
 const { open, stringCodec } = await importPackage();
 const [what, join, path] = process.argv.slice(2) as [string, string, string];

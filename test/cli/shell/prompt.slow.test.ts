@@ -5,9 +5,9 @@ import { readdirSync, readFileSync, readlinkSync, statSync, writeFileSync } from
 import { stripVTControlCharacters } from 'node:util';
 import * as assert from 'uvu/assert';
 import { connect, type Store } from '../../../src/index.ts';
-import { MEASURABLE_MAIN } from '../../end_to_end/entry_points.ts';
 import {
   killAll,
+  MEASURABLE_MAIN,
   type ServedNode,
   serve,
   signal,

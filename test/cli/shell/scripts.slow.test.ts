@@ -3,11 +3,11 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import * as assert from 'uvu/assert';
-import { MEASURABLE_MAIN } from '../../end_to_end/entry_points.ts';
 import {
   Command,
   killAll,
   kvorum,
+  MEASURABLE_MAIN,
   type ServedNode,
   serve,
   temporaryDirectory,
