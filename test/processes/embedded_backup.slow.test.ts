@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { existsSync, renameSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
+import { ArchiveLease } from '../../src/backup/archive/archive_lease.ts';
 import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
 import { type BackupOptions, open, type Store, stringCodec } from '../../src/index.ts';
 import {
@@ -89,6 +90,23 @@ test('goes on at once and without a gap when the owner is killed', async () => {
   assert.equal([ranges.length, gaps], [1, []]);
   assert.is(await restored(to, 'a'), 'last');
   assert.is(await restored(to, 'a', '--revision', String(revision)), 'before');
+});
+
+test('closes without an error when the last owner did not record its first snapshot', async () => {
+  const { path, to } = places();
+  const { release } = ArchiveLease.prototype;
+  // As a kill between the snapshot and the next renewal leaves the lease.
+  ArchiveLease.prototype.release = function (progress) {
+    return release.call(this, progress && { ...progress, snapshotIndex: 0 });
+  };
+  try {
+    await (await open({ path, backup: { to } })).close();
+  } finally {
+    ArchiveLease.prototype.release = release;
+  }
+  const logger = new RecordedLogger();
+  await (await open({ path, logger, backup: { to } })).close();
+  assert.equal(logger.messagesAt('error'), []);
 });
 
 test('follows the application across a restart when `backup start --data` runs beside it', async () => {

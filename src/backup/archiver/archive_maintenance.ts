@@ -168,6 +168,8 @@ export class ArchiveMaintenance {
     const range = archive.coverage.stretches.findLast(({ generation }) => generation.name === open.name);
     const newest = range?.snapshots.at(-1);
     const isWhole = range !== undefined && range.to.index >= archivedIndex;
+    // An archiver that was killed right after its first snapshot has not recorded it in the lease.
+    if (isWhole) open.snapshotIndex ||= newest!.index;
     const isFirstLook = this.#audited?.open !== open;
     if (isFirstLook && isWhole && newest!.index >= open.snapshotIndex && this.#audit.findings === 0) {
       const { modifiedMs } = archive.objects.find(({ name }) => name === snapshotName(newest!))!;
