@@ -206,6 +206,7 @@ test('kvorum local starts a cluster, prints usage, restarts a dead node and stop
   const before = await statusOf(endpoints);
   const victim = before.find(({ role }) => role === 'follower')!;
   process.kill(victim.pid, 'SIGKILL');
+  await eventually('the restart', () => command.stderr.includes('is back') || undefined);
   const back = await eventually('the node to be back', async () =>
     (await statusOf(endpoints)).find(({ id, pid }) => id === victim.id && pid !== victim.pid),
   );
