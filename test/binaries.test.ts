@@ -15,10 +15,11 @@ import {
   skippedLine,
 } from './binaries.ts';
 import { findTestFiles } from './runner/test_files.ts';
-import { reportingSkips } from './skip.ts';
+import { reportingSkips, skipOnWindows } from './skip.ts';
 import { test } from './suite.ts';
 
 test('finds a required program only when its file is executable', () => {
+  if (skipOnWindows('file modes')) return;
   const folder = mkdtempSync(join(tmpdir(), 'kvorum-binaries-'));
   try {
     const path = join(folder, 'etcd');

@@ -9,6 +9,7 @@ import * as assert from 'uvu/assert';
 import type { KvError } from '../src/foundation/errors.ts';
 import { checkPrivateFile, privateFileProblem } from '../src/foundation/private_file.ts';
 import { failureOf } from './outcomes.ts';
+import { skipOnWindows } from './skip.ts';
 import { test } from './suite.ts';
 
 const CURRENT_USER = { uid: 1000, gids: [1000, 2000] };
@@ -31,7 +32,7 @@ test('accepts a secret file readable only by its owner, or by our group when roo
   assert.match(problem(0o640, ROOT_OWNED), '(mode 0640): run chown 1000 /k && chmod 600 /k');
 });
 
-if (process.platform !== 'win32') {
+if (!skipOnWindows('file modes')) {
   test('checks secret file permissions through symlinks, and quotes the path in the suggested fix', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'kvorum-private-'));
     try {

@@ -7,6 +7,7 @@ import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { codeOf } from '../outcomes.ts';
+import { skipOnWindows } from '../skip.ts';
 import { test } from '../suite.ts';
 import { until as waitUntil } from '../waiting.ts';
 import { AuditLab, FOLDER } from './audit_lab.ts';
@@ -42,9 +43,11 @@ const MISHAPS: Readonly<Record<string, (file: string, directory: string) => void
   'the folder is renamed': (_, directory) => fs.renameSync(directory, `${directory}.1`),
 };
 
-// Windows does not let other programs move open files.
-for (const [name, mishap] of process.platform === 'win32' ? [] : Object.entries(MISHAPS))
+const MOVABLE = 'open files that other programs can move or remove';
+
+for (const [name, mishap] of Object.entries(MISHAPS))
   test(`logs an error and continues the audit log in a new file when ${name}`, async () => {
+    if (skipOnWindows(MOVABLE)) return;
     const { log, logger, directory, file, open, until, has } = await openOnDisk();
     mishap(file, directory);
     log.add('put', put('after'));
@@ -66,6 +69,7 @@ test('detects a lost audit file while idle, and verifies again once the file is 
 });
 
 test('stops accepting calls while the audit directory cannot be recreated', async () => {
+  if (skipOnWindows(MOVABLE)) return;
   const { log, directory, until, has } = await openOnDisk();
   fs.rmSync(directory, { recursive: true });
   fs.writeFileSync(directory, '');

@@ -4,7 +4,8 @@ import { type FileHandle, open as openFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import type { ArchiveTarget } from '../../src/backup/archive/archive_target.ts';
 import { probeTarget } from '../../src/backup/archiver/archiver.ts';
@@ -12,6 +13,7 @@ import { openTarget, parseS3Url } from '../../src/backup/targets/open_target.ts'
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { issueCertificate, makeAuthority } from '../../src/security/certificates/authority.ts';
 import { failureOf } from '../outcomes.ts';
+import { skipOnWindows } from '../skip.ts';
 import { test } from '../suite.ts';
 import { ACCESS_KEY, portsWithoutBackoff, S3Stub, SECRET_KEY } from './s3_stub.ts';
 import { checkTarget, listNames } from './target_conformance.ts';
@@ -44,7 +46,7 @@ test('a directory passes the conformance checks for backup targets, with owner-o
     const root = join(path, 'new', 'archive');
     const target = await openTarget(` ${root} `, { ports: realPorts(), env: {}, create: true });
     await checkTarget(target);
-    assert.is(statSync(join(root, 'c', 'empty')).mode & 0o777, 0o600);
+    if (!skipOnWindows('file modes')) assert.is(statSync(join(root, 'c', 'empty')).mode & 0o777, 0o600);
     assert.equal(readdirSync(join(root, 'unfinished')), []);
     target.close();
     assert.is((await failureOf(target.get('c/empty'))).code, 'CANCELLED');
@@ -343,13 +345,21 @@ test('parses the common forms of a backup target location and rejects others', a
 test('rejects an ambiguous backup target location', async () => {
   const open = (place: string) => openTarget(place, { ports: realPorts(), env: {} });
   const urls = ['s3:/bucket', 's3:bucket', 's3//bucket', 'gs://b', 'https://b.example/x', 'arn:aws:s3:::b'];
-  const files = ['file://', 'file://backup/x', 'file:backup', 'file:///a#b', 'file:///100%'];
+  const files = [
+    'file://',
+    'file://backup/x',
+    'file:backup',
+    'file:///a#b',
+    'file:///100%',
+    'file:///%ff',
+    'file:///a%2fb',
+  ];
   const paths = ['~', '~/x', '$HOME/x', '"x"', 'nas:/backup', 'me@nas:backup', '', ' '];
   for (const place of [...urls, ...files, ...paths])
     assert.is((await failureOf(open(place))).code, 'INVALID_ARGUMENT', place);
   for (const place of ['./~/x', './s3:/bucket', 's3/bucket', 'backup-10:00'])
     assert.is((await open(place)).displayName, join(process.cwd(), place));
-  assert.is((await open('file:///mnt/a%20b')).displayName, '/mnt/a b');
+  assert.is((await open(`${pathToFileURL('/mnt')}/a%20b`)).displayName, resolve('/mnt/a b'));
 });
 
 test.run();

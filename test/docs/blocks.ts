@@ -16,7 +16,9 @@ export interface Block {
 
 /** Lists everything below a folder of the project, by its path from the root with `/` on every system. */
 export const pathsBelow = (folder: string): string[] =>
-  readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map((name) => `${folder}/${name.replaceAll(sep, '/')}`);
+  readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map(
+    (name) => `${folder}/${name.replaceAll(sep, '/')}`,
+  );
 
 /** The user-facing pages. Format specifications and design decisions have no runnable blocks. */
 export const PAGES: readonly string[] = [

@@ -9,10 +9,9 @@ const FOLDERS = ['assembly', 'bench', 'deploy', 'docs', 'scripts', 'src', 'test'
 /** Copies of earlier releases, and tests whose samples name pages that do not exist. */
 const EXEMPT = /^test\/(releases\/(kept|programs)\/|runner\/affected|docs\/links)/;
 
-const FILES = [
-  ...readdirSync(ROOT),
-  ...FOLDERS.flatMap(pathsBelow),
-].filter((path) => !EXEMPT.test(path) && statSync(join(ROOT, path)).isFile());
+const FILES = [...readdirSync(ROOT), ...FOLDERS.flatMap(pathsBelow)].filter(
+  (path) => !EXEMPT.test(path) && statSync(join(ROOT, path)).isFile(),
+);
 
 const withoutBlocks = (text: string): string => text.replace(/^```[\s\S]*?^```$/gm, '');
 

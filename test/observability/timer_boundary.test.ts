@@ -8,6 +8,7 @@ import { testCertificates } from '../certificates.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { rejects } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
+import { skipOnWindows } from '../skip.ts';
 import { test } from '../suite.ts';
 import { TestTime } from '../test_time.ts';
 import { until } from '../waiting.ts';
@@ -55,6 +56,7 @@ test('keeps a periodic timer running, and limits its log lines, when it always t
 });
 
 test('keeps serving when the certificate directory is unreadable or a reload throws', async () => {
+  if (skipOnWindows('symbolic links without a privilege')) return;
   const certificates = testCertificates();
   const { directory, server: own } = certificates;
   const logger = new RecordedLogger();

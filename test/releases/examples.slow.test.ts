@@ -2,7 +2,7 @@
  * Runs the programs and command lines from the manuals of earlier releases against this build. Never edit
  * the kept examples to suit a later release.
  *
- * Most pages do not change between releases. Without `--full`, a page's programs or commands are not run again
+ * Most pages do not change between releases. Without `--full`, a page's programs or commands do not run again
  * if one page of a later release has them all, in their order. test/docs/ runs those of today's manual.
  */
 // needs: etcdctl, nats-server, curl, jq, openssl, redis-server

@@ -247,7 +247,7 @@ test('the HTML timeline closes every tag and contains every ID that its script u
     else assert.is(open.pop(), name);
   }
   assert.equal(open, []);
-  const asked = [...page.matchAll(/getElementById\('(\w+)'\)/g)].map(([, id]) => id);
+  const asked = [...page.matchAll(/getElementById\(['"](\w+)['"]\)/g)].map(([, id]) => id);
   assert.ok(asked.length > 8);
   for (const id of asked) assert.ok(page.includes(` id="${id}"`), `no ${id}`);
   const tones = [...page.matchAll(/--(\w+):#/g)].map(([, tone]) => tone);

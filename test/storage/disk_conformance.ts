@@ -126,7 +126,7 @@ export function diskConformance(
     await rejectsWith('NOT_FOUND', () => disk.remove(`${root}/x/y/c`));
     await disk.syncDirectory(`${root}/x/y`);
     if (!(disk instanceof NodeDisk && skipOnWindows('a sync of directories')))
-    await rejectsWith('NOT_FOUND', () => disk.syncDirectory(`${root}/none`));
+      await rejectsWith('NOT_FOUND', () => disk.syncDirectory(`${root}/none`));
     await rejectsWith('NOT_FOUND', () => disk.readFile(`${root}/none`));
     await disk.removeTree(`${root}/x`);
     await disk.removeTree(`${root}/x`);
@@ -148,7 +148,7 @@ export function diskConformance(
     await rejectsWith('NOT_FOUND', () => disk.link(`${root}/a`, `${root}/none/c`));
     await rejectsWith('PERMISSION', () => disk.link(`${root}/d`, `${root}/c`));
     if (!(disk instanceof NodeDisk && skipOnWindows('a rename onto an open file')))
-    await disk.rename(`${root}/a`, `${root}/d/b`);
+      await disk.rename(`${root}/a`, `${root}/d/b`);
     assert.equal(await disk.list(root), ['a', 'd'], 'renaming one name of a file to another does nothing');
     await disk.remove(`${root}/a`);
     await disk.syncDirectory(root);
@@ -179,7 +179,8 @@ export function diskConformance(
     const { disk, root } = await make();
     const held = await disk.lock(root);
     const error = await rejectsWith('LOCKED', () => disk.lock(root));
-    assert.match(error.message, String(process.pid));
+    if (!(disk instanceof NodeDisk && skipOnWindows('read access to a locked file')))
+      assert.match(error.message, String(process.pid));
     await held.release();
     await held.release();
     const again = await disk.lock(root);

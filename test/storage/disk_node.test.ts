@@ -146,7 +146,8 @@ test('takes over the directory lock at once when its owner was killed with SIGKI
   }
   assert.ok(fs.existsSync(`${root}/LOCK`), 'the dead holder could not clean up');
   const held = await disk.lock(root);
-  if (!skipOnWindows(READABLE_LOCK)) assert.is(JSON.parse(fs.readFileSync(`${root}/LOCK`, 'utf8')).pid, process.pid);
+  if (!skipOnWindows(READABLE_LOCK))
+    assert.is(JSON.parse(fs.readFileSync(`${root}/LOCK`, 'utf8')).pid, process.pid);
   await held.release();
   assert.is(fs.existsSync(`${root}/LOCK`), false);
 });
@@ -232,7 +233,7 @@ test('locks the directory with the LOCK file alone when abstract sockets are una
   await lockDirectory(root, lockFile, { sockets: false }).catch((error: unknown) => {
     message = String(error);
   });
-  assert.match(message, `process ${process.pid} (this one)`);
+  assert.match(message, skipOnWindows(READABLE_LOCK) ? 'is in use' : `process ${process.pid} (this one)`);
   await held.release();
   await (await lockDirectory(root, lockFile, { sockets: false })).release();
   assert.equal(fs.readdirSync(root), []);

@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert';
 import { filesVersion, readTlsFiles, type TlsFiles } from '../../src/security/tls/tls_files.ts';
 import { testCertificates } from '../certificates.ts';
 import { failureOf } from '../outcomes.ts';
+import { skipOnWindows } from '../skip.ts';
 import { test } from '../suite.ts';
 
 const certificates = testCertificates();
@@ -58,7 +59,7 @@ test('rejects invalid TLS files with the file name and the reason', async () => 
 });
 
 test('rejects a TLS private key that other users can read', async () => {
-  if (process.platform === 'win32') return;
+  if (skipOnWindows('file modes')) return;
   const keyFile = fileOf('open-key.pem', client.keyPem);
   chmodSync(keyFile, 0o644);
   assert.match(await loadError({ certFile: client.certificate, keyFile }), /chmod 600/);

@@ -43,8 +43,13 @@ export async function openTarget(
 
 /** @throws KvError INVALID_ARGUMENT */
 function parseDirectory(text: string): string {
-  if (/^file:\/\/(localhost)?\/[^?#]+$/i.test(text) && !/%(?![0-9a-f]{2})|%2f/i.test(text))
-    return resolve(fileURLToPath(text));
+  if (/^file:\/\/(localhost)?\/[^?#]+$/i.test(text)) {
+    try {
+      return resolve(fileURLToPath(text));
+    } catch {
+      // A bad escape, or no drive on Windows: the URL is rejected below.
+    }
+  }
   const reading = AMBIGUOUS_PLACES.find(([pattern]) => pattern.test(text))?.[1];
   if (text !== '' && reading === undefined) return resolve(text);
   const hint = reading === undefined ? '' : `; it looks like ${reading}: begin a directory with / or ./`;

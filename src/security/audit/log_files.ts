@@ -6,7 +6,6 @@
  * - Memory use is bounded by one chunk plus one line, regardless of the log's size.
  * - An overlong line is yielded as fragments that are not valid records.
  */
-import { join } from 'node:path';
 import { KvError } from '../../foundation/errors.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { type ChainedRecord, MAX_LINE_BYTES, parseRecord } from './chain.ts';
@@ -121,7 +120,7 @@ function endOfLastRecord(
  */
 export async function readHead(disk: Disk, directory: string): Promise<ChainedRecord> {
   for (const number of (await listFileNumbers(disk, directory)).reverse()) {
-    const { record } = await readTail(disk, join(directory, fileName(number)));
+    const { record } = await readTail(disk, `${directory}/${fileName(number)}`);
     if (record !== undefined) return record;
   }
   throw new KvError('NOT_FOUND', `there is no audit log in ${directory}`);
@@ -149,7 +148,7 @@ export async function* logLines(disk: Disk, directory: string): AsyncGenerator<r
 }
 
 async function* linesOf(disk: Disk, directory: string, name: string): AsyncGenerator<readonly LogLine[]> {
-  const file = await disk.open(join(directory, name), 'read');
+  const file = await disk.open(`${directory}/${name}`, 'read');
   try {
     let rest = Buffer.alloc(0);
     let line = 0;

@@ -16,7 +16,6 @@
  */
 
 import { hash } from 'node:crypto';
-import { join } from 'node:path';
 import { DAY_MS } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Clock } from '../../foundation/ports.ts';
@@ -337,7 +336,7 @@ export class LogWriter {
     // Sync the removal record first. Without it, the removal would look like tampering.
     await this.sync();
     try {
-      const path = join(this.#options.directory, name);
+      const path = `${this.#options.directory}/${name}`;
       if (await disk.exists(path)) await disk.remove(path);
       this.#closedFiles.shift();
     } catch (error) {
@@ -385,7 +384,7 @@ export class LogWriter {
   }
 
   #path(number: number): string {
-    return join(this.#options.directory, fileName(number));
+    return `${this.#options.directory}/${fileName(number)}`;
   }
 }
 

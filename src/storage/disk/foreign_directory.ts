@@ -7,7 +7,7 @@
  * - A directory that already holds a store is accepted, whatever else is in it.
  */
 import { existsSync } from 'node:fs';
-import { resolve } from 'node:path';
+import { resolve, sep } from 'node:path';
 import { KvError } from '../../foundation/errors.ts';
 import { type Disk, DiskError, parentOf } from './disk.ts';
 
@@ -140,7 +140,7 @@ async function findInEntries(
 }
 
 async function findInAncestors(disk: Disk, path: string): Promise<string | undefined> {
-  let child = path.replace(/\/+$/, '');
+  let child = path.replaceAll(sep, '/').replace(/\/+$/, '');
   for (let depth = 0; depth < MAX_ANCESTORS && parentOf(child).length > 1; depth++) {
     const parent = parentOf(child);
     const name = child.slice(parent.length + 1);

@@ -37,7 +37,7 @@ test('configures TLS, tokens and audit from the certificate directory unless ove
   assert.match(config.auth.token, /^jwt,priv-key=.*token-key\.pem,pub-key=.*token-pub\.pem,/);
   assert.equal(
     [config.audit.directory, config.audit.signKeyFile],
-    ['one/audit', join(folder, 'audit-key.pem')],
+    [join('one', 'audit'), join(folder, 'audit-key.pem')],
   );
   const named = (await readSettings({ auditDir: 'log', authToken: 'simple' }, folder, { data: 'one' }))
     .config;
