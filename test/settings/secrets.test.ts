@@ -15,7 +15,8 @@ import { KvError } from '../../src/foundation/errors.ts';
 import { splitServers } from '../../src/foundation/nats/nats_options.ts';
 import { readSecretFile } from '../../src/foundation/private_file.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { SECTIONS, secrecyOf } from '../../src/foundation/settings/config_schema.ts';
+import { SECTIONS } from '../../src/foundation/settings/config_schema.ts';
+import type { Section } from '../../src/foundation/settings/setting.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
@@ -23,9 +24,8 @@ const SECRET = 'hunter2';
 const SERVERS = `nats://ann:${SECRET}@10.0.0.1:4222,nats://10.0.0.2`;
 
 const secretSettings = knownSettings().flatMap(({ section, name }) => {
-  const secrecy = secrecyOf(
-    Object.entries(SECTIONS[section as keyof typeof SECTIONS].shape).find(([one]) => one === name)?.[1],
-  );
+  const settings: Section = SECTIONS[section as keyof typeof SECTIONS];
+  const { secrecy } = settings[name]!;
   return secrecy === undefined ? [] : [{ section, name, value: secrecy === 'value' ? SECRET : SERVERS }];
 });
 

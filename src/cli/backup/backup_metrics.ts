@@ -2,7 +2,7 @@
 import { createServer } from 'node:http';
 import type { Archiver } from '../../backup/archiver/archiver.ts';
 import { KvError, listenFailed } from '../../foundation/errors.ts';
-import { addressSchema } from '../../foundation/settings/config_schema.ts';
+import { isAddress } from '../../foundation/settings/config_schema.ts';
 
 type Row = readonly [name: string, help: string, value: number];
 type ArchiverView = Pick<Archiver, 'state' | 'progress' | 'problem' | 'damageCount'>;
@@ -52,7 +52,7 @@ export async function serveBackupMetrics(
   archiver: ArchiverView,
 ): Promise<{ readonly port: number; close(): void }> {
   const hostPort = address.trim();
-  if (!addressSchema.safeParse(hostPort).success)
+  if (!isAddress(hostPort))
     throw new KvError(
       'INVALID_ARGUMENT',
       `--metrics-listen is ${JSON.stringify(address)}, allowed: HOST:PORT`,

@@ -1,6 +1,6 @@
 /** Metadata about each setting, used to parse and display settings as text. */
-import * as z from 'zod';
-import { configSchema } from '../../foundation/settings/config_schema.ts';
+import { SECTIONS } from '../../foundation/settings/config_schema.ts';
+import type { Section, Setting } from '../../foundation/settings/setting.ts';
 
 export interface KnownSetting {
   readonly section: string;
@@ -19,34 +19,23 @@ let known: readonly KnownSetting[] | undefined;
 
 /** Returns all settings in schema order. */
 export function knownSettings(): readonly KnownSetting[] {
-  known ??= Object.entries(propertiesOf(z.toJSONSchema(configSchema, { io: 'input' }))).flatMap(
-    ([section, schema]) =>
-      Object.entries(propertiesOf(schema)).map(([name, setting]) => settingOf(section, name, setting)),
+  known ??= Object.entries<Section>(SECTIONS).flatMap(([section, settings]) =>
+    Object.entries(settings).map(([name, setting]) => settingOf(section, name, setting)),
   );
   return known;
 }
 
-type JsonSchema = z.core.JSONSchema._JSONSchema;
-
-const propertiesOf = (schema: JsonSchema): Record<string, JsonSchema> =>
-  typeof schema === 'boolean' ? {} : (schema.properties ?? {});
-
-function settingOf(section: string, name: string, schema: JsonSchema): KnownSetting {
-  if (typeof schema === 'boolean') throw new Error(`${section}.${name} has no schema`);
-  const { description, type, default: usual, minimum, maximum, enum: words } = schema;
-  if (description === undefined) throw new Error(`${section}.${name} has no description`);
+function settingOf(section: string, name: string, setting: Setting): KnownSetting {
+  const { description, type, defaultValue, min, max, enumValues } = setting;
   return {
     section,
     name,
     effect: description,
-    isNumber: type === 'integer' || type === 'number',
+    isNumber: type === 'integer',
     isBoolean: type === 'boolean',
-    defaultValue:
-      typeof usual === 'string' || typeof usual === 'number' || typeof usual === 'boolean'
-        ? usual
-        : undefined,
-    min: minimum,
-    max: maximum,
-    enumValues: words?.map(String),
+    defaultValue,
+    min,
+    max,
+    enumValues,
   };
 }

@@ -6,13 +6,16 @@
  * - Unknown settings are rejected.
  * - An error names the setting, its value (with secrets redacted) and the allowed values.
  */
-import type { z } from 'zod';
+import * as z from 'zod';
 import { findSimilarWord } from '../did_you_mean.ts';
 import { KvError, shortened } from '../errors.ts';
 import { isObject } from '../is_object.ts';
 import { describeIssue } from '../schema_issues.ts';
-import { addressSchema, configSchema, SECTIONS, secrecyOf } from './config_schema.ts';
+import { checkIssuer, isAddress, SECTIONS } from './config_schema.ts';
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
+import type { Section, SectionInput, SectionValues } from './setting.ts';
+
+export { isAddress };
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -21,23 +24,19 @@ const AMPLE_MEMORY_BYTES = 2048 * MIB;
 /** Below this, the buffers shrink no further. */
 const MIN_MEMORY_BYTES = 256 * MIB;
 /** The buffers whose defaults follow the memory. */
-const SCALED = {
+const SCALED: Readonly<Record<string, readonly string[]>> = {
   storage: ['memtableSizeBytes', 'logCacheBytes'],
   raft: ['maxUncommittedBytes'],
   server: ['maxQueuedBytes', 'maxQueuedBytesPerConnection'],
   node: ['maxPendingBytes'],
-} as const;
+};
 
 /** Limits on the length of each problem and on the number of problems in an error message. */
 const MAX_PROBLEM_LENGTH = 600;
 const MAX_PROBLEMS = 25;
 
-/** Returns whether `text` is a valid HOST:PORT address. */
-export function isAddress(text: string): boolean {
-  return addressSchema.safeParse(text).success;
-}
-
-export type Config = z.infer<typeof configSchema>;
+type Sections = typeof SECTIONS;
+export type Config = { [Name in keyof Sections]: SectionValues<Sections[Name]> };
 export type Limits = Config['limits'];
 export type StorageConfig = Config['storage'];
 export type RaftConfig = Config['raft'];
@@ -45,9 +44,9 @@ export type MembershipConfig = Config['membership'];
 export type ListenerConfig = Config['server'];
 export type NodeConfig = Config['node'];
 /** The configuration as callers supply it, with every setting optional. */
-export type ConfigInput = z.input<typeof configSchema> & {
+export type ConfigInput = { [Name in keyof Sections]?: SectionInput<Sections[Name]> | undefined } & {
   /** @deprecated Use `server`. */
-  door?: z.input<typeof configSchema>['server'];
+  door?: SectionInput<Sections['server']> | undefined;
 };
 
 /**
@@ -58,7 +57,7 @@ export type ConfigInput = z.input<typeof configSchema> & {
 export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES): Config {
   const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
   // Generating a parser for each section takes longer than all parses of most processes.
-  const result = configSchema.safeParse(withMemoryDefaults(input ?? {}, memoryBytes), { jitless: true });
+  const result = schemaFor(input).safeParse(input ?? {}, { jitless: true });
   if (!result.success) {
     const { issues } = result.error;
     const redacted = redactConfig(input);
@@ -70,7 +69,7 @@ export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES)
       details: { setting: settingOf(issues[0]!) },
     });
   }
-  const config = result.data;
+  const config = withDefaults(result.data, memoryBytes);
   if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
     throw new KvError(
       'CONFIG_INVALID',
@@ -130,8 +129,7 @@ function unknownSetting(section: string, name: string): string {
 }
 
 /** Returns the setting names in a section, or the section names if `section` is empty. */
-const namesIn = (section: string): string[] =>
-  Object.keys(section === '' ? SECTIONS : (SECTIONS[section as keyof typeof SECTIONS]?.shape ?? {}));
+const namesIn = (section: string): string[] => Object.keys(section === '' ? SECTIONS : settingsIn(section));
 
 function problemOf(issue: z.core.$ZodIssue, redacted: unknown): string {
   if (issue.code === 'unrecognized_keys') {
@@ -147,23 +145,41 @@ function deepFreeze<T extends object>(value: T): T {
   return Object.freeze(value);
 }
 
-/** Returns `input` with a value for each buffer that it does not set. Leaves wrong input to the schema. */
-function withMemoryDefaults(input: unknown, memoryBytes: number): unknown {
-  if (memoryBytes >= AMPLE_MEMORY_BYTES || !isObject(input)) return input;
-  const share = Math.max(memoryBytes, MIN_MEMORY_BYTES) / AMPLE_MEMORY_BYTES;
-  const defaults = configSchema.parse({});
-  const scaled: Record<string, unknown> = { ...input };
-  for (const [section, names] of Object.entries(SCALED)) {
-    const { [section]: given = {} } = scaled;
-    if (!isObject(given)) continue;
-    const settings: Record<string, unknown> = { ...given };
-    for (const name of names) {
-      const sizeBytes: number = Reflect.get(Reflect.get(defaults, section), name);
-      if (settings[name] === undefined) settings[name] = Math.floor((sizeBytes * share) / MIB) * MIB;
-    }
-    scaled[section] = settings;
-  }
-  return scaled;
+/** Builds a schema of the known sections and settings that `input` names. It rejects all others. */
+function schemaFor(input: unknown): z.ZodType<Given> {
+  return namedIn(input, SECTIONS, (section: Section, values) => {
+    const schema = namedIn(values, section, (setting) => setting.buildSchema());
+    return section === SECTIONS.auth ? schema.superRefine(checkIssuer) : schema;
+  });
+}
+
+type Given = Record<string, Record<string, unknown> | undefined>;
+
+function namedIn<Part, Value>(
+  input: unknown,
+  parts: Readonly<Record<string, Part>>,
+  schemaOf: (part: Part, value: unknown) => z.ZodType<Value>,
+): z.ZodType<Record<string, Value | undefined>> {
+  const shape: Record<string, z.ZodType<Value | undefined>> = {};
+  for (const [name, part] of Object.entries(parts))
+    if (isObject(input) && name in input) shape[name] = schemaOf(part, Reflect.get(input, name)).optional();
+  return z.strictObject(shape);
+}
+
+function withDefaults(given: Given, memoryBytes: number): Config {
+  const share = Math.min(1, Math.max(memoryBytes, MIN_MEMORY_BYTES) / AMPLE_MEMORY_BYTES);
+  const valuesOf = (section: string): [string, unknown][] =>
+    Object.entries(settingsIn(section)).flatMap(([name, { defaultValue }]) => {
+      const value =
+        given[section]?.[name] ??
+        (SCALED[section]?.includes(name)
+          ? Math.floor((Number(defaultValue) * share) / MIB) * MIB
+          : defaultValue);
+      return value === undefined ? [] : [[name, value]];
+    });
+  return Object.fromEntries(
+    Object.keys(SECTIONS).map((name) => [name, Object.fromEntries(valuesOf(name))]),
+  ) as Config;
 }
 
 /** `door` is the former name of the section `server`, and is still accepted. */
@@ -183,13 +199,12 @@ export function withCurrentSections(
   return { ...others, [SECTION]: merged };
 }
 
-const shapeOf = (section: string): Readonly<Record<string, z.ZodType>> =>
-  Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof typeof SECTIONS].shape : {};
+const settingsIn = (section: string): Section =>
+  Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof Sections] : {};
 
 /** Returns a setting's value with any secret redacted. */
 export function redactSetting<Value>(section: string, name: string, value: Value): Value | string {
-  const shape = shapeOf(section);
-  const secrecy = Object.hasOwn(shape, name) ? secrecyOf(shape[name]) : undefined;
+  const secrecy = settingsIn(section)[name]?.secrecy;
   if (value === undefined) return value;
   if (secrecy === 'value' || (secrecy !== undefined && typeof value !== 'string')) return HIDDEN;
   if (typeof value !== 'string') return value;

@@ -1,12 +1,23 @@
 /**
- * The schema of all node settings, with their allowed values, defaults and descriptions.
- *
- * Invariant: every setting has a `describe` text. docs/reference/configuration.md and `kvorum config docs`
- * are generated from these.
+ * All node settings, with their allowed values, defaults and descriptions.
+ * docs/reference/configuration.md and `kvorum config docs` are generated from these.
  */
 import * as z from 'zod';
 import { isNatsName, isPeerAddress, parseAddress } from '../address.ts';
 import { isError } from '../errors.ts';
+import {
+  choice,
+  flag,
+  nonEmpty,
+  number,
+  optionalChoice,
+  optionalNumber,
+  optionalText,
+  restricted,
+  type SectionValues,
+  secret,
+  text,
+} from './setting.ts';
 import { PUBLIC_KEY_METHODS, parseTokenSetting } from './token_setting.ts';
 
 const KIB = 1024;
@@ -17,58 +28,24 @@ const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
 
-const integer = (from: number, to: number, description: string) =>
-  z.number().int().min(from).max(to).describe(description);
-const number = (from: number, to: number, defaultValue: number, description: string) =>
-  integer(from, to, description).default(defaultValue);
-
-/** The schema of a text setting that has no default. */
-const optionalText = (effect: string) => z.string().min(1).describe(effect).optional();
-
-/**
- * Marks secret settings in the schema. All code that displays settings honours the mark (config.ts).
- *
- * `value` redacts the whole setting. `credentials` redacts only the part before the `@` in its addresses.
- */
-export type Secrecy = 'value' | 'credentials';
-
-/** Returns the schema of a string setting whose whole value is secret. */
-const secretText = (description: string) =>
-  z
-    .string()
-    .min(1)
-    .optional()
-    .meta({ description, ...secret('value') });
-
-/** Returns the secrecy mark to pass to a schema's `meta`. */
-const secret = (secrecy: Secrecy): { readonly secrecy: Secrecy } => ({ secrecy });
-
-/** Returns a setting's secrecy mark, or undefined if it is not secret. */
-export function secrecyOf(schema: z.ZodType | undefined): Secrecy | undefined {
-  const secrecy = schema?.meta()?.['secrecy'];
-  return secrecy === 'value' || secrecy === 'credentials' ? secrecy : undefined;
-}
-
 const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[^\s:[\]]+):\d{1,5}$/;
 const PORT_RANGE = 'the port must be 0 to 65535';
-export const addressSchema = z
-  .string()
-  .regex(ADDRESS, 'must be HOST:PORT')
-  .refine((value) => Number(value.slice(value.lastIndexOf(':') + 1)) <= 65535, PORT_RANGE);
-const address = (description: string) => addressSchema.describe(description);
-const addressOrNone = (description: string) =>
-  z
-    .string()
-    .refine((value) => value === 'none' || addressSchema.safeParse(value).success, {
-      error: ({ input }) => (ADDRESS.test(String(input)) ? PORT_RANGE : 'must be HOST:PORT, or none'),
-    })
-    .describe(description);
+const hasValidPort = (value: string): boolean => Number(value.slice(value.lastIndexOf(':') + 1)) <= 65535;
+
+/** Returns whether `value` is a valid HOST:PORT address. */
+export const isAddress = (value: string): boolean => ADDRESS.test(value) && hasValidPort(value);
+
+const address = () => z.string().regex(ADDRESS, 'must be HOST:PORT').refine(hasValidPort, PORT_RANGE);
+const addressOrNone = () =>
+  z.string().refine((value) => value === 'none' || isAddress(value), {
+    error: ({ input }) => (ADDRESS.test(String(input)) ? PORT_RANGE : 'must be HOST:PORT, or none'),
+  });
 
 /**
  * These limits are checked by the receiving node and the leader, never when an entry is applied. No maximum
  * here may exceed the constants in kv/model/limits.ts.
  */
-const limits = z.strictObject({
+const limits = {
   maxKeyBytes: number(1, 64 * KIB, 64 * KIB, 'Maximum key size.'),
   maxValueBytes: number(1, 8 * MIB, 8 * MIB, 'Maximum value size.'),
   maxCommandBytes: number(
@@ -134,19 +111,19 @@ const limits = z.strictObject({
     2 * SECOND,
     'Minimum lease TTL; shorter TTLs are raised to it. It must outlast an election, during which leases cannot be renewed.',
   ),
-});
+};
 
-const storage = z.strictObject({
-  tree: z
-    .enum(['tables', 'rocksdb'])
-    .default('tables')
-    .describe('Storage engine. `rocksdb` needs the optional package `level-rocksdb`.'),
-  durability: z
-    .enum(['fsync', 'os', 'relaxed'])
-    .default('fsync')
-    .describe(
-      'When a write is acknowledged: `fsync` once it is on disk; `os` once the operating system has it (survives a process crash, not a power loss); `relaxed` up to `relaxedFlushMs` before that.',
-    ),
+const storage = {
+  tree: choice(
+    ['tables', 'rocksdb'],
+    'tables',
+    'Storage engine. `rocksdb` needs the optional package `level-rocksdb`.',
+  ),
+  durability: choice(
+    ['fsync', 'os', 'relaxed'],
+    'fsync',
+    'When a write is acknowledged: `fsync` once it is on disk; `os` once the operating system has it (survives a process crash, not a power loss); `relaxed` up to `relaxedFlushMs` before that.',
+  ),
   relaxedFlushMs: number(
     1,
     60 * SECOND,
@@ -181,26 +158,25 @@ const storage = z.strictObject({
     'Tables: block size, the unit of reading and caching. Larger blocks need less index memory.',
   ),
   tableSizeBytes: number(MIB, GIB, 64 * MIB, 'Tables: target file size.'),
-  blockCacheBytes: integer(
+  blockCacheBytes: optionalNumber(
     0,
     1536 * MIB,
     'Tables: maximum size of the block cache, which grows only as blocks are read. Default: a quarter of the memory available to the process, with no growth under memory pressure. Version numbers of overwritten keys take up to an eighth more.',
-  ).optional(),
-  compression: z
-    .enum(['none', 'lz4'])
-    .default('none')
-    .describe(
-      'Tables: whether to compress blocks when that saves space. After a change, compactions convert existing tables; they decompress only while there is enough disk space.',
-    ),
-  compactionRateBytes: integer(
+  ),
+  compression: choice(
+    ['none', 'lz4'],
+    'none',
+    'Tables: whether to compress blocks when that saves space. After a change, compactions convert existing tables; they decompress only while there is enough disk space.',
+  ),
+  compactionRateBytes: optionalNumber(
     MIB,
     16 * GIB,
     'Tables: base compaction rate in bytes per second; the rate rises with the backlog.',
-  ).optional(),
+  ),
   logRetainBytes: number(0, 16 * GIB, 64 * MIB, 'Amount of flushed log retained for slow followers.'),
-});
+};
 
-const raft = z.strictObject({
+const raft = {
   tickMs: number(
     5,
     10 * SECOND,
@@ -238,58 +214,51 @@ const raft = z.strictObject({
     512 * KIB,
     'Chunk size for sending a snapshot to another node.',
   ),
-});
+};
 
-const server = z.strictObject({
-  clientListen: address('Listen address for clients. Defaults to loopback.').default('127.0.0.1:7400'),
-  clientAdvertise: address(
+const server = {
+  clientListen: text('127.0.0.1:7400', 'Listen address for clients. Defaults to loopback.', address),
+  clientAdvertise: optionalText(
     'Address advertised to clients, if it differs from the listen address.',
-  ).optional(),
-  etcdListen: addressOrNone(
-    'Additional listen address for etcd clients; `none` to disable. `clientListen` also serves them. By default `kvorum serve` uses 127.0.0.1:2379 if it is free.',
-  ).optional(),
-  // kubeadm 1.34 refuses less. No 3.6, whose clients would expect its downgrade calls and storage version.
-  etcdVersion: z
-    .string()
-    .regex(/^3\.\d{1,3}\.\d{1,3}$/, 'must be a version of etcd 3, such as 3.5.24')
-    .default('3.5.24')
-    .describe(
-      'Version of etcd that `Status` and `/version` report. Clients choose features by it; the behaviour of the node does not change.',
-    ),
-  insecure: z
-    .enum(['no', 'yes'])
-    .default('no')
-    .describe(
-      'Whether to suppress the warning that a node logs when it listens beyond loopback without TLS.',
-    ),
-  peerListen: addressOrNone('Listen address for peers; `none` if all peers use NATS.').default(
-    '127.0.0.1:7401',
+    address,
   ),
-  peerAdvertise: z
-    .string()
-    .refine(isPeerAddress, 'must be HOST:PORT or nats://NAME, several separated by commas')
-    .optional()
-    .describe(
-      'Address advertised to peers, if it differs from the listen address: `HOST:PORT`, `nats://NAME`, or a comma-separated list in order of preference.',
-    ),
-  console: z
-    .enum(['auto', 'read-write', 'read-only', 'off'])
-    .default('auto')
-    .describe(
-      'What the web console at `/console` offers. With `auto` it is read-only if the node is reached beyond loopback and authentication is disabled. This setting does not restrict the REST API.',
-    ),
-  allowedOrigins: z
-    .string()
-    .default('')
-    .describe(
-      'Comma-separated origins allowed to send browser requests (CORS), such as `https://admin.example.com`; `*` for all. Other origins are rejected.',
-    ),
-  allowedHosts: z
-    .string()
-    .default('')
-    .describe(
-      "Comma-separated host names that browsers may use for this node, in addition to its addresses, `localhost` and the members' names; `*` for all.",
-    ),
+  etcdListen: optionalText(
+    'Additional listen address for etcd clients; `none` to disable. `clientListen` also serves them. By default `kvorum serve` uses 127.0.0.1:2379 if it is free.',
+    addressOrNone,
+  ),
+  // kubeadm 1.34 refuses less. No 3.6, whose clients would expect its downgrade calls and storage version.
+  etcdVersion: text(
+    '3.5.24',
+    'Version of etcd that `Status` and `/version` report. Clients choose features by it; the behaviour of the node does not change.',
+    () => z.string().regex(/^3\.\d{1,3}\.\d{1,3}$/, 'must be a version of etcd 3, such as 3.5.24'),
+  ),
+  insecure: choice(
+    ['no', 'yes'],
+    'no',
+    'Whether to suppress the warning that a node logs when it listens beyond loopback without TLS.',
+  ),
+  peerListen: text(
+    '127.0.0.1:7401',
+    'Listen address for peers; `none` if all peers use NATS.',
+    addressOrNone,
+  ),
+  peerAdvertise: optionalText(
+    'Address advertised to peers, if it differs from the listen address: `HOST:PORT`, `nats://NAME`, or a comma-separated list in order of preference.',
+    () => z.string().refine(isPeerAddress, 'must be HOST:PORT or nats://NAME, several separated by commas'),
+  ),
+  console: choice(
+    ['auto', 'read-write', 'read-only', 'off'],
+    'auto',
+    'What the web console at `/console` offers. With `auto` it is read-only if the node is reached beyond loopback and authentication is disabled. This setting does not restrict the REST API.',
+  ),
+  allowedOrigins: text(
+    '',
+    'Comma-separated origins allowed to send browser requests (CORS), such as `https://admin.example.com`; `*` for all. Other origins are rejected.',
+  ),
+  allowedHosts: text(
+    '',
+    "Comma-separated host names that browsers may use for this node, in addition to its addresses, `localhost` and the members' names; `*` for all.",
+  ),
   maxConnections: number(
     1,
     1_000_000,
@@ -327,38 +296,40 @@ const server = z.strictObject({
     'Maximum memory for responses being built or waiting to be read, across all clients and APIs. Above it, reads wait.',
   ),
   idleTimeoutMs: number(SECOND, DAY, 60 * SECOND, 'Time after which an idle connection is closed.'),
-});
+};
 
-const natsName = (description: string) =>
-  z.string().refine(isNatsName, 'must be up to 64 letters, digits, - and _').describe(description);
+const natsName = () => z.string().refine(isNatsName, 'must be up to 64 letters, digits, - and _');
 
-const nats = z.strictObject({
-  servers: z
-    .string()
-    .default('')
-    .describe(
+const nats = {
+  servers: secret(
+    'credentials',
+    text(
+      '',
       'Comma-separated NATS servers, each HOST:PORT or a URL. If set, the node serves clients and can reach peers over NATS; otherwise NATS is not used.',
-    )
-    .meta(secret('credentials')),
-  cluster: natsName(
+    ),
+  ),
+  cluster: text(
+    'main',
     'Cluster name in NATS subjects. Clusters that share NATS servers need different names.',
-  ).default('main'),
-  node: natsName(
+    natsName,
+  ),
+  node: optionalText(
     'Node name in NATS subjects, unique per node. Default: `node-ID`, or the name recorded in the cluster.',
-  ).optional(),
+    natsName,
+  ),
   user: optionalText('User name for the NATS servers.'),
-  password: secretText('Password of `user`.'),
+  password: secret('value', optionalText('Password of `user`.')),
   passwordFile: optionalText('File containing the password, instead of `password`.'),
-  token: secretText('Authentication token for the NATS servers.'),
+  token: secret('value', optionalText('Authentication token for the NATS servers.')),
   tokenFile: optionalText('File containing the token, instead of `token`.'),
   nkeyFile: optionalText('File with the seed of an nkey.'),
   credentialsFile: optionalText("File with a user's JWT and seed, as `nsc` writes it."),
   tlsCaFile: optionalText("Certificate authorities that the servers' certificates are checked against."),
   tlsCertFile: optionalText('Client certificate for the NATS servers.'),
   tlsKeyFile: optionalText('Key of `tlsCertFile`.'),
-});
+};
 
-const node = z.strictObject({
+const node = {
   requestTimeoutMs: number(
     10,
     600 * SECOND,
@@ -383,11 +354,11 @@ const node = z.strictObject({
     0,
     'Hours of history to retain, regardless of the number of revisions. 0 uses `historyRevisions` instead.',
   ),
-  historyBytes: integer(
+  historyBytes: optionalNumber(
     0,
     Number.MAX_SAFE_INTEGER,
     'Maximum size of retained history, regardless of revisions or hours. Default: the size of the live data, at least 128 MiB (1 GiB for the last five minutes), plus the data deleted in the last hour.',
-  ).optional(),
+  ),
   hashIntervalMs: number(
     0,
     30 * DAY,
@@ -413,11 +384,12 @@ const node = z.strictObject({
     'Maximum size of events buffered for a slow watcher before it is served from storage.',
   ),
   tokenTtlMs: number(SECOND, 30 * DAY, HOUR, 'Lifetime of an authentication token.'),
-  logLevel: z
-    .enum(['silent', 'fatal', 'error', 'warn', 'info', 'debug', 'trace'])
-    .default('info')
-    .describe('Minimum level of logged messages.'),
-});
+  logLevel: choice(
+    ['silent', 'fatal', 'error', 'warn', 'info', 'debug', 'trace'],
+    'info',
+    'Minimum level of logged messages.',
+  ),
+};
 
 /** The minimum is long enough for a restarting node to come back. */
 const MIN_REPLACE_AFTER_MS = 10_000;
@@ -426,23 +398,21 @@ const MIN_REPLACE_AFTER_MS = 10_000;
  * Settings for membership: bootstrapping, replacing dead members, and leader priority. For a replacement,
  * the leader's settings apply.
  */
-const membership = z.strictObject({
-  bootstrapWithMajority: z
-    .boolean()
-    .default(false)
-    .describe(
-      'If `true`, a new cluster bootstraps with only a majority of its initial members. Unset it afterwards: members that lost their disks would bootstrap again.',
-    ),
-  replaceAfterMs: z
-    .number()
-    .int()
-    .min(0)
-    .max(30 * DAY)
-    .refine((value) => value === 0 || value >= MIN_REPLACE_AFTER_MS, 'must be 0, or 10s or more')
-    .default(0)
-    .describe(
+const membership = {
+  bootstrapWithMajority: flag(
+    false,
+    'If `true`, a new cluster bootstraps with only a majority of its initial members. Unset it afterwards: members that lost their disks would bootstrap again.',
+  ),
+  replaceAfterMs: restricted(
+    number(
+      0,
+      30 * DAY,
+      0,
       'Time after which an unresponsive voter is replaced by a caught-up learner; at least 10s. 0 disables replacement.',
     ),
+    (value) => value === 0 || value >= MIN_REPLACE_AFTER_MS,
+    'must be 0, or 10s or more',
+  ),
   newLeaderWaitMs: number(
     0,
     DAY,
@@ -455,59 +425,50 @@ const membership = z.strictObject({
     1,
     'Leader priority: the leader transfers leadership to a healthy voter with a higher one. A node with 0 leads only if no other node can.',
   ),
-});
+};
 
-const optionalFile = (description: string) => z.string().min(1).optional().describe(description);
 const TLS_MODES = ['off', 'both', 'require'] as const;
 
-const tls = z.strictObject({
-  certFile: optionalFile(
+const tls = {
+  certFile: optionalText(
     'Server certificate for client connections in PEM, followed by any intermediate certificates. Files in this section are reloaded when they change.',
   ),
-  keyFile: optionalFile('Private key of `certFile`. Only the user that runs the node may have read access.'),
-  trustedCaFile: optionalFile('CA certificates for verifying client certificates.'),
-  crlFile: optionalFile(
+  keyFile: optionalText('Private key of `certFile`. Only the user that runs the node may have read access.'),
+  trustedCaFile: optionalText('CA certificates for verifying client certificates.'),
+  crlFile: optionalText(
     'Revocation lists (CRLs) for client certificates. Default: `revoked.pem` next to `trustedCaFile`, once it exists.',
   ),
-  clientCertAuth: z
-    .enum(['no', 'optional', 'yes'])
-    .optional()
-    .describe(
-      'Whether clients must present a certificate. Its common name is the user, unless the client logs in as another. Default: `yes` with `trustedCaFile`, as in etcd, else `no`.',
-    ),
-  mode: z
-    .enum(TLS_MODES)
-    .optional()
-    .describe(
-      'Whether clients use TLS: `off`, `both` (also accepts plaintext, for migration), `require`. Default: `require` with a certificate, else `off`.',
-    ),
-});
+  clientCertAuth: optionalChoice(
+    ['no', 'optional', 'yes'],
+    'Whether clients must present a certificate. Its common name is the user, unless the client logs in as another. Default: `yes` with `trustedCaFile`, as in etcd, else `no`.',
+  ),
+  mode: optionalChoice(
+    TLS_MODES,
+    'Whether clients use TLS: `off`, `both` (also accepts plaintext, for migration), `require`. Default: `require` with a certificate, else `off`.',
+  ),
+};
 
-const peerTls = z.strictObject({
-  certFile: optionalFile(
+const peerTls = {
+  certFile: optionalText(
     'Certificate for incoming and outgoing peer connections. Files in this section are reloaded when they change.',
   ),
-  keyFile: optionalFile('Private key of `certFile`. Only the user that runs the node may have read access.'),
-  trustedCaFile: optionalFile('CA certificates for verifying peer certificates.'),
-  crlFile: optionalFile(
+  keyFile: optionalText('Private key of `certFile`. Only the user that runs the node may have read access.'),
+  trustedCaFile: optionalText('CA certificates for verifying peer certificates.'),
+  crlFile: optionalText(
     'Revocation lists (CRLs) for peer certificates. Default: `revoked.pem` next to `trustedCaFile`, once it exists.',
   ),
-  cluster: z
-    .string()
-    .refine(isNatsName, 'must be up to 64 letters, digits, - and _')
-    .default('main')
-    .describe(
-      'Cluster name in node certificates (`kvorum://CLUSTER/ID`). Nodes with another cluster name are rejected, even if they share the CA.',
-    ),
-  allowedCn: optionalFile('Required common name (CN) of peer certificates, as in etcd.'),
-  allowedHostname: optionalFile('Host name for which peer certificates must be valid, as in etcd.'),
-  mode: z
-    .enum(TLS_MODES)
-    .optional()
-    .describe(
-      'Whether nodes use TLS between them: `off`, `both` (also accepts plaintext, and uses it for peers without TLS), `require`. Default: `require` with a certificate, else `off`.',
-    ),
-});
+  cluster: text(
+    'main',
+    'Cluster name in node certificates (`kvorum://CLUSTER/ID`). Nodes with another cluster name are rejected, even if they share the CA.',
+    natsName,
+  ),
+  allowedCn: optionalText('Required common name (CN) of peer certificates, as in etcd.'),
+  allowedHostname: optionalText('Host name for which peer certificates must be valid, as in etcd.'),
+  mode: optionalChoice(
+    TLS_MODES,
+    'Whether nodes use TLS between them: `off`, `both` (also accepts plaintext, and uses it for peers without TLS), `require`. Default: `require` with a certificate, else `off`.',
+  ),
+};
 
 const LOOPBACK = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/;
 
@@ -522,50 +483,52 @@ export const splitCommaList = (text: string): string[] =>
 export const isUrl = (location: string): boolean => /^[a-z][a-z0-9+.-]+:\/\//i.test(location);
 
 /** Token settings: which tokens a node issues and accepts, and which external issuer it trusts. */
-const auth = z
-  .strictObject({
-    token: z
-      .string()
-      .superRefine((value, context) => addIssueOnError(context, () => parseTokenSetting(value)))
-      .default('simple')
-      .describe(
-        "Type of token that the node issues, in etcd's syntax: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone the node verifies tokens but issues none.",
-      ),
-    jwks: optionalText(
+const auth = {
+  token: text(
+    'simple',
+    "Type of token that the node issues, in etcd's syntax: `simple`, which only Kvorum can read, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=10m`. With `pub-key` alone the node verifies tokens but issues none.",
+    () =>
+      z.string().superRefine((value, context) => addIssueOnError(context, () => parseTokenSetting(value))),
+  ),
+  jwks: secret(
+    'credentials',
+    optionalText(
       'URL or file of a JSON Web Key Set for accepting tokens from an external issuer. Requires `issuer` and `audience`.',
-    )
-      .refine((value) => value === undefined || !isUrl(value) || isFetchable(value), {
-        error: 'must be a file, an https URL, or an http URL of this machine, without a password',
-      })
-      .meta(secret('credentials')),
-    issuer: optionalText('Required issuer (`iss`) of external tokens.'),
-    audience: optionalText('Comma-separated accepted audiences (`aud`) of external tokens.'),
-    algorithms: z
-      .string()
-      .refine((value) => arePublicKeyMethods(splitCommaList(value)), {
-        error: `must be some of ${PUBLIC_KEY_METHODS.join(', ')}, separated by commas`,
-      })
-      .default('RS256,ES256')
-      .describe('Comma-separated accepted signature algorithms of external tokens.'),
-    userClaim: z.string().min(1).default('sub').describe('The claim that names the user.'),
-    userPrefix: z
-      .string()
-      .default('')
-      .describe(
-        'Prefix added to user names from external tokens, so that the issuer cannot impersonate other users.',
-      ),
-    rolesClaim: optionalText(
-      "The claim that lists roles. If set, passwordless users are created on first login and get those of the token's roles that exist in the store, except `root`.",
+      () =>
+        nonEmpty().refine((value) => !isUrl(value) || isFetchable(value), {
+          error: 'must be a file, an https URL, or an http URL of this machine, without a password',
+        }),
     ),
-  })
-  .superRefine(({ jwks, issuer, audience }, context) => {
-    if (jwks === undefined) return;
-    for (const [name, value] of Object.entries({ issuer, audience }))
-      if (value === undefined || splitCommaList(value).length === 0)
-        context.addIssue({ code: 'custom', path: [name], message: 'must be set if auth.jwks is set' });
-  });
+  ),
+  issuer: optionalText('Required issuer (`iss`) of external tokens.'),
+  audience: optionalText('Comma-separated accepted audiences (`aud`) of external tokens.'),
+  algorithms: text('RS256,ES256', 'Comma-separated accepted signature algorithms of external tokens.', () =>
+    z.string().refine((value) => arePublicKeyMethods(splitCommaList(value)), {
+      error: `must be some of ${PUBLIC_KEY_METHODS.join(', ')}, separated by commas`,
+    }),
+  ),
+  userClaim: text('sub', 'The claim that names the user.', nonEmpty),
+  userPrefix: text(
+    '',
+    'Prefix added to user names from external tokens, so that the issuer cannot impersonate other users.',
+  ),
+  rolesClaim: optionalText(
+    "The claim that lists roles. If set, passwordless users are created on first login and get those of the token's roles that exist in the store, except `root`.",
+  ),
+};
 
-export type AuthSettings = z.infer<typeof auth>;
+/** An external issuer's keys are not enough to trust its tokens. */
+export function checkIssuer(
+  { jwks, issuer, audience }: Readonly<Record<string, unknown>>,
+  context: z.RefinementCtx,
+): void {
+  if (jwks === undefined) return;
+  for (const [name, value] of Object.entries({ issuer, audience }))
+    if (typeof value !== 'string' || splitCommaList(value).length === 0)
+      context.addIssue({ code: 'custom', path: [name], message: 'must be set if auth.jwks is set' });
+}
+
+export type AuthSettings = SectionValues<typeof auth>;
 
 function addIssueOnError(context: z.RefinementCtx, read: () => unknown): void {
   try {
@@ -592,7 +555,7 @@ const MAX_RATE = 10_000_000;
  * Rate limit settings per user and per address (service/limits/caller_rates.ts,
  * service/limits/failed_logins.ts). Each node enforces them independently.
  */
-const rates = z.strictObject({
+const rates = {
   userRequestsPerSecond: number(
     0,
     MAX_RATE,
@@ -617,7 +580,7 @@ const rates = z.strictObject({
     100,
     'Maximum failed logins per minute from one address, across all user names. Users who have logged in from that address before are exempt. 0: unlimited.',
   ),
-});
+};
 
 /** Returns HOST:PORT, stripping the `http://` that etcd's `--listen-metrics-urls` uses. */
 export const probeAddress = (listen: string): string => listen.replace(/^http:\/\//i, '').replace(/\/$/, '');
@@ -636,50 +599,40 @@ function isProbeListen(listen: string): boolean {
  * Settings for health probes and graceful shutdown behind Kubernetes or a load balancer
  * (docs/operations/probes.md).
  */
-const probes = z.strictObject({
-  listen: z
-    .string()
-    .refine(isProbeListen, 'must be HOST:PORT, http://HOST:PORT or none')
-    .default('none')
-    .describe(
-      'Additional listen address, without TLS or authentication, available from the beginning of startup. Serves only `/livez`, `/readyz`, `/startupz`, `/health`, `/version` and `/metrics`.',
-    ),
+const probes = {
+  listen: text(
+    'none',
+    'Additional listen address, without TLS or authentication, available from the beginning of startup. Serves only `/livez`, `/readyz`, `/startupz`, `/health`, `/version` and `/metrics`.',
+    () => z.string().refine(isProbeListen, 'must be HOST:PORT, http://HOST:PORT or none'),
+  ),
   drainMs: number(
     0,
     600 * SECOND,
     0,
     'How long a stopping node keeps serving clients while `/readyz` fails, so that load balancers can drain it.',
   ),
-});
+};
 
-export type ProbeSettings = z.infer<typeof probes>;
+export type ProbeSettings = SectionValues<typeof probes>;
 
-const yesNoSetting = (description: string) => z.enum(['no', 'yes']).default('no').describe(description);
+const yesNoSetting = (description: string) => choice(['no', 'yes'], 'no', description);
 
 /**
  * Settings of the audit log (docs/security/audit.md): what is recorded, where, and how much of it is kept.
  */
-const audit = z.strictObject({
-  directory: z
-    .string()
-    .min(1)
-    .optional()
-    .describe(
-      "Directory of this node's audit log; do not share it between nodes. If unset, audit logging is disabled.",
-    ),
+const audit = {
+  directory: optionalText(
+    "Directory of this node's audit log; do not share it between nodes. If unset, audit logging is disabled.",
+  ),
   reads: yesNoSetting(
     'Whether reads and watches are recorded as well. Writes, logins, administration and denials always are.',
   ),
   required: yesNoSetting(
     'Whether calls fail with `UNAVAILABLE` while the audit log cannot be written. With `no`, calls proceed and the log later records how many records were dropped.',
   ),
-  signKeyFile: z
-    .string()
-    .min(1)
-    .optional()
-    .describe(
-      'EC or Ed25519 private key in PEM that periodically signs the audit log, so that the log cannot be forged without it.',
-    ),
+  signKeyFile: optionalText(
+    'EC or Ed25519 private key in PEM that periodically signs the audit log, so that the log cannot be forged without it.',
+  ),
   bufferBytes: number(
     64 * KIB,
     GIB,
@@ -700,45 +653,45 @@ const audit = z.strictObject({
     16 * GIB,
     'Maximum total size of audit files; the oldest are deleted. 0: unlimited.',
   ),
-});
+};
 
-export type AuditSettings = z.infer<typeof audit>;
+export type AuditSettings = SectionValues<typeof audit>;
 
 /** Settings of a node that a continuous backup reads from (docs/operations/backup_and_restore.md). */
-const backup = z.strictObject({
+const backup = {
   retainLogBytes: number(
     0,
     1024 * GIB,
     4 * GIB,
     'Maximum size of unarchived log retained for `kvorum backup` while the backup location is slow or unreachable. Above it, or on a nearly full disk, the log is truncated and the archive has a gap.',
   ),
-});
+};
 
 /** Settings of upgrades from one release to the next (docs/operations/upgrading.md). */
-const upgrade = z.strictObject({
-  finish: z
-    .enum(['automatic', 'manual'])
-    .default('automatic')
-    .describe(
-      'When a single node, or a cluster bootstrapped with this release, enables features that earlier releases lack: `automatic` on first use, `manual` after `kvorum upgrade finish`. Upgraded clusters always wait for that command.',
-    ),
-});
+const upgrade = {
+  finish: choice(
+    ['automatic', 'manual'],
+    'automatic',
+    'When a single node, or a cluster bootstrapped with this release, enables features that earlier releases lack: `automatic` on first use, `manual` after `kvorum upgrade finish`. Upgraded clusters always wait for that command.',
+  ),
+};
 
 /** Logging settings (docs/operations/logs.md): the output format and the slow-call threshold. */
-const log = z.strictObject({
-  format: z
-    .enum(['auto', 'text', 'json'])
-    .default('auto')
-    .describe('Log format: `text`, `json`, or `auto` (text on a terminal, otherwise JSON).'),
+const log = {
+  format: choice(
+    ['auto', 'text', 'json'],
+    'auto',
+    'Log format: `text`, `json`, or `auto` (text on a terminal, otherwise JSON).',
+  ),
   slowCallMs: number(
     0,
     HOUR,
     1_000,
     'Calls slower than this are logged with a timing breakdown. 0 disables the slow call log.',
   ),
-});
+};
 
-/** The section schemas, keyed by section name. */
+/** The sections, in the order in which they are listed and checked. */
 export const SECTIONS = {
   limits,
   storage,
@@ -751,28 +704,9 @@ export const SECTIONS = {
   auth,
   rates,
   probes,
+  node,
   audit,
   backup,
   upgrade,
   log,
-  node,
-} as const;
-
-export const configSchema = z.strictObject({
-  limits: limits.prefault({}),
-  storage: storage.prefault({}),
-  raft: raft.prefault({}),
-  membership: membership.prefault({}),
-  server: server.prefault({}),
-  tls: tls.prefault({}),
-  peerTls: peerTls.prefault({}),
-  nats: nats.prefault({}),
-  auth: auth.prefault({}),
-  rates: rates.prefault({}),
-  probes: probes.prefault({}),
-  node: node.prefault({}),
-  audit: audit.prefault({}),
-  backup: backup.prefault({}),
-  upgrade: upgrade.prefault({}),
-  log: log.prefault({}),
-});
+};
