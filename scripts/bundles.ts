@@ -3,11 +3,13 @@
  * Node takes longer to resolve hundreds of modules than to run them. The bundles include all packages but
  * those of `EXTERNAL`, so the others are development dependencies (notices.ts ships their licences).
  */
-import { chmodSync, copyFileSync, rmSync, writeFileSync } from 'node:fs';
+import { chmodSync, copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type BuildOptions, build, type Plugin } from 'esbuild';
+import { chunkGroups, type ImportGraph, loadedBy } from './chunk_groups.ts';
 import { CONSOLE_ASSETS } from './console.ts';
+import { minifyChunk } from './minify_chunk.ts';
 import { filesBelow, type Step } from './step.ts';
 
 /** The entry points, as paths below src/. Each bundle has the name of its file. */
@@ -16,6 +18,14 @@ export const ENTRIES = [
   ...['collections', 'queue', 'limiter', 'mirror'].map((name) => `layers/${name}`),
   ...['level', 'keyv', 'unstorage', 'session', 'express_rate_limit'].map((name) => `layers/adapters/${name}`),
 ];
+/** One module of each large chunk that `open` loads. */
+const IN_LARGE_CHUNKS = [
+  'client/store',
+  'client/rich_codec',
+  'storage/wasm_module',
+  'wire/queue/schedule_rule',
+  'node/node',
+].map((module) => `build/src/${module}.js`);
 const COMMAND_FOLDER = 'build/esm/cli';
 /** CommonJS bundles have no chunks, so this file keeps the web console on disk until it is asked for. */
 const CONSOLE_FILE = './console_assets.cjs';
@@ -48,12 +58,18 @@ const COMMON_JS: BuildOptions = {
   define: { 'import.meta.url': 'moduleUrl' },
 };
 
-const inputs = (): string[] => ['scripts/bundles.ts', 'package.json', 'node_modules/esbuild/package.json'];
+const inputs = (): string[] => [
+  'scripts/bundles.ts',
+  'scripts/chunk_groups.ts',
+  'scripts/minify_chunk.ts',
+  'package.json',
+  'node_modules/esbuild/package.json',
+];
 
 /** Writes the bundles, and resolves to the files that went into them. */
-async function bundle(...bundles: BuildOptions[]): Promise<string[]> {
+async function bundle(...bundles: BuildOptions[]): Promise<ImportGraph> {
   const results = await Promise.all(bundles.map((one) => build({ ...OPTIONS, ...one, metafile: true })));
-  return results.flatMap(({ metafile }) => Object.keys(metafile.inputs));
+  return Object.fromEntries(results.flatMap(({ metafile }) => Object.entries(metafile.inputs)));
 }
 
 /** Returns a plugin that bundles `contents` in place of the module with this file name. */
@@ -125,16 +141,9 @@ export const entryPoints: Step = {
     const entries = ENTRIES.map((entry) => ({ in: `build/src/${entry}.js`, out: basename(entry) }));
     // The pino logger is a separate module, so bundlers can drop it and pino when unused.
     const logger = { in: 'build/src/foundation/observability/pino_logger.js', out: 'pino_logger' };
-    const imported = await bundle(
-      {
-        // Not minified, which would remove the comments that users' bundlers need.
-        entryPoints: [...entries, logger],
-        external: [...EXTERNAL, '#load_pino'],
-        plugins: [replaceModule('load_pino.js', "export { loadPino } from '#load_pino';")],
-        outdir: 'build/esm',
-        format: 'esm',
-        splitting: true,
-      },
+    // An entry point of its own keeps the first group apart, for bundles that take only an error or a codec.
+    const basics = { in: 'group:0', out: 'basics' };
+    const graph = await bundle(
       {
         ...COMMON_JS,
         entryPoints: entries,
@@ -148,12 +157,55 @@ export const entryPoints: Step = {
       },
       { entryPoints: [CONSOLE_ASSETS], format: 'cjs', outfile: `build/commonjs/${CONSOLE_FILE}` },
     );
+    const { metafile } = await build({
+      ...OPTIONS,
+      // Not minified as a whole, which would remove the comments that users' bundlers need.
+      entryPoints: [...entries, logger, basics],
+      external: [...EXTERNAL, '#load_pino'],
+      plugins: [
+        chunkGroups(graph, groupsOfOpen(graph)),
+        replaceModule('load_pino.js', "export { loadPino } from '#load_pino';"),
+      ],
+      outdir: 'build/esm',
+      format: 'esm',
+      splitting: true,
+    });
+    rmSync(`build/esm/${basics.out}.js`);
+    for (const [chunk, { inputs }] of Object.entries(metafile.outputs))
+      if (IN_LARGE_CHUNKS.some((module) => module in inputs)) await optimizeLoading(chunk);
     writeFileSync('build/esm/load_pino.cjs', "exports.loadPino = () => require('pino');\n");
     copyFileSync('build/src/foundation/observability/load_pino.js', 'build/esm/load_pino.js');
     for (const entry of ENTRIES) await declareCommonJsTypes(entry);
-    return imported;
+    return Object.keys(graph);
   },
 };
+
+/** Divides what `open` loads into few chunks, such that no other entry point loads the node. */
+function groupsOfOpen(graph: ImportGraph): string[][] {
+  const modulesOf = (entries: string[]) =>
+    loadedBy(
+      graph,
+      entries.map((entry) => `build/src/${entry}.js`),
+    );
+  const all = modulesOf(['readers', 'embedded/open']);
+  const others = ENTRIES.filter((entry) => !['index', 'readers'].includes(entry));
+  return [['client/codecs', 'client/requests/tuples'], ['client'], ['index'], others, ['embedded/open']].map(
+    (entries) => [...modulesOf(entries)].filter((module) => all.has(module)),
+  );
+}
+
+/**
+ * Minifies a chunk, and replaces its imports of Node's modules. Such an import reads every export, and so
+ * loads all that the module would load on demand, such as Web Crypto.
+ */
+async function optimizeLoading(chunk: string): Promise<void> {
+  const source = readFileSync(chunk, 'utf8').replace(
+    /^import (?:\* as )?(\w+|\{[^}]*\}) from ("node:[\w/]+");$/gm,
+    (_, names: string, module: string) =>
+      `const ${names.replaceAll(' as ', ': ')} = process.getBuiltinModule(${module});`,
+  );
+  writeFileSync(chunk, await minifyChunk(source, OPTIONS.target));
+}
 
 async function declareCommonJsTypes(entry: string): Promise<void> {
   const values: Record<string, unknown> = await import(pathToFileURL(`build/esm/${basename(entry)}.js`).href);
@@ -180,7 +232,7 @@ export const command: Step = {
   async run() {
     removeOutputs(command);
     const programs = ['./data_program.js', './full_program.js'];
-    const imported = await bundle(
+    const graph = await bundle(
       ...['./main.js', ...programs].map(
         (entry): BuildOptions => ({
           ...MINIFIED,
@@ -201,6 +253,6 @@ export const command: Step = {
       ),
     );
     for (const main of ['build/src/cli/main.js', `${COMMAND_FOLDER}/main.js`]) chmodSync(main, 0o755);
-    return imported;
+    return Object.keys(graph);
   },
 };
