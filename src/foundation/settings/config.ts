@@ -56,20 +56,7 @@ export type ConfigInput = { [Name in keyof Sections]?: SectionInput<Sections[Nam
  */
 export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES): Config {
   const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
-  // Generating a parser for each section takes longer than all parses of most processes.
-  const result = schemaFor(input).safeParse(input ?? {}, { jitless: true });
-  if (!result.success) {
-    const { issues } = result.error;
-    const redacted = redactConfig(input);
-    const problems = issues
-      .slice(0, MAX_PROBLEMS)
-      .map((issue) => shortened(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
-    if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
-    throw new KvError('CONFIG_INVALID', `wrong configuration: ${problems.join('; ')}`, {
-      details: { setting: settingOf(issues[0]!) },
-    });
-  }
-  const config = withDefaults(result.data, memoryBytes);
+  const config = withDefaults(input === undefined || input === null ? {} : validated(input), memoryBytes);
   if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
     throw new KvError(
       'CONFIG_INVALID',
@@ -93,6 +80,24 @@ export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES)
   }
   checkSecretSources(config.nats);
   return deepFreeze(config);
+}
+
+/** @throws KvError CONFIG_INVALID */
+function validated(input: unknown): Given {
+  // Generating a parser for each section takes longer than all parses of most processes.
+  const result = schemaFor(input).safeParse(input, { jitless: true });
+  if (!result.success) {
+    const { issues } = result.error;
+    const redacted = redactConfig(input);
+    const problems = issues
+      .slice(0, MAX_PROBLEMS)
+      .map((issue) => shortened(problemOf(issue, redacted), MAX_PROBLEM_LENGTH));
+    if (issues.length > MAX_PROBLEMS) problems.push(`and ${issues.length - MAX_PROBLEMS} more`);
+    throw new KvError('CONFIG_INVALID', `wrong configuration: ${problems.join('; ')}`, {
+      details: { setting: settingOf(issues[0]!) },
+    });
+  }
+  return result.data;
 }
 
 /**

@@ -19,6 +19,7 @@
 import * as z from 'zod';
 import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -45,15 +46,19 @@ const CHUNK_BYTES = 512 * 1024;
 /** Maximum number of polls while waiting for a snapshot. */
 const MAX_POLLS = 1_500;
 
-const snapshotRequestSchema = z.object({ minIndex: z.number().int().min(0) });
+const snapshotRequestSchema = lazy(() => z.object({ minIndex: z.number().int().min(0) }));
 /** `made` is absent while the peer is still creating the snapshot. */
-const snapshotResponseSchema = z.object({
-  made: z
-    .object({ index: z.number(), term: z.number(), sizeBytes: z.number() })
-    .optional()
-    .transform((made): SnapshotKey | undefined => made),
-});
-const chunkRequestSchema = z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) });
+const snapshotResponseSchema = lazy(() =>
+  z.object({
+    made: z
+      .object({ index: z.number(), term: z.number(), sizeBytes: z.number() })
+      .optional()
+      .transform((made): SnapshotKey | undefined => made),
+  }),
+);
+const chunkRequestSchema = lazy(() =>
+  z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) }),
+);
 
 interface RepairOptions {
   readonly rpc: PeerRpc;
@@ -139,12 +144,12 @@ export class Repair {
   async servePeer(operation: PeerOperation, body: Uint8Array): Promise<Uint8Array> {
     const { applier, snapshots } = this.#replicator;
     if (operation === PEER_SNAPSHOT_READ) {
-      const { index, offset } = parsePeerJson(chunkRequestSchema, body);
+      const { index, offset } = parsePeerJson(chunkRequestSchema(), body);
       const bytes = snapshots.read(index, offset, CHUNK_BYTES);
       if (bytes === undefined) throw new KvError('NOT_FOUND', `no snapshot at index ${index} on this node`);
       return bytes;
     }
-    const { minIndex } = parsePeerJson(snapshotRequestSchema, body);
+    const { minIndex } = parsePeerJson(snapshotRequestSchema(), body);
     const latest = snapshots.latest();
     if (latest !== undefined && latest.index >= minIndex) {
       const { index, term, sizeBytes } = latest;
@@ -273,7 +278,7 @@ export class Repair {
     for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
       const request = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckIndex) });
       const { made } = parsePeerJson(
-        snapshotResponseSchema,
+        snapshotResponseSchema(),
         await rpc.call(peer, PEER_SNAPSHOT, request, SNAPSHOT_REQUEST_TIMEOUT_MS),
       );
       if (made !== undefined) return made;

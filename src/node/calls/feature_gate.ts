@@ -14,6 +14,7 @@
 
 import * as z from 'zod';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
@@ -34,18 +35,22 @@ const FINISH_HINT = 'run "kvorum upgrade finish"';
 /** How long `allows` keeps a refusal, so that calls do not each query all members. */
 const REFUSAL_MS = 10_000;
 
-const levelSchema = z.number().int().min(0);
+const levelSchema = lazy(() => z.number().int().min(0));
 /**
  * Without `raise`, the peer only queries this node's release. `firstUse` describes the feature that triggers
  * the raise, and is absent when an operator finishes the upgrade.
  */
-const querySchema = z.object({
-  upgrade: z.object({ raise: levelSchema.optional(), firstUse: z.string().max(200).optional() }),
-});
-const raiseResponseSchema = z.object({
-  version: z.string().optional(),
-  upgrade: z.object({ inForce: levelSchema }).optional(),
-});
+const querySchema = lazy(() =>
+  z.object({
+    upgrade: z.object({ raise: levelSchema().optional(), firstUse: z.string().max(200).optional() }),
+  }),
+);
+const raiseResponseSchema = lazy(() =>
+  z.object({
+    version: z.string().optional(),
+    upgrade: z.object({ inForce: levelSchema() }).optional(),
+  }),
+);
 
 export class FeatureGate {
   readonly #replicator: Replicator;
@@ -147,7 +152,7 @@ export class FeatureGate {
    * @throws KvError PROTOCOL, and as `require`
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
-    const { success, data } = querySchema.safeParse(decodeJson(body));
+    const { success, data } = querySchema().safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'malformed upgrade request from a peer');
     const { raise, firstUse } = data.upgrade;
     if (raise === undefined) return encodeJson({ upgrade: this.#own });
@@ -202,7 +207,7 @@ export class FeatureGate {
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
     const query = encodeJson({ upgrade: { raise: level, firstUse } });
-    const answer = raiseResponseSchema.parse(
+    const answer = raiseResponseSchema().parse(
       decodeJson(await rpc.call(leader, PEER_STATUS, query, requestTimeoutMs)),
     );
     if (answer.upgrade === undefined) {
@@ -326,12 +331,14 @@ function checkMemberLevels(
 const TIMEOUT_MS = 1_000;
 const MAX_RELEASE_LENGTH = 64;
 
-const level = z.number().int().min(0);
-const release = z.string().max(MAX_RELEASE_LENGTH);
-const responseSchema = z.object({
-  version: release.optional(),
-  upgrade: z.object({ release, level, firstLevel: level }).optional(),
-});
+const level = lazy(() => z.number().int().min(0));
+const release = lazy(() => z.string().max(MAX_RELEASE_LENGTH));
+const responseSchema = lazy(() =>
+  z.object({
+    version: release().optional(),
+    upgrade: z.object({ release: release(), level: level(), firstLevel: level() }).optional(),
+  }),
+);
 
 /** The release information that a node reports about itself. */
 interface ReleaseInfo {
@@ -403,7 +410,7 @@ class MemberReleases {
   /** @throws KvError UNAVAILABLE, TIMEOUT, PROTOCOL */
   async query(peer: NodeId): Promise<ReleaseInfo> {
     const body = await this.#options.rpc.call(peer, PEER_STATUS, encodeJson({ upgrade: {} }), TIMEOUT_MS);
-    const { version = '0.1.0', upgrade } = responseSchema.parse(decodeJson(body));
+    const { version = '0.1.0', upgrade } = responseSchema().parse(decodeJson(body));
     const releaseInfo = upgrade ?? { release: version, level: 0, firstLevel: 0 };
     this.#lastKnown.set(peer, releaseInfo);
     return releaseInfo;

@@ -8,6 +8,7 @@
 
 import * as z from 'zod';
 import { KvError, outcomeCode } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -55,69 +56,89 @@ const EMPTY_BODY = new Uint8Array(0);
 /**
  * Accept only values that the client protocol can encode, because peer responses may be relayed to clients.
  */
-const uintSchema = z.number().int().min(0);
-const clusterId = z
-  .string()
-  .regex(/^\d{1,20}$/)
-  .refine((text) => BigInt(text) < 1n << 64n);
-
-const memberSchema = z.object({
-  id: uintSchema,
-  peerAddress: z.string(),
-  clientAddress: z.string(),
-  role: z.enum(['voter', 'learner']),
-  leader: z.boolean(),
-  matchIndex: uintSchema.optional().transform((value): number | undefined => value),
-});
-const membersSchema = z.object({ clusterId, leader: uintSchema, members: z.array(memberSchema) });
-/** The caller's identity, as authenticated by the forwarding node. Never contains a password. */
-const identitySchema = z
-  .object({ user: z.string(), generation: uintSchema, expiresAtMs: uintSchema })
-  .optional()
-  .transform((value): Identity | undefined => value);
-const memberAddSchema = z.object({
-  peerAddress: z.string(),
-  clientAddress: z.string(),
-  identity: identitySchema,
-});
-const memberAddedSchema = z.object({ id: uintSchema, clusterId, members: z.array(memberSchema) });
-const idSchema = z.object({ id: z.number().int().min(0) });
-const idWithIdentitySchema = z.object({ id: uintSchema, identity: identitySchema });
-const memberUpdateSchema = z.object({
-  id: uintSchema,
-  peerAddress: z.string(),
-  // Older releases neither send nor read this field.
-  clientAddress: z
+const uintSchema = lazy(() => z.number().int().min(0));
+const clusterId = lazy(() =>
+  z
     .string()
+    .regex(/^\d{1,20}$/)
+    .refine((text) => BigInt(text) < 1n << 64n),
+);
+
+const memberSchema = lazy(() =>
+  z.object({
+    id: uintSchema(),
+    peerAddress: z.string(),
+    clientAddress: z.string(),
+    role: z.enum(['voter', 'learner']),
+    leader: z.boolean(),
+    matchIndex: uintSchema()
+      .optional()
+      .transform((value): number | undefined => value),
+  }),
+);
+const membersSchema = lazy(() =>
+  z.object({ clusterId: clusterId(), leader: uintSchema(), members: z.array(memberSchema()) }),
+);
+/** The caller's identity, as authenticated by the forwarding node. Never contains a password. */
+const identitySchema = lazy(() =>
+  z
+    .object({ user: z.string(), generation: uintSchema(), expiresAtMs: uintSchema() })
     .optional()
-    .transform((value): string | undefined => value),
-  identity: identitySchema,
-});
-const alarmSchema = z.object({
-  type: z.enum(['nospace', 'corrupt']),
-  member: uintSchema,
-  byNode: z.boolean(),
-});
-const statusSchema = z.object({
-  id: uintSchema,
-  clusterId,
-  role: z.enum(['leader', 'follower', 'candidate', 'preCandidate', 'learner']),
-  pid: uintSchema,
-  term: uintSchema,
-  leader: uintSchema,
-  commitIndex: uintSchema,
-  appliedIndex: uintSchema,
-  revision: uintSchema,
-  compactRevision: uintSchema,
-  version: z.string(),
-  uptimeMs: z.number().min(0).max(Number.MAX_SAFE_INTEGER),
-  rssBytes: uintSchema,
-  dataBytes: uintSchema,
-  health: z.string(),
-  alarms: z.array(alarmSchema).default([]),
-  endpoints: z.array(z.string()),
-  metrics: z.record(z.string(), z.number()).default({}),
-});
+    .transform((value): Identity | undefined => value),
+);
+const memberAddSchema = lazy(() =>
+  z.object({
+    peerAddress: z.string(),
+    clientAddress: z.string(),
+    identity: identitySchema(),
+  }),
+);
+const memberAddedSchema = lazy(() =>
+  z.object({ id: uintSchema(), clusterId: clusterId(), members: z.array(memberSchema()) }),
+);
+const idSchema = lazy(() => z.object({ id: z.number().int().min(0) }));
+const idWithIdentitySchema = lazy(() => z.object({ id: uintSchema(), identity: identitySchema() }));
+const memberUpdateSchema = lazy(() =>
+  z.object({
+    id: uintSchema(),
+    peerAddress: z.string(),
+    // Older releases neither send nor read this field.
+    clientAddress: z
+      .string()
+      .optional()
+      .transform((value): string | undefined => value),
+    identity: identitySchema(),
+  }),
+);
+const alarmSchema = lazy(() =>
+  z.object({
+    type: z.enum(['nospace', 'corrupt']),
+    member: uintSchema(),
+    byNode: z.boolean(),
+  }),
+);
+const statusSchema = lazy(() =>
+  z.object({
+    id: uintSchema(),
+    clusterId: clusterId(),
+    role: z.enum(['leader', 'follower', 'candidate', 'preCandidate', 'learner']),
+    pid: uintSchema(),
+    term: uintSchema(),
+    leader: uintSchema(),
+    commitIndex: uintSchema(),
+    appliedIndex: uintSchema(),
+    revision: uintSchema(),
+    compactRevision: uintSchema(),
+    version: z.string(),
+    uptimeMs: z.number().min(0).max(Number.MAX_SAFE_INTEGER),
+    rssBytes: uintSchema(),
+    dataBytes: uintSchema(),
+    health: z.string(),
+    alarms: z.array(alarmSchema()).default([]),
+    endpoints: z.array(z.string()),
+    metrics: z.record(z.string(), z.number()).default({}),
+  }),
+);
 
 /** The local service that handles calls forwarded by peers. */
 interface ForwardTarget extends Service {
@@ -197,7 +218,7 @@ export class Forwarding {
   }
 
   async members(deadlineMs: number): Promise<MembersResponse> {
-    return parsePeerJson(membersSchema, await this.#toLeader(PEER_MEMBERS, EMPTY_BODY, deadlineMs));
+    return parsePeerJson(membersSchema(), await this.#toLeader(PEER_MEMBERS, EMPTY_BODY, deadlineMs));
   }
 
   async memberAdd(
@@ -206,7 +227,7 @@ export class Forwarding {
     identity: Identity | undefined,
   ): Promise<MemberAddResponse> {
     return parsePeerJson(
-      memberAddedSchema,
+      memberAddedSchema(),
       await this.#toLeader(PEER_MEMBER_ADD, encodeJson({ ...request, identity }), deadlineMs),
     );
   }
@@ -217,7 +238,7 @@ export class Forwarding {
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
     return parsePeerJson(
-      membersSchema,
+      membersSchema(),
       await this.#toLeader(PEER_MEMBER_PROMOTE, encodeJson({ id, identity }), deadlineMs),
     );
   }
@@ -229,7 +250,7 @@ export class Forwarding {
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
     const body = encodeJson({ id, ...addresses, identity });
-    return parsePeerJson(membersSchema, await this.#toLeader(PEER_MEMBER_UPDATE, body, deadlineMs));
+    return parsePeerJson(membersSchema(), await this.#toLeader(PEER_MEMBER_UPDATE, body, deadlineMs));
   }
 
   async memberRemove(
@@ -238,14 +259,14 @@ export class Forwarding {
     identity: Identity | undefined,
   ): Promise<MembersResponse> {
     return parsePeerJson(
-      membersSchema,
+      membersSchema(),
       await this.#toLeader(PEER_MEMBER_REMOVE, encodeJson({ id, identity }), deadlineMs),
     );
   }
 
   async moveLeader(to: NodeId, deadlineMs: number, identity: Identity | undefined): Promise<NodeId> {
     return parsePeerJson(
-      idSchema,
+      idSchema(),
       await this.#toLeader(PEER_MOVE_LEADER, encodeJson({ id: to, identity }), deadlineMs),
     ).id;
   }
@@ -257,7 +278,7 @@ export class Forwarding {
     const others = raft.status().configuration.members.filter((member) => member.id !== raft.id);
     const answers = await Promise.allSettled(
       others.map(async (member) =>
-        parsePeerJson(statusSchema, await rpc.call(member.id, PEER_STATUS, EMPTY_BODY, timeoutMs)),
+        parsePeerJson(statusSchema(), await rpc.call(member.id, PEER_STATUS, EMPTY_BODY, timeoutMs)),
       ),
     );
     const reached = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
@@ -336,23 +357,23 @@ export async function answerPeer(
     case PEER_MEMBERS:
       return encodeJson(await target.members(options));
     case PEER_MEMBER_ADD: {
-      const { identity, ...request } = parsePeerJson(memberAddSchema, body);
+      const { identity, ...request } = parsePeerJson(memberAddSchema(), body);
       return encodeJson(await target.memberAdd(request, { timeoutMs, identity }));
     }
     case PEER_MEMBER_PROMOTE: {
-      const { id, identity } = parsePeerJson(idWithIdentitySchema, body);
+      const { id, identity } = parsePeerJson(idWithIdentitySchema(), body);
       return encodeJson(await target.memberPromote(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_REMOVE: {
-      const { id, identity } = parsePeerJson(idWithIdentitySchema, body);
+      const { id, identity } = parsePeerJson(idWithIdentitySchema(), body);
       return encodeJson(await target.memberRemove(id, { timeoutMs, identity }));
     }
     case PEER_MEMBER_UPDATE: {
-      const { id, identity, ...addresses } = parsePeerJson(memberUpdateSchema, body);
+      const { id, identity, ...addresses } = parsePeerJson(memberUpdateSchema(), body);
       return encodeJson(await target.memberUpdate(id, addresses, { timeoutMs, identity }));
     }
     case PEER_MOVE_LEADER: {
-      const { id, identity } = parsePeerJson(idWithIdentitySchema, body);
+      const { id, identity } = parsePeerJson(idWithIdentitySchema(), body);
       return encodeJson({ id: await target.moveLeader(id, { timeoutMs, identity }) });
     }
   }

@@ -6,6 +6,7 @@
 
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { Alarm, AlarmCommand, CommandResult } from '../../kv/model/command.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
@@ -36,9 +37,11 @@ const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 /** Long, because hashing reads the whole store. */
 const HASH_TIMEOUT_MS = 120_000;
 
-const uintSchema = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
-const requestSchema = z.object({ revision: uintSchema, compactRevision: uintSchema });
-const hashSchema = requestSchema.extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: uintSchema });
+const uintSchema = lazy(() => z.number().int().min(0).max(Number.MAX_SAFE_INTEGER));
+const requestSchema = lazy(() => z.object({ revision: uintSchema(), compactRevision: uintSchema() }));
+const hashSchema = lazy(() =>
+  requestSchema().extend({ hash: z.string().regex(/^[0-9a-f]{64}$/), versions: uintSchema() }),
+);
 
 interface MaintenanceOptions {
   readonly rpc: PeerRpc;
@@ -89,7 +92,7 @@ export class MaintenanceService {
    * @throws KvError PROTOCOL, or the errors of `hash`
    */
   async answerHash(body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
-    return encodeJson(await this.#hashWhenReached(parsePeerJson(requestSchema, body), { timeoutMs }));
+    return encodeJson(await this.#hashWhenReached(parsePeerJson(requestSchema(), body), { timeoutMs }));
   }
 
   async #hashWhenReached(request: HashRequest, options: CallOptions): Promise<KeyHash> {
@@ -229,7 +232,7 @@ export class MaintenanceService {
       const hash =
         id === raft.id
           ? await this.#hashWhenReached(request, { timeoutMs })
-          : parsePeerJson(hashSchema, await rpc.call(id, PEER_HASH, encodeJson(request), timeoutMs));
+          : parsePeerJson(hashSchema(), await rpc.call(id, PEER_HASH, encodeJson(request), timeoutMs));
       return { id, hash, problem: '' };
     } catch (error) {
       if (!(error instanceof KvError)) throw error;

@@ -8,6 +8,7 @@
  */
 import * as z from 'zod';
 import type { ForeignDial } from '../../../transports/transport.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { isSoleVoter, isVoter } from '../../raft/configuration.ts';
@@ -26,9 +27,11 @@ const TIMEOUT_MS = 1_000;
 const NEW_STORE_MS = 24 * 3_600_000;
 
 /** `isVoter`: whether the sender is a voter in the configuration that it has applied. */
-const claimSchema = z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema });
-const querySchema = z.object({ lineage: claimSchema });
-type Claim = z.infer<typeof claimSchema>;
+const claimSchema = lazy(() =>
+  z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema }),
+);
+const querySchema = lazy(() => z.object({ lineage: claimSchema() }));
+type Claim = z.infer<ReturnType<typeof claimSchema>>;
 
 const replacement = (id: NodeId): string =>
   `To replace the member, remove it through a running node ("kvorum member remove ${id}"), then start it with an empty data directory and --join HOST:PORT`;
@@ -74,7 +77,7 @@ export class ForkCheck {
 
   /** Compares a peer's lineage, synchronously, and responds with this node's. @throws KvError PROTOCOL */
   async answer(body: Uint8Array): Promise<Uint8Array> {
-    this.#judge(parsePeerJson(querySchema, body).lineage);
+    this.#judge(parsePeerJson(querySchema(), body).lineage);
     return encodeJson({ lineage: this.#claim() });
   }
 
@@ -125,7 +128,7 @@ export class ForkCheck {
   #compareWith(peer: NodeId): void {
     const { rpc, logger } = this.#options;
     const occasion = this.#occasion;
-    askPeer(rpc, peer, { lineage: this.#claim() }, querySchema, TIMEOUT_MS)
+    askPeer(rpc, peer, { lineage: this.#claim() }, querySchema(), TIMEOUT_MS)
       .then((response) => {
         if (response === undefined) this.#forked.delete(peer);
         else this.#judge(response.lineage);

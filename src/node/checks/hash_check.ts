@@ -12,6 +12,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { BoundedWarnings, Logger } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import { NEW_STORE_REVISION } from '../../kv/imports.ts';
@@ -33,13 +34,15 @@ const TIMEOUT_MS = 5_000;
 /** The hash of a peer that has applied the entry without reaching the revision. */
 const REVISION_MISSING = 'revision missing';
 
-const count = z.number().int().min(0);
+const count = lazy(() => z.number().int().min(0));
 /** `revision` is the sender's revision at `index`. The keys are in base64. */
-const requestSchema = z.object({
-  rangeHash: z.object({ index: count, revision: count, start: z.base64(), end: z.base64() }),
-});
-const responseSchema = z.object({ rangeHash: z.string().max(64) });
-type Request = z.infer<typeof requestSchema>;
+const requestSchema = lazy(() =>
+  z.object({
+    rangeHash: z.object({ index: count(), revision: count(), start: z.base64(), end: z.base64() }),
+  }),
+);
+const responseSchema = lazy(() => z.object({ rangeHash: z.string().max(64) }));
+type Request = z.infer<ReturnType<typeof requestSchema>>;
 
 export interface HashCheckOptions extends KeyHashOptions {
   readonly raft: RaftCore;
@@ -88,7 +91,7 @@ export class HashCheck {
   /** @throws KvError PROTOCOL, TIMEOUT, COMPACTED, CORRUPT, OVERLOADED */
   async answer(body: Uint8Array): Promise<Uint8Array> {
     const { waiters, applier, stateMachine, clock } = this.#options;
-    const { index, revision, start, end } = parsePeerJson(requestSchema, body).rangeHash;
+    const { index, revision, start, end } = parsePeerJson(requestSchema(), body).rangeHash;
     await waiters.until(
       () => applier.appliedIndex >= index,
       clock.monotonicMs() + TIMEOUT_MS / 2,
@@ -154,7 +157,7 @@ export class HashCheck {
   async #hashOf(peer: NodeId, request: Request): Promise<string | undefined> {
     const { rpc, logger } = this.#options;
     try {
-      return (await askPeer(rpc, peer, request, responseSchema, TIMEOUT_MS))?.rangeHash;
+      return (await askPeer(rpc, peer, request, responseSchema(), TIMEOUT_MS))?.rangeHash;
     } catch (error) {
       logger.debug('failed to fetch the hash of a key range from a peer', { peer, error });
       return undefined;

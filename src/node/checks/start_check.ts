@@ -18,6 +18,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Random, TimerHandle, Timers } from '../../foundation/ports.ts';
 import { isVoter } from '../../raft/configuration.ts';
@@ -40,32 +41,36 @@ const ROUND_MS = 1_000;
  */
 const ROUNDS_PER_EPOCH = 60;
 
-const epochRequestSchema = z.object({
-  epoch: epochSchema.extend({
-    id: z.number().int().min(1),
-    /** The sender's last log index. Sent only if its durability mode can lose acknowledged entries. */
-    lastIndex: z.number().int().min(0).optional(),
+const epochRequestSchema = lazy(() =>
+  z.object({
+    epoch: epochSchema.extend({
+      id: z.number().int().min(1),
+      /** The sender's last log index. Sent only if its durability mode can lose acknowledged entries. */
+      lastIndex: z.number().int().min(0).optional(),
+    }),
   }),
-});
-const epochResponseSchema = z.object({
-  /** Absent in responses from older releases, which ignore the epoch and return only their status. */
-  epoch: z
-    .object({
-      accepted: z.boolean(),
-      /** False for an initial member on its first start, which has no history to compare with. */
-      remembers: z.boolean(),
-      /**
-       * Number of peers that the requester needs for a majority, according to the responder's configuration.
-       */
-      others: z.number().int().min(0),
-      /**
-       * A term that the requester is known to have persisted, and an index that it acknowledged in that term.
-       */
-      held: z.object({ term: z.number(), index: z.number() }).optional(),
-    })
-    .optional(),
-});
-type EpochResponse = NonNullable<z.infer<typeof epochResponseSchema>['epoch']>;
+);
+const epochResponseSchema = lazy(() =>
+  z.object({
+    /** Absent in responses from older releases, which ignore the epoch and return only their status. */
+    epoch: z
+      .object({
+        accepted: z.boolean(),
+        /** False for an initial member on its first start, which has no history to compare with. */
+        remembers: z.boolean(),
+        /**
+         * Number of peers that the requester needs for a majority, according to the responder's configuration.
+         */
+        others: z.number().int().min(0),
+        /**
+         * A term that the requester is known to have persisted, and an index that it acknowledged in that term.
+         */
+        held: z.object({ term: z.number(), index: z.number() }).optional(),
+      })
+      .optional(),
+  }),
+);
+type EpochResponse = NonNullable<z.infer<ReturnType<typeof epochResponseSchema>>['epoch']>;
 type DurablePosition = NonNullable<EpochResponse['held']>;
 
 interface StartCheckOptions {
@@ -148,7 +153,7 @@ export class StartCheck {
     const request = { id, ...epoch, ...(keepsAcknowledged ? {} : { lastIndex }) };
     rpc
       .call(peer, PEER_STATUS, encodeJson({ epoch: request }), ROUND_MS)
-      .then((body) => this.#onResponse(peer, epoch, epochResponseSchema.parse(decodeJson(body)).epoch))
+      .then((body) => this.#onResponse(peer, epoch, epochResponseSchema().parse(decodeJson(body)).epoch))
       .catch((error) =>
         logger.debug('startup check: no valid response from a peer to the epoch request', { peer, error }),
       );
@@ -171,7 +176,7 @@ export class StartCheck {
    * @throws KvError PROTOCOL, CLUSTER_MISMATCH, STORAGE_FAILED
    */
   async answer(body: Uint8Array): Promise<Uint8Array> {
-    const { success, data } = epochRequestSchema.safeParse(decodeJson(body));
+    const { success, data } = epochRequestSchema().safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'malformed epoch request from a peer');
     const { raft, record, isForked, onLogEnd } = this.#options;
     const { id, lastIndex, ...epoch } = data.epoch;

@@ -13,6 +13,7 @@
 import * as z from 'zod';
 import type { Transport } from '../../../transports/transport.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { Random } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -39,7 +40,7 @@ const ID_BYTES = 6;
 
 const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BODY = new Uint8Array(0);
-const tracesSchema = z.object({ traces: z.literal(true) });
+const tracesSchema = lazy(() => z.object({ traces: z.literal(true) }));
 
 /** Operations that are safe to repeat, so their failures never carry `maybeApplied`. */
 const IDEMPOTENT_OPERATIONS: ReadonlySet<PeerOperation> = new Set([
@@ -138,7 +139,7 @@ export class PeerRpc {
   probeTracing(peer: NodeId): void {
     this.call(peer, PEER_STATUS, EMPTY_BODY, STATUS_TIMEOUT_MS)
       .then((body) => {
-        if (tracesSchema.safeParse(decodeJson(body)).success) this.#tracingPeers.add(peer);
+        if (tracesSchema().safeParse(decodeJson(body)).success) this.#tracingPeers.add(peer);
       })
       // On failure, writes are forwarded to this peer without trace context.
       .catch(() => undefined);

@@ -9,11 +9,12 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import type { PeerRpc } from './peer_rpc.ts';
 
-const querySchema = z.record(z.string(), z.unknown());
+const querySchema = lazy(() => z.record(z.string(), z.unknown()));
 
 export type StatusResponders = Readonly<Record<string, (body: Uint8Array) => Promise<Uint8Array>>>;
 
@@ -45,7 +46,7 @@ export async function dispatchStatusQuery(
   body: Uint8Array,
   responders: StatusResponders,
 ): Promise<Uint8Array> {
-  const { success, data } = querySchema.safeParse(decodeJson(body));
+  const { success, data } = querySchema().safeParse(decodeJson(body));
   const name = success ? Object.keys(responders).find((known) => Object.hasOwn(data, known)) : undefined;
   if (name === undefined)
     throw new KvError('PROTOCOL', 'unknown status query from a peer, which may run a newer release');

@@ -13,6 +13,7 @@
 import * as z from 'zod';
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { PlainCommand } from '../../kv/model/command.ts';
 import type { CallOptions } from '../../service/service.ts';
@@ -44,7 +45,7 @@ const LINGER_MS = 2_000;
 const MAX_LINGERING = 1_024;
 const MAX_CALLS = 65_536;
 
-const querySchema = z.object({ queue: z.base64() });
+const querySchema = lazy(() => z.object({ queue: z.base64() }));
 
 interface QueueServiceOptions {
   readonly gate: AuthGate;
@@ -106,7 +107,7 @@ export class QueueService {
   /** Answers a call that a follower has authorized and forwarded. */
   async answer(query: Uint8Array): Promise<Uint8Array> {
     const replicator = this.#replicator;
-    const reader = new ByteReader(Buffer.from(parsePeerJson(querySchema, query).queue, 'base64'));
+    const reader = new ByteReader(Buffer.from(parsePeerJson(querySchema(), query).queue, 'base64'));
     const request = readWorkRequest(reader);
     checkKey(request.prefix, replicator.config.limits);
     if (replicator.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');

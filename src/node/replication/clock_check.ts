@@ -15,6 +15,7 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import { type Moment, momentOf } from '../../foundation/moment.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
@@ -31,12 +32,14 @@ const AGREED_OFFSET_MS = MAX_CLOCK_OFFSET_MS / 2;
 /** Half the time that slewing needs from disagreement to agreement. Only a jump is faster. */
 const JUMP_MS = (MAX_CLOCK_OFFSET_MS - AGREED_OFFSET_MS) / SLEW / 2;
 
-const schema = z.object({
-  isOff: z.boolean(),
-  reliableFromMs: z.number(),
-  lagMs: z.number().min(0).optional(),
-});
-type Saved = z.infer<typeof schema>;
+const schema = lazy(() =>
+  z.object({
+    isOff: z.boolean(),
+    reliableFromMs: z.number(),
+    lagMs: z.number().min(0).optional(),
+  }),
+);
+type Saved = z.infer<ReturnType<typeof schema>>;
 
 interface ClockCheckOptions {
   readonly disk: Disk;
@@ -173,7 +176,7 @@ export class ClockCheck {
 
 function parse(bytes: Uint8Array): Saved | undefined {
   try {
-    return verifyChecksummed(JSON.parse(new TextDecoder().decode(bytes)), schema);
+    return verifyChecksummed(JSON.parse(new TextDecoder().decode(bytes)), schema());
   } catch {
     // The caller handles a damaged file.
     return undefined;
