@@ -18,10 +18,11 @@ export const ENTRIES = [
   ...['collections', 'queue', 'limiter', 'mirror'].map((name) => `layers/${name}`),
   ...['level', 'keyv', 'unstorage', 'session', 'express_rate_limit'].map((name) => `layers/adapters/${name}`),
 ];
-/** One module of each large chunk that `open` loads. */
-const IN_LARGE_CHUNKS = [
+/** One module of each chunk that `open` loads, but for the first group. */
+const IN_CHUNKS_OF_OPEN = [
   'client/store',
   'client/rich_codec',
+  'foundation/observability/pino_logger',
   'storage/wasm_module',
   'wire/queue/schedule_rule',
   'node/node',
@@ -172,7 +173,7 @@ export const entryPoints: Step = {
     });
     rmSync(`build/esm/${basics.out}.js`);
     for (const [chunk, { inputs }] of Object.entries(metafile.outputs))
-      if (IN_LARGE_CHUNKS.some((module) => module in inputs)) await optimizeLoading(chunk);
+      if (IN_CHUNKS_OF_OPEN.some((module) => module in inputs)) await optimizeLoading(chunk);
     writeFileSync('build/esm/load_pino.cjs', "exports.loadPino = () => require('pino');\n");
     copyFileSync('build/src/foundation/observability/load_pino.js', 'build/esm/load_pino.js');
     for (const entry of ENTRIES) await declareCommonJsTypes(entry);
