@@ -35,8 +35,7 @@ const SCALED: Readonly<Record<string, readonly string[]>> = {
 const MAX_PROBLEM_LENGTH = 600;
 const MAX_PROBLEMS = 25;
 
-type Sections = typeof SECTIONS;
-export type Config = { [Name in keyof Sections]: SectionValues<Sections[Name]> };
+export type Config = { [Name in keyof typeof SECTIONS]: SectionValues<(typeof SECTIONS)[Name]> };
 export type Limits = Config['limits'];
 export type StorageConfig = Config['storage'];
 export type RaftConfig = Config['raft'];
@@ -44,9 +43,11 @@ export type MembershipConfig = Config['membership'];
 export type ListenerConfig = Config['server'];
 export type NodeConfig = Config['node'];
 /** The configuration as callers supply it, with every setting optional. */
-export type ConfigInput = { [Name in keyof Sections]?: SectionInput<Sections[Name]> | undefined } & {
+export type ConfigInput = {
+  [Name in keyof typeof SECTIONS]?: SectionInput<(typeof SECTIONS)[Name]> | undefined;
+} & {
   /** @deprecated Use `server`. */
-  door?: SectionInput<Sections['server']> | undefined;
+  door?: SectionInput<(typeof SECTIONS)['server']> | undefined;
 };
 
 /**
@@ -205,7 +206,7 @@ export function withCurrentSections(
 }
 
 const settingsIn = (section: string): Section =>
-  Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof Sections] : {};
+  Object.hasOwn(SECTIONS, section) ? SECTIONS[section as keyof typeof SECTIONS] : {};
 
 /** Returns a setting's value with any secret redacted. */
 export function redactSetting<Value>(section: string, name: string, value: Value): Value | string {

@@ -59,11 +59,11 @@ const epochResponseSchema = lazy(() =>
         /** False for an initial member on its first start, which has no history to compare with. */
         remembers: z.boolean(),
         /**
-         * Number of peers that the requester needs for a majority, according to the responder's configuration.
+         * Number of peers that the requester needs for a majority, in the responder's configuration.
          */
         others: z.number().int().min(0),
         /**
-         * A term that the requester is known to have persisted, and an index that it acknowledged in that term.
+         * A term that the requester is known to have persisted, and an index that it acknowledged in it.
          */
         held: z.object({ term: z.number(), index: z.number() }).optional(),
       })
