@@ -117,7 +117,7 @@ const storage = {
   tree: choice(
     ['tables', 'rocksdb'],
     'tables',
-    'Storage engine. `rocksdb` needs the optional package `level-rocksdb`.',
+    'Storage engine. Without a usable `level-rocksdb`, `rocksdb` becomes `tables` for good.',
   ),
   durability: choice(
     ['fsync', 'os', 'relaxed'],
