@@ -62,6 +62,13 @@ test('starts no thread, and no process but those that lock the directory and LOC
   assert.equal([short.threads, short.processes], [0, process.platform === 'linux' ? 2 : 0]);
 });
 
+test('builds no schema when a new store has default settings', () => {
+  // Every schema that zod builds passes through this function.
+  const buildsSchema = ({ called }: Work): boolean => called.includes('normalizeParams');
+  assert.ok(buildsSchema(putAndClose({ config: { storage: { durability: 'os' } } })));
+  assert.not(buildsSchema(short));
+});
+
 test('keeps the names of functions, classes and private methods for stack traces', () => {
   for (const name of [/^lockDirectory$/, /^_?KvorumNode$/, /^#stop$/])
     assert.ok(

@@ -179,7 +179,12 @@ export const MODULES: readonly Module[] = [
     mayImportTypes: ['src/foundation/observability/tracing/', 'src/foundation/streams/byte_stream.ts'],
     packages: ['croner'],
   },
-  { name: 'lineage schema', paths: ['src/wire/lineage_schema.ts'], mayImport: MESSAGES, packages: ['zod'] },
+  {
+    name: 'lineage schema',
+    paths: ['src/wire/lineage_schema.ts'],
+    mayImport: [...MESSAGES, 'src/foundation/lazy.ts'],
+    packages: ['zod'],
+  },
   {
     name: 'storage',
     paths: ['src/storage/'],

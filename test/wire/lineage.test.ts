@@ -95,7 +95,7 @@ test("round-trips a cluster's term history as bytes and as JSON", () => {
     fc.property(lengths, fc.constantFrom(...parents), (sizes, parent) => {
       const lineage = { ...parent, ...extend({ terms: [] }, sizes, 1) };
       assert.equal(throughWire(lineage), lineage);
-      assert.equal(lineageSchema.parse(JSON.parse(JSON.stringify(lineage))), lineage);
+      assert.equal(lineageSchema().parse(JSON.parse(JSON.stringify(lineage))), lineage);
     }),
   );
 });
@@ -112,7 +112,7 @@ test('rejects a term history that is unordered, too long or has invalid markers'
       codeOfSync(() => throughWire(wrong)),
       'PROTOCOL',
     );
-    assert.not(lineageSchema.safeParse(wrong).success);
+    assert.not(lineageSchema().safeParse(wrong).success);
   }
 });
 

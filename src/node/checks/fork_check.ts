@@ -28,7 +28,7 @@ const NEW_STORE_MS = 24 * 3_600_000;
 
 /** `isVoter`: whether the sender is a voter in the configuration that it has applied. */
 const claimSchema = lazy(() =>
-  z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema }),
+  z.object({ id: z.number().int().min(1), isVoter: z.boolean(), history: lineageSchema() }),
 );
 const querySchema = lazy(() => z.object({ lineage: claimSchema() }));
 type Claim = z.infer<ReturnType<typeof claimSchema>>;

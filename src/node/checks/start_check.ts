@@ -43,7 +43,7 @@ const ROUNDS_PER_EPOCH = 60;
 
 const epochRequestSchema = lazy(() =>
   z.object({
-    epoch: epochSchema.extend({
+    epoch: epochSchema().extend({
       id: z.number().int().min(1),
       /** The sender's last log index. Sent only if its durability mode can lose acknowledged entries. */
       lastIndex: z.number().int().min(0).optional(),

@@ -8,12 +8,13 @@
  * crash leaves the old or the new version.
  */
 import * as z from 'zod';
+import { lazy } from '../../foundation/lazy.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { isNewer, newerFormatError } from '../../storage/newer_format.ts';
 
 /** Schema of the `checksum` field. */
-export const checksumSchema = z.string().regex(/^[0-9a-f]{8}$/);
+export const checksumSchema = lazy(() => z.string().regex(/^[0-9a-f]{8}$/));
 
 export function checksumOf(document: object): string {
   return crc32(new TextEncoder().encode(JSON.stringify(document)))
@@ -21,31 +22,33 @@ export function checksumOf(document: object): string {
     .padStart(8, '0');
 }
 
-const checksummedSchema = z.looseObject({ checksum: checksumSchema });
+const checksummedSchema = lazy(() => z.looseObject({ checksum: checksumSchema() }));
 
 /**
  * Verifies the checksum of a parsed document, and validates the rest.
  * @throws Error if either fails
  */
 export function verifyChecksummed<T>(parsed: unknown, schema: z.ZodType<T>): T {
-  const { checksum, ...document } = checksummedSchema.parse(parsed);
+  const { checksum, ...document } = checksummedSchema().parse(parsed);
   if (checksum !== checksumOf(document)) throw new Error('checksum mismatch');
   return schema.parse(document);
 }
 
 /** Larger numbers are not valid format versions. */
 const MAX_VERSION = 0xffff;
-const versionSchema = z.looseObject({
-  formatVersion: z.number().int().min(1).max(MAX_VERSION),
-  checksum: checksumSchema.optional(),
-});
+const versionSchema = lazy(() =>
+  z.looseObject({
+    formatVersion: z.number().int().min(1).max(MAX_VERSION),
+    checksum: checksumSchema().optional(),
+  }),
+);
 
 /**
  * @throws KvError UNSUPPORTED_VERSION if the format version shows that a later release wrote the document
  * (newer_format.ts)
  */
 export function rejectNewerFormat(file: string, parsed: unknown, known: number): void {
-  const { data } = versionSchema.safeParse(parsed);
+  const { data } = versionSchema().safeParse(parsed);
   if (data === undefined) return;
   const { checksum, ...document } = data;
   const holdsWith = (formatVersion: number): boolean =>

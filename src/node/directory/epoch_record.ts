@@ -16,6 +16,7 @@
  */
 import * as z from 'zod';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { Random } from '../../foundation/ports.ts';
 import { wasRemoved } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
@@ -26,21 +27,25 @@ const FORMAT_VERSION = 1;
 const FILE = 'epochs.json';
 const MARK_BYTES = 8;
 
-export const epochSchema = z.object({
-  number: z.number().int().min(0),
-  mark: z.string().regex(/^[0-9a-f]{0,16}$/),
-});
-export type Epoch = z.infer<typeof epochSchema>;
+export const epochSchema = lazy(() =>
+  z.object({
+    number: z.number().int().min(0),
+    mark: z.string().regex(/^[0-9a-f]{0,16}$/),
+  }),
+);
+export type Epoch = z.infer<ReturnType<typeof epochSchema>>;
 
-const documentSchema = z.strictObject({
-  formatVersion: z.literal(FORMAT_VERSION),
-  own: epochSchema,
-  confirmed: z.boolean(),
-  founding: z.boolean(),
-  lost: z.string(),
-  peers: z.array(epochSchema.extend({ id: z.number().int().min(1) })),
-});
-type Document = z.infer<typeof documentSchema>;
+const documentSchema = lazy(() =>
+  z.strictObject({
+    formatVersion: z.literal(FORMAT_VERSION),
+    own: epochSchema(),
+    confirmed: z.boolean(),
+    founding: z.boolean(),
+    lost: z.string(),
+    peers: z.array(epochSchema().extend({ id: z.number().int().min(1) })),
+  }),
+);
+type Document = z.infer<ReturnType<typeof documentSchema>>;
 
 /** The fields of node.json that this module needs. */
 interface InitialIdentity {
@@ -88,7 +93,7 @@ async function readEpochFile(disk: Disk, path: string): Promise<Document | undef
   try {
     const parsed: unknown = JSON.parse(text);
     rejectNewerFormat(file, parsed, FORMAT_VERSION);
-    return verifyChecksummed(parsed, documentSchema);
+    return verifyChecksummed(parsed, documentSchema());
   } catch (cause) {
     if (cause instanceof KvError) throw cause;
     const problem = messageOf(cause);

@@ -13,6 +13,7 @@
  */
 import * as z from 'zod';
 import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import { decodeConfiguration, encodeConfiguration } from '../../raft/configuration.ts';
 import type { Configuration, NodeId } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
@@ -33,23 +34,25 @@ export interface Identity {
   readonly promote: boolean;
 }
 
-const schema = z.strictObject({
-  formatVersion: z.literal(FORMAT_VERSION),
-  clusterId: z.string().regex(/^\d{1,20}$/),
-  nodeId: z.number().int().min(1),
-  tree: z.enum(['tables', 'rocksdb']),
-  configuration: z.unknown(),
-  promote: z.boolean(),
-  checksum: checksumSchema.optional(),
-});
+const schema = lazy(() =>
+  z.strictObject({
+    formatVersion: z.literal(FORMAT_VERSION),
+    clusterId: z.string().regex(/^\d{1,20}$/),
+    nodeId: z.number().int().min(1),
+    tree: z.enum(['tables', 'rocksdb']),
+    configuration: z.unknown(),
+    promote: z.boolean(),
+    checksum: checksumSchema().optional(),
+  }),
+);
 
-const treeSchema = z.looseObject({ tree: z.string().regex(/^[a-z]{1,20}$/) });
+const treeSchema = lazy(() => z.looseObject({ tree: z.string().regex(/^[a-z]{1,20}$/) }));
 /** Tree backends that are no longer supported. */
 const REMOVED_TREE_BACKENDS: readonly string[] = ['memory'];
 
 /** @throws KvError TREE_UNAVAILABLE if the directory uses a tree backend that was removed */
 function rejectRemovedTree(file: string, path: string, document: unknown): void {
-  const { data } = treeSchema.safeParse(document);
+  const { data } = treeSchema().safeParse(document);
   if (data === undefined || !REMOVED_TREE_BACKENDS.includes(data.tree)) return;
   throw new KvError(
     'TREE_UNAVAILABLE',
@@ -79,7 +82,7 @@ export async function readIdentity(disk: Disk, path: string): Promise<Identity |
     const parsed: unknown = JSON.parse(text);
     rejectNewerFormat(file, parsed, FORMAT_VERSION);
     rejectRemovedTree(file, path, parsed);
-    const { checksum, ...document } = schema.parse(parsed);
+    const { checksum, ...document } = schema().parse(parsed);
     if (checksum !== undefined && checksum !== checksumOf(document)) throw new Error('checksum mismatch');
     const { clusterId, nodeId, tree, configuration, promote } = document;
     const bytes = new TextEncoder().encode(JSON.stringify(configuration));

@@ -11,23 +11,29 @@
  */
 import * as z from 'zod';
 import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import { VERSION } from '../../foundation/version.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { SUPPORTED_LEVEL } from '../upgrade/features.ts';
 import { writeChecksummedJson } from './checksummed_json.ts';
 
 const FILE = 'release.json';
-const schema = z.looseObject({
-  release: z.string().regex(/^\d{1,6}\.\d{1,6}\.\d{1,6}$/),
-  firstLevel: z.number().int().min(0).default(0),
-});
+const schema = lazy(() =>
+  z.looseObject({
+    release: z.string().regex(/^\d{1,6}\.\d{1,6}\.\d{1,6}$/),
+    firstLevel: z.number().int().min(0).default(0),
+  }),
+);
 
-async function readReleaseFile(disk: Disk, path: string): Promise<z.infer<typeof schema> | undefined> {
+async function readReleaseFile(
+  disk: Disk,
+  path: string,
+): Promise<z.infer<ReturnType<typeof schema>> | undefined> {
   const file = `${path}/${FILE}`;
   if (!(await disk.exists(file))) return undefined;
   const text = new TextDecoder().decode(await disk.readFile(file));
   try {
-    return schema.parse(JSON.parse(text));
+    return schema().parse(JSON.parse(text));
   } catch {
     // Treat a corrupt file as missing.
     return undefined;

@@ -9,6 +9,7 @@
  */
 import * as z from 'zod';
 import { messageOf } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Entry, RaftLog } from '../../raft/types.ts';
@@ -28,12 +29,14 @@ import { verifyChecksummed, writeChecksummedJson } from './checksummed_json.ts';
 const FORMAT_VERSION = 1;
 export const LINEAGE_FILE = 'lineage.json';
 
-const documentSchema = z.object({
-  formatVersion: z.literal(FORMAT_VERSION),
-  clusterId: z.string(),
-  bootstrappedMs: z.number(),
-  lineage: lineageSchema,
-});
+const documentSchema = lazy(() =>
+  z.object({
+    formatVersion: z.literal(FORMAT_VERSION),
+    clusterId: z.string(),
+    bootstrappedMs: z.number(),
+    lineage: lineageSchema(),
+  }),
+);
 
 interface StoredLineage {
   readonly lineage: Lineage;
@@ -56,7 +59,7 @@ export async function readLineageFile(disk: Disk, path: string, clusterId: strin
   if (!(await disk.exists(file))) return NOTHING_STORED;
   try {
     const text = new TextDecoder().decode(await disk.readFile(file));
-    const stored = verifyChecksummed(JSON.parse(text), documentSchema);
+    const stored = verifyChecksummed(JSON.parse(text), documentSchema());
     // `recover` of an earlier release leaves the old cluster's file in place.
     return stored.clusterId === clusterId ? stored : NOTHING_STORED;
   } catch (error) {
