@@ -133,6 +133,7 @@ testBoth('ignores entries when their records do not match', async (store) => {
 testBoth('keeps the expiry in an update, and never expires an entry before its record', async (store) => {
   const users = usersOf(store);
   const expiry = async (...parts: Id[]) => (await store.getEntry([...USERS, ...parts]))!.expiresAtMs!;
+  const startedMs = Date.now();
   await users.put(1, { email: 'a', city: 'Oslo' }, { ttlMs: 60_000 });
   const expiresAtMs = await expiry('record', 1);
   assert.is(await expiry('index', 'email', 'a'), expiresAtMs);
@@ -147,7 +148,8 @@ testBoth('keeps the expiry in an update, and never expires an entry before its r
   });
   for (const [id, email] of [[1, 'b'] as const, [2, 'd'] as const]) {
     const lateMs = (await expiry('index', 'email', email)) - (await expiry('record', id));
-    assert.ok(lateMs >= 0 && lateMs < 10_000, `${lateMs} ms`);
+    // A slow call makes the entry later by its duration. The second allows for the store's own clock.
+    assert.ok(lateMs >= 0 && lateMs < Date.now() - startedMs + 1_000, `${lateMs} ms`);
   }
   await users.put(1, { email: 'b' });
   assert.is(await expiry('index', 'email', 'b'), undefined);

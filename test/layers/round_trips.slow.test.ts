@@ -62,11 +62,11 @@ test('takes two round trips to get and touch a session', async () => {
     const session = await promisify<string, { cookie: typeof cookie } | undefined>((id, done) =>
       sessions.get(id, done),
     )('id');
-    session!.cookie.expires = new Date(Date.now() + 600_000);
+    session!.cookie.expires = new Date(Date.now() + 3_600_000);
     await promisify(sessions.touch.bind(sessions))('id', session!);
   });
   assert.is(trips, 2);
-  assert.ok((await lab.client.getEntry(['session', 'id']))!.expiresAtMs! > Date.now() + 300_000);
+  assert.ok((await lab.client.getEntry(['session', 'id']))!.expiresAtMs! > Date.now() + 1_800_000);
 });
 
 test('takes no round trip for a known refusal, and still heeds a reset or a higher limit', async () => {

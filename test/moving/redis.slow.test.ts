@@ -125,7 +125,10 @@ test('gives every string its bytes and expiry, and counts the rest, when a datab
   await redis.pipeline().rpush('l1', 1).rpush('l2', 1).sadd('s', 1).zadd('z', 1, 1).exec();
   await redis.pipeline().hset('h', 1, 1).xadd('x', '*', 1, 1).exec();
   const data = newDirectory();
+  const startedMs = Date.now();
   const { leftOut, stderr } = await imported(data, [url]);
+  // An expiry travels as a TTL, so it may move by as long as the import takes.
+  const importMs = Date.now() - startedMs;
   assert.equal(leftOut, {
     'empty keys': 1,
     'keys over 64 KiB': 1,
@@ -141,12 +144,14 @@ test('gives every string its bytes and expiry, and counts the rest, when a datab
   assert.equal([again.written, again.unchanged], [0, keys.length]);
 
   await using store = await open({ path: data });
+  const values = await redis.mgetBuffer(keys);
+  const deadlinesMs = await Promise.all(keys.map((key) => redis.pexpiretime(key)));
   let at = 0;
   for await (const { key, value, expiresAtMs } of store.scan({})) {
-    const theirs = keys[at++]!;
-    assert.ok(theirs.equals(key) && (await redis.getBuffer(theirs))!.equals(value), String(theirs));
-    const deadlineMs = await redis.pexpiretime(theirs);
-    assert.ok(deadlineMs < 0 ? !expiresAtMs : Math.abs(expiresAtMs! - deadlineMs) < HOUR_MS / 60);
+    const theirs = keys[at]!;
+    assert.ok(theirs.equals(key) && values[at]!.equals(value), String(theirs));
+    const deadlineMs = deadlinesMs[at++]!;
+    assert.ok(deadlineMs < 0 ? !expiresAtMs : Math.abs(expiresAtMs! - deadlineMs) <= importMs);
   }
   assert.is(at, keys.length);
 });

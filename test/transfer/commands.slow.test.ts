@@ -51,6 +51,7 @@ test('moves keys between directories through a compressed file and through a pip
   const { expiresAtMs } = (await store.getEntry(['users', 7n]))!;
   await store.close();
 
+  const startedMs = Date.now();
   assert.match(
     await run(0, '--data', from, 'export', file),
     /exported 2 records at .*\nleft out 1 key with a lease/,
@@ -76,7 +77,8 @@ test('moves keys between directories through a compressed file and through a pip
   await using to = await open({ path: `${home}/to` });
   const entry = (await to.getEntry(['users', 7n]))!;
   assert.equal([...entry.value], [0xff]);
-  assert.is(Math.round(Math.abs(entry.expiresAtMs! - expiresAtMs!) / 60_000), 0);
+  // An expiry is written as a TTL, so it may move by as long as the commands take.
+  assert.ok(Math.abs(entry.expiresAtMs! - expiresAtMs!) <= Date.now() - startedMs);
 });
 
 test('changes values only with --overwrite, and nothing in a dry run', async () => {

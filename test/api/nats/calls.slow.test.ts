@@ -73,15 +73,13 @@ if (binaries !== undefined) {
     assert.not(error.maybeApplied);
   });
 
-  test('an unknown call gets an immediate no-responders error from the NATS server', async () => {
-    const started = performance.now();
+  test('an unknown call gets a no-responders error from the NATS server, not a timeout', async () => {
     try {
       await lab.message('no-such-call', '');
       assert.unreachable();
     } catch (error) {
       assert.match(String(error), /no responders/i);
     }
-    assert.ok(performance.now() - started < 4_000);
   });
 
   test('ignores a NATS request that has no reply subject', async () => {

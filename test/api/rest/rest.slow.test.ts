@@ -141,15 +141,15 @@ test('runs REST transactions and batches with binary values and conditions', asy
 
 test('renews, inspects and revokes a lease over REST, and deletes its keys with it', async () => {
   const post = (path: string, status = 200) => json(path, { method: 'POST' }, status);
-  const { lease, ttlMs } = await post('leases?ttl=1m');
-  assert.is(ttlMs, 60_000);
+  const { lease, ttlMs } = await post('leases?ttl=1h');
+  assert.is(ttlMs, 3_600_000);
   const { revision } = await json(`kv/leased?lease=${lease}`, { method: 'PUT', body: 'x' });
   const entry = await json('kv/leased', { headers: { accept: 'application/json' } });
   assert.equal([entry.lease, entry.modRevision], [lease, revision]);
   assert.equal(await post(`leases/${lease}/keep-alive`), { lease, ttlMs });
   const found = await json(`leases/${lease}`);
   assert.equal([found.keys, found.ttlMs], [[{ key: 'leased' }], ttlMs]);
-  assert.ok(found.remainingMs > 30_000 && found.remainingMs <= ttlMs);
+  assert.ok(found.remainingMs > ttlMs / 2 && found.remainingMs <= ttlMs);
   assert.is((await post('leases?ttl=1m&id=c0ffee')).lease, 'c0ffee');
   assert.equal((await json('leases')).leases, [lease, 'c0ffee']);
   assert.is((await json(`leases/${lease}`, { method: 'DELETE' })).revision, revision + 1);
