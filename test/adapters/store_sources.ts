@@ -1,7 +1,11 @@
 /** The ways of getting a store, each of which the adapters' outside suites run on. */
 import { connect, open, type Store } from '../../src/index.ts';
-import { localBasePort, startLocal, temporaryDirectory } from '../end_to_end/processes.ts';
+import { startThreeNodes } from '../differential/servers.ts';
+import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { participant } from '../processes/participants.ts';
+
+/** No suite restarts a store, so none needs to wait for the disk. */
+const config = { storage: { durability: 'os' } } as const;
 
 /** Runs `work` with a new store, and cleans up afterwards. */
 export type StoreSource = (work: (store: Store) => Promise<void>) => Promise<void>;
@@ -15,26 +19,27 @@ export const opened =
   };
 
 const onCluster: StoreSource = async (work) => {
-  const { command, endpoints } = await startLocal(3, temporaryDirectory(), await localBasePort(3));
+  const servers = await startThreeNodes(config);
+  const endpoints = servers.map(({ clientAddress }) => clientAddress);
   try {
-    await opened(() => connect({ endpoints }))(work);
+    await opened(() => connect({ endpoints, timeoutMs: 60_000 }))(work);
   } finally {
-    await command.stop();
+    await Promise.all(servers.map((server) => server.stop()));
   }
 };
 
 const asGuest: StoreSource = async (work) => {
   const path = temporaryDirectory();
-  const owner = await participant('stay', { path });
+  const owner = await participant('stay', { path, config });
   try {
-    await opened(() => open({ path, shared: true }))(work);
+    await opened(() => open({ path, config, shared: true }))(work);
   } finally {
     await owner.stop();
   }
 };
 
 export const STORE_SOURCES: Readonly<Record<string, StoreSource>> = {
-  embedded: opened(() => open({ path: temporaryDirectory() })),
+  embedded: opened(() => open({ path: temporaryDirectory(), config })),
   'a guest of another process': asGuest,
   'a client of three nodes': onCluster,
 };

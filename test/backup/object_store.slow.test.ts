@@ -21,7 +21,7 @@ import {
 } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { eventually, sleep } from '../waiting.ts';
 import { startSeaweed } from './seaweed.ts';
 import { checkTarget } from './target_conformance.ts';
 
@@ -60,10 +60,12 @@ if (binaries !== undefined) {
       );
     const status = async () =>
       JSON.parse((await kvorum(['backup', 'status', ...place, '--json'], { env })).stdout);
+    // Each status starts a process.
+    const nextStatus = () => sleep(500).then(status);
 
     const first = start();
     await eventually('the first snapshot', async () =>
-      (await status()).ranges.length > 0 ? true : undefined,
+      (await nextStatus()).ranges.length > 0 ? true : undefined,
     );
     const second = start();
     await eventually('the second to stand by', () =>
@@ -80,7 +82,7 @@ if (binaries !== undefined) {
     await first.ended;
     await write(100);
     await eventually('the second to take the lease over and to have everything', async () => {
-      const { ranges } = await status();
+      const { ranges } = await nextStatus();
       return ranges.at(-1).to.revision >= written ? true : undefined;
     });
     assert.is((await second.stop()).status, 0);

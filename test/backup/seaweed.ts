@@ -39,6 +39,8 @@ export async function startSeaweed(program: string): Promise<Seaweed> {
         '-s3',
         `-s3.config=${config}`,
         '-s3.port.iceberg=0',
+        // The only master would otherwise wait for an election timeout before it elects itself.
+        '-master.peers=none',
         '-volume.max=10',
         '-master.volumeSizeLimitMB=64',
       ],

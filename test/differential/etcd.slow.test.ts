@@ -27,7 +27,8 @@ const {
   KVORUM_DIFFERENTIAL_KIND: KIND,
   KVORUM_FULL: FULL,
 } = process.env;
-const REQUEST_COUNT = FULL === '1' ? 12_000 : 1_000;
+/** The smaller number takes four runs, which include one with auth and one through a follower. */
+const REQUEST_COUNT = FULL === '1' ? 12_000 : 500;
 const RUN_LENGTH = 150;
 /** Only one run in this many uses auth, because password hashing is slow. */
 const AUTH_RUN_INTERVAL = 4;
@@ -46,7 +47,7 @@ const methods = etcdMethods(
 const binaries = requireBinaries(['etcd', 'etcd35']);
 
 if (binaries !== undefined) {
-  for (const { release, binary } of ETCD_RELEASES)
+  for (const [index, { release, binary }] of ETCD_RELEASES.entries())
     test(`returns the same responses as etcd ${release} to random requests`, async () => {
       const [kvorum, follower, etcd] = await Promise.all([
         startKvorum(MAX_OPERATIONS),
@@ -58,7 +59,9 @@ if (binaries !== undefined) {
       const intended = new Map<string, number>();
       let asked = 0;
       const wanted = Number(REQUESTS ?? (SEED === undefined ? REQUEST_COUNT : 1));
-      for (let seed = Number(SEED ?? 1); asked < wanted; seed++) {
+      // In a short test, the releases get different runs.
+      const firstRun = FULL === '1' ? 1 : 1 + index * AUTH_RUN_INTERVAL;
+      for (let seed = Number(SEED ?? firstRun); asked < wanted; seed++) {
         const kind: Kind =
           KIND === 'keys' || KIND === 'rights' ? KIND : seed % AUTH_RUN_INTERVAL === 0 ? 'rights' : 'keys';
         const isBehind = kind === 'keys' && seed % FOLLOWER_RUN_INTERVAL === 0;

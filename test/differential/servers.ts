@@ -5,7 +5,7 @@
 import { spawn } from 'node:child_process';
 import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import type { ConfigInput } from '../../src/foundation/settings/config.ts';
-import { startServer } from '../../src/server/start_server.ts';
+import { type Server, startServer } from '../../src/server/start_server.ts';
 import { killOnExit, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { eventually } from '../waiting.ts';
@@ -17,28 +17,35 @@ export const ETCD_RELEASES = [
 ] as const;
 export type EtcdRelease = (typeof ETCD_RELEASES)[number]['release'];
 
+/** Only ends a hang. */
+const START_LIMIT_MS = 180_000;
+/** Spares etcd up to a second before it elects itself. Also lowers its shortest TTL from 2 s to 1 s. */
+const QUICK_ELECTION = ['--heartbeat-interval', '40', '--election-timeout', '200'];
+
 export interface RunningServer {
   readonly url: string;
   stop(): Promise<void>;
 }
 
-const configOf = (maxTxnOperations: number, door: ConfigInput['door']): ConfigInput => ({
-  door,
+const configOf = (maxTxnOperations: number): ConfigInput => ({
   storage: { durability: 'os' },
   limits: { maxTxnOperations },
   node: { historyRevisions: 0 },
 });
 
-export async function startKvorum(maxTxnOperations: number): Promise<RunningServer> {
+export async function startKvorum(
+  maxTxnOperations: number,
+  port: 'etcdAddress' | 'clientAddress' = 'etcdAddress',
+): Promise<RunningServer> {
   const door = { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0', etcdListen: '127.0.0.1:0' };
-  const config = configOf(maxTxnOperations, door);
+  const config = { ...configOf(maxTxnOperations), door };
   const server = await startServer({ path: temporaryDirectory(), logger: silentLogger, config });
-  await server.whenLed(30_000);
-  return { url: `http://${server.etcdAddress}`, stop: () => server.stop() };
+  await server.whenLed(START_LIMIT_MS);
+  return { url: `http://${server[port]}`, stop: () => server.stop() };
 }
 
-/** Starts three nodes and returns the URL of a follower. */
-export async function startFollower(maxTxnOperations: number): Promise<RunningServer> {
+/** Starts three nodes, and waits until each knows the leader. */
+export async function startThreeNodes(config: ConfigInput): Promise<Server[]> {
   const ports = await freePorts(6);
   const members = [1, 2, 3].map((id) => ({
     id,
@@ -50,12 +57,18 @@ export async function startFollower(maxTxnOperations: number): Promise<RunningSe
       startServer({
         path: temporaryDirectory(),
         logger: silentLogger,
-        config: configOf(maxTxnOperations, { clientListen: clientAddress, peerListen: peerAddress }),
+        config: { ...config, door: { clientListen: clientAddress, peerListen: peerAddress } },
         founders: { id, members },
       }),
     ),
   );
-  await Promise.all(servers.map((server) => server.whenLed(30_000)));
+  await Promise.all(servers.map((server) => server.whenLed(START_LIMIT_MS)));
+  return servers;
+}
+
+/** Starts three nodes and returns the URL of a follower. */
+export async function startFollower(maxTxnOperations: number): Promise<RunningServer> {
+  const servers = await startThreeNodes(configOf(maxTxnOperations));
   const follower = servers.find(({ service, nodeId }) => service.status().leader !== nodeId)!;
   return {
     url: `http://${follower.clientAddress}`,
@@ -79,6 +92,7 @@ export async function startEtcd(
       ...['--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer],
       ...['--initial-cluster', `default=${peer}`, '--max-txn-ops', String(maxTxnOperations)],
       ...['--logger', 'zap', '--log-level', 'error'],
+      ...QUICK_ELECTION,
       ...more,
     ],
     { stdio: 'ignore' },

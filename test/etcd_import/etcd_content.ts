@@ -1,7 +1,10 @@
 /** Fills a server through etcd's JSON gateway, and reads back all that an import must preserve. */
+import { type IncomingMessage, request } from 'node:http';
+import { text as textOf } from 'node:stream/consumers';
 import * as assert from 'uvu/assert';
 import { base64 } from '../bytes.ts';
 import { seeded } from '../seeded.ts';
+import { sleep, until } from '../waiting.ts';
 
 const ZERO = base64(Uint8Array.of(0));
 export const ALL_KEYS = { key: ZERO, range_end: ZERO };
@@ -20,7 +23,7 @@ export class Gateway {
   }
 
   async call(path: string, body: object = {}) {
-    const answer = JSON.parse(await (await this.#post(path, body)).text());
+    const answer = JSON.parse(await textOf(await this.#post(path, body)));
     if (answer.code !== undefined) throw new Error(answer.message);
     return answer;
   }
@@ -31,6 +34,12 @@ export class Gateway {
 
   async revision(): Promise<number> {
     return Number((await this.call('kv/range', { key: ZERO })).header.revision);
+  }
+
+  /** Waits until expiries have left this many keys. That takes seconds, so it asks seldom. */
+  untilKeysLeft(wanted: number): Promise<void> {
+    const holds = async () => Number((await this.call('kv/range', ALL_KEYS)).count ?? 0) === wanted;
+    return until(() => sleep(100).then(holds), `${wanted} keys are left`, 30_000);
   }
 
   async logIn(name: string, password: string): Promise<void> {
@@ -44,8 +53,8 @@ export class Gateway {
     const create_request = { ...ALL_KEYS, start_revision: from, prev_kv: true };
     const events = [];
     let text = '';
-    for await (const chunk of (await this.#post('watch', { create_request })).body!) {
-      const lines = (text + Buffer.from(chunk)).split('\n');
+    for await (const chunk of await this.#post('watch', { create_request })) {
+      const lines = (text + chunk).split('\n');
       text = lines.pop()!;
       for (const line of lines) {
         const { result } = JSON.parse(line);
@@ -67,9 +76,14 @@ export class Gateway {
     return leases;
   }
 
-  #post(path: string, body: object): Promise<Response> {
-    const headers = this.token === undefined ? [] : { authorization: this.token };
-    return fetch(`${this.url}/v3/${path}`, { method: 'POST', headers, body: JSON.stringify(body) });
+  /** `fetch` would take more processor time than the servers do. */
+  #post(path: string, body: object): Promise<IncomingMessage> {
+    const headers = this.token === undefined ? {} : { authorization: this.token };
+    return new Promise((resolve, reject) =>
+      request(`${this.url}/v3/${path}`, { method: 'POST', headers }, resolve)
+        .on('error', reject)
+        .end(JSON.stringify(body)),
+    );
   }
 }
 

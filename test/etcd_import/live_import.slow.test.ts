@@ -6,10 +6,16 @@ import * as assert from 'uvu/assert';
 import { verdictOf } from '../../src/console/panels/cluster_state.ts';
 import { open } from '../../src/index.ts';
 import { requireBinaries } from '../binaries.ts';
-import { firstSeed } from '../budget.ts';
+import { firstSeed, scaledBudget } from '../budget.ts';
 import { base64 } from '../bytes.ts';
 import { testCertificates } from '../certificates.ts';
-import { ETCD_RELEASES, type RunningServer, startEtcd, startFollower } from '../differential/servers.ts';
+import {
+  ETCD_RELEASES,
+  type RunningServer,
+  startEtcd,
+  startFollower,
+  startKvorum,
+} from '../differential/servers.ts';
 import {
   Command,
   killAll,
@@ -20,7 +26,7 @@ import {
 import { freePort } from '../free_ports.ts';
 import { thrownBy } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { eventually, until } from '../waiting.ts';
+import { eventually, sleep, until } from '../waiting.ts';
 import { ALL_KEYS, assertSameContent, enableAuth, Gateway, writeRandomly } from './etcd_content.ts';
 
 const binaries = requireBinaries(['etcd', 'etcd35']);
@@ -35,6 +41,8 @@ async function gatewayOf(starting: Promise<RunningServer>): Promise<Gateway> {
 }
 const newEtcd = (...more: string[]): Promise<Gateway> => gatewayOf(startEtcd(binaries!.etcd, 10_000, more));
 const newCluster = (): Promise<Gateway> => gatewayOf(startFollower(10_000));
+/** Enough for the importer's refusals, and needs no election. */
+const newNode = (): Promise<Gateway> => gatewayOf(startKvorum(10_000, 'clientAddress'));
 const stopServer = ({ url }: Gateway): Promise<void> => running.find((one) => one.url === url)!.stop();
 
 const importArguments = (etcd: Gateway, cluster: Gateway, ...more: string[]): string[] => [
@@ -97,17 +105,20 @@ if (binaries !== undefined) {
         gatewayOf(startEtcd(binaries[binary], 10_000)),
         newCluster(),
       ]);
-      await writeRandomly(etcd, firstSeed(), 200);
+      await writeRandomly(etcd, firstSeed(), scaledBudget(200));
       const compacted = await etcd.revision();
       await etcd.call('kv/compaction', { revision: compacted, physical: true });
-      const [first] = await Promise.all([follow(etcd, cluster), writeRandomly(etcd, firstSeed() + 1, 300)]);
+      const [first] = await Promise.all([
+        follow(etcd, cluster),
+        writeRandomly(etcd, firstSeed() + 1, scaledBudget(300)),
+      ]);
       await first.stop('SIGKILL');
       assert.match(String(await thrownBy(cluster.put('early'))), 'until its import from etcd ends');
       await assertFails(['hash', '--endpoints', cluster.address], /IMPORT_UNFINISHED/);
       await assertShowsImport(cluster, true);
-      await writeRandomly(etcd, firstSeed() + 2, 100);
+      await writeRandomly(etcd, firstSeed() + 2, scaledBudget(100));
       const second = await follow(etcd, cluster);
-      await writeRandomly(etcd, firstSeed() + 3, 200);
+      await writeRandomly(etcd, firstSeed() + 3, scaledBudget(200));
       for (const TTL of [300, 900]) {
         if (TTL === 900) await etcd.call('lease/revoke', { ID: 5 });
         await etcd.call('lease/grant', { ID: 5, TTL });
@@ -127,12 +138,20 @@ if (binaries !== undefined) {
   test('follows an empty etcd, and revisions that are larger than one command', async () => {
     const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
     const importer = await follow(etcd, cluster);
+    // One delete has too many keys for a command, and one has too many bytes, which etcd sends in fragments.
+    // Padding makes fragments of the first too, at a cost to etcd that is quadratic in the number of keys.
+    const padding = process.env['KVORUM_FULL'] === '1' ? 'k'.repeat(60) : '';
     for (let batch = 0; batch < 7; batch++) {
-      const keys = Array.from({ length: 4_000 }, (_, i) => base64(`${batch}/${i}/${'k'.repeat(60)}`));
+      const keys = Array.from({ length: 4_000 }, (_, i) => base64(`${batch}/${i}/${padding}`));
       await etcd.call('kv/txn', { success: keys.map((key) => ({ request_put: { key } })) });
     }
     await etcd.call('kv/deleterange', { key: base64('0/1'), range_end: base64('7') });
-    assert.match((await endWith(importer, 'SIGTERM')).stdout, 'imported at revision 9; keys: 1,');
+    for (let batch = 0; batch < 4; batch++) {
+      const keys = Array.from({ length: 20 }, (_, i) => base64(`8/${batch}/${i}/${'k'.repeat(60_000)}`));
+      await etcd.call('kv/txn', { success: keys.map((key) => ({ request_put: { key } })) });
+    }
+    await etcd.call('kv/deleterange', { key: base64('8'), range_end: base64('9') });
+    assert.match((await endWith(importer, 'SIGTERM')).stdout, 'imported at revision 14; keys: 1,');
     const data = temporaryDirectory();
     const fromSnapshot = await kvorum([
       'import',
@@ -142,7 +161,7 @@ if (binaries !== undefined) {
       data,
       '--json',
     ]);
-    assert.equal(JSON.parse(fromSnapshot.stdout), { revision: 9, keys: 1, leases: 0, users: 0 });
+    assert.equal(JSON.parse(fromSnapshot.stdout), { revision: 14, keys: 1, leases: 0, users: 0 });
     await using store = await open({ path: data });
     assert.is(await store.count({ prefix: '', revision: 8 }), 28_000);
     assert.is(
@@ -152,26 +171,39 @@ if (binaries !== undefined) {
   });
 
   test('holds leases until the switch, and then lets them expire', async () => {
-    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
-    const importer = await follow(etcd, cluster);
-    await etcd.call('lease/grant', { ID: 1, TTL: 3 });
-    await etcd.put('service', 'up', '1');
-    await caughtUp(cluster, etcd);
-    await importer.stop('SIGKILL');
-    await until(async () => (await etcd.call('kv/range', ALL_KEYS)).kvs === undefined, 'expired', 30_000);
+    const setUp = async () => {
+      const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+      const importer = await follow(etcd, cluster);
+      await etcd.call('lease/grant', { ID: 1, TTL: 3 });
+      await etcd.put('service', 'up', '1');
+      await caughtUp(cluster, etcd);
+      await importer.stop('SIGKILL');
+      // After a stall of the machine, the importer may have copied the expiry too.
+      return (await etcd.revision()) === 2 ? { etcd, cluster } : undefined;
+    };
+    const { etcd, cluster } = (await setUp()) ?? (await eventually('a kill before the expiry', setUp));
+    await etcd.untilKeysLeft(0);
     assert.is((await cluster.call('lease/timetolive', { ID: 1 })).TTL, '3');
     assert.is((await cluster.call('kv/range', ALL_KEYS)).count, '1');
     const { stdout } = await kvorum(['import', '--finish', '--endpoints', cluster.address]);
     assert.match(stdout, 'lacks whatever etcd wrote after revision 2');
-    await until(async () => (await cluster.call('kv/range', ALL_KEYS)).kvs === undefined, 'expired', 30_000);
+    await cluster.untilKeysLeft(0);
     await assertFails(['import', '--finish', '--endpoints', cluster.address], /has no unfinished import/);
   });
 
   test('refuses the switch while etcd is written to, and when etcd is gone', async () => {
-    const [etcd, cluster] = await Promise.all([newEtcd(), newCluster()]);
+    const [etcd, cluster] = await Promise.all([newEtcd(), newNode()]);
     const busy = await follow(etcd, cluster);
     let isWriting = true;
-    const writing = until(() => etcd.put('a').then(() => !isWriting), 'the importer ends', 60_000);
+    const writing = until(
+      () =>
+        etcd
+          .put('a')
+          .then(() => sleep(50))
+          .then(() => !isWriting),
+      'the importer ends',
+      60_000,
+    );
     const refused = await endWith(busy, 'SIGINT');
     isWriting = false;
     await writing;
@@ -186,7 +218,7 @@ if (binaries !== undefined) {
   });
 
   test('refuses to go on from another etcd, after a takeover, or past a compaction', async () => {
-    const [etcd, other, cluster] = await Promise.all([newEtcd(), newEtcd(), newCluster()]);
+    const [etcd, other, cluster] = await Promise.all([newEtcd(), newEtcd(), newNode()]);
     for (const server of [etcd, other]) await server.put('a').then(() => server.put('b'));
     const first = await follow(etcd, cluster);
     await assertFails(importArguments(other, cluster), /came from another etcd/);
@@ -209,7 +241,7 @@ if (binaries !== undefined) {
       for (const key of keys) await etcd.put(key);
       return etcd;
     };
-    const cluster = await newCluster();
+    const cluster = await newNode();
     await (await follow(await etcdWith('abaz'), cluster)).stop('SIGKILL');
     for (const keys of ['acazd', 'baazd', 'abbzd'])
       await assertFails(importArguments(await etcdWith(keys), cluster), /etcd was replaced or restored/);
@@ -276,7 +308,7 @@ if (binaries !== undefined) {
 }
 
 test('refuses a source that is Kvorum, and flags that would have no effect', async () => {
-  const cluster = await newCluster();
+  const cluster = await newNode();
   await assertFails(importArguments(cluster, cluster), /--from is not etcd/);
   await assertFails(
     importArguments(cluster, cluster, '--dry-run'),

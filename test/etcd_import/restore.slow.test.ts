@@ -6,14 +6,13 @@ import { silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Server, startServer } from '../../src/server/start_server.ts';
 import { Etcdctl } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { firstSeed } from '../budget.ts';
+import { firstSeed, scaledBudget } from '../budget.ts';
 import { base64 } from '../bytes.ts';
 import { ETCD_RELEASES, startEtcd } from '../differential/servers.ts';
 import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { thrownBy } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { until } from '../waiting.ts';
 import { ALL_KEYS, assertSameContent, enableAuth, Gateway, writeRandomly } from './etcd_content.ts';
 
 const binaries = requireBinaries(['etcd', 'etcd35', 'etcdctl']);
@@ -45,7 +44,9 @@ async function restored(file: string, nodes = 1, command = ['restore']): Promise
     const { status, stderr } = await kvorum([...command, file, ...place]);
     assert.is(status, 0, stderr);
     const server = { clientListen: addresses[i], peerListen: addresses[nodes + i] };
-    starts.push(() => startServer({ path, logger: silentLogger, config: { server } }));
+    starts.push(() =>
+      startServer({ path, logger: silentLogger, config: { server, storage: { durability: 'os' } } }),
+    );
   }
   const servers = await Promise.all(starts.map((start) => start()));
   running.push(...servers);
@@ -57,9 +58,9 @@ if (binaries !== undefined) {
   for (const { release, binary } of ETCD_RELEASES)
     test(`gives three members the keys, history and leases of etcd ${release}, and goes on as etcd does`, async () => {
       const etcd = await newEtcd(binaries[binary]);
-      await writeRandomly(etcd, firstSeed(), 300);
+      await writeRandomly(etcd, firstSeed(), scaledBudget(300));
       const compacted = await etcd.revision();
-      await writeRandomly(etcd, firstSeed() + 1, 300);
+      await writeRandomly(etcd, firstSeed() + 1, scaledBudget(300));
       await etcd.call('kv/compaction', { revision: compacted, physical: true });
       await etcd.put('large', new Uint8Array(1_400_000).fill(7));
       const members = await restored(await snapshotOf(etcd), 3);
@@ -104,18 +105,14 @@ if (binaries !== undefined) {
 
   test('starts a lease with the cluster, and expires it with its keys unless it is renewed', async () => {
     const etcd = await newEtcd();
-    for (const [ID, TTL] of Object.entries({ 5: 3, '-7': 600 })) {
+    for (const [ID, TTL] of Object.entries({ 5: 3, '-7': 60_000 })) {
       await etcd.call('lease/grant', { ID, TTL });
       await etcd.put(`server/${ID}`, 'up', ID);
     }
     const [copy] = await restored(await snapshotOf(etcd));
-    assert.ok(Number((await copy!.call('lease/timetolive', { ID: '-7' })).TTL) > 500);
-    await until(
-      async () => (await copy!.call('kv/range', ALL_KEYS)).count === '1',
-      'one key is left',
-      30_000,
-    );
-    assert.equal(await copy!.leases(), { '-7': { grantedTTL: '600', keys: [base64('server/-7')] } });
+    assert.ok(Number((await copy!.call('lease/timetolive', { ID: '-7' })).TTL) > 59_000);
+    await copy!.untilKeysLeft(1);
+    assert.equal(await copy!.leases(), { '-7': { grantedTTL: '60000', keys: [base64('server/-7')] } });
   });
 
   for (const { release, binary } of ETCD_RELEASES)

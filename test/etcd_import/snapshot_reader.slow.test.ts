@@ -11,7 +11,7 @@ import { decodeCommand, encodeCommand } from '../../src/wire/commands/command_co
 import { decodeState, encodeState } from '../../src/wire/state_codec.ts';
 import { Etcdctl } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
-import { firstSeed, scaledBudget } from '../budget.ts';
+import { firstSeed } from '../budget.ts';
 import { startEtcd } from '../differential/servers.ts';
 import { killAll, temporaryDirectory } from '../end_to_end/processes.ts';
 import { keyName, Store } from '../kv/commands.ts';
@@ -23,6 +23,7 @@ import { enableAuth, Gateway, writeRandomly } from './etcd_content.ts';
 
 const { limits } = parseConfig({});
 const PAGE_BYTES = 4_096;
+const ROUNDS = process.env['KVORUM_FULL'] === '1' ? 6_000 : 800;
 test.after(killAll);
 
 /** Encodes protobuf fields, numbered from 1. A list is a repeated field. */
@@ -127,7 +128,7 @@ if (binaries !== undefined)
     const random = seeded(firstSeed());
     const below = (limit: number): number => Math.floor(random() * limit);
     const outcomes = new Set<string>();
-    for (let round = 0; round < scaledBudget(6_000); round++) {
+    for (let round = 0; round < ROUNDS; round++) {
       const pages = Buffer.from(original);
       for (let changes = 1 + below(6); changes > 0; changes--) {
         // Headers and elements are at the start of a page.

@@ -4,16 +4,9 @@ import { join, resolve } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
-import {
-  Command,
-  killAll,
-  killOnExit,
-  localBasePort,
-  signal,
-  startLocal,
-  statusOf,
-  temporaryDirectory,
-} from '../end_to_end/processes.ts';
+import { ThreeNodeCluster } from '../api/etcd/etcdctl.ts';
+import { scaledBudget } from '../budget.ts';
+import { Command, killAll, signal, statusOf, temporaryDirectory } from '../end_to_end/processes.ts';
 import { ownerOf } from '../processes/participants.ts';
 import { projectRoot } from '../rules/source_file.ts';
 import { test } from '../suite.ts';
@@ -105,7 +98,7 @@ test('sells, refuses and mails when embedded, and keeps sessions and orders over
 
 /** @param envsOf Returns the environment of each shop, of which there are at least two. */
 async function killLeaderUnderLoad(envsOf: (endpoints: string) => NodeJS.ProcessEnv[]): Promise<void> {
-  const cluster = await startLocal(3, temporaryDirectory(), await localBasePort(3));
+  const cluster = await ThreeNodeCluster.start();
   const starts = envsOf(cluster.endpoints.join()).map((env) =>
     startShop({ ...env, SHOP_ORDERS_PER_MINUTE: '100000' }),
   );
@@ -130,16 +123,14 @@ async function killLeaderUnderLoad(envsOf: (endpoints: string) => NodeJS.Process
   }
 
   async function killLeader(): Promise<void> {
-    await until(() => acknowledged.length >= 30, 'orders before the kill', LIMIT_MS);
+    await until(() => acknowledged.length >= scaledBudget(30), 'orders before the kill', LIMIT_MS);
     const findLeader = async () => (await statusOf(cluster.endpoints)).find(({ role }) => role === 'leader');
     const killed = await eventually('a leader', findLeader);
     signal(killed.pid, 'SIGKILL');
     const atKill = acknowledged.length;
-    await until(() => acknowledged.length >= atKill + 40, 'orders after the kill', LIMIT_MS);
+    await until(() => acknowledged.length >= atKill + scaledBudget(40), 'orders after the kill', LIMIT_MS);
     isOpen = false;
     assert.ok((await eventually('a new leader', findLeader)).term > killed.term);
-    // `kvorum local` has restarted the killed node.
-    for (const { pid } of await statusOf(cluster.endpoints)) killOnExit(pid);
   }
 
   await Promise.all([killLeader(), ...[0, 1, 2, 3, 4, 5].map(buy)]).finally(() => (isOpen = false));
@@ -157,7 +148,7 @@ async function killLeaderUnderLoad(envsOf: (endpoints: string) => NodeJS.Process
   await late.send(shops[1], 'POST /login', { email: 'late@example.com' });
   await until(async () => (await late.order(shops[1], 'cup', 1, 'late')).status === 403);
   await Promise.all(shops.map(stopShop));
-  await cluster.command.stop();
+  await cluster.stop();
 }
 
 test('loses and repeats no order, and sends every mail, when the leader is killed under load', () =>

@@ -6,14 +6,16 @@ import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodeError } from '../../src/wire/error_codec.ts';
 import { frame } from '../api/raw_client.ts';
 import { requireBinaries } from '../binaries.ts';
-import { firstSeed, scaledBudget } from '../budget.ts';
+import { firstSeed } from '../budget.ts';
 import { killAll } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
 import { fuzz, MAX_STALL_MS } from './fuzz.ts';
+import { HAS_PROCESSOR_TIME } from './liveness_probe.ts';
 import { errorsAsJson, PROTOCOLS } from './protocols.ts';
 
 const binaries = requireBinaries(['nats-server']);
-const REQUESTS = scaledBudget(2_400);
+const REQUESTS = process.env['KVORUM_FULL'] === '1' ? 2_400 : 400;
+const MIN_FLOODS = 6;
 
 test('the fuzzer detects an INTERNAL error response, and ignores the same text in stored data', () => {
   const error = frame(OPCODE.ERROR, 2, (out) => encodeError(out, new KvError('INTERNAL', 'broken')));
@@ -25,7 +27,8 @@ test('the fuzzer detects an INTERNAL error response, and ignores the same text i
 if (binaries !== undefined) {
   test.after(killAll);
   test('stays responsive and leaks no resources when every protocol receives fuzzed requests', async () => {
-    const goesOn = (number: number): boolean => number < REQUESTS;
+    const goesOn = (number: number, floods: number): boolean =>
+      number < (floods < MIN_FLOODS ? 4 * REQUESTS : REQUESTS);
     // With one connection, the probe waits for one request at a time, however busy the machine is.
     const report = await fuzz({
       natsBinary: binaries['nats-server'],
@@ -35,11 +38,15 @@ if (binaries !== undefined) {
     });
     assert.equal(Object.keys(report.requests).sort(), Object.keys(PROTOCOLS).sort());
     assert.ok(
-      report.floods > 5 && report.succeeded > REQUESTS / 20 && report.probes > 10,
+      report.floods >= MIN_FLOODS && report.succeeded > REQUESTS / 20 && report.probes > 10,
       JSON.stringify(report),
     );
     // Other tests slow the node down. `npm run fuzz` holds it to the bound itself.
-    assert.ok(report.busiestMs < 3 * MAX_STALL_MS, `the node worked ${report.busiestMs} ms during one probe`);
+    if (HAS_PROCESSOR_TIME)
+      assert.ok(
+        report.busiestMs < 3 * MAX_STALL_MS,
+        `the node worked ${report.busiestMs} ms during one probe`,
+      );
   });
 }
 

@@ -22,8 +22,8 @@ export interface FuzzOptions {
   readonly seed: number;
   readonly first?: number;
   readonly connections?: number;
-  /** Whether to send the request with this number. */
-  goesOn(number: number): boolean;
+  /** Whether to send the request with this number, after so many floods. */
+  goesOn(number: number, floods: number): boolean;
 }
 
 export interface FuzzReport extends Liveness {
@@ -84,7 +84,7 @@ export async function fuzz({
     const longest: { readonly number: number; readonly name: string; readonly ms: number }[] = [];
     let [next, floods] = [first, 0];
     const work = async (): Promise<void> => {
-      while (findings.length < 10 && goesOn(next)) {
+      while (findings.length < 10 && goesOn(next, floods)) {
         const number = next++;
         const inputs = new Inputs(Math.imul(seed, 0x9e3779b1) + Math.imul(number, 0x85ebca6b));
         const [name, send] = inputs.pick(Object.entries(PROTOCOLS));

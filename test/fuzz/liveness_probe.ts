@@ -4,6 +4,9 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sendHttp } from '../hostile/whole_request.ts';
 import { sleep } from '../waiting.ts';
 
+/** Without it, `busiestMs` is elapsed time. */
+export const HAS_PROCESSOR_TIME = existsSync('/proc/self/schedstat');
+
 export interface Liveness {
   probes: number;
   failures: string[];
@@ -27,7 +30,7 @@ export function probeLiveness(address: string, pid: number): () => Promise<Liven
 async function probe({ address, pid }: { address: string; pid: number }): Promise<Liveness> {
   const seen: Liveness = { probes: 0, failures: [], slowestMs: 0, busiestMs: 0 };
   const file = `/proc/${pid}/task/${pid}/schedstat`;
-  const busyMs = existsSync(file)
+  const busyMs = HAS_PROCESSOR_TIME
     ? () => Number.parseInt(readFileSync(file, 'latin1'), 10) / 1e6
     : () => performance.now();
   let stopped = false;

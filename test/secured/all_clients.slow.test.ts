@@ -14,13 +14,16 @@ import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { Etcdctl } from '../api/etcd/etcdctl.ts';
 import { requireBinaries } from '../binaries.ts';
+import { scaledBudget } from '../budget.ts';
 import { killAll, kvorum } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
-import { eventually } from '../waiting.ts';
+import { eventually, sleep } from '../waiting.ts';
 import { type CertificateFiles, newAuthority, newSigningKey, PASSWORD, SecuredTrio } from './secured_trio.ts';
 
 const run = promisify(execFile);
 const binaries = requireBinaries(['etcdctl', 'curl']);
+/** A rotation takes seconds, which calls without a pause would fill on every processor. */
+const PAUSE_MS = process.env['KVORUM_FULL'] === '1' ? 0 : 50;
 let trio: SecuredTrio;
 
 test.before(async () => {
@@ -61,6 +64,7 @@ class LoadLoop {
   async #run(call: (n: number) => Promise<unknown>): Promise<void> {
     while (!this.#stopping) {
       await call(this.calls++).catch((error: unknown) => this.failures.push(String(error)));
+      await sleep(PAUSE_MS);
     }
   }
 }
@@ -167,7 +171,7 @@ if (binaries !== undefined) {
     loads.push(new LoadLoop(async (n) => void (await later.put('app/npm').value(n))));
     const passed = loads.map(({ calls }) => calls);
     await eventually('calls after all of this', () =>
-      loads.every(({ calls }, i) => calls > passed[i]! + 50) ? true : undefined,
+      loads.every(({ calls }, i) => calls > passed[i]! + scaledBudget(50)) ? true : undefined,
     );
 
     await Promise.all(loads.map((load) => load.stop()));

@@ -12,11 +12,12 @@ import { type ExportOptions, exportText } from '../../src/transfer/files/export_
 import { FORMATS } from '../../src/transfer/formats.ts';
 import { RecordWriter, type WriteOptions } from '../../src/transfer/record_writer.ts';
 import type { TransferRecord } from '../../src/transfer/records.ts';
+import { scaledBudget } from '../budget.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { groupsOf, pairsOf, sourceOf } from './file_records.ts';
 
-const RANDOM = { seed: Number(process.env['KVORUM_SEED'] ?? 39), numRuns: 100 };
+const RANDOM = { seed: Number(process.env['KVORUM_SEED'] ?? 39), numRuns: scaledBudget(100) };
 const NOTHING = { records: 0, written: 0, unchanged: 0, differing: 0, expired: 0, skipped: 0 };
 
 async function exported(store: Store, options: ExportOptions): Promise<string> {

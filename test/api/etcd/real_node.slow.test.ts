@@ -84,7 +84,7 @@ test('a real node serves transactions, range options and compaction over gRPC', 
 test('deletes keys with their lease and keeps locks exclusive over gRPC', async () => {
   await withServer(async (_server, connect) => {
     const client = connect();
-    const lease = client.lease(30);
+    const lease = client.lease(30, { autoKeepAlive: false });
     await lease.put('with').value('lease');
     const id = await lease.grant();
     const left = await client.leaseClient.leaseTimeToLive({ ID: id, keys: true });
@@ -103,7 +103,9 @@ test('deletes keys with their lease and keeps locks exclusive over gRPC', async 
       .catch((caught: Error) => caught);
     assert.instance(second, EtcdLockFailedError);
     await first.release();
-    await connect().lock('resource').ttl(10).acquire();
+    const third = await connect().lock('resource').ttl(10).acquire();
+    // Otherwise etcd3 tries to renew it for twice the TTL, which keeps the process alive.
+    await third.release();
   });
 });
 
