@@ -28,8 +28,8 @@ export const MAIN = fileURLToPath(new URL('../../src/cli/main.js', import.meta.u
 /** The bundled CLI as shipped in the package. Its startup costs half as much. */
 export const PACKED_MAIN = fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url));
 /**
- * The entry point for commands that are excluded from coverage. Runs without `--coverage` use the unbundled
- * CLI, because the compiler alone does not update the bundle.
+ * The entry point for commands that are excluded from coverage. It is the bundle only if the runner has
+ * built the package for this run.
  */
 export const UNMEASURED_MAIN = IS_PACKED ? PACKED_MAIN : MAIN;
 /** The entry point for commands that count whenever coverage is measured. */

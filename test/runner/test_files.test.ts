@@ -21,7 +21,10 @@ test('the package is built only for tests that reach it, directly or through a h
 });
 
 test('a random test counts as long when it has a budget', () => {
-  assert.equal(['fuzz/fuzz.slow.test.js', 'errors.test.js'].map(hasBudget), [true, false]);
+  assert.equal(
+    ['fuzz/fuzz.slow.test.js', 'node/crash_points.slow.test.js', 'errors.test.js'].map(hasBudget),
+    [true, true, false],
+  );
 });
 
 test.run();

@@ -31,6 +31,8 @@ export const usesPackage = (names: readonly string[]): boolean =>
     (source) => NAMES_THE_PACKAGE.some((one) => one.test(source)) && !source.includes(HAS_FALLBACK),
   );
 
-/** Whether the named test file does more with its full budget (budget.ts). */
-export const hasBudget = (name: string): boolean =>
-  reaches([name], (source) => /^import [^;]*\b(timeBudgetMs|scaledBudget)\b/m.test(source));
+/** Matches the users of budget.ts, but not that module, which many tests import only for their seed. */
+const READS_BUDGET = /^import [^;]*\b(timeBudgetMs|scaledBudget)\b|KVORUM_FULL(?!.*BUDGET_DIVISOR)/m;
+
+/** Whether the named test file does more under `--full`. */
+export const hasBudget = (name: string): boolean => reaches([name], (source) => READS_BUDGET.test(source));
