@@ -111,11 +111,12 @@ async function npmClient(endpoints: readonly string[]) {
   })();
   return {
     async finish(): Promise<void> {
-      ended = true;
+      await eventually('more than 20 writes', () => written.length > 20 || undefined).finally(
+        () => (ended = true),
+      );
       await writing;
       assert.is(lost, undefined, 'the lease of the npm client is kept');
       assert.is(await client.get('/app/npm/alive').string(), 'yes');
-      assert.ok(written.length > 20, `${written.length} writes`);
       const last = written.at(-1)!;
       await eventually('the last event', () => (told.includes(last) ? true : undefined));
       // A write whose response was lost may have been applied twice.

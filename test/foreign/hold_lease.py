@@ -11,6 +11,9 @@ import time
 library, host, port, user, password, seconds = sys.argv[1:]
 TTL_SECONDS = 20
 PAUSE_SECONDS = 0.4
+# A slow machine gets more than SECONDS for these writes, unless the calls keep failing.
+MIN_WRITES = 21
+MAX_ERRORS = 100
 
 
 def grpc_client():
@@ -57,7 +60,7 @@ print("ready", flush=True)
 written = []
 errors = []
 end = time.monotonic() + float(seconds)
-while time.monotonic() < end:
+while time.monotonic() < end or (len(written) < MIN_WRITES and len(errors) < MAX_ERRORS):
     try:
         lease.refresh()
         if lock is not None:
