@@ -32,6 +32,8 @@ export const PACKED_MAIN = fileURLToPath(new URL('../../esm/cli/main.js', import
  * CLI, because the compiler alone does not update the bundle.
  */
 export const UNMEASURED_MAIN = IS_PACKED ? PACKED_MAIN : MAIN;
+/** The entry point for commands that count whenever coverage is measured. */
+export const MEASURABLE_MAIN = process.env['NODE_V8_COVERAGE'] ? MAIN : UNMEASURED_MAIN;
 /** The URL of the package's entry point, for programs that are excluded from coverage. */
 export const UNMEASURED_INDEX = new URL(
   IS_PACKED ? '../../esm/index.js' : '../../src/index.js',

@@ -2,6 +2,8 @@
 import type { Test } from 'uvu';
 import * as assert from 'uvu/assert';
 import { type Disk, DiskError, type DiskErrorCode } from '../../src/storage/disk/disk.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { skipOnWindows } from '../skip.ts';
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
 
@@ -123,7 +125,8 @@ export function diskConformance(
     await disk.remove(`${root}/x/y/c`);
     await rejectsWith('NOT_FOUND', () => disk.remove(`${root}/x/y/c`));
     await disk.syncDirectory(`${root}/x/y`);
-    await rejectsWith('NOT_FOUND', () => disk.syncDirectory(`${root}/none`));
+    if (!(disk instanceof NodeDisk && skipOnWindows('a sync of directories')))
+      await rejectsWith('NOT_FOUND', () => disk.syncDirectory(`${root}/none`));
     await rejectsWith('NOT_FOUND', () => disk.readFile(`${root}/none`));
     await disk.removeTree(`${root}/x`);
     await disk.removeTree(`${root}/x`);
@@ -144,7 +147,8 @@ export function diskConformance(
     assert.is(missing.path, `${root}/none`);
     await rejectsWith('NOT_FOUND', () => disk.link(`${root}/a`, `${root}/none/c`));
     await rejectsWith('PERMISSION', () => disk.link(`${root}/d`, `${root}/c`));
-    await disk.rename(`${root}/a`, `${root}/d/b`);
+    if (!(disk instanceof NodeDisk && skipOnWindows('a rename onto an open file')))
+      await disk.rename(`${root}/a`, `${root}/d/b`);
     assert.equal(await disk.list(root), ['a', 'd'], 'renaming one name of a file to another does nothing');
     await disk.remove(`${root}/a`);
     await disk.syncDirectory(root);
@@ -175,7 +179,8 @@ export function diskConformance(
     const { disk, root } = await make();
     const held = await disk.lock(root);
     const error = await rejectsWith('LOCKED', () => disk.lock(root));
-    assert.match(error.message, String(process.pid));
+    if (!(disk instanceof NodeDisk && skipOnWindows('read access to a locked file')))
+      assert.match(error.message, String(process.pid));
     await held.release();
     await held.release();
     const again = await disk.lock(root);
