@@ -2,8 +2,8 @@
  * Runs the programs and command lines from the manuals of earlier releases against this build. Never edit
  * the kept examples to suit a later release.
  *
- * Most pages do not change between releases. Without `--full`, a page's programs or commands do not run again
- * if one page of a later release has them all, in their order. test/docs/ runs those of today's manual.
+ * Most pages do not change between releases. A page's programs or commands do not run again if one page of a
+ * later release has them all, in their order. Without `--full`, today's manual (test/docs/) counts too.
  */
 // needs: etcdctl, nats-server, curl, jq, openssl, redis-server
 import { readFileSync } from 'node:fs';
@@ -29,15 +29,17 @@ const stepsIn = (blocks: readonly Block[]): string[] =>
     return lines.filter((line) => !/^(npm install [^&;|]*)?$/.test(line));
   });
 
-/** The steps of each page that has a test. Today's README has one only with `--full`. */
-const tested = PAGES.filter((page) => page !== 'README.md').map((page) => stepsIn(blocksOf(page)));
+/** The steps of each page that has a test. That of today's README is a long file. */
+const tested = PAGES.filter((page) => !IS_FULL && page !== 'README.md').map((page) =>
+  stepsIn(blocksOf(page)),
+);
 
 /** Returns whether the blocks need a test, and notes that they get one. */
 function claimTest(blocks: readonly Block[]): boolean {
   const wanted = stepsIn(blocks);
   const matched = (steps: readonly string[]): number =>
     steps.reduce((count, step) => (step === wanted[count] ? count + 1 : count), 0);
-  if (!IS_FULL && tested.some((steps) => matched(steps) === wanted.length)) return false;
+  if (tested.some((steps) => matched(steps) === wanted.length)) return false;
   tested.push(wanted);
   return true;
 }
