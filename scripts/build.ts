@@ -2,6 +2,7 @@
  * `npm run build [TARGET...]`: runs the steps whose files have changed. It checks no types: `npm run types`
  * does. All paths in scripts/ are relative to the project's root.
  */
+import { withBuildLock } from './build_lock.ts';
 import { bcryptThread, command, entryPoints, storageThreads } from './bundles.ts';
 import { consoleAssets } from './console.ts';
 import { PRODUCT_FOLDERS, removeStaleOutputs, sourceFolders, stripTypes } from './modules.ts';
@@ -50,12 +51,16 @@ async function buildTarget(name: string): Promise<void> {
   }
 }
 
-try {
+async function buildAll(): Promise<void> {
   setPrepareScript(true);
   removeStaleOutputs();
   for (const name of process.argv.length > 2 ? process.argv.slice(2) : TARGETS.keys())
     await buildTarget(name);
   if (process.env['npm_lifecycle_event'] === 'prepack') setPrepareScript(false);
+}
+
+try {
+  await withBuildLock(buildAll, announce);
 } catch (error) {
   console.error(error instanceof Error ? error.message : error);
   process.exit(1);

@@ -25,7 +25,6 @@ jobs:
     timeout-minutes: 30
     defaults:
       run:
-        # The tests need a POSIX shell, on Windows too.
         shell: bash
     steps:
       - uses: actions/checkout@v4

@@ -23,6 +23,7 @@ import type { NodeStatus } from '../wire/messages/messages.ts';
 import { enforceRightsWithRoot } from './admin/auth_commands.ts';
 import { authorityFiles, DEFAULT_FOLDER, holderFiles, signingFiles } from './certificates/folder_layout.ts';
 import { COMMAND_NAME } from './command_name.ts';
+import { checkOptions } from './config/setting_options.ts';
 import { CLIENT_VARIABLES, NODE_VARIABLES } from './config/variables.ts';
 import { certsDirOf, FIRST_PORT, PORT_STEP, positiveInteger } from './endpoints.ts';
 import { fail, note, print, table } from './terminal/output.ts';
@@ -163,7 +164,12 @@ class LocalCluster {
       this.#finish = resolve;
     });
     onServiceSignals(() => this.#stop());
-    // Report port conflicts here, before anything starts, rather than in the nodes' logs.
+    // Report wrong settings and port conflicts here, before anything starts, rather than in the nodes' logs.
+    const { durability, tree } = this.#options;
+    await checkOptions({
+      ...(durability !== undefined && { durability }),
+      ...(tree !== undefined && { tree }),
+    });
     for (const { client, peer } of this.#nodes) {
       await mustBeFree(client);
       if (this.#broker === undefined) await mustBeFree(peer);

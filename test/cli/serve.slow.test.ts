@@ -126,6 +126,8 @@ test('reports an invalid setting with the given value and the allowed values', a
     ['serve', '--data', data, '--listen', 'here'],
     /server\.clientListen is "here", allowed: must be HOST:PORT/,
   );
+  for (const flag of ['--tree', '--durability'])
+    await assertRejected(['local', flag, 'rocks', '--data', `${data}/l`], /is "rocks", allowed: /);
   await assertRejected(['local', '--nodes', '10', '--data', `${data}/l`], /--nodes is 10, allowed: 1 to 9/);
   await assertRejected(
     ['local', '--base-port', '65530', '--data', `${data}/l`],

@@ -1,8 +1,10 @@
 /** Tests the build's cache and its removal of stale outputs, in a temporary project. */
+import { spawn } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { withBuildLock } from '../../scripts/build_lock.ts';
 import { removeStaleOutputs, stripTypes } from '../../scripts/modules.ts';
 import { setPrepareScript } from '../../scripts/packed_manifest.ts';
 import { filesBelow, runIfChanged, type Step } from '../../scripts/step.ts';
@@ -123,6 +125,16 @@ test('restores package.json byte for byte after an interrupted pack', () => {
   assert.not.ok('prepare' in JSON.parse(readFileSync('package.json', 'utf8')).scripts);
   setPrepareScript(true);
   assert.is(readFileSync('package.json', 'utf8'), text);
+});
+
+test('waits for another build, and goes on when that one is killed', async () => {
+  const other = spawn(process.execPath, ['--eval', 'process.stdin.resume()']);
+  write(`build/running/${other.pid}`);
+  await withBuildLock(
+    async () => assert.ok(other.killed),
+    () => other.kill('SIGKILL'),
+  ).finally(() => other.kill('SIGKILL'));
+  assert.equal(filesBelow('build/running'), []);
 });
 
 test.run();

@@ -2,7 +2,7 @@
  * Tests `storage.tree: rocksdb` without the package level-rocksdb: new directories, the conversion of those
  * that earlier releases wrote, and faults at each of its steps.
  */
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { routeToDirectory } from '../../src/cli/data_directory.ts';
@@ -106,6 +106,16 @@ test('converts for a command with --data, which worked with the package', async 
   const path = extracted();
   await (await routeToDirectory(path, {})).close();
   assert.is((await readIdentity(realDisk, path))?.tree, 'tables');
+});
+
+test('check finds a RocksDB directory sound, and damaged when it has lost its data', async () => {
+  for (const lost of [undefined, /\.(sst|log)$/, /^MANIFEST/]) {
+    const path = extracted();
+    const folder = join(path, 'tree', 'rocksdb-1');
+    for (const name of readdirSync(folder)) if (lost?.test(name)) rmSync(join(folder, name));
+    const { damages } = await checkDirectory(realDisk, path, () => undefined);
+    assert.is(damages.length, lost === undefined ? 0 : 1, String(lost));
+  }
 });
 
 test('does not convert for check, or when the setting is "tables"', async () => {

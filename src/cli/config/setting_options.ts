@@ -200,6 +200,12 @@ export async function readSettings(
   return effectiveSettings([await folderSettings(certsDir, settings.config, node), ...sources]);
 }
 
+/** Validates the flags by themselves. @throws KvError CONFIG_INVALID */
+export async function checkOptions(options: SettingOptions): Promise<void> {
+  const { effectiveSettings } = await import('./effective_settings.ts');
+  effectiveSettings([optionSettings(options)]);
+}
+
 function optionSettings(options: SettingOptions): SettingsSource {
   const settings: Record<string, Record<string, unknown>> = {};
   const given = (Object.keys(OPTIONS) as OptionName[]).filter((option) => options[option] !== undefined);

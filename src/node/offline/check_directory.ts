@@ -3,10 +3,10 @@
  *
  * Invariants:
  * - The check modifies nothing.
- * - It reports every corruption with its file and offset, not only the first.
+ * - It reports every corruption with its file and offset, not only the first, except within RocksDB.
  */
 import { isCorruptionError, KvError, messageOf } from '../../foundation/errors.ts';
-import type { KeyRange } from '../../foundation/record.ts';
+import type { AppliedState, KeyRange } from '../../foundation/record.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { verifyLog } from '../../storage/log/recovery/verify.ts';
 import { openSnapshot, verifySnapshot } from '../../storage/snapshot/snapshot_reader.ts';
@@ -76,15 +76,13 @@ export async function checkDirectory(
       notes.push({ file: `${path}/log`, offset: undefined, problem });
     }
     await checkEpochs(disk, path, identity, damages, notes);
-    if (tree === 'rocksdb') {
-      const problem = 'not checked: RocksDB data is verified by checksum when it is read';
-      notes.push({ file: `${path}/tree`, offset: undefined, problem });
-    }
     let done = segments.length;
-    if (tree === 'tables')
-      await checkTables(disk, `${path}/tree`, logStart, damages, notes, (tablesDone) =>
-        progress(done + tablesDone, total),
-      );
+    const treePath = `${path}/tree`;
+    const report =
+      tree === 'tables'
+        ? await verifyTree(disk, treePath, (tablesDone) => progress(done + tablesDone, total))
+        : await verifyRocksDb(disk, treePath);
+    checkTree(report, treePath, logStart, damages, notes);
     const losses: string[] = [];
     for (const name of await disk.list(path)) {
       const file = `${path}/${name}`;
@@ -151,20 +149,39 @@ async function checkLog(disk: Disk, path: string, damages: Damage[], notes: Dama
   return start;
 }
 
-async function checkTables(
-  disk: Disk,
+interface TreeReport {
+  readonly applied: AppliedState | undefined;
+  readonly damages: readonly Damage[];
+  readonly notes: readonly Damage[];
+}
+
+/** Reads every record, up to the first damage. */
+async function verifyRocksDb(disk: Disk, path: string): Promise<TreeReport> {
+  const { readTreeFiles } = await import('../../storage/rocksdb/reader/tree_files.ts');
+  let applied: AppliedState | undefined;
+  try {
+    const files = await readTreeFiles(disk, path);
+    applied = files.applied;
+    for await (const _ of files.records());
+    return { applied, damages: [], notes: [] };
+  } catch (error) {
+    if (!isCorruptionError(error)) throw error;
+    return { applied, damages: [{ file: path, offset: undefined, problem: messageOf(error) }], notes: [] };
+  }
+}
+
+function checkTree(
+  report: TreeReport,
   path: string,
   logStart: number,
   damages: Damage[],
   notes: Damage[],
-  progress: (done: number) => void,
-): Promise<void> {
-  const report = await verifyTree(disk, path, progress);
+): void {
   for (const item of report.damages) damages.push(item);
   for (const item of report.notes) notes.push(item);
   const manifest = `${path}/${MANIFEST_NAME}`;
   const appliedIndex = report.applied?.index ?? 0;
-  if (appliedIndex < logStart && !report.damages.some(({ file }) => file === manifest)) {
+  if (appliedIndex < logStart && !report.damages.some(({ file }) => file === manifest || file === path)) {
     const problem = `the LSM tree is missing or belongs to another node: it holds entries up to ${appliedIndex} only, and the log begins after entry ${logStart}`;
     damages.push({ file: path, offset: undefined, problem });
   }
