@@ -130,7 +130,9 @@ export function writeU64(view: DataView, offset: number, value: number): void {
 export function readU64(view: DataView, offset: number): number {
   const high = view.getUint32(offset + 4, true);
   if (high > MAX_HIGH) return -1;
-  return high * TWO_32 + view.getUint32(offset, true);
+  const low = view.getUint32(offset, true);
+  // The sum is a double to V8, which would then box the index and term of every later entry.
+  return high === 0 ? low : high * TWO_32 + low;
 }
 
 export function encodeHeader(header: SegmentHeader, seed: number): Uint8Array {
