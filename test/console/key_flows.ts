@@ -235,6 +235,8 @@ export const KEY_FLOWS: readonly Flow[] = [
       await answer('Save');
       await closed(page);
       assert.is(text(await store.get('typed/folder/older')), 'none');
+      // A delete of the version before the save would be a conflict.
+      await page.getByRole('region', { name: 'Value' }).getByText('none').waitFor();
       await hit('Delete');
       await see('Delete this key?');
       await check('delete');
