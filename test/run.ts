@@ -242,7 +242,9 @@ async function main(): Promise<boolean> {
       process.kill(process.pid, signal);
     });
   }
-  const first = await runAll(files, jobs);
+  const last = files.filter(({ source }) => /^\/\/ last: /m.test(source));
+  const others = files.filter((file) => !last.includes(file));
+  const first = [...(await runAll(others, jobs)), ...(await runAll(last, 1))];
   const retries = await retryFailed(first);
   const results = first.map((result) => retries.find(({ file }) => file === result.file) ?? result);
   if (options.record) {

@@ -1,5 +1,6 @@
 /** Runs the README's commands in a fresh clone and checks their output. */
 // needs: etcdctl
+// last: `npm start` needs etcd's port, which the nodes of other tests take when it is free
 import { spawn } from 'node:child_process';
 import { cpSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';

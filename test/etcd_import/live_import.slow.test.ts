@@ -176,17 +176,19 @@ if (binaries !== undefined) {
       const importer = await follow(etcd, cluster);
       await etcd.call('lease/grant', { ID: 1, TTL: 3 });
       await etcd.put('service', 'up', '1');
+      // A new cluster is at revision 2 already, so it would seem to have caught up with that put.
+      await etcd.put('service', 'still up', '1');
       await caughtUp(cluster, etcd);
       await importer.stop('SIGKILL');
       // After a stall of the machine, the importer may have copied the expiry too.
-      return (await etcd.revision()) === 2 ? { etcd, cluster } : undefined;
+      return (await etcd.revision()) === 3 ? { etcd, cluster } : undefined;
     };
     const { etcd, cluster } = (await setUp()) ?? (await eventually('a kill before the expiry', setUp));
     await etcd.untilKeysLeft(0);
     assert.is((await cluster.call('lease/timetolive', { ID: 1 })).TTL, '3');
     assert.is((await cluster.call('kv/range', ALL_KEYS)).count, '1');
     const { stdout } = await kvorum(['import', '--finish', '--endpoints', cluster.address]);
-    assert.match(stdout, 'lacks whatever etcd wrote after revision 2');
+    assert.match(stdout, 'lacks whatever etcd wrote after revision 3');
     await cluster.untilKeysLeft(0);
     await assertFails(['import', '--finish', '--endpoints', cluster.address], /has no unfinished import/);
   });

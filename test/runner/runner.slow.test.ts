@@ -198,6 +198,12 @@ test('the test runner starts the longest file first, and updates recorded durati
   assert.is.not(seconds['b.slow.test.js'], 900);
 });
 
+test('the test runner starts a file that is marked as last after the others', () => {
+  const passing = testSource('false');
+  const root = folderWith({ 'a.slow.test.js': `// last: why\n${passing}`, 'b.test.js': passing });
+  assert.equal(verdicts(runIn(root).lines), ['ok b', 'ok a']);
+});
+
 test('the test runner omits long-running files without --full, and reports no skip', () => {
   const root = folderWith({ 'a.test.js': testSource('false'), [LONG_FILES[0]!]: testSource('false') });
   const { lines } = runIn(root);
