@@ -31,9 +31,13 @@ test('clears and lists one namespace when instances of Keyv 6 share an adapter',
     equal(await a.getMany(['short']), [Buffer.from('x')]);
     await adapter.clear('ab');
     const store = await opening;
-    equal(await store.count(), 1);
+    equal(await store.count(['keyv', '']), 1);
     await store.advanceTime(60_000);
-    equal(await store.count(), 0);
+    equal(await store.count(['keyv', '']), 0);
+    const [named, alone] = ['named', undefined].map((namespace) => new Keyv(new KvorumKeyv(store), { namespace }));
+    await Promise.all([named.set('key', 1), alone.set('fe80::1', 2), alone.set('::1', 3)]);
+    await alone.clear();
+    equal([await named.get('key'), await alone.getMany(['fe80::1', '::1'])], [1, [undefined, undefined]]);
     console.log('done');`;
   const { stdout, stderr } = spawnSync(found.node24, ['--input-type=module', '-e', program], {
     encoding: 'utf8',

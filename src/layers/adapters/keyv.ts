@@ -3,18 +3,33 @@
  *
  *     ['keyv', namespace, key]          Keyv 5 tells the adapter its namespace
  *     ['keyv', '', 'namespace::key']    Keyv 6 puts it into the key, for an adapter without `hasMany`
+ *     ['keyv', true, prefix]            a mark: the keys 'prefix::...' may be a namespace of Keyv 6
  *
- * Invariant: `clear` reaches one namespace, or is refused.
+ * Keyv 6 passes the key `a::b` and the key `b` of the namespace `a` alike. But an instance with a namespace
+ * has only one prefix, so an adapter marks no more prefixes than its instances can have.
+ *
+ * Invariant: `clear` without a namespace keeps the keys of a marked prefix that its adapter has not written.
  */
 import { stringCodec } from '../../client/codecs.ts';
 import { KnownOptions } from '../../client/requests/known_options.ts';
-import type { KeyBounds, Tuple } from '../../client/types/store_types.ts';
+import type { KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
 import { invalidArgument, type KvError } from '../../foundation/errors.ts';
 import { AdapterView, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
 const OPTIONS = new KnownOptions('KvorumKeyv', []);
 const SEPARATOR = '::';
+const MAX_PREFIXES = 1_000;
+
+type View = Store<string, string, Tuple>;
+interface Selection {
+  readonly bounds: KeyBounds;
+  isOwn(key: string): boolean;
+}
+
+/** Returns '' for a key that cannot have a namespace. */
+const prefixOf = (key: string): string => key.slice(0, Math.max(0, key.indexOf(SEPARATOR)));
+const markOf = (prefix: string): Tuple => [true, prefix];
 
 /** Keeps Keyv's entries below `['keyv']`. Keyv's `disconnect` leaves the store open. */
 export class KvorumKeyv {
@@ -25,6 +40,9 @@ export class KvorumKeyv {
   readonly #namespaces = new Set<string | undefined>();
   #namespace: string | undefined;
   #hasNewUser = true;
+  #instances = 0;
+  /** The first prefixes that Keyv 6 has written through this adapter. */
+  readonly #prefixes = new Set<string>();
 
   /** @throws KvError INVALID_ARGUMENT */
   constructor(store: StoreOrPromise, options: Record<string, never> = {}) {
@@ -47,6 +65,7 @@ export class KvorumKeyv {
   /** Keyv's types ask for an emitter. There are no events, because every error rejects its call. */
   on(): this {
     this.#hasNewUser = true;
+    this.#instances++;
     return this;
   }
 
@@ -77,7 +96,30 @@ export class KvorumKeyv {
   async set(key: string, value: string, ttlMs?: number): Promise<void> {
     // Keyv also takes fractions, Infinity, and negative times for an entry that has expired already.
     const whole = ttlMs && ttlMs !== Number.POSITIVE_INFINITY ? Math.max(1, Math.ceil(ttlMs)) : 0;
-    await this.#view.use((view) => view.put(this.#keyOf(key), value, { ttlMs: whole }));
+    await this.#view.use((view) => {
+      const marking = this.#namespaces.size === 0 ? this.#mark(view, prefixOf(String(key))) : undefined;
+      const writing = view.put(this.#keyOf(key), value, { ttlMs: whole });
+      return marking === undefined ? writing : Promise.all([marking, writing]).then(() => writing);
+    });
+  }
+
+  /** Returns undefined if no mark changes. */
+  #mark(view: View, prefix: string): Promise<unknown> | undefined {
+    const prefixes = this.#prefixes;
+    if (prefixes.has(prefix) || prefixes.size >= MAX_PREFIXES) return undefined;
+    const [first] = prefixes;
+    prefixes.add(prefix);
+    const retryLater = (error: unknown): never => {
+      prefixes.delete(prefix);
+      throw error;
+    };
+    const isShared = this.#instances > 1;
+    if (prefix !== '' && prefixes.size <= (isShared ? this.#instances + 1 : 1))
+      return view.put(markOf(prefix), '').catch(retryLater);
+    // A second prefix shows that the only instance has no namespace.
+    return !isShared && prefixes.size === 2 && first
+      ? view.delete(markOf(first)).catch(retryLater)
+      : undefined;
   }
 
   async delete(key: string): Promise<boolean> {
@@ -87,27 +129,38 @@ export class KvorumKeyv {
   /** @param namespace A namespace of Keyv 6, whose own `clear` deletes the entries one by one. */
   async clear(namespace?: string): Promise<void> {
     if (this.#namespaces.size > 1) throw this.#shared('clear');
-    const { bounds, isOwn } = this.#selection(namespace);
-    await this.#view.use((view) => deleteKeys(view, bounds, { only: (key) => isOwn(String(key[1])) }));
+    await this.#view.use(async (view) => {
+      const { bounds, isOwn } = await this.#selection(view, namespace);
+      await deleteKeys(view, bounds, { only: (key) => isOwn(String(key[1])) });
+      if (namespace || this.#namespaces.size > 0 || this.#instances > 1) return;
+      const own = this.#prefixes.add('');
+      await deleteKeys(view, { prefix: [true] }, { only: (key) => own.has(String(key[1])) });
+    });
   }
 
   async *iterator(namespace?: string): AsyncGenerator<[string, string], void> {
-    const { bounds, isOwn } = this.#selection(namespace);
-    for await (const { key, value } of await this.#view.use(async (view) => view.scan(bounds)))
+    const view = await this.#view.use(async (opened) => opened);
+    const { bounds, isOwn } = await this.#selection(view, namespace);
+    for await (const { key, value } of view.scan(bounds))
       if (isOwn(String(key[1]))) yield [String(key[1]), value];
   }
 
-  #selection(namespace: string | undefined): { bounds: KeyBounds; isOwn(key: string): boolean } {
+  async #selection(view: View, namespace: string | undefined): Promise<Selection> {
     const users = this.#namespaces.size;
     if (users > 0) {
       const own = namespace ?? this.#namespace ?? '';
       return { bounds: { prefix: [own] }, isOwn: (key) => users === 1 || key.startsWith(`${own}:`) };
     }
-    // As in Keyv's adapter for Redis, a key with the separator counts as another namespace's.
-    if (!namespace) return { bounds: { prefix: [''] }, isOwn: (key) => !key.includes(SEPARATOR) };
-    return {
-      bounds: { gte: ['', `${namespace}${SEPARATOR}`], lt: ['', `${namespace}:;`] },
-      isOwn: () => true,
-    };
+    if (namespace)
+      return {
+        bounds: { gte: ['', `${namespace}${SEPARATOR}`], lt: ['', `${namespace}:;`] },
+        isOwn: () => true,
+      };
+    // Any of the instances may have written a prefix.
+    if (this.#instances > 1) return { bounds: { prefix: [''] }, isOwn: (key) => prefixOf(key) === '' };
+    const others = new Set<string>();
+    for await (const { key } of view.scan([true])) others.add(String(key[1]));
+    for (const prefix of this.#prefixes) others.delete(prefix);
+    return { bounds: { prefix: [''] }, isOwn: (key) => !others.has(prefixOf(key)) };
   }
 }
