@@ -9,6 +9,8 @@ const INTRODUCTION = `# Command-line reference
 <!-- \`npm run docs\` generates this page from the commands' help. -->
 
 The options of \`kvorum\` itself apply to every command.
+If you repeat an option, comma-separated lists are joined, and one that "may be repeated" takes every value.
+Any other option is refused when its values differ.
 In a clone, run the program as \`./kvorum\`.`;
 
 function sections(command: Command, path: readonly string[]): string[] {

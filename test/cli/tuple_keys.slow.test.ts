@@ -135,17 +135,17 @@ async function storeWithOrders() {
   return { store, path, run, [Symbol.asyncDispose]: () => store.close() };
 }
 
-test('takes a printed tuple back in every command without a flag', async () => {
+test('takes a printed tuple back in every command, and without a flag if it writes no key', async () => {
   await using lab = await storeWithOrders();
   const { store, path, run } = lab;
   assert.match(await run(0, 'ls'), /^[^\n]*\["orders", 7\].*--tuple.*\nbase64:.*\nbase64:.*\n$/);
   assert.is(await run(0, 'get', '["orders", 7]'), 'paid');
-  assert.is(await run(0, 'incr', '["orders", 8]'), '2\n');
+  assert.is(await run(0, 'incr', '["orders", 8]', '--tuple'), '2\n');
   assert.is(await run(0, 'count', '["orders"]'), '2\n');
   assert.is(await run(0, 'count', '--start', '["orders", 8]', '--end', '["orders", 9]'), '1\n');
   assert.match(await run(0, 'export', '--prefix', '["orders"]'), 'exported 2 records');
-  await run(0, 'txn', '--if', 'value ["orders", 7] = paid', '--then', 'put ["orders", 9] new');
-  await kvorum(['--data', path, 'import', '--prefix', '["orders"]', '--key-column', 'id'], {
+  await run(0, 'txn', '--if', 'value ["orders", 7] = paid', '--then', 'put ["orders", 9] new', '--tuple');
+  await kvorum(['--data', path, 'import', '--prefix', '["orders"]', '--tuple', '--key-column', 'id'], {
     input: '{"id":10}',
   });
   const { stdout, stderr } = await kvorum(['--data', path, 'shell'], {
@@ -157,10 +157,20 @@ test('takes a printed tuple back in every command without a flag', async () => {
   await run(0, 'quota', 'set', '["orders"]', '--keys', '10');
   assert.match(await run(0, 'quota', 'list'), '\n["orders"] ');
   const { revision } = await store.put('other', '');
-  assert.match(await run(0, 'del', '["orders"]', '--prefix'), /^deleted 4,/);
+  assert.match(await run(0, 'del', '["orders"]', '--prefix', '--tuple'), /^deleted 4,/);
   await run(0, 'quota', 'remove', '["orders"]');
   assert.is(await run(0, 'get', '["orders", 7]', '--revision', `${revision}`), 'paid');
-  await run(0, 'restore', '--into-cluster', '--prefix', '["orders"]', '--revision', `${revision}`, '--yes');
+  const restore = [
+    'restore',
+    '--into-cluster',
+    '--prefix',
+    '["orders"]',
+    '--revision',
+    `${revision}`,
+    '--yes',
+  ];
+  assert.match(await run(1, ...restore), '--no-tuple');
+  await run(0, ...restore, '--tuple');
   assert.equal(
     [await store.count(['orders']), await store.count('['), await store.maintenance.quotas()],
     [4, 0, []],
@@ -170,12 +180,54 @@ test('takes a printed tuple back in every command without a flag', async () => {
 test('keeps the meaning of a text key that looks like a tuple, and says when it could be either', async () => {
   await using lab = await storeWithOrders();
   const { store, run } = lab;
-  assert.match(await run(0, 'put', '["new"]', 'text'), /read as text.*--tuple/);
+  await run(0, 'put', '["new"]', 'first', '--no-tuple');
+  assert.match(await run(0, 'put', '["new"]', 'text'), /^OK/);
   assert.is(await run(0, 'get', '["new"]'), 'text');
   assert.match(await run(0, 'put', '["orders", 7]', 'text', '--no-tuple'), /^OK/);
   assert.match(await run(0, 'get', '["orders", 7]'), /as a tuple too.*--tuple\ntext$/);
   await run(2, 'del', '[]', '--prefix');
   assert.equal([await store.count('['), await store.count(['orders'])], [2, 2]);
+});
+
+test('refuses a write, and names the flags, when its key may be text or a tuple', async () => {
+  await using lab = await storeWithOrders();
+  const { store, path, run } = lab;
+  await store.put('["orders", 8]', '1');
+  await collection(store.withPrefix(['shop']), 'c', { indexes: { a: {} } }).put(1, { a: 1 });
+  const before = await store.range({ prefix: '' });
+  const [onlyTuple, both, neither] = ['["orders", 7]', '["orders", 8]', '["orders", 9]'];
+  const lines = [
+    ...[onlyTuple, both, neither].flatMap((key) => [
+      ['put', key, '5'],
+      ['incr', key],
+      ['txn', '--then', `put ${key} 5`],
+      ['txn', '--else', `txn then 'increment ${key}'`],
+    ]),
+    ...[onlyTuple, both].flatMap((key) => [
+      ['del', key],
+      ['txn', '--then', `del ${key}`],
+      ['txn', '--if', `exists ${key}`, '--then', 'put plain 5'],
+    ]),
+    ['del', '["orders"]', '--prefix'],
+    ['txn', '--then', 'del-prefix ["orders"]'],
+    ['collection', 'drop-index', 'c', 'a', '--prefix', '["shop"]'],
+    ['collection', 'check', 'c', '--repair', '--prefix', '["shop"]'],
+  ];
+  for (const line of lines) assert.match(await run(1, ...line), /--tuple.*--no-tuple/, line.join(' '));
+  for (const [input, ...args] of [
+    ['{"id":1}', 'import', '--key-column', 'id', '--prefix', '["orders"]'],
+    ['{"id":1}', 'import', '--key-column', 'id', '--prefix', '["new"]'],
+    [`put ${neither} 5`, 'shell'],
+    [`del ${onlyTuple}`, 'shell'],
+  ])
+    assert.match((await kvorum(['--data', path, ...args], { input: input! })).stderr, /--tuple.*--no-tuple/);
+  assert.equal(await store.range({ prefix: '' }), before);
+
+  await run(2, 'del', neither);
+  assert.match(await run(0, 'txn', '--then', `get ${onlyTuple}`), 'paid');
+  await run(0, 'collection', 'check', 'c', '--prefix', '["shop"]');
+  await run(0, 'put', '[draft]', '5');
+  await run(0, 'put', neither, '5', '--append-revision');
 });
 
 test('grants and revokes on tuples as it prints them', async () => {

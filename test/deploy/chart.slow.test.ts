@@ -189,6 +189,7 @@ test('the Helm chart gives the backup its own user and probes, defaulting to the
   const shared = archiverOf(render(helm, { joinAs: { secret: 'joining' }, backup }));
   assert.is(userOf(shared), 'joining');
   assert.is(shared.containers[0]!.livenessProbe, undefined, 'a probe of another port would restart it');
+  assert.is(JSON.stringify(shared).match(/--metrics-listen/g)?.length, 1, 'a second address is refused');
 });
 
 test('the Helm chart renders as a subchart with an alias and a condition', () => {

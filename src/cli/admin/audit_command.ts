@@ -21,13 +21,12 @@ import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { signingFiles } from '../certificates/folder_layout.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
+import { collect } from '../repeated_flags.ts';
 import { fail, print, printJson } from '../terminal/output.ts';
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
 const EXIT_VERIFY_FAILED = 1;
 const EXIT_UNREADABLE = 2;
-
-const collect = (value: string, before: readonly string[]): readonly string[] => [...before, value];
 
 interface VerifyFlags {
   readonly key: readonly string[];
@@ -107,7 +106,7 @@ export function addAuditCommands(program: Command): void {
       '--since <time>',
       'show only records since this time: 30m, "2 days ago", 10:00 or 2026-12-18T08:00Z',
     )
-    .option('--operation <name>', 'show only these operations: put, login, ...')
+    .option('--operation <name>', 'show only this operation, such as put or login')
     .option('--denied', 'show only denied requests')
     .action(async (directory: string, { user, since, operation, denied }: ShowFlags) => {
       const filter = {

@@ -5,7 +5,7 @@ import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { type Collection, collection } from '../../layers/collections.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
-import { type KeyFlags, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
+import { type KeyFlags, type KeyUse, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 
 interface Flags extends KeyFlags {
   readonly prefix?: string;
@@ -23,10 +23,17 @@ export function addCollectionCommands(program: Command): void {
       .option('--prefix <prefix>', 'the prefix of the view that holds the collection')
       .option(...TUPLE_OPTION)
       .option(...TEXT_OPTION);
-  const withCollection = (name: string, flags: Flags, use: (records: Collection<unknown>) => Promise<void>) =>
+  const withCollection = (
+    name: string,
+    flags: Flags,
+    keyUse: KeyUse,
+    use: (records: Collection<unknown>) => Promise<void>,
+  ) =>
     withStore(globals(), async (store) => {
       const view =
-        flags.prefix === undefined ? store : store.withPrefix(await keyIn(store, flags.prefix, flags));
+        flags.prefix === undefined
+          ? store
+          : store.withPrefix(await keyIn(store, flags.prefix, flags, keyUse));
       const { entries } = await view.range(['collection', name], { limit: 1, keysOnly: true });
       if (entries.length === 0)
         throw new KvError('NOT_FOUND', `there is no collection ${JSON.stringify(name)}`);
@@ -34,7 +41,7 @@ export function addCollectionCommands(program: Command): void {
     });
 
   command('indexes', 'list the indexes and their states').action((name: string, flags: Flags) =>
-    withCollection(name, flags, async (records) => {
+    withCollection(name, flags, 'reads', async (records) => {
       const indexes = await records.indexes();
       if (globals().json) return printJson(indexes);
       const rows = indexes.map(({ name, unique, fields, state }) =>
@@ -47,7 +54,7 @@ export function addCollectionCommands(program: Command): void {
   command('check', 'compare the indexes with the records; exit status 1 if a problem remains')
     .option('--repair', 'add missing entries and remove extra ones')
     .action((name: string, flags: Flags) =>
-      withCollection(name, flags, async (records) => {
+      withCollection(name, flags, flags.repair ? 'changes' : 'reads', async (records) => {
         const result = await records.check({ repair: flags.repair });
         const { found, repaired, problems, unchecked } = result;
         if (found > repaired) process.exitCode = EXIT_FAILED;
@@ -69,7 +76,7 @@ export function addCollectionCommands(program: Command): void {
   command('drop-index', 'remove an index for all programs; exit status 2 if there is none')
     .argument('<index>')
     .action((name: string, index: string, flags: Flags) =>
-      withCollection(name, flags, async (records) => {
+      withCollection(name, flags, 'changes', async (records) => {
         const result = await records.dropIndex(index);
         if (!result.dropped) process.exitCode = EXIT_ABSENT;
         if (globals().json) printJson(result);

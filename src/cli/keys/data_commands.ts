@@ -64,7 +64,7 @@ export function addDataCommands(program: Command): void {
           const data = value === '-' ? await standardInput() : value;
           const { keepTtl, appendRevision } = flags;
           const options = { ttlMs, lease, keepTtl, appendRevision };
-          const name = await keyIn(store, key, appendRevision ? { tuple: false } : flags);
+          const name = await keyIn(store, key, appendRevision ? { tuple: false } : flags, 'creates');
           const record = appendRevision
             ? undefined
             : await writeRecord(store, name, data, { ttlMs, lease, keepsTtl: keepTtl });
@@ -91,7 +91,7 @@ export function addDataCommands(program: Command): void {
     .action((key: string, flags: ReadFlags & KeyFlags & { prefix?: boolean }) =>
       withStoreToRead(globals(), flags, async (store) => {
         const read = readOptions(flags);
-        const name = await keyIn(store, key, flags, read);
+        const name = await keyIn(store, key, flags, 'reads', read);
         if (flags.prefix === true)
           return printEntries(store.scan({ ...read, prefix: name }), globals(), flags);
         const entry = await store.getEntry(name, read);
@@ -157,7 +157,7 @@ export function addDataCommands(program: Command): void {
         const stop = new AbortController();
         process.once('SIGINT', () => stop.abort());
         const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
-        const target = key === undefined ? undefined : await keyIn(store, key, flags);
+        const target = key === undefined ? undefined : await keyIn(store, key, flags, 'reads');
         const watchOptions: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
         note(describeWatch(key, target, flags));
         try {
@@ -203,7 +203,7 @@ async function increment(
     throw new KvError('INVALID_ARGUMENT', '--keep-ttl needs --ttl: without it a counter keeps its expiry');
   const ttlMs = ttl === undefined ? undefined : parseDurationMs('--ttl', ttl);
   const add = async (store: Store): Promise<number> => {
-    const counter = await keyIn(store, key, flags);
+    const counter = await keyIn(store, key, flags, 'creates');
     warnOfBypass(store, [counter]);
     return store.increment(counter, { by, ttlMs, keepTtl });
   };
@@ -227,7 +227,7 @@ async function deleteOne(
   if (key === undefined)
     throw new KvError('INVALID_ARGUMENT', 'missing key: specify KEY, KEY --prefix, or --all');
   await confirmDeleting(store, [], flags);
-  const name = await keyIn(store, key, flags);
+  const name = await keyIn(store, key, flags, 'changes');
   const { deleted, revision } = (await writeRecord(store, name, undefined)) ?? (await store.delete(name));
   if (!deleted) process.exitCode = EXIT_ABSENT;
   if (json) printJson({ key, deleted, revision });
@@ -250,7 +250,7 @@ async function deleteMany(
       'INVALID_ARGUMENT',
       '--all deletes every key and cannot be combined with KEY or --prefix',
     );
-  const keys = flags.all ? '' : await keyIn(store, prefix, flags);
+  const keys = flags.all ? '' : await keyIn(store, prefix, flags, 'changes');
   if (!flags.all && keys.length === 0)
     throw new KvError('INVALID_ARGUMENT', 'the prefix is empty; use --all to delete every key');
   await confirmDeleting(store, [{ prefix: keys }], flags);

@@ -3,14 +3,16 @@
  *
  * Invariants:
  * - A printed key stays on one line, and can be typed back.
- * - Without a flag, text that looks like a tuple is one only if the store has that tuple and lacks that text.
+ * - Without a flag, a read takes text that looks like a tuple for one only if the store has that tuple and
+ *   lacks that text.
+ * - Without a flag, a write never changes a tuple, and creates no text key that looks like one.
  * - Without `--tuple`, a pipe gets a tuple as base64, which programs may rely on.
  */
 
 import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 import { decodeTuple, tupleText } from '../../client/requests/tuples.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
-import { hasCode } from '../../foundation/errors.ts';
+import { hasCode, invalidArgument } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
 
@@ -29,15 +31,22 @@ export type KeyParser = (input: string) => AnyKey;
 /** Tells whether a command would find something under this reading of a key. */
 export type Finder = (key: AnyKey, isPrefix: boolean) => Promise<boolean>;
 
+/** A command that `changes` keys acts only on what the finder sees. One that `creates` them needs nothing. */
+export type KeyUse = 'reads' | 'changes' | 'creates';
+
 export interface TypedKeys {
+  readonly use?: KeyUse;
   readonly keys?: readonly (string | undefined)[];
   /** Prefixes, and the bounds of ranges. */
   readonly prefixes?: readonly (string | undefined)[];
 }
 
-/** Decides once for all keys of a command whether those that look like tuples are tuples. */
+/**
+ * Decides once for all keys of a command whether those that look like tuples are tuples.
+ * @throws KvError INVALID_ARGUMENT if a write could mean either
+ */
 export async function keyParser(
-  { keys = [], prefixes = [] }: TypedKeys,
+  { use = 'reads', keys = [], prefixes = [] }: TypedKeys,
   flags: KeyFlags,
   finds: Finder,
 ): Promise<KeyParser> {
@@ -47,8 +56,13 @@ export async function keyParser(
     const tuple = tupleIfAny(input);
     if (tuple === undefined) continue;
     first ||= escapeJson(input);
-    hasText ||= await finds(input, at >= keys.length);
+    const isText = await finds(input, at >= keys.length);
+    hasText ||= isText;
     hasTuple ||= await finds(tuple, at >= keys.length);
+    if (use !== 'reads' && (hasTuple || (use === 'creates' && !isText)))
+      throw invalidArgument(
+        `${escapeJson(input)} may be a tuple or a text key: add --tuple for the tuple, or --no-tuple for the text`,
+      );
   }
   if (hasTuple && !hasText) return (input) => tupleIfAny(input) ?? parseKeyArgument(input);
   if (hasTuple) note(`${first} is read as text, but the store has it as a tuple too: for that, add --tuple`);
@@ -77,9 +91,10 @@ export async function keyIn(
   store: Store,
   input: string,
   flags: KeyFlags & { readonly prefix?: boolean | string | undefined },
+  use: KeyUse,
   read?: ReadCallOptions,
 ): Promise<AnyKey> {
-  const typed = flags.prefix ? { prefixes: [input] } : { keys: [input] };
+  const typed = flags.prefix ? { use, prefixes: [input] } : { use, keys: [input] };
   return (await keyParser(typed, flags, inStore(store, read)))(input);
 }
 

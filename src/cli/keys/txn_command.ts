@@ -21,7 +21,7 @@
  * next character. Each condition or operation of a nested `txn` is one quoted word.
  */
 import type { Command } from 'commander';
-import { tupleWordAt } from '../../client/requests/tuple_syntax.ts';
+import { tupleIfAny, tupleWordAt } from '../../client/requests/tuple_syntax.ts';
 import type {
   AnyKey,
   IncrementFields,
@@ -38,10 +38,11 @@ import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseFromText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
+import { collect } from '../repeated_flags.ts';
 import { EXIT_ABSENT, parseKeyArgument, print, printJson } from '../terminal/output.ts';
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, entryLine } from './entry_format.ts';
-import { inStore, type KeyFlags, keyParser, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
+import { inStore, type KeyFlags, type KeyUse, keyParser, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { warnOfBypass } from './record_writes.ts';
 
 interface TxnFlags extends KeyFlags {
@@ -52,7 +53,6 @@ interface TxnFlags extends KeyFlags {
 }
 
 export function addTxn(program: Command): void {
-  const collect = (value: string, all: string[]): string[] => [...all, value];
   program
     .command('txn')
     .description('run an atomic compare-and-write transaction; exit status 2 if a condition is false')
@@ -92,12 +92,12 @@ Examples:
         else: flags.else.map((text) => parseOperation(text, key)),
       });
       const typed = { keys: [] as string[], prefixes: [] as string[] };
-      requestWith((input, isPrefix) => {
+      const asText = requestWith((input, isPrefix) => {
         typed[isPrefix ? 'prefixes' : 'keys'].push(input);
         return input;
       });
       return withStore(globals, async (store) => {
-        const request = requestWith(await keyParser(typed, flags, inStore(store)));
+        const request = requestWith(await keyParser({ ...typed, use: useOf(asText) }, flags, inStore(store)));
         await confirmDeleting(store, deletedRanges(request), flags);
         warnOfBypass(store, writtenKeys(request));
         const { succeeded, revision, results } = await store.txn(request);
@@ -116,6 +116,17 @@ function deletedRanges(txn: Pick<TxnRequest, 'then' | 'else'>): KeyBounds[] {
     if (operation.type === 'txn') return deletedRanges(operation);
     return operation.type === 'deleteRange' ? [operation] : [];
   });
+}
+
+function useOf(txn: Pick<TxnRequest, 'then' | 'else'>): KeyUse {
+  const createsTuple = ({ then = [], else: otherwise = [] }: typeof txn): boolean =>
+    [...then, ...otherwise].some((one) =>
+      one.type === 'txn'
+        ? createsTuple(one)
+        : (one.type === 'put' || one.type === 'increment') && tupleIfAny(String(one.key)) !== undefined,
+    );
+  if (createsTuple(txn)) return 'creates';
+  return writtenKeys(txn).length > 0 ? 'changes' : 'reads';
 }
 
 function writtenKeys(txn: Pick<TxnRequest, 'then' | 'else'>): AnyKey[] {

@@ -293,7 +293,7 @@ async function prefixOf(store: Store, past: PastKeys, flags: PrefixFlags): Promi
     return false;
   };
   const parse = await keyParser(
-    { prefixes: [typed] },
+    { use: 'changes', prefixes: [typed] },
     flags,
     async (key) => (await wasThere(key)) || inStore(store)(key, true),
   );

@@ -47,8 +47,10 @@ spec:
             - start
             - --to
             - {{ required "backup.to says where backups go" .Values.backup.to | quote }}
+            {{- if not (contains "--metrics-listen" (toJson .Values.backup.extraArgs)) }}
             - --metrics-listen
             - {{ printf "%s:7402" .Values.listenHost | quote }}
+            {{- end }}
             {{- if .Values.backup.encryptKeySecret }}
             - --encrypt-key-file
             - /etc/kvorum/backup/key
