@@ -5,9 +5,14 @@ import { MAX_VALUE_BYTES } from '../kv/model/limits.ts';
 import type { ImportFormat } from './formats.ts';
 import type { TransferRecord } from './records.ts';
 
+/** Several columns hold the parts of a tuple. */
+export type KeyColumns = string | readonly string[];
+
+export const keyColumnsOf = (given: KeyColumns = []): string[] => [...new Set([given].flat())];
+
 export interface Columns {
   /** Without it, the records must have the fields of an export. */
-  readonly keyColumn?: string | undefined;
+  readonly keyColumn?: KeyColumns | undefined;
   /** Without it, the whole record is the value. */
   readonly valueColumn?: string | undefined;
   /** The columns of a table whose cells are JSON instead of text. */
@@ -98,6 +103,23 @@ export const toBase64 = (bytes: Uint8Array): string => Buffer.from(bytes).toStri
 export const isExact = (part: unknown): boolean =>
   typeof part === 'number' && Math.abs(part) <= Number.MAX_SAFE_INTEGER;
 
+const isPart = (part: unknown): part is string | number | boolean =>
+  typeof part === 'string' ? part.isWellFormed() : typeof part === 'boolean' || isExact(part);
+
+/**
+ * Returns the tuple of the values of several key columns.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function keyOfParts(parts: readonly unknown[], columns: readonly string[], line: number): Uint8Array {
+  if (parts.every((part) => part === '')) throw badLine(line, `the key columns ${listed(columns)} are empty`);
+  if (parts.every(isPart)) return encodeTuple(parts);
+  const column = columns[parts.findIndex((part) => !isPart(part))]!;
+  throw badLine(
+    line,
+    `the key column ${quoted(column)} must hold a string, a boolean or a number below 2^53`,
+  );
+}
+
 /**
  * Returns the key that a JSON value other than a string stands for.
  * @throws KvError INVALID_ARGUMENT
@@ -108,8 +130,6 @@ export function keyOfJson(
   line: number,
 ): Pick<TransferRecord, 'key' | 'isNumber'> {
   if (typeof key === 'number') return { key: source, isNumber: true };
-  const isPart = (part: unknown): boolean =>
-    typeof part === 'string' ? part.isWellFormed() : typeof part === 'boolean' || isExact(part);
   if (Array.isArray(key) && key.every(isPart)) return { key: encodeTuple(key) };
   throw badLine(
     line,

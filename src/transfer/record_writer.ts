@@ -23,6 +23,7 @@ import { type Item, Loader } from '../layers/collections/loader.ts';
 import { jobKeyOf } from '../wire/queue/job_keys.ts';
 import { isExact } from './record_parser.ts';
 import type { TransferRecord } from './records.ts';
+import { SeenKeys } from './seen_keys.ts';
 
 export interface WriteOptions {
   /** Precedes every key. */
@@ -106,7 +107,9 @@ export class RecordWriter {
     skipped: 0,
   };
   /** Of these counts, the records whose key an earlier record of this import has written. */
-  readonly repeats = { unchanged: 0, differing: 0 };
+  readonly repeats = { unchanged: 0, differing: 0, written: 0 };
+  /** The keys that count as written. Kept only where the store does not reveal a repeat. */
+  readonly seen = new SeenKeys();
   /** The first key of the import, with the prefix. */
   firstKey: Uint8Array | undefined;
   readonly loader: Loader;
@@ -141,7 +144,9 @@ export class RecordWriter {
       // Their payloads came first, or are not in the source.
       await this.writeUnits([...this.held.values()].flat());
       await this.inFlight;
-      this.counts.written += (await this.loader.finish()).length;
+      const retried = await this.loader.finish();
+      this.counts.written += retried.length;
+      this.countRepeats(retried);
       if (this.counts.refused) this.counts.refused = this.loader.refused;
     } finally {
       await this.inFlight;
@@ -261,6 +266,7 @@ export class RecordWriter {
     if (ofCollections.length > 0) await this.writeCollections(ofCollections, counts, nowMs);
     const byKey = new Map<string, TransferRecord>();
     const repeated: TransferRecord[] = [];
+    let replaced = 0;
     for (const record of batch) {
       const name = nameOf(record.key);
       if (record.expiresAtMs !== undefined && record.expiresAtMs <= nowMs) counts.expired++;
@@ -268,7 +274,7 @@ export class RecordWriter {
       else if (!overwrite) repeated.push(record);
       else {
         byKey.set(name, record);
-        counts.written++;
+        replaced++;
       }
     }
     let records = [...byKey.values()];
@@ -276,7 +282,9 @@ export class RecordWriter {
     if (dryRun || this.readsFirst) records = await this.missingAmong(records, counts);
     while (!dryRun && !(await this.put(records, nowMs))) records = await this.missingAmong(records, counts);
     this.readsFirst = records.length < distinct;
-    counts.written += overwrite ? distinct : records.length;
+    counts.written += overwrite ? distinct + replaced : records.length;
+    this.repeats.written += replaced;
+    this.countRepeats(overwrite ? byKey.values() : records);
     // A repeated key is missing only in a dry run, or if it was deleted at once.
     const missing = await this.missingAmong(repeated, counts);
     for (const { key, value } of missing) {
@@ -287,6 +295,11 @@ export class RecordWriter {
     counts.skipped = this.counts.skipped;
     counts.records = Math.max(position, counts.skipped);
     this.options.onProgress(Object.assign(this.counts, counts));
+  }
+
+  private countRepeats(written: Iterable<{ readonly key: Key }>): void {
+    if (!this.options.overwrite && !this.options.dryRun) return;
+    for (const { key } of written) if (this.seen.repeats(key)) this.repeats.written++;
   }
 
   private async writeCollections(units: readonly Unit[], counts: WriteCounts, nowMs: number): Promise<void> {
@@ -315,6 +328,7 @@ export class RecordWriter {
       const count = outcome instanceof KvError ? 'refused' : COUNT_OF[outcome];
       counts[count] = (counts[count] ?? 0) + 1;
       if ((count === 'unchanged' || count === 'differing') && repeated.has(live[at]!)) this.repeats[count]++;
+      if (outcome === 'written') this.countRepeats([items[at]!]);
       if (outcome === 'written' && replaced.has(live[at]!)) counts.differing++;
     }
   }

@@ -134,6 +134,16 @@ test("reads mongoexport's lines by their ids", async () => {
   assert.equal(await read(file, { keyColumn: '_id', valueColumn: 'note' }), [
     [JSON.parse(String(file))._id.$oid, 'one'],
   ]);
+  const input = '{"_id":{"$binary":{"base64":"ABEiM0RVRneImaq7zN3u/w==","subType":"04"}},"note":"two"}';
+  execFileSync(programs.mongoexport.replace(/export$/, 'import'), [...place, '--drop'], { input });
+  for (const form of ['--jsonFormat=relaxed', '--jsonFormat=canonical', '--jsonArray', '--pretty'])
+    assert.equal(
+      await read(execFileSync(programs.mongoexport, [...place, form]), {
+        keyColumn: '_id',
+        valueColumn: 'note',
+      }),
+      [['00112233-4455-4677-8899-aabbccddeeff', 'two']],
+    );
 });
 
 test.run();

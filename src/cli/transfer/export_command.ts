@@ -3,6 +3,7 @@ import { type Command, Option } from 'commander';
 import { FORMATS } from '../../transfer/formats.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
+import { collect } from '../repeated_flags.ts';
 import type { ExportFlags } from './export_run.ts';
 
 export function addExport(program: Command): void {
@@ -19,7 +20,11 @@ export function addExport(program: Command): void {
       '--collection <name>',
       'export the records of this collection as rows; --prefix is that of its view',
     )
-    .option('--key-column <name>', "the column for the records' ids (default: id)")
+    .option(
+      '--key-column <name>',
+      "the column for the records' ids (default: id); may be repeated, for the parts of tuples",
+      collect,
+    )
     .option('--leased', 'export keys that have a lease too, as permanent keys')
     .addHelpText(
       'after',

@@ -30,7 +30,7 @@ export interface ExportFlags {
   readonly tuple?: boolean;
   readonly leased?: boolean;
   readonly collection?: string;
-  readonly keyColumn?: string;
+  readonly keyColumn?: readonly string[];
 }
 
 const OTHER_FORMATS = /\.(xlsx?|ods|xml|ya?ml|sql|parquet|zip|zst|xz|bz2)$/i;
@@ -58,7 +58,7 @@ export async function runExport(
   const counts = { revision: 0, records: 0, leased: 0 };
   const report = progressReporter(realPorts().clock, () => `${counts.records} records so far`);
   await withStore(globals, async (store) => {
-    const prefix = flags.prefix === undefined ? undefined : await keyIn(store, flags.prefix, flags);
+    const prefix = flags.prefix === undefined ? undefined : await keyIn(store, flags.prefix, flags, 'reads');
     const all =
       collection === undefined
         ? exportText(store, { format, prefix, leased }, counts)

@@ -1,13 +1,14 @@
 /** `kvorum import`: its flags, and the choice of the source. import_run.ts does the work. */
 import { createReadStream } from 'node:fs';
 import { addAbortSignal } from 'node:stream';
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { type Command, Option } from 'commander';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { FileOptions } from '../../transfer/files/file_source.ts';
 import { IMPORT_FORMATS } from '../../transfer/formats.ts';
 import type { RecordSource } from '../../transfer/records.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { TEXT_OPTION, TUPLE_OPTION } from '../keys/key_syntax.ts';
+import { collect } from '../repeated_flags.ts';
 import { inputStream } from '../terminal/input.ts';
 import { flagOf } from '../terminal/output.ts';
 import type { EtcdFlags } from './etcd_import.ts';
@@ -17,11 +18,6 @@ import type { RedisFlags } from './redis_import.ts';
 type ImportFlags = WriteFlags & FileOptions & RedisFlags & EtcdFlags;
 
 const FILE_FLAGS = ['format', 'keyColumn', 'valueColumn', 'jsonColumns', 'collection', 'encoding', 'skip'];
-
-function once(given: string, earlier: unknown): string {
-  if (earlier === undefined) return given;
-  throw new InvalidArgumentError('The flag takes one value: run an import for each.');
-}
 
 export function addImport(program: Command): void {
   program
@@ -40,7 +36,11 @@ export function addImport(program: Command): void {
         IMPORT_FORMATS,
       ),
     )
-    .option('--key-column <name>', 'the column or field that has the key')
+    .option(
+      '--key-column <name>',
+      'the column or field that has the key; may be repeated, for a tuple',
+      collect,
+    )
     .option('--value-column <name>', 'the one that has the value (default: the record as JSON)')
     .option(
       '--json-columns <names>',
@@ -58,16 +58,15 @@ export function addImport(program: Command): void {
     .option('--from-cacert <file>', 'CA certificate that verifies the other store')
     .option('--from-cert <file>', 'client certificate for the other store')
     .option('--from-key <file>', 'private key of --from-cert')
-    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"', once)
+    .option('--redis-match <pattern>', 'import only the keys that match, such as "sess:*"')
     .option(
       '--redis-sessions [prefix]',
       'move the sessions of connect-redis to kvorum/session (default prefix: sess:)',
-      once,
     )
     .option(
       '--redis-keyv <namespace>',
       'move a namespace of @keyv/redis to kvorum/keyv; may be repeated',
-      (name, all: string[] = []) => [...all, name],
+      collect,
     )
     .option('--redis-hashes', 'import hashes as JSON objects')
     .option('--redis-shard', 'accept a node of a Redis Cluster, and import its part of the keys')

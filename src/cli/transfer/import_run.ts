@@ -12,8 +12,10 @@ import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
+import type { KeyColumns } from '../../transfer/record_parser.ts';
 import { RecordWriter, type WriteCounts, type WriteOptions } from '../../transfer/record_writer.ts';
 import type { RecordSource, TransferRecord } from '../../transfer/records.ts';
+import { MAX_SEEN_KEYS } from '../../transfer/seen_keys.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { type KeyFlags, keyIn } from '../keys/key_syntax.ts';
 import { noteRefusals, refusalsJson } from '../refused_records.ts';
@@ -26,7 +28,7 @@ export interface WriteFlags extends KeyFlags {
   readonly from?: string;
   readonly prefix?: string;
   readonly collection?: string | undefined;
-  readonly keyColumn?: string | undefined;
+  readonly keyColumn?: KeyColumns | undefined;
   readonly overwrite?: boolean;
   readonly dryRun?: boolean;
   readonly skip?: string;
@@ -99,8 +101,12 @@ export async function runImport(
       if (!stop.signal.aborted || (error instanceof KvError && error.maybeApplied)) throw error;
     } finally {
       stopListening();
-      const [warning, notes, isComplete] = [source.warning?.(), source.notes(), ending === 'complete'];
-      const repeated = writer.repeats.unchanged + writer.repeats.differing;
+      const [warning, notes, isComplete] = [
+        source.warning?.(),
+        notesOf(writer, source),
+        ending === 'complete',
+      ];
+      const repeated = writer.repeats.unchanged + writer.repeats.differing + writer.repeats.written;
       if (warning !== undefined && !globals.json) note(`warning: ${warning}`);
       if (globals.json)
         printJson({
@@ -142,19 +148,25 @@ export async function runImport(
 /** After a tuple, the text of a key column becomes a part. Other keys follow it as they do in a view. */
 async function placeOf(store: Store, flags: WriteFlags): Promise<Pick<WriteOptions, 'prefix' | 'keysAs'>> {
   const { collection, keyColumn } = flags;
-  const given = flags.prefix === undefined ? undefined : await keyIn(store, flags.prefix, flags);
+  const given = flags.prefix === undefined ? undefined : await keyIn(store, flags.prefix, flags, 'creates');
   const prefix = given && flatKey(given);
   if (collection === undefined) return { prefix, keysAs: isTuple(given) && keyColumn ? 'parts' : undefined };
   const records = encodeTuple(['collection', collection, 'record']);
   return { prefix: Buffer.concat([Buffer.from(prefix ?? ''), records]), keysAs: 'ids' };
 }
 
+const notesOf = ({ seen }: RecordWriter, source: RecordSource): string[] => [
+  ...source.notes(),
+  ...(seen.isFull ? [`counted the repeats of the first ${MAX_SEEN_KEYS} keys only`] : []),
+];
+
 function summary(
-  { counts, repeats, firstKey }: RecordWriter,
+  writer: RecordWriter,
   source: RecordSource,
-  { dryRun, overwrite, from }: WriteFlags,
+  { dryRun, overwrite, from, keyColumn }: WriteFlags,
   ending: Ending,
 ): string[] {
+  const { counts, repeats, firstKey } = writer;
   const { records, written, expired, skipped, derived = 0 } = counts;
   const first = firstKey === undefined ? '' : `, beginning with the key ${keyText(storedPrefixOf(firstKey))}`;
   const read = `${ending === 'complete' ? '' : 'the first '}${counted(records, 'records')}`;
@@ -168,7 +180,7 @@ function summary(
     ...source.leftOut(),
   };
   const lines = [
-    `${dryRun ? 'would import' : 'imported'} ${written} of ${read} from ${source.name}${first}`,
+    `${dryRun ? 'would import' : 'imported'} ${written - repeats.written} of ${read} from ${source.name}${first}`,
     ...(skipped > 0 ? [`skipped the first ${skipped}`] : []),
     ...line(counts.unchanged - repeats.unchanged, keep, 'existing keys that have the same value'),
     ...(overwrite
@@ -181,8 +193,19 @@ function summary(
       'repeats',
       ' of an earlier key, with another value; with --overwrite the last one wins',
     ),
+    ...(overwrite
+      ? line(
+          repeats.written,
+          dryRun ? 'would replace' : 'replaced',
+          'records',
+          ' by a later one with the same key',
+        )
+      : line(repeats.written, 'would leave out', 'repeats', ' of an earlier key')),
+    ...(keyColumn !== undefined && repeats.written + repeats.differing > 0
+      ? ['if several columns form the key, repeat --key-column']
+      : []),
     ...Object.entries(leftOut).flatMap(([what, count]) => line(count, 'left out', what)),
-    ...source.notes(),
+    ...notesOf(writer, source),
   ].map(oneLine);
   if (ending === 'complete') return lines;
   const faster = from === undefined && records > 0 ? `; --skip ${records} saves checking those` : '';

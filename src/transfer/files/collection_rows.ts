@@ -3,18 +3,19 @@
  *
  * Invariants:
  * - All records are read at one revision. A table reads them twice, first for its columns.
- * - Every row has its record's id in the key column.
+ * - Every row has its record's id in the key column, or the id's parts in several.
  * - Fields keep their source, so no number is rounded.
  */
 
 import { storedPrefixOf, tupleKey } from '../../client/requests/key_range.ts';
 import type { KeyEntry, Store } from '../../client/types/store_types.ts';
+import { counted } from '../../foundation/counted.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { RecordId } from '../../layers/collections/keys.ts';
 import { parseRecord } from '../../wire/queue/job_keys.ts';
 import type { Format } from '../formats.ts';
-import { quoted } from '../record_parser.ts';
+import { type KeyColumns, keyColumnsOf, quoted } from '../record_parser.ts';
 import type { ExportCounts } from './export_text.ts';
 import { fieldsOf, sourceOf } from './json_scanner.ts';
 import { mongoIdOf } from './other_tools.ts';
@@ -25,7 +26,7 @@ import { CHUNK_BYTES } from './text_input.ts';
 export interface RowOptions {
   readonly format: Format;
   readonly collection: string;
-  readonly keyColumn: string;
+  readonly keyColumn: KeyColumns;
   readonly leased?: boolean | undefined;
 }
 
@@ -44,12 +45,33 @@ type Row = Map<string, string>;
 const CONTROL = /[^\P{Cc}\t\n]/u;
 const onOneLine = (json: string): string => escapeJson(json.replace(/[\t\r\n]\s*/g, ''));
 
+/** Adds the key columns that the row lacks. @throws KvError INVALID_ARGUMENT */
+function withId(row: Row, { id, json }: RecordId, keyColumn: KeyColumns): Row {
+  const columns = keyColumnsOf(keyColumn);
+  const parts = columns.length === 1 ? [id] : [id].flat();
+  if (parts.length !== columns.length)
+    throw invalidArgument(
+      `the id ${json} has ${counted(parts.length, 'parts')}, but there are ${columns.length} key columns: name one --key-column for the whole id`,
+    );
+  const added: Row = new Map();
+  for (const [at, column] of columns.entries()) {
+    const [part, source] = [JSON.stringify(parts[at]), row.get(column)];
+    const own: unknown = source && JSON.parse(source);
+    if (source === undefined) added.set(column, part);
+    else if (JSON.stringify(own) !== part && mongoIdOf(own)?.key !== String(parts[at]))
+      throw invalidArgument(
+        `the field ${quoted(column)} of the record ${json} is not ${columns.length > 1 ? `part ${at + 1} of ` : ''}its id: name another column for the id with --key-column`,
+      );
+  }
+  return added.size === 0 ? row : new Map([...added, ...row]);
+}
+
 /** @throws KvError INVALID_ARGUMENT */
-function rowOf({ key, value }: KeyEntry, keyColumn: string): { row: Row; isRich: boolean } {
-  const { id, json } = RecordId.checked(tupleKey(storedPrefixOf(key)), 'the id of a stored record');
+function rowOf({ key, value }: KeyEntry, keyColumn: KeyColumns): { row: Row; isRich: boolean } {
+  const id = RecordId.checked(tupleKey(storedPrefixOf(key)), 'the id of a stored record');
   const record = parseRecord(value);
   if (record === undefined)
-    throw invalidArgument(`the record ${json} is not JSON: export without --collection`);
+    throw invalidArgument(`the record ${id.json} is not JSON: export without --collection`);
   const isRich = Object(record).$kvorum === 'rich/1';
   const stored = Buffer.from(value).toString().trim();
   const source = isRich ? sourceOf(stored, 'json') : stored;
@@ -58,12 +80,7 @@ function rowOf({ key, value }: KeyEntry, keyColumn: string): { row: Row; isRich:
       ? Array.from(fieldsOf(source), ([name, one]) => [JSON.parse(name), one])
       : [['value', source]],
   );
-  if (!row.has(keyColumn)) return { row: new Map([[keyColumn, json], ...row]), isRich };
-  const own: unknown = JSON.parse(row.get(keyColumn)!);
-  if (JSON.stringify(own) === json || mongoIdOf(own)?.key === String(id)) return { row, isRich };
-  throw invalidArgument(
-    `the field ${quoted(keyColumn)} of the record ${json} is not its id: name another column for the id with --key-column`,
-  );
+  return { row: withId(row, id, keyColumn), isRich };
 }
 
 /**
@@ -83,7 +100,7 @@ export async function* collectionRows(
   const records = view.withPrefix(['collection', collection, 'record']);
   const isKept = ({ lease }: KeyEntry): boolean => lease === undefined || leased === true;
   const isTable = format === 'csv' || format === 'tsv';
-  const columns = new Set([keyColumn]);
+  const columns = new Set(keyColumnsOf(keyColumn));
   for await (const entry of isTable ? records.scan({ revision }) : []) {
     for (const [name, source] of isKept(entry) ? rowOf(entry, keyColumn).row : []) {
       const isText = source === 'null' || (source[0] === '"' && !CONTROL.test(JSON.parse(source)));

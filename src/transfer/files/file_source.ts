@@ -69,7 +69,7 @@ function checkOptions({ keyColumn, valueColumn, jsonColumns, collection, encodin
   if (whole && keyColumn === undefined) throw invalidArgument(`${whole} requires --key-column`);
   if (valueColumn !== undefined && keyColumn === undefined)
     throw invalidArgument('--value-column requires --key-column');
-  if (keyColumn?.trim() === '' || valueColumn?.trim() === '')
+  if ([keyColumn, valueColumn].flat().some((name) => name?.trim() === ''))
     throw invalidArgument('the name of a column is empty');
   try {
     new TextDecoder(encoding);

@@ -22,7 +22,9 @@ import {
   checkedExpiry,
   Findings,
   fromBase64,
+  keyColumnsOf,
   keyOfJson,
+  keyOfParts,
   listed,
   MAX_ITEMS,
   MAX_RECORD_LENGTH,
@@ -32,7 +34,7 @@ import {
 } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 import { fieldsOf, itemsIn, skipSpace, sourceOf, valueEnd } from './json_scanner.ts';
-import { ETCDCTL, ETCDCTL_START, mongoIdOf, type Tool, toolOf } from './other_tools.ts';
+import { ETCDCTL, ETCDCTL_START, type MongoId, mongoIdOf, type Tool, toolOf } from './other_tools.ts';
 import { lineEndsIn } from './text_input.ts';
 
 export const EXPORT_FORMAT = 1;
@@ -66,12 +68,13 @@ function isMap(text: string, isLast: boolean): boolean | undefined {
   if (end <= MAX_VALUE_BYTES && parseRecord(Buffer.from(text.slice(start, end))) === undefined) return false;
   const fields = new Map(fieldsOf(text));
   const isRecord = ['key', 'value'].every((name) => fields.has(`"${name}"`) || fields.has(`"${name}Base64"`));
-  return !isRecord && !/^\{\s*"\$oid"/.test(fields.get('"_id"') ?? '');
+  return !isRecord && !/^\{\s*"\$(oid|uuid|binary|type)"/.test(fields.get('"_id"') ?? '');
 }
 
 export class JsonParser implements RecordParser {
   readonly findings = new Findings();
   private readonly columns: Columns;
+  private readonly keyColumns: readonly string[];
   /** Undefined until the text has shown it. */
   private isMap: boolean | undefined;
   private readonly isEtcdctl: boolean;
@@ -95,8 +98,10 @@ export class JsonParser implements RecordParser {
   constructor(head: string, columns: Columns, isLines: boolean) {
     const { keyColumn, valueColumn = '', format } = columns;
     this.columns = columns;
+    this.keyColumns = keyColumnsOf(keyColumn);
     const isPlain =
-      keyColumn === undefined || (plainName(keyColumn) === 'key' && plainName(valueColumn) === 'value');
+      keyColumn === undefined ||
+      (plainName(this.keyColumns.join()) === 'key' && plainName(valueColumn) === 'value');
     this.knowsTools = isPlain && (format === undefined || keyColumn === undefined);
     this.isEtcdctl = ETCDCTL_START.test(head) && this.knowsTools;
     this.isMap = this.isEtcdctl || (isLines || keyColumn !== undefined ? false : undefined);
@@ -216,11 +221,14 @@ export class JsonParser implements RecordParser {
       return tool.read(object, line, findings);
     }
     if (keyColumn !== undefined) {
-      const keyName = this.field(object, keyColumn);
-      const { key, isNumber } = this.key(object, source, keyName);
+      const keyNames = this.keyColumns.map((column) => this.field(object, column));
+      const { key, isNumber } =
+        keyNames.length === 1 ? this.key(object, source, keyNames[0]!) : this.tuple(object, keyNames);
       if (valueColumn === undefined) return { key, isNumber, value: source, line };
       const valueName = this.field(object, valueColumn);
-      findings.leaveOutFields(Object.keys(object).filter((name) => name !== keyName && name !== valueName));
+      findings.leaveOutFields(
+        Object.keys(object).filter((name) => !keyNames.includes(name) && name !== valueName),
+      );
       return { key, isNumber, value: this.value(object, source, valueName), line };
     }
     for (const name in object) {
@@ -255,10 +263,24 @@ export class JsonParser implements RecordParser {
     const name = this.field(object, column);
     const key = object[name];
     if (typeof key === 'string') return { key };
-    const id = mongoIdOf(key);
+    return this.mongoId(key) ?? keyOfJson(key, sourceOf(source, name), this.line);
+  }
+
+  private tuple(object: Fields, names: readonly string[]): Pick<TransferRecord, 'key' | 'isNumber'> {
+    const parts = names.map((name) => {
+      const id = this.mongoId(object[name]);
+      return id?.isNumber ? Number(id.key) : (id?.key ?? object[name]);
+    });
+    return { key: keyOfParts(parts, names, this.line) };
+  }
+
+  private mongoId(value: unknown): MongoId | undefined {
+    const id = mongoIdOf(value);
     if (id !== undefined)
       this.findings.readAs = "mongoexport's JSON; the values keep forms such as $oid and $date";
-    return id ?? keyOfJson(key, sourceOf(source, name), this.line);
+    if (id?.isLegacyUuid)
+      this.findings.warning ??= `line ${this.line} has a UUID of subtype 03, which is read in its stored byte order; the legacy Java and C# drivers show it in another`;
+    return id;
   }
 
   private value(object: Fields, source: string, column: string): string {

@@ -97,9 +97,28 @@ export const toolOf = (record: Fields, isFirst: boolean): Tool | undefined =>
 export const ETCDCTL_START =
   /^\s*\{\s*("count"\s*:\s*"?\d+"?\s*,\s*)?"header"\s*:\s*\{[^{}]*"(cluster_id|member_id|raft_term)"/;
 
-/** Returns the text of an id in MongoDB's extended JSON, and whether it is a number. */
-export function mongoIdOf(id: unknown): { readonly key: string; readonly isNumber: boolean } | undefined {
+export interface MongoId {
+  readonly key: string;
+  readonly isNumber: boolean;
+  /** Its byte order depends on the driver that wrote it. */
+  readonly isLegacyUuid?: boolean;
+}
+
+/** Reads `{ $binary: { base64, subType } }`, and `{ $binary, $type }` of extended JSON v1. */
+function binaryUuidOf({ $binary, $type, ...others }: Fields): MongoId | undefined {
+  const { base64, subType }: Fields =
+    typeof $binary === 'string' ? { base64: $binary, subType: $type } : Object($binary);
+  if (Object.keys(others).length > 0 || !/^0?[34]$/.test(String(subType)) || !isBase64(base64))
+    return undefined;
+  const hex = Buffer.from(String(base64), 'base64').toString('hex');
+  const groups = /^(.{8})(.{4})(.{4})(.{4})(.{12})$/.exec(hex)?.slice(1);
+  return groups && { key: groups.join('-'), isNumber: false, isLegacyUuid: Number(subType) === 3 };
+}
+
+/** Returns the text of an id in MongoDB's extended JSON. */
+export function mongoIdOf(id: unknown): MongoId | undefined {
   if (typeof id !== 'object' || id === null || Array.isArray(id)) return undefined;
+  if ('$binary' in id) return binaryUuidOf(id);
   const [[type, key] = [], other] = Object.entries(id);
   const isKnown = /^\$(oid|uuid|numberInt|numberLong)$/.test(type ?? '') && other === undefined;
   return isKnown && typeof key === 'string' ? { key, isNumber: type!.startsWith('$number') } : undefined;

@@ -6,7 +6,9 @@ import {
   type Columns,
   checkedExpiry,
   type Findings,
+  keyColumnsOf,
   keyOfJson,
+  keyOfParts,
   listed,
   MAX_ITEMS,
   plainName,
@@ -54,7 +56,30 @@ export function rowReader(
     if (found.length === 1) return found[0]!;
     throw bad(`has ${found.length === 0 ? 'no' : 'more than one'} column ${quoted(column)}`);
   };
-  const keyAt = indexOf(keyColumn ?? 'key');
+  const keysAt = [...new Set(keyColumnsOf(keyColumn ?? 'key').map(indexOf))];
+  const keyAt = keysAt[0]!;
+  const keyNames = keysAt.map((at) => names[at] || NAMELESS);
+  const jsonAt = new Set(jsonColumns.map(indexOf));
+  const partOf = (cell: string, at: number, line: number): unknown => {
+    const text = textOf(cell, line);
+    if (text === null || !jsonAt.has(at)) return text;
+    return isBlank(text) ? null : JSON.parse(jsonOf(text, names[at]!, line));
+  };
+  const keyOf = (cells: readonly string[], line: number): Pick<TransferRecord, 'key' | 'isNumber'> => {
+    if (keysAt.length > 1)
+      return {
+        key: keyOfParts(
+          keysAt.map((at) => partOf(cells[at]!, at, line)),
+          keyNames,
+          line,
+        ),
+      };
+    const key = textOf(cells[keyAt]!, line) ?? '';
+    if (!jsonAt.has(keyAt) || isBlank(key)) return { key };
+    const source = jsonOf(key, keyNames[0]!, line);
+    const id: unknown = JSON.parse(source);
+    return typeof id === 'string' ? { key: id } : keyOfJson(id, source, line);
+  };
 
   if (isExportHeader(names)) {
     if (keyColumn !== undefined)
@@ -64,16 +89,18 @@ export function rowReader(
   if (keyColumn === undefined && !consistsOf(names, ['key', 'value']))
     throw bad(`is not key, value: ${COLUMNS_HINT}`);
   const noteNameless = (cells: readonly string[]): void => {
-    if (names[0] === '' && keyAt !== 0 && !isBlank(cells[0]!)) findings.leaveOutFields([NAMELESS]);
+    if (names[0] === '' && !keysAt.includes(0) && !isBlank(cells[0]!)) findings.leaveOutFields([NAMELESS]);
   };
   if (keyColumn === undefined || valueColumn !== undefined) {
     const valueAt = indexOf(valueColumn ?? 'value');
-    findings.leaveOutFields(names.filter((name, at) => name !== '' && at !== keyAt && at !== valueAt));
+    findings.leaveOutFields(
+      names.filter((name, at) => name !== '' && !keysAt.includes(at) && at !== valueAt),
+    );
     return (cells, line) => {
       const value = textOf(cells[valueAt]!, line);
       noteNameless(cells);
       if (value === null) return findings.leaveOut('rows whose value is NULL');
-      return { key: textOf(cells[keyAt]!, line) ?? '', value, line };
+      return { key: keyOf(cells, line).key, value, line };
     };
   }
 
@@ -81,7 +108,7 @@ export function rowReader(
   for (const name of names)
     if (name !== '' && seen.size === seen.add(name).size)
       throw bad(`has more than one column ${quoted(name)}`);
-  const jsonAt = new Set(jsonColumns.map(indexOf));
+  const textIdsAt = collection === undefined ? [] : keysAt.filter((at) => !jsonAt.has(at));
   const labels = names.map((name) => (name === '' ? undefined : `${JSON.stringify(name)}:`));
   return (cells, line) => {
     const fields: string[] = [];
@@ -93,13 +120,11 @@ export function rowReader(
       } else if (text === null || !jsonAt.has(at)) fields.push(label + JSON.stringify(text));
       else if (!isBlank(text)) fields.push(label + jsonOf(text, names[at]!, line));
     });
-    const [key, value] = [textOf(cells[keyAt]!, line) ?? '', `{${fields.join(',')}}`];
-    if (collection !== undefined && !jsonAt.has(keyAt) && LOOKS_LIKE_JSON.test(key))
-      findings.warning ??= `ids such as ${key.slice(0, 40)} are imported as text, which is another id than a number; --json-columns ${names[keyAt]} reads them as JSON`;
-    if (!jsonAt.has(keyAt) || isBlank(key)) return { key, value, line };
-    const source = jsonOf(key, keyColumn, line);
-    const id: unknown = JSON.parse(source);
-    return { ...(typeof id === 'string' ? { key: id } : keyOfJson(id, source, line)), value, line };
+    for (const at of textIdsAt)
+      if (LOOKS_LIKE_JSON.test(cells[at]!))
+        findings.warning ??= `ids such as ${cells[at]!.slice(0, 40)} are imported as text, which is another id than a number; --json-columns ${names[at]} reads them as JSON`;
+    const { key, isNumber } = keyOf(cells, line);
+    return { key, isNumber, value: `{${fields.join(',')}}`, line };
   };
 }
 

@@ -6,7 +6,7 @@
  * - A row is a record, or empty, or counted in `leftOut`, or an error.
  */
 
-import { badLine, type Columns, Findings, type RecordParser } from '../record_parser.ts';
+import { badLine, type Columns, Findings, keyColumnsOf, type RecordParser } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 import { isCopyText, mayBeEscaped } from './copy_text.ts';
 import { isExportHeader, type RowReader, rowReader } from './row_reader.ts';
@@ -22,6 +22,8 @@ export class TableParser implements RecordParser {
   /** Whether backslashes in the text deserve a warning. */
   private readonly doubtsBackslashes: boolean;
   private readonly columns: Columns;
+  /** The first one, by which a header is recognised. */
+  private readonly keyColumn: string | undefined;
   private readonly splitter: RowSplitter;
   private titleLength: number;
   /** Where the next row begins. csv-parse counts a CRLF within quotes twice. */
@@ -35,10 +37,11 @@ export class TableParser implements RecordParser {
 
   /** @throws KvError INVALID_ARGUMENT */
   constructor(head: string, columns: Columns) {
-    const { keyColumn, format } = columns;
+    const { format } = columns;
+    [this.keyColumn] = keyColumnsOf(columns.keyColumn);
     const { cells, delimiter, title, warning } = findHeader(
       head,
-      keyColumn,
+      this.keyColumn,
       format === 'postgres' ? ['\t'] : undefined,
     );
     const mayBeCopy = format === undefined && delimiter === '\t' && !isExportHeader(cells);
@@ -76,7 +79,7 @@ export class TableParser implements RecordParser {
       this.rowsBelowHeader++;
       if (this.totals !== undefined) records.push(this.totals);
       this.totals = undefined;
-      if (this.line > line + 1 && this.toRecord !== undefined && this.columns.keyColumn !== undefined)
+      if (this.line > line + 1 && this.toRecord !== undefined && this.keyColumn !== undefined)
         findings.warning ??= `a quoted cell in line ${line} goes on in the next line; if that is a row of its own, a stray quote has joined them`;
       if (this.toRecord === undefined) {
         this.header = cells.slice(0, cells.findLastIndex((cell) => !isBlank(cell)) + 1);
@@ -90,9 +93,9 @@ export class TableParser implements RecordParser {
         throw badLine(line, 'this row is a rule, as in Markdown: save the table as CSV, or remove the row');
       } else if (header.every((name, at) => name === cells[at]!.replace('\ufeff', ''))) {
         findings.leaveOut('repeated headers');
-      } else if (followsHeaderAndGap && cells.some((cell) => isKeyColumn(cell, this.columns.keyColumn))) {
+      } else if (followsHeaderAndGap && cells.some((cell) => isKeyColumn(cell, this.keyColumn))) {
         throw badLine(line, 'this row looks like the header, but so does an earlier one: remove the title');
-      } else if (this.columns.keyColumn !== undefined && TOTALS.test(cells[0]!)) {
+      } else if (this.keyColumn !== undefined && TOTALS.test(cells[0]!)) {
         this.totals = this.toRecord(cells, line);
       } else {
         const record = this.toRecord(cells, line);
