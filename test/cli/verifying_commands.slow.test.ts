@@ -236,11 +236,14 @@ test('kvorum hash fails when a member differs or returns no hash, or no node res
     await expectAll(hash, [[[], 1, /DIFFERS/]]);
     differing = [];
     await server.service.memberAdd({ peerAddress: nobody, clientAddress: nobody });
-    await expectAll(hash, [
-      [[], 2, /1 of 2 members returned no hash/],
-      [['--timeout', '300ms', '--endpoints', nobody], 1, /UNAVAILABLE|TIMEOUT/],
-      [['--endpoints', ''], 1, /is not HOST:PORT/],
-    ]);
+    await expectAll(hash, [[[], 2, /1 of 2 members returned no hash/]]);
+    await expectAll(
+      ['hash'],
+      [
+        [['--timeout', '300ms', '--endpoints', nobody], 1, /UNAVAILABLE|TIMEOUT/],
+        [['--endpoints', ''], 1, /is not HOST:PORT/],
+      ],
+    );
   } finally {
     await server.stop();
     mute.close();
