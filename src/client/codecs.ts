@@ -7,7 +7,10 @@ import { isError, KvError, messageOf } from '../foundation/errors.ts';
 import { Warnings } from '../foundation/warnings.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import type { EntryCodec } from './requests/operations.ts';
+import { escaped, isPlain, isWrapped, revived, typeName, wrapped } from './stored_value.ts';
 import type { Codec } from './types/store_types.ts';
+
+export { typeName };
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /** Built-in objects whose whole content `JSON.stringify` drops. */
@@ -88,10 +91,34 @@ function bytesOf(value: unknown): Uint8Array | undefined {
   return typeof text === 'string' ? Buffer.from(text, 'utf8') : undefined;
 }
 
+/** What `jsonCodec` has read with rich types. A value that holds any of it is stored with its types. */
+let readAsRich: WeakSet<object> | undefined;
+
+function noteRich(part: object): void {
+  readAsRich ??= new WeakSet();
+  readAsRich.add(part);
+}
+
+/** Lets the result of an update keep its types even if it shares no object with the old value. */
+export function inheritTypes(old: unknown, value: unknown): void {
+  if (readAsRich?.has(Object(old)) && typeof value === 'object' && value !== null) noteRich(value);
+}
+
+function holdsRich(value: unknown, rich: WeakSet<object>): boolean {
+  const parts = new Set([value]);
+  for (const part of parts) {
+    if (rich.has(Object(part))) return true;
+    if (Array.isArray(part) || isPlain(part))
+      for (const one of Object.values(part)) if (typeof one === 'object') parts.add(one);
+  }
+  return false;
+}
+
 const encodeJson = encoderOf((value, onAltered) => {
   let text: string | undefined;
   try {
-    text = JSON.stringify(value, function (this: Readonly<Record<string, unknown>>, name, part: unknown) {
+    const stored = readAsRich && holdsRich(value, readAsRich) ? wrapped(value) : escaped(value);
+    text = JSON.stringify(stored, function (this: Readonly<Record<string, unknown>>, name, part: unknown) {
       if (typeof part !== 'string') checkJsonPart(this, name, part, onAltered);
       else if (this[name] !== part && typeName(this[name]) === 'Date') warnOfDate(name);
       return part;
@@ -107,7 +134,8 @@ const encodeJson = encoderOf((value, onAltered) => {
 
 /**
  * Stores values as JSON. The type `V` is not validated when a value is read. A value that JSON alters, such
- * as NaN or an Error, causes a warning, or is rejected if the store is strict.
+ * as NaN or an Error, causes a warning, or is rejected if the store is strict. A value of `richCodec` is
+ * read with its types, and keeps them when it is updated.
  * @throws KvError INVALID_ARGUMENT if a value is not serializable or would lose its content, as a Map does,
  * or if the stored bytes are not JSON
  */
@@ -115,14 +143,19 @@ export function jsonCodec<V>(): Codec<V> {
   return {
     encode: encodeJson,
     decode(bytes) {
-      try {
-        const value: V = JSON.parse(strictUtf8.decode(bytes));
-        return value;
-      } catch (cause) {
-        throw invalid('the stored value is not JSON', cause);
-      }
+      const json = parseJson(bytes);
+      return (isWrapped(json) ? revived(json, noteRich) : json) as V;
     },
   };
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+export function parseJson(bytes: Uint8Array): unknown {
+  try {
+    return JSON.parse(strictUtf8.decode(bytes));
+  } catch (cause) {
+    throw invalid('the stored value is not JSON', cause);
+  }
 }
 
 /** Finds what `JSON.stringify` would silently alter or lose. It sees `value` after `toJSON`. */
@@ -195,9 +228,6 @@ export function checkedCodec<V>(given: Codec<V>, strict?: boolean): Omit<EntryCo
 }
 
 const isUtf8 = (bytes: Uint8Array): boolean => Buffer.from(Buffer.from(bytes).toString()).equals(bytes);
-
-export const typeName = (value: unknown): string =>
-  Object.prototype.toString.call(value).slice('[object '.length, -1);
 
 const invalid = (message: string, cause?: unknown): KvError =>
   alsoInstanceOf(cause, new KvError('INVALID_ARGUMENT', message, { cause }));

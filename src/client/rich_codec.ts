@@ -1,48 +1,19 @@
 /**
- * A codec for JSON with dates, maps, sets, bigints and bytes.
- *
- *     value := JSON                                          if it has none of those
- *            | {"$kvorum":"rich/1","json":JSON,"meta":JSON}  superjson's: the data, and the types by path
+ * A codec for JSON with dates, maps, sets, bigints and bytes, in the form of stored_value.ts.
  *
  * Invariant: what is encoded reads back equal, and anything else is refused with its path.
  */
-import SuperJSON from 'superjson';
-import { bufferOf } from '../foundation/byte_views.ts';
 import { invalidArgument, type KvError, messageOf } from '../foundation/errors.ts';
-import { isObject } from '../foundation/is_object.ts';
 import { parseRecord } from '../wire/queue/job_keys.ts';
-import { isRich, jsonCodec, RICH, typeName } from './codecs.ts';
+import { isRich, jsonCodec, parseJson, RICH } from './codecs.ts';
 import type { ValueRule } from './requests/known_options.ts';
+import { escaped, isPlain, revived, typeName, wrapped } from './stored_value.ts';
 import type { Codec } from './types/store_types.ts';
 
-const FORM = 'rich/1';
+export { isPlain, revived };
+
 const MAX_DEPTH = 100;
 const RICH_TYPES = 'Date, Map, Set, bigint, Uint8Array';
-let library: SuperJSON | undefined;
-
-function superJson(): SuperJSON {
-  if (library !== undefined) return library;
-  library = new SuperJSON();
-  const serialize = (bytes: Uint8Array): string => bufferOf(bytes).toString('base64');
-  const deserialize = (text: string): Buffer => Buffer.from(text, 'base64');
-  library.registerCustom({ isApplicable: Buffer.isBuffer, serialize, deserialize }, 'Buffer');
-  library.registerCustom<Uint8Array, string>(
-    {
-      isApplicable: (value) => value instanceof Uint8Array,
-      serialize,
-      deserialize: (text) => new Uint8Array(deserialize(text)),
-    },
-    'bytes',
-  );
-  return library;
-}
-
-/** Also recognizes the plain objects of another realm. */
-export function isPlain(value: unknown): value is Readonly<Record<string, unknown>> {
-  if (!isObject(value)) return false;
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === Object.prototype || prototype === null || Object.hasOwn(prototype, 'isPrototypeOf');
-}
 
 /** Names a wrong value in a message. */
 export function describe(value: unknown): string {
@@ -50,9 +21,6 @@ export function describe(value: unknown): string {
   if (typeName(value) === 'Date' && Number.isNaN(Number(value))) return 'an invalid Date';
   return typeof value === 'object' ? `an instance of ${value.constructor?.name}` : `a ${typeof value}`;
 }
-
-const isWrapped = (value: unknown): value is Parameters<SuperJSON['deserialize']>[0] =>
-  isObject(value) && value['$kvorum'] === FORM;
 
 export type Refusal = (path: readonly string[], problem: string) => KvError;
 
@@ -75,11 +43,11 @@ export class Storable {
 
   #form(): unknown {
     const { value } = this;
-    if (!this.#isRich) return isWrapped(value) ? { $kvorum: FORM, json: value } : value;
+    if (!this.#isRich) return escaped(value);
     try {
-      return { $kvorum: FORM, ...superJson().serialize(value) };
+      return wrapped(value);
     } catch (error) {
-      throw this.#refusal([], `cannot be stored beside a ${RICH_TYPES}: ${messageOf(error)}`);
+      throw this.#refusal([], messageOf(error));
     }
   }
 
@@ -133,19 +101,6 @@ export class Storable {
   }
 }
 
-/**
- * Turns parsed JSON into the value that it stands for.
- * @throws KvError INVALID_ARGUMENT
- */
-export function revived(parsed: unknown): unknown {
-  if (!isWrapped(parsed)) return parsed;
-  try {
-    return superJson().deserialize(parsed, { inPlace: true });
-  } catch (error) {
-    throw invalidArgument(`the types of the stored value do not fit its data: ${messageOf(error)}`);
-  }
-}
-
 /** Returns undefined for a missing key, and for bytes that this codec has not written. */
 export function storedValueOf(stored: { readonly value: Uint8Array } | undefined): unknown {
   try {
@@ -168,8 +123,7 @@ const encode = Object.assign((value: unknown) => new Storable(value, true, refus
  * @throws KvError INVALID_ARGUMENT for any other instance of a class
  */
 export function richCodec<V>(): Codec<V> {
-  const json = jsonCodec<unknown>();
-  return { encode, decode: (bytes) => revived(json.decode(bytes)) as V };
+  return { encode, decode: (bytes) => revived(parseJson(bytes)) as V };
 }
 
 /** For the option `codec` of collections and queues, whose values must stay readable to the tools. */

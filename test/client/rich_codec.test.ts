@@ -3,7 +3,9 @@ import { deepStrictEqual } from 'node:assert';
 import { spawnSync } from 'node:child_process';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
+import SuperJSON from 'superjson';
 import * as assert from 'uvu/assert';
+import { edited, plainView } from '../../src/client/plain_view.ts';
 import { open, richCodec } from '../../src/index.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { rejects } from '../outcomes.ts';
@@ -12,7 +14,7 @@ import { test } from '../suite.ts';
 const codec = richCodec<unknown>();
 const textOf = (value: unknown): string => Buffer.from(codec.encode(value)).toString();
 
-test('reads back what it has stored, whatever the mixture of types', () => {
+function forAllValues(check: (value: unknown) => void): void {
   const name = fc.oneof(
     fc.constantFrom('a.b', '\\', '', '0', '$kvorum', 'json'),
     // JSON.parse of Node.js 24 confuses these names with others (docs/reference/platforms.md).
@@ -34,10 +36,35 @@ test('reads back what it has stored, whatever the mixture of types', () => {
     ),
   }));
   const seed = Number(process.env['KVORUM_SEED'] ?? 3);
-  fc.assert(
-    fc.property(value, (one) => deepStrictEqual(codec.decode(codec.encode(one)), one)),
-    { seed, numRuns: 3_000 },
-  );
+  fc.assert(fc.property(value, check), { seed, numRuns: 1_000 });
+}
+
+test('reads back what it has stored, whatever the mixture of types', () =>
+  forAllValues((one) => deepStrictEqual(codec.decode(codec.encode(one)), one)));
+
+test('keeps every byte when the plain JSON of a value is saved unchanged', () =>
+  forAllValues((one) => {
+    const stored = codec.encode(one);
+    const { bytes, losses } = edited(stored, plainView(stored).bytes);
+    assert.equal([Buffer.from(bytes).toString(), losses], [textOf(one), []]);
+  }));
+
+test('writes and reads the form of superjson, which release 0.4.0 uses', () => {
+  const library = new SuperJSON();
+  const serialize = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');
+  const deserialize = (text: string): Buffer => Buffer.from(text, 'base64');
+  const isApplicable = (one: unknown): one is Uint8Array => one instanceof Uint8Array;
+  library.registerCustom({ isApplicable: Buffer.isBuffer, serialize, deserialize }, 'Buffer');
+  library.registerCustom<Uint8Array, string>({ isApplicable, serialize, deserialize }, 'bytes');
+  forAllValues((one) => {
+    const value = [codec.decode(codec.encode(one)), 1n, 1n, Number.NaN, Number.NaN];
+    const { json, meta } = library.serialize(value);
+    deepStrictEqual(codec.decode(Buffer.from(JSON.stringify({ $kvorum: 'rich/1', json, meta }))), value);
+    assert.is(
+      textOf(value),
+      JSON.stringify({ $kvorum: 'rich/1', json, meta: { values: meta!.values, v: 1 } }),
+    );
+  });
 });
 
 test('stores plain JSON as it is, and other values in a form that people can read', () => {

@@ -303,6 +303,7 @@ export const MODULES: readonly Module[] = [
       // JSON bodies express the same requests as the client API, so they share its validation and command
       // building.
       'src/client/increment.ts',
+      'src/client/plain_view.ts',
       'src/client/requests/key_range.ts',
       'src/client/requests/known_options.ts',
       'src/client/locks/lease_keeper.ts',
@@ -346,7 +347,6 @@ export const MODULES: readonly Module[] = [
       'src/security/tls/tls_options.ts',
       'src/foundation/observability/tracing/',
     ],
-    packages: ['superjson'],
   },
   {
     name: 'layers',
@@ -447,7 +447,12 @@ export const MODULES: readonly Module[] = [
   {
     name: 'console',
     paths: ['src/console/'],
-    mayImport: ['src/client/requests/tuples.ts', 'src/client/requests/tuple_syntax.ts'],
+    mayImport: [
+      'src/client/requests/tuples.ts',
+      'src/client/requests/tuple_syntax.ts',
+      'src/client/plain_view.ts',
+      'src/client/stored_value.ts',
+    ],
     packages: ['preact'],
   },
   {

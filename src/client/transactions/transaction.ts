@@ -3,6 +3,7 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { addToCounter, counterBytes } from '../../kv/model/counters.ts';
+import { inheritTypes } from '../codecs.ts';
 import {
   INTERNALS,
   internalsOf,
@@ -176,7 +177,8 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
         throw invalidArgument('update takes a function from the old value to the new');
       return async (record) => {
         const before = attempt.writes.find(stored);
-        const changing = change(record && this.form.decode(record.value, stored));
+        const old = record && this.form.decode(record.value, stored);
+        const changing = change(old);
         const value = changing instanceof Promise ? await changing : changing;
         attempt.checkOpen();
         const after = attempt.writes.find(stored);
@@ -185,6 +187,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
             'the transaction wrote a key while update was changing it: await the update first',
           );
         if (value !== undefined) {
+          inheritTypes(old, value);
           const bytes = valueBytes<In>(value, this.form, this.limits);
           attempt.write([rewrite(stored, record, bytes, ttlMs, options.ttlMs === undefined)]);
         } else if (record !== undefined) throw nothingReturned();

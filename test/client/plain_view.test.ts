@@ -1,0 +1,71 @@
+/** Tests which types an edit of a rich value's plain JSON keeps. */
+import { deepStrictEqual } from 'node:assert';
+import * as assert from 'uvu/assert';
+import { edited, plainStart } from '../../src/client/plain_view.ts';
+import { richCodec } from '../../src/index.ts';
+import { rejects } from '../outcomes.ts';
+import { test } from '../suite.ts';
+
+const codec = richCodec<unknown>();
+const [A, B, C] = [new Date(1), new Date(2), new Date(3)];
+
+function edit(old: unknown, json: unknown): [unknown, number] {
+  const { bytes, losses } = edited(codec.encode(old), Buffer.from(JSON.stringify(json)));
+  return [codec.decode(bytes), losses.length];
+}
+
+test('keeps the types of items when they are removed, moved, added or changed', () => {
+  const old = [{ at: null }, { at: A }, { at: B }];
+  for (const next of [old.slice(1), old.toReversed(), [{ at: C }, ...old], [{ at: C }, { at: B }]])
+    deepStrictEqual(edit(old, next), [next, 0]);
+  const pairs: [string, unknown][] = [
+    ['1', 1n],
+    ['2', 2n],
+  ];
+  deepStrictEqual(
+    edit(new Map(pairs), [
+      ['1', '1'],
+      ['2', '5'],
+      ['3', '3'],
+    ]),
+    [
+      new Map([
+        ['1', 1n],
+        ['2', 5n],
+        ['3', 3n],
+      ]),
+      0,
+    ],
+  );
+});
+
+test('leaves text as text when it only looks like a date', () => {
+  deepStrictEqual(edit({ at: A, note: 'x' }, { at: B, note: B, more: B }), [
+    { at: B, note: B.toJSON(), more: B.toJSON() },
+    0,
+  ]);
+  deepStrictEqual(edit([A.toJSON(), A], [B, A]), [[B.toJSON(), A], 0]);
+});
+
+test('reports each part that no longer fits its type, unless it is null or gone', () => {
+  const old = { a: A, b: A, c: 1n, d: new Set([1]), e: Number.NaN, f: A, g: A };
+  const next = { a: 'soon', b: 5, c: 'x', d: [1, 1], e: 2, f: null };
+  deepStrictEqual(edit(old, next), [next, 4]);
+  assert.is(edited(codec.encode(old), Buffer.from('no JSON')).losses.length, 1);
+});
+
+test('refuses an edit when it would round a number', async () => {
+  const written = Buffer.from('{"at":"2026-05-01","n":12345678901234567891}');
+  const { message } = await rejects(
+    () => edited(codec.encode({ at: A, n: 1n }), written),
+    'INVALID_ARGUMENT',
+  );
+  assert.match(message, 'would be rounded');
+});
+
+test('previews a value without its wrapper', () => {
+  const stored = Buffer.from(codec.encode({ n: 1n })).toString();
+  assert.equal([stored, stored.slice(0, 32), '{"n":1}'].map(plainStart), ['{"n":"1"}', '{"n":', '{"n":1}']);
+});
+
+test.run();
