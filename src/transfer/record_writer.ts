@@ -303,6 +303,7 @@ export class RecordWriter {
         place: unit.place!,
         key: this.storedKey(unit.key),
         value,
+        written: this.options.keysAs === 'ids' ? 'edit' : undefined,
         ttlMs: putOf(unit, nowMs).ttlMs,
         accepts,
       };

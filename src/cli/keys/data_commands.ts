@@ -9,14 +9,14 @@ import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { standardInput } from '../terminal/input.ts';
-import { deleteAliases, displayBytes, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
-import { shell } from '../terminal/shell_line.ts';
+import { deleteAliases, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
 import { type KeyFlags, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId, reportTtl } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 import { warnOfBypass, writeRecord } from './record_writes.ts';
+import { printValue, withKeptTypes } from './rich_values.ts';
 
 interface DeleteFlags extends KeyFlags {
   readonly prefix?: boolean;
@@ -29,6 +29,7 @@ interface PutFlags extends KeyFlags {
   readonly keepTtl?: true;
   readonly appendRevision?: true;
   readonly lease?: string;
+  readonly raw?: true;
 }
 
 export function addDataCommands(program: Command): void {
@@ -44,6 +45,7 @@ export function addDataCommands(program: Command): void {
     .option('--keep-ttl', 'an existing key keeps its expiry; --ttl applies only to a new one')
     .option('--append-revision', 'append the revision of the write to the key, as 16 digits')
     .option('--lease <id>', 'attach the key to a lease (see kvorum lease grant)')
+    .option('--raw', 'store exactly these bytes, without the types of a rich value that they replace')
     .option(...TUPLE_OPTION)
     .option(...TEXT_OPTION)
     .addHelpText(
@@ -61,10 +63,11 @@ export function addDataCommands(program: Command): void {
             );
           const ttlMs = flags.ttl === undefined ? undefined : parseDurationMs('--ttl', flags.ttl);
           const lease = flags.lease === undefined ? undefined : parseLeaseId(flags.lease);
-          const data = value === '-' ? await standardInput() : value;
+          const given = value === '-' ? await standardInput() : value;
           const { keepTtl, appendRevision } = flags;
           const options = { ttlMs, lease, keepTtl, appendRevision };
           const name = await keyIn(store, key, appendRevision ? { tuple: false } : flags);
+          const data = flags.raw || appendRevision ? given : await withKeptTypes(store, name, given);
           const record = appendRevision
             ? undefined
             : await writeRecord(store, name, data, { ttlMs, lease, keepsTtl: keepTtl });
@@ -82,13 +85,14 @@ export function addDataCommands(program: Command): void {
     .description("print a key's value; exit status 2 when there is no such key")
     .argument('<key>')
     .option('--prefix', 'print all keys that begin with KEY, with their values (as `kvorum scan` does)')
+    .option('--plain', 'print a value of richCodec() as plain JSON also into a pipe or file, to edit it')
     .option(...TUPLE_OPTION)
     .option(...TEXT_OPTION)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum get colour\n  kvorum get logo > logo.png\n  kvorum get colour --json\n  kvorum get colour --level eventual',
     )
-    .action((key: string, flags: ReadFlags & KeyFlags & { prefix?: boolean }) =>
+    .action((key: string, flags: ReadFlags & KeyFlags & { prefix?: boolean; plain?: boolean }) =>
       withStoreToRead(globals(), flags, async (store) => {
         const read = readOptions(flags);
         const name = await keyIn(store, key, flags, read);
@@ -100,9 +104,7 @@ export function addDataCommands(program: Command): void {
           if (globals().json) printJson(null);
           else note(`no key ${quoted(key, name)}`);
         } else if (globals().json) printJson(entryJson(entry, flags));
-        else if (process.stdout.isTTY || shell.line !== undefined) print(displayBytes(entry.value));
-        // Write the raw bytes when they are all that a pipe or file receives.
-        else process.stdout.write(entry.value);
+        else printValue(entry.value, flags);
       }),
     );
 

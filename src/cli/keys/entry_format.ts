@@ -3,11 +3,12 @@ import type { KeyEntry, WatchEvent } from '../../client/types/store_types.ts';
 import type { GlobalOptions } from '../endpoints.ts';
 import { displayBytes, print, printJson } from '../terminal/output.ts';
 import { type KeyFlags, shownKey, shownTuple } from './key_syntax.ts';
+import { valueJson, valueText } from './rich_values.ts';
 
 /** Formats an entry as a tab-separated key and value, or only the key if it has no value. */
 export function entryLine({ key, value }: KeyEntry<Uint8Array | undefined>, flags: KeyFlags): string {
   const name = shownKey(key, flags);
-  return value === undefined ? name : `${name}\t${displayBytes(value)}`;
+  return value === undefined ? name : `${name}\t${valueText(value, name)}`;
 }
 
 export async function printEntries(
@@ -22,11 +23,10 @@ export async function printEntries(
 
 export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFlags): Record<string, unknown> {
   const { key, value, createRevision, modRevision, version, expiresAtMs, lease } = entry;
-  const displayValue = value === undefined ? undefined : displayBytes(value);
   const metadata = { createRevision, modRevision, version, expiresAtMs };
   return {
     key: shownTuple(key, flags) ?? displayBytes(key),
-    value: displayValue,
+    ...valueJson(value),
     ...metadata,
     lease: lease?.toString(),
   };
@@ -34,16 +34,15 @@ export function entryJson(entry: KeyEntry<Uint8Array | undefined>, flags: KeyFla
 
 export function eventLine({ type, key, value, revision }: WatchEvent, flags: KeyFlags): string {
   const name = shownKey(key, flags);
-  return `${revision}\t${type}\t${name}${value === undefined ? '' : `\t${displayBytes(value)}`}`;
+  return `${revision}\t${type}\t${name}${value === undefined ? '' : `\t${valueText(value, name)}`}`;
 }
 
 export function eventJson(event: WatchEvent, flags: KeyFlags): Record<string, unknown> {
   const { type, key, value, revision, createRevision, version } = event;
-  const displayValue = value === undefined ? undefined : displayBytes(value);
   return {
     type,
     key: shownTuple(key, flags) ?? displayBytes(key),
-    value: displayValue,
+    ...valueJson(value),
     revision,
     createRevision,
     version,

@@ -7,6 +7,7 @@
  *
  * Invariant: a record that the rules refuse is not written, and is counted with its reason.
  */
+import { edited, plainView } from '../../client/plain_view.ts';
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
@@ -26,6 +27,11 @@ export interface Item extends Pick<Change, 'ttlMs' | 'keepsTtl' | 'lease'> {
   readonly key: Uint8Array;
   /** Undefined deletes the key. */
   readonly value: Uint8Array | undefined;
+  /**
+   * What a person has written, unlike a copy, is refused if its wrapper contradicts its content. An `edit`
+   * also keeps the types of the record that it replaces.
+   */
+  readonly written?: 'whole' | 'edit' | undefined;
   /** Sees the key's present version, and says whether to write. By default it is written. */
   readonly accepts?: ((old: StoredRecord | undefined) => boolean) | undefined;
 }
@@ -37,6 +43,7 @@ const MAX_KEPT_REFUSALS = 10_000;
 const PAGE_KEYS = 1_000;
 
 const isRecord = ({ place }: Item): boolean => place.section === 'record';
+const storedOf = (bytes: Uint8Array) => ({ bytes, value: storedValueOf({ value: bytes }) });
 const keptOutcome = ({ value }: Item, old: StoredRecord | undefined): Outcome =>
   old !== undefined && value !== undefined && compareKeys(old.value, value) === 0 ? 'same' : 'differs';
 
@@ -157,16 +164,35 @@ export class Loader {
     const { link } = target;
     const changes = items.map(({ place, value: bytes, ttlMs, keepsTtl, lease }): Change => {
       const { id } = place as { readonly id: RecordId };
-      const stored = bytes && { bytes, value: storedValueOf({ value: bytes }) };
-      return { id, stored, ttlMs, keepsTtl, lease, withoutMarks, hintOf: (name) => target.hintOf(id, name) };
+      return {
+        id,
+        stored: bytes && storedOf(bytes),
+        ttlMs,
+        keepsTtl,
+        lease,
+        withoutMarks,
+        hintOf: (name) => target.hintOf(id, name),
+      };
     });
     const outcomes = await link.plan(tx, (plan, facts) => {
       const indexes = indexesOf(link, facts);
       const results = items.map((item, at): Outcome => {
         const old = item.accepts && facts.read(nameOf(item.key));
         if (item.accepts?.(old) === false) return keptOutcome(item, old);
-        const { id, stored } = changes[at]!;
-        if (indexes.live.length === 0 || stored === undefined || stored.value !== undefined) return 'written';
+        const { id } = changes[at]!;
+        if (item.value === undefined) return 'written';
+        try {
+          const before = item.written === 'edit' ? facts.read(nameOf(item.key))?.value : undefined;
+          const { bytes } = item.written ? edited(before, item.value) : { bytes: item.value };
+          if (bytes !== changes[at]!.stored?.bytes)
+            changes[at] = { ...changes[at]!, stored: storedOf(bytes) };
+        } catch (error) {
+          if (!(error instanceof KvError)) throw error;
+          return invalidArgument(`cannot write the record ${id.json} of ${link.keys.name}: ${error.message}`);
+        }
+        if (indexes.live.length === 0 || changes[at]!.stored?.value !== undefined) return 'written';
+        // The copy of a damaged record stays repairable. It has no entries, and `check` reports it.
+        if (plainView(item.value).damage !== undefined) return 'written';
         return invalidArgument(
           `the record ${id.json} of ${link.keys.name} is not JSON, which its indexes need`,
         );
@@ -334,7 +360,7 @@ export async function writeOne(
     return item.accepts?.(present) !== false;
   };
   const loader = new Loader(core);
-  const [outcome] = await loader.load([{ ...item, accepts }]);
+  const [outcome] = await loader.load([{ written: 'whole', ...item, accepts }]);
   if (outcome instanceof KvError) throw outcome;
   if (outcome === 'derived') throw derivedKeys(place.keys);
   return { revision: loader.revision || core.seen.highest, old, isAccepted: outcome === 'written' };

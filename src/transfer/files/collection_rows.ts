@@ -7,6 +7,7 @@
  * - Fields keep their source, so no number is rounded.
  */
 
+import { plainView } from '../../client/plain_view.ts';
 import { storedPrefixOf, tupleKey } from '../../client/requests/key_range.ts';
 import type { KeyEntry, Store } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
@@ -16,7 +17,7 @@ import { parseRecord } from '../../wire/queue/job_keys.ts';
 import type { Format } from '../formats.ts';
 import { quoted } from '../record_parser.ts';
 import type { ExportCounts } from './export_text.ts';
-import { fieldsOf, sourceOf } from './json_scanner.ts';
+import { fieldsOf } from './json_scanner.ts';
 import { mongoIdOf } from './other_tools.ts';
 import { MAX_COLUMNS } from './row_splitter.ts';
 import { toRecordCell } from './table_cells.ts';
@@ -50,9 +51,11 @@ function rowOf({ key, value }: KeyEntry, keyColumn: string): { row: Row; isRich:
   const record = parseRecord(value);
   if (record === undefined)
     throw invalidArgument(`the record ${json} is not JSON: export without --collection`);
-  const isRich = Object(record).$kvorum === 'rich/1';
-  const stored = Buffer.from(value).toString().trim();
-  const source = isRich ? sourceOf(stored, 'json') : stored;
+  const { bytes, damage } = plainView(value);
+  if (damage !== undefined)
+    throw invalidArgument(`cannot read the record ${json}: ${damage.message}; export without --collection`);
+  const isRich = bytes !== value;
+  const source = Buffer.from(bytes).toString().trim();
   const row: Row = new Map(
     source[0] === '{'
       ? Array.from(fieldsOf(source), ([name, one]) => [JSON.parse(name), one])

@@ -4,10 +4,11 @@
  */
 import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
-import { KvError } from '../../../foundation/errors.ts';
+import { edited, plainBytes } from '../../../client/plain_view.ts';
+import { invalidArgument, KvError, messageOf } from '../../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
-import { storedKey } from '../../../kv/model/keyspace.ts';
+import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import { collectionKeyOf } from '../../../layers/collections/keys.ts';
 import type { Item } from '../../../layers/collections/loader.ts';
 import type { CallOptions } from '../../../service/service.ts';
@@ -17,7 +18,15 @@ import type { HttpHeaders } from '../../http/exchange.ts';
 import { byteLengthOf, type JsonText, jsonText } from '../../http/packed_text.ts';
 import { keyReused, write } from '../../write.ts';
 import { storeAs } from '../routing/caller_store.ts';
-import { component, Entry, entryJson, flag, revision, WriteResponse } from '../routing/components.ts';
+import {
+  component,
+  Entry,
+  entryJson,
+  flag,
+  keyJson,
+  revision,
+  WriteResponse,
+} from '../routing/components.ts';
 import {
   CONDITIONS,
   type Conditions,
@@ -58,9 +67,14 @@ import {
 const PAGE_RECORDS = 1_000;
 const PAGE_BYTES = 1024 * 1024;
 
+const VALUE_QUERY = {
+  ...READ_QUERY,
+  plain: flag.describe('A value of richCodec() is returned as plain JSON, without its types.'),
+};
+
 const PAGE_QUERY = {
   ...RANGE_QUERY,
-  ...READ_QUERY,
+  ...VALUE_QUERY,
   limit: wholeNumber.optional().describe(`Entries per page, at most ${PAGE_RECORDS}.`),
   reverse: flag,
   keysOnly: flag,
@@ -107,7 +121,9 @@ async function readPage(
     { ...range, ...read, reverse, keysOnly, limit, maxBytes: Math.min(PAGE_BYTES, limitBytes ?? PAGE_BYTES) },
     options,
   );
-  const entries = page.records.map((record) => entryJson(record, keysOnly));
+  const entries = page.records.map((record) =>
+    entryJson(query.plain ? plainRecord(record) : record, keysOnly),
+  );
   for (let more = page.more; ; more = true) {
     const last = page.records[entries.length - 1];
     const next = more && last !== undefined ? { cursor: cursorOf(page.revision, last.key) } : {};
@@ -117,6 +133,31 @@ async function readPage(
     // Drop at least a tenth, so that few rounds are needed when the large entries come first.
     entries.length = Math.max(1, Math.floor(entries.length * Math.min(fraction, 0.9)));
   }
+}
+
+/** @throws KvError INVALID_ARGUMENT if the value's wrapper contradicts its content */
+function plainRecord(record: StoredRecord): StoredRecord {
+  try {
+    return { ...record, value: plainBytes(record.value) };
+  } catch (error) {
+    throw invalidArgument(
+      `cannot read ${JSON.stringify(keyJson(userKey(record.key)).key)}: ${messageOf(error)}`,
+    );
+  }
+}
+
+/** @throws KvError INVALID_ARGUMENT if a part no longer fits its type */
+async function withKeptTypes(
+  { api, request, options }: Pick<RoutedRequest, 'api' | 'request' | 'options'>,
+  key: Uint8Array,
+): Promise<Uint8Array> {
+  const { record } = await api.service.get(
+    { key, ...readOptionsOf({ level: undefined, revision: undefined, at: undefined }) },
+    options,
+  );
+  const { bytes, losses } = edited(record?.value, request.body);
+  if (losses.length > 0) throw invalidArgument(`keepTypes refuses an edit in which ${losses[0]}`);
+  return bytes;
 }
 
 export const cursorOf = (revision: number, last: Uint8Array): string =>
@@ -220,7 +261,7 @@ function readRoute(method: Method, { name, path, inPath, inQuery }: KeyLocation)
     path,
     summary: method === 'GET' ? 'Returns the raw value of a key.' : 'The same as GET, without the value.',
     inPath,
-    query: { ...inQuery, ...READ_QUERY },
+    query: { ...inQuery, ...VALUE_QUERY },
     headers: CONDITIONS,
     responses: [
       {
@@ -241,12 +282,12 @@ async function readKey(
     query,
     headers,
   }: {
-    readonly query: ParsedParams<typeof READ_QUERY>;
+    readonly query: ParsedParams<typeof VALUE_QUERY>;
     readonly headers: Conditions;
   },
 ): Promise<void> {
   const found = await api.service.get({ key: storedKey(key), ...readOptionsOf(query) }, options);
-  const { record } = found;
+  const record = found.record && query.plain ? plainRecord(found.record) : found.record;
   if (record === undefined) throw keyNotFound(found.revision);
   const { 'if-match': match = '*', 'if-none-match': none = [] } = headers;
   if (!matches(match, record.modRevision)) throw preconditionFailed(record);
@@ -276,6 +317,9 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
         keepTtl: flag.describe('An existing key keeps its expiry; ttl applies only to a new one.'),
         appendRevision: flag.describe('Appends the revision of the write to the key, as 16 digits.'),
         lease: leaseId.optional().describe('The lease to attach the key to.'),
+        keepTypes: flag.describe(
+          'The body is plain JSON, which takes the types of the rich value that it replaces.',
+        ),
         ...RULES_QUERY,
       },
       headers: CONDITIONS,
@@ -293,13 +337,13 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
             'appendRevision creates a new key and cannot be combined with a condition',
           );
         const life = { ttlMs, keepsTtl: keepTtl, lease };
-        const record =
-          query.keepIndexes && !appendRevision && (await writeRecord(call, key, request.body, life));
+        const value = query.keepTypes && !appendRevision ? await withKeptTypes(call, key) : request.body;
+        const record = query.keepIndexes && !appendRevision && (await writeRecord(call, key, value, life));
         if (record) return record;
         const operation = {
           type: 'put',
           key,
-          value: request.body,
+          value,
           ttlMs,
           lease: lease ?? 0n,
           prevKv: false,
