@@ -4,6 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { richCodec } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
@@ -250,6 +251,85 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await page.getByRole('row', { name: 'initial a function plain awaits repair' }).waitFor();
       await see('This index is not up to date');
       assert.equal((await people.findOne('mail', 'cy@example.com'))?.id, ['acme', 2]);
+    },
+  },
+  {
+    title: 'edits a rich record as its value, and keeps the types that still fit',
+    async run({ page, go, see, check, press }, { store }) {
+      const trips = collection(store, 'trips', { codec: richCodec(), indexes: { to: {} } });
+      const at = new Date(0);
+      await trips.put('a', { from: at, to: at, paid: at, seats: new Set([1n]) });
+      await go('collections?name=trips');
+      await keyboardOf(page).follow('"a"');
+      await see('from: date');
+      await check('rich record');
+      await press('History');
+      await see('{"from":"1970');
+      await press('Value');
+      await press('Edit');
+      const editor = page.getByRole('textbox', { name: 'Value' });
+      const shown = JSON.parse(await editor.inputValue());
+      assert.equal(Object.keys(shown), ['from', 'to', 'paid', 'seats']);
+      await editor.fill(JSON.stringify({ from: null, to: '2026-05-01', paid: 'soon', seats: ['1', '2'] }));
+      await press('Review and save');
+      await see('"paid" was a date');
+      assert.is(await page.getByText('kvorum"').count(), 0);
+      await check('rich review');
+      await press('Save');
+      await page.getByRole('dialog').waitFor({ state: 'detached' });
+      const to = new Date('2026-05-01');
+      assert.equal(await trips.get('a'), { from: null, to, paid: 'soon', seats: new Set([1n, 2n]) });
+      assert.is(await trips.count('to', to), 1);
+    },
+  },
+  {
+    title: 'finds records by range and by date, newest first, and names the fields that it hides',
+    async run({ page, go, see, check, press }, { store }) {
+      type Sale = { day: number; at: Date } & Record<string, unknown>;
+      const path = { by: ({ day }: Sale) => [day % 2 ? ['a'] : ['a', day + 100]] };
+      const indexes = { at: {}, text: {}, ms: {}, day: {}, path };
+      const sales = collection<Sale>(store, 'sales', { codec: richCodec(), indexes });
+      for (let day = 1; day <= 30; day++) {
+        const at = new Date(Date.UTC(2026, 3, day, 12));
+        await sales.put(day, { day, at, text: at.toJSON(), ms: Number(at), a: 1, b: 2, note: '', zip: '' });
+      }
+      await go('collections?name=sales');
+      await see('Hidden: note, zip');
+      const ids = page.getByRole('region', { name: 'Records' }).getByRole('link');
+      const shows = (expected: number[]) =>
+        eventually(
+          `the ids ${expected}`,
+          async () => String(await ids.allTextContents()) === String(expected),
+        );
+      const find = async (
+        index: string,
+        typed: string[],
+        expected: number[],
+        order = 'Dates newest first',
+      ) => {
+        await page.getByLabel('Find by').selectOption(`By ${index}`);
+        await page.getByLabel('Order').selectOption(order);
+        for (const [at, label] of ['Sought value', 'From', 'To'].entries())
+          await page.getByLabel(label, { exact: true }).fill(typed[at] ?? '');
+        await press('Find');
+        await shows(expected);
+      };
+      const down = (from: number, count: number) => Array.from({ length: count }, (_, at) => from - at);
+      await find('at', ['', '2026-04-03'], down(30, 20));
+      await check('records by date');
+      await press('Next');
+      await shows(down(10, 8));
+      for (const index of ['at', 'text', 'ms']) {
+        await find(index, ['', '2026-04-02', '2026-04-04'], [4, 3, 2]);
+        await find(index, ['2026-04-07'], [7]);
+        await find(index, ['', '', '2026-04-02T14:00+02:00'], [1, 2], 'Ascending');
+      }
+      await find('at', [], down(30, 20));
+      await find('day', ['', '9', '11'], [9, 10, 11]);
+      await find('ID', ['', '29'], [30, 29], 'Descending');
+      // The entry of record 3 is ['a', 3], of which only 'a' is its value.
+      await find('path', ['a', '', '104'], [2, 4]);
+      await find('path', ['"a", 3'], []);
     },
   },
   {

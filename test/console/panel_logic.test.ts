@@ -114,7 +114,7 @@ test('grants, shows and revokes the range of the clients when a prefix is a tupl
   );
 });
 
-test("shows a record's fields as they are written, also those of a rich one", () => {
+test("shows a record's fields as they are written", () => {
   assert.equal(
     [...fieldsOf('{"n": 12345678901234567890, "a,}": [1, {"b": "}"}], "o": {}}')!],
     [
@@ -123,7 +123,6 @@ test("shows a record's fields as they are written, also those of a rich one", ()
       ['o', '{}'],
     ],
   );
-  assert.equal([...fieldsOf('{"$kvorum":"rich/1","json":{"at":"1970"},"meta":{}}')!], [['at', '"1970"']]);
   for (const other of ['[1]', '"a"', '{"a":']) assert.is(fieldsOf(other), undefined);
 });
 

@@ -3,6 +3,7 @@
  * their keys (docs/internals/formats/collection.md), and edits a record as the Keys view does.
  */
 import { useState } from 'preact/hooks';
+import { plainView } from '../../client/plain_view.ts';
 import {
   escapeKey,
   type Key,
@@ -11,8 +12,9 @@ import {
   keyOfParts,
   parseKey,
   showKey,
-  tupleParts,
+  textOf,
   unescapeKey,
+  utf8,
 } from '../bytes.ts';
 import { counted, formatCount, formatRelative } from '../format.ts';
 import { href, type ViewProps } from '../hooks.tsx';
@@ -31,11 +33,15 @@ import {
   usePages,
 } from '../panels/parts.tsx';
 import { rest, session } from '../rest.tsx';
-import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
-import { fieldsOf, readingsOf } from './records.ts';
+import { Badge, Button, type Column, ErrorLine, Field, Heading, Table } from '../ui/controls.tsx';
+import { beginsWithDate, fieldsOf, partsIn, type Question, spansOf, valueParts } from './records.ts';
 
 const POLL_MS = 5_000;
 const MAX_FIELDS = 6;
+const MAX_NAMED_FIELDS = 20;
+/** Bounds the reads for a page if many entries do not match. */
+const MAX_READS = 50;
+const ORDERS = { dates: 'Dates newest first', up: 'Ascending', down: 'Descending' } as const;
 const COLLECTION = keyOfParts('collection');
 
 interface Stored extends KeyName {
@@ -70,13 +76,9 @@ const hrefOf = ({ view, part }: Place, record?: Key): string =>
 const sectionOf = ({ view, part }: Place, ...parts: readonly string[]): Key =>
   view + COLLECTION + part + keyOfParts(...parts);
 
-async function readPage(start: Key, end: Key, limit: number, signal: AbortSignal) {
-  const query = { startBase64: btoa(start), endBase64: btoa(end), limit };
-  const { entries, cursor } = await rest<{ entries: Stored[]; cursor?: string }>('GET', 'kv', {
-    query,
-    signal,
-  });
-  return { entries, next: cursor && `${keyOf(entries.at(-1)!)}\0` };
+async function readPage(start: Key, end: Key, limit: number, signal: AbortSignal, reverse = false) {
+  const query = { startBase64: btoa(start), endBase64: btoa(end), limit, reverse };
+  return rest<{ entries: Stored[]; cursor?: string }>('GET', 'kv', { query, signal });
 }
 
 const readOne = async (key: Key, signal: AbortSignal): Promise<Stored | undefined> =>
@@ -145,47 +147,100 @@ async function readIndexes(place: Place, signal: AbortSignal): Promise<Index[]> 
   return live.map((index, at) => ({ ...index, hasMarks: flags[at] !== undefined }));
 }
 
-interface Sought {
+interface Sought extends Question {
   /** Empty for the ids. */
   readonly index: string;
-  readonly typed: string;
+  readonly order: string;
 }
 
-async function readRecords(place: Place, { index, typed }: Sought, from: Key, signal: AbortSignal) {
-  const records = sectionOf(place, 'record');
-  const base = index ? sectionOf(place, 'index', index) : records;
-  for (const start of readingsOf(typed).map((reading) => base + reading)) {
-    if (from && !from.startsWith(start)) continue;
-    const { entries, next } = await readPage(from || start, `${start}\xff`, PAGE_ROWS, signal);
-    if (entries.length === 0) continue;
-    const ownerOf = ({ value }: Stored) =>
-      readOne(records + keyOfParts(...[JSON.parse(value)].flat()), signal);
-    const found = index ? await Promise.all(entries.map(ownerOf)) : entries;
-    // A record has an entry for each of its values.
-    return { rows: [...new Map(found.flatMap((one) => (one ? [[keyOf(one), one]] : []))).values()], next };
+/** The keys that remain to be read. */
+interface Cursor {
+  readonly start: Key;
+  readonly end: Key;
+  readonly parts: number;
+  readonly reverse: boolean;
+}
+
+interface Search {
+  readonly place: Place;
+  readonly sought: Sought;
+  readonly isUnique: boolean;
+}
+
+const baseOf = ({ place, sought: { index } }: Search): Key =>
+  index ? sectionOf(place, 'index', index) : sectionOf(place, 'record');
+
+async function readMatches(search: Search, from: Cursor, signal: AbortSignal) {
+  const { length } = baseOf(search);
+  const matches = (entry: Stored): boolean =>
+    !search.sought.index || valueParts(keyOf(entry).slice(length), search.isUnique) >= from.parts;
+  const found: Stored[] = [];
+  let next = from;
+  for (let reads = 0; found.length < PAGE_ROWS && reads < MAX_READS; reads++) {
+    const { start, end, reverse } = next;
+    const { entries, cursor } = await readPage(start, end, PAGE_ROWS, signal, reverse);
+    const taken = entries.filter(matches).slice(0, PAGE_ROWS - found.length);
+    found.push(...taken);
+    const last = (found.length === PAGE_ROWS ? taken : entries).at(-1);
+    if (last === undefined || (cursor === undefined && last === entries.at(-1)))
+      return { found, next: undefined };
+    next = reverse ? { ...next, end: keyOf(last) } : { ...next, start: `${keyOf(last)}\0` };
   }
-  return { rows: [], next: undefined };
+  return { found, next };
 }
 
-function Records({ place, sought }: { readonly place: Place; readonly sought: Sought }) {
-  const { cursor = '', pager } = usePages<Key>('records');
+/** Takes the first meaning of the question that finds something. */
+async function readFirstMatches(search: Search, signal: AbortSignal) {
+  const [base, { order }] = [baseOf(search), search.sought];
+  for (const span of spansOf(search.sought)) {
+    const [start, end] = [base + span.start, base + span.end];
+    const [last] = start < end ? (await readPage(start, end, 1, signal, true)).entries : [];
+    if (last === undefined) continue;
+    const isDated = span.isDated || beginsWithDate(keyOf(last).slice(base.length + span.shared));
+    const reverse = order === 'down' || (order === 'dates' && isDated);
+    const page = await readMatches(search, { start, end, parts: span.parts, reverse }, signal);
+    if (page.found.length > 0 || page.next !== undefined) return page;
+  }
+  return { found: [], next: undefined };
+}
+
+function rowOf(record: Stored) {
+  const { bytes, damage } = plainView(utf8(record.value));
+  const value = damage ? `damaged: ${damage.message}` : textOf(bytes)!;
+  return { ...record, value, fields: fieldsOf(value) };
+}
+
+async function readRecords(search: Search, cursor: Cursor | undefined, signal: AbortSignal) {
+  const { found, next } = await (cursor
+    ? readMatches(search, cursor, signal)
+    : readFirstMatches(search, signal));
+  const ownerOf = ({ value }: Stored) =>
+    readOne(sectionOf(search.place, 'record') + keyOfParts(...[JSON.parse(value)].flat()), signal);
+  const records = search.sought.index ? await Promise.all(found.map(ownerOf)) : found;
+  // A record has an entry for each of its values.
+  const distinct = new Map(records.flatMap((one) => (one ? [[keyOf(one), one]] : [])));
+  return { rows: [...distinct.values()].map(rowOf), next };
+}
+
+const fieldTitle = (name: string): string => nameText(name.slice(0, 40)) || '""';
+
+function Records(search: Search) {
+  const { place, sought } = search;
+  const { cursor, pager } = usePages<Cursor>('records');
   const { data, error } = useCurrent(
-    async (signal) => {
-      const { rows, next } = await readRecords(place, sought, cursor, signal);
-      return { next, rows: rows.map((row) => ({ ...row, fields: fieldsOf(row.value) })) };
-    },
-    [cursor],
+    (signal) => readRecords(search, cursor, signal),
+    [JSON.stringify(cursor)],
     POLL_MS,
   );
   const rows = data?.rows ?? [];
   type Row = (typeof rows)[number];
   const idOf = (row: Row): Key => keyOf(row).slice(sectionOf(place, 'record').length);
   const idText = (row: Row): string =>
-    tupleParts(`\x14${idOf(row)}`)
-      ?.slice(1)
-      .map(({ text }) => text)
+    partsIn(idOf(row))
+      ?.map(({ text }) => text)
       .join(', ') ?? escapeKey(idOf(row));
   const names = [...new Set(rows.flatMap(({ fields }) => [...(fields?.keys() ?? [])]))];
+  const hidden = names.slice(MAX_FIELDS);
   const columns: (Column<Row> | false)[] = [
     {
       title: 'ID',
@@ -198,7 +253,7 @@ function Records({ place, sought }: { readonly place: Place; readonly sought: So
     },
     ...names.slice(0, MAX_FIELDS).map(
       (name): Column<Row> => ({
-        title: nameText(name.slice(0, 40)) || '""',
+        title: fieldTitle(name),
         kind: 'text',
         cell: ({ fields }) => <OneLine text={fields?.get(name)} />,
       }),
@@ -219,16 +274,24 @@ function Records({ place, sought }: { readonly place: Place; readonly sought: So
   return (
     <>
       <ErrorLine error={error} />
+      {hidden.length > 0 && (
+        <p class="notice">
+          The table shows {MAX_FIELDS} of {counted(names.length, 'field')}; open a record to see all. Hidden:{' '}
+          <bdi class="mono">{hidden.slice(0, MAX_NAMED_FIELDS).map(fieldTitle).join(', ')}</bdi>
+          {hidden.length > MAX_NAMED_FIELDS && ', …'}
+        </p>
+      )}
       <Table
         label="Records"
         columns={columns.filter((one) => one !== false)}
         rows={data?.rows}
         id={keyOf}
-        empty={sought.typed ? 'No record has exactly this value.' : 'No records.'}
+        empty={
+          sought.typed || sought.from || sought.to
+            ? `No record matches${data?.next ? ' on this page' : ''}.`
+            : 'No records.'
+        }
       />
-      {names.length > MAX_FIELDS && (
-        <p class="muted">Open a record to see {counted(names.length - MAX_FIELDS, 'more field')}.</p>
-      )}
       {pager(data?.next)}
     </>
   );
@@ -252,10 +315,68 @@ const INDEX_COLUMNS: readonly Column<Index>[] = [
   },
 ];
 
+interface FindProps {
+  readonly indexes: readonly Index[];
+  readonly sought: Sought;
+  onFind(sought: Sought): void;
+}
+
+function FindForm({ indexes, sought, onFind }: FindProps) {
+  const input = (name: keyof Question, label: string, placeholder: string) => (
+    <Field label={label}>
+      <input
+        name={name}
+        placeholder={placeholder}
+        defaultValue={sought[name]}
+        autocomplete="off"
+        autocapitalize="off"
+      />
+    </Field>
+  );
+  const select = (name: 'index' | 'order', label: string, options: readonly (readonly string[])[]) => (
+    <Field label={label}>
+      <select name={name} aria-label={label} defaultValue={sought[name]}>
+        {options.map(([value, title]) => (
+          <option key={value} value={value}>
+            {title}
+          </option>
+        ))}
+      </select>
+    </Field>
+  );
+  return (
+    <form
+      class="row find"
+      onSubmit={(event) => {
+        event.preventDefault();
+        const fields = new FormData(event.currentTarget);
+        const of = (name: keyof Sought): string => String(fields.get(name));
+        onFind({
+          index: of('index'),
+          typed: of('typed'),
+          from: of('from'),
+          to: of('to'),
+          order: of('order'),
+        });
+      }}
+    >
+      {select('index', 'Find by', [
+        ['', 'By ID'],
+        ...indexes.map(({ name }) => [name, `By ${nameText(name)}`]),
+      ])}
+      {input('typed', 'Sought value', 'ann, 42, or "ann", 42')}
+      {input('from', 'From', '10, or 2026-05-01')}
+      {input('to', 'To', '20, or 2026-05-31')}
+      {select('order', 'Order', Object.entries(ORDERS))}
+      <Button type="submit">Find</Button>
+    </form>
+  );
+}
+
 function OneCollection({ place, record }: { readonly place: Place; readonly record: Key }) {
   const { data: indexes, error } = useCurrent((signal) => readIndexes(place, signal), [record], POLL_MS);
   const { data: count } = useCounted((signal) => countOf(sectionOf(place, 'record'), signal), []);
-  const [sought, setSought] = useState<Sought>({ index: '', typed: '' });
+  const [sought, setSought] = useState<Sought>({ index: '', typed: '', from: '', to: '', order: 'dates' });
   const used = indexes?.find(({ name }) => name === sought.index);
   return (
     <>
@@ -273,39 +394,18 @@ function OneCollection({ place, record }: { readonly place: Place; readonly reco
       ) : (
         indexes && (
           <>
-            <form
-              class="row"
-              onSubmit={(event) => {
-                event.preventDefault();
-                const fields = new FormData(event.currentTarget);
-                setSought({ index: String(fields.get('index')), typed: String(fields.get('typed')) });
-              }}
-            >
-              <select name="index" aria-label="Find by" defaultValue={sought.index}>
-                <option value="">By ID</option>
-                {indexes.map(({ name }) => (
-                  <option key={name} value={name}>
-                    By {nameText(name)}
-                  </option>
-                ))}
-              </select>
-              <input
-                name="typed"
-                class="spacer sought"
-                aria-label="Sought value"
-                placeholder={'ann, 42, or "ann", 42'}
-                defaultValue={sought.typed}
-                autocomplete="off"
-                autocapitalize="off"
-              />
-              <Button type="submit">Find</Button>
-            </form>
+            <FindForm indexes={indexes} sought={sought} onFind={setSought} />
             {used && (used.state !== 'ready' || used.hasMarks) && (
               <p class="notice warn">
                 This index is not up to date, so records may be missing here, or have another value.
               </p>
             )}
-            <Records key={JSON.stringify(sought)} place={place} sought={sought} />
+            <Records
+              key={JSON.stringify(sought)}
+              place={place}
+              sought={sought}
+              isUnique={used?.unique === true}
+            />
             <Section title="Indexes">
               <Table
                 label="Indexes"

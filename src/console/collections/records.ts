@@ -1,5 +1,6 @@
 /** How the records of a collection are shown and sought (docs/internals/formats/collection.md). */
-import { type Key, keyOfParts, parseKey } from '../bytes.ts';
+import { dateOf } from '../../client/stored_value.ts';
+import { hexByte, type Key, keyOfParts, parseKey, tupleParts } from '../bytes.ts';
 import { JSON_TOKEN, jsonProblem } from '../value_formats.ts';
 
 /** Parsing twenty larger records would pause the page. */
@@ -20,7 +21,7 @@ export function fieldsOf(json: string): Map<string, string> | undefined {
     }
     if (token === '{' || token === '[') depth++;
   }
-  return fields.get('$kvorum') === '"rich/1"' ? fieldsOf(fields.get('json') ?? '') : fields;
+  return fields;
 }
 
 /**
@@ -38,4 +39,107 @@ export function readingsOf(typed: string): Key[] {
     // It has quotes, but is no list of parts.
     return [asText];
   }
+}
+
+const DAY_MS = 86_400_000;
+/** Smaller numbers are not taken for milliseconds since 1970. This is in 1973. */
+const MIN_TIME_MS = 1e11;
+const AFTER_PARTS = '\xff';
+const hexOf = (key: Key): string => Array.from(key, (char) => hexByte(char.charCodeAt(0))).join('');
+const bytesPart = (bytes: Key): Key => parseKey(`[0x${hexOf(bytes)}]`);
+const datePart = (ms: number): Key => bytesPart(`D${keyOfParts(ms).slice(1)}`);
+/** Encodes the start of every text that begins so. */
+const textStart = (text: string): Key => keyOfParts(text).slice(0, -1);
+
+/** The first part is a number, so that no tuple is taken for text. */
+export const partsIn = (encoded: Key) => tupleParts(`\x14${encoded}`)?.slice(1);
+
+/** Encoded values from `start` up to, but not including, `end`. */
+export interface Span {
+  readonly start: Key;
+  readonly end: Key;
+  /** A value with fewer parts does not match, even if the id after it does. */
+  readonly parts: number;
+  /** The length of the parts that all its values share. */
+  readonly shared: number;
+  readonly isDated?: boolean;
+}
+
+type Bounds = Pick<Span, 'start' | 'end' | 'isDated'>;
+
+/** All parts of the type of this one (tuples.ts). */
+function typeBounds(part: Key): Bounds {
+  if (/^[&']/.test(part)) return { start: '&', end: '(' };
+  const code = part.charCodeAt(0);
+  if (code >= 0x0b && code < 0x1e) return { start: '\x0b', end: '\x1e' };
+  return { start: part[0]!, end: String.fromCharCode(code + 1) };
+}
+
+/** An index may hold a time as a date, as ISO text or as milliseconds. A day is a whole day in UTC. */
+function timeBounds(from: string, to: string): Bounds[] {
+  const [first, last] = [from, to].map((text) => dateOf(text)?.getTime());
+  if ((from !== '' && first === undefined) || (to !== '' && last === undefined)) return [];
+  const after = last === undefined ? undefined : last + (to.includes('T') ? 1 : DAY_MS);
+  // Text may end after the day, so midnight is sought without its time.
+  const text = (ms: number): Key => textStart(new Date(ms).toISOString().replace('T00:00:00.000Z', ''));
+  const bounds = (encode: (ms: number) => Key, lowest: Key, highest: Key): Bounds => ({
+    start: first === undefined ? lowest : encode(first),
+    end: after === undefined ? highest : encode(after),
+    isDated: true,
+  });
+  return [
+    bounds(datePart, '\x01D', '\x01E'),
+    bounds(text, textStart('0'), textStart(':')),
+    bounds(keyOfParts, keyOfParts(MIN_TIME_MS), '\x22'),
+  ];
+}
+
+function boundsOf(from: string, to: string): Bounds[] {
+  const times = timeBounds(from, to);
+  if (times.length > 0) return times;
+  const [lows, highs] = [readingsOf(from), readingsOf(to)];
+  return lows.flatMap((low) =>
+    highs.flatMap((high) => {
+      const type = typeBounds(low || high);
+      if (high !== '' && typeBounds(high).start !== type.start) return [];
+      return { start: low || type.start, end: high ? high + AFTER_PARTS : type.end };
+    }),
+  );
+}
+
+export interface Question {
+  /** A whole value, or its first parts. */
+  readonly typed: string;
+  /** Inclusive bounds on the part after those. Empty for none. */
+  readonly from: string;
+  readonly to: string;
+}
+
+/** Returns what a question may mean, the likeliest first. */
+export function spansOf({ typed, from, to }: Question): Span[] {
+  const isBounded = from !== '' || to !== '';
+  const within = (prefix: Key, { start, end, isDated = false }: Bounds, more: number): Span => ({
+    start: prefix + start,
+    end: prefix + end,
+    parts: (partsIn(prefix)?.length ?? 0) + more,
+    shared: prefix.length,
+    isDated,
+  });
+  const date = dateOf(typed);
+  const prefixes = [...(date ? [datePart(Number(date))] : []), ...readingsOf(typed)];
+  if (isBounded) return prefixes.flatMap((prefix) => boundsOf(from, to).map((one) => within(prefix, one, 1)));
+  const days = date ? timeBounds(typed, typed).map((one) => within('', one, 1)) : [];
+  const exact = prefixes.map((prefix) => within(prefix, { start: '', end: AFTER_PARTS }, 0));
+  return [...days, ...exact];
+}
+
+/** Whether encoded parts begin with a date, or with the ISO text of one. */
+export const beginsWithDate = (encoded: Key): boolean =>
+  encoded.startsWith('\x01D') || (encoded[0] === '\x02' && /^\d{4}-\d\d-\d\d/.test(encoded.slice(1)));
+
+/** Counts the parts of the value in an entry's key, which may end with an id as one part. */
+export function valueParts(encoded: Key, isUnique: boolean): number {
+  const parts = partsIn(encoded) ?? [];
+  const hasId = !isUnique || parts.some(({ text }) => text === '0x');
+  return parts.length - Number(hasId);
 }

@@ -5,6 +5,7 @@
  * begins a new one, and shows the gap.
  */
 import { useEffect, useState } from 'preact/hooks';
+import { plainStart } from '../../client/plain_view.ts';
 import { type Key, type KeyName, keyOf } from '../bytes.ts';
 import { pause } from '../hooks.tsx';
 import { selectionOfRange } from '../panels/grants.ts';
@@ -156,7 +157,7 @@ export function Changes({ prefix }: { readonly prefix: Key }) {
               <Badge tone={change.type === 'delete' ? 'bad' : undefined}>{change.type}</Badge>
               <KeyText of={keyOf(change)} isLink />
               <bdi class="preview">
-                {change.valueEncoding ? 'binary' : change.value?.slice(0, PREVIEW_CHARS)}
+                {change.valueEncoding ? 'binary' : plainStart(change.value ?? '').slice(0, PREVIEW_CHARS)}
               </bdi>
             </li>
           ),

@@ -3,6 +3,7 @@
  * folder.
  */
 import { useMemo } from 'preact/hooks';
+import { plainBytes, plainView, typesIn } from '../../client/plain_view.ts';
 import { escapeKey, type Key, type KeyName, keyOf, parseKey, showKey, utf8 } from '../bytes.ts';
 import { counted, formatBytes } from '../format.ts';
 import { href, useLoad } from '../hooks.tsx';
@@ -18,6 +19,7 @@ const SIGNS = { same: ' ', gap: ' ', removed: '−', added: '+' } as const;
 
 const plain = { class: 'mono', spellcheck: false, autocapitalize: 'off', autocomplete: 'off' } as const;
 const SHOWN_KEYS = 5;
+const SHOWN_LOSSES = 5;
 
 function ttlOf(fields: FormData): string {
   const ttl = String(fields.get('ttl')).trim();
@@ -88,6 +90,8 @@ export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClos
     const ttl = ttlOf(fields);
     const text = String(fields.get('value'));
     const value = fields.get('format') === 'Hex' ? Uint8Array.from(parseHex(text)) : utf8(text);
+    // Refuses a pasted wrapper that contradicts its content.
+    plainBytes(value);
     await replace(key, null, value, ttl).catch((error: unknown) => {
       if (hasCode(error, 'PERMISSION_DENIED') && mayWrite(key))
         throw new Error(
@@ -119,12 +123,21 @@ export function CreateDialog({ prefix, onClose }: { readonly prefix: Key; onClos
 }
 
 function DifferenceView({ before, after }: { readonly before: Uint8Array; readonly after: Uint8Array }) {
-  const { rows, isCut } = useMemo(() => differenceOf(before, after), [before, after]);
+  const { rows, isCut, hasOtherTypes } = useMemo(() => {
+    const [old, next] = [plainView(before), plainView(after)];
+    const [oldTypes, types] = [old, next].map(({ value }) => [...typesIn(value)].join());
+    return { ...differenceOf(old.bytes, next.bytes), hasOtherTypes: oldTypes !== types };
+  }, [before, after]);
   if (rows.length === 0 && isCut)
     return (
       <p class="notice warn">The value changes, but the changes are too many or too far apart to show.</p>
     );
-  if (rows.length === 0) return <p class="notice">The value does not change.</p>;
+  if (rows.length === 0)
+    return (
+      <p class="notice">
+        {hasOtherTypes ? 'Only the types of the value change.' : 'The value does not change.'}
+      </p>
+    );
   return (
     <>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
@@ -150,6 +163,8 @@ interface WriteProps {
   readonly action: 'Save' | 'Restore' | 'Delete';
   /** Undefined deletes the key. */
   readonly value: Uint8Array<ArrayBuffer> | undefined;
+  /** The parts that lose their types. */
+  readonly losses: readonly string[];
   /** The key's revision when the user began. 0 if it did not exist. */
   readonly seenRevision: number;
   onDone(): void;
@@ -157,7 +172,7 @@ interface WriteProps {
 }
 
 /** Shows what a write does to the key as it is now, and writes only if the key is still so. */
-export function WriteDialog({ name, action, value, seenRevision, onDone, onClose }: WriteProps) {
+export function WriteDialog({ name, action, value, losses, seenRevision, onDone, onClose }: WriteProps) {
   const { data: current, error, reload } = useLoad((signal) => readEntry(name, signal), []);
   // Until it can show what it would replace, there is nothing to confirm.
   if (current === undefined) return <ErrorLine error={error} />;
@@ -189,6 +204,12 @@ export function WriteDialog({ name, action, value, seenRevision, onDone, onClose
           {current
             ? `Someone else changed this key at revision ${current.modRevision}. This ${value ? 'replaces' : 'deletes'} their version.`
             : `This key was deleted or has expired.${value ? ' Writing creates it again, without expiry or lease.' : ''}`}
+        </p>
+      )}
+      {losses.length > 0 && (
+        <p class="notice warn">
+          Types are lost: {losses.slice(0, SHOWN_LOSSES).join('; ')}
+          {losses.length > SHOWN_LOSSES && `; and ${losses.length - SHOWN_LOSSES} more`}.
         </p>
       )}
       {value && <DifferenceView before={current?.value ?? NOTHING} after={value} />}

@@ -4,6 +4,7 @@
  * Invariant: a draft lasts until it is saved or discarded, whatever happens to the key or the route.
  */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { edited, plainStart, plainView } from '../../client/plain_view.ts';
 import { bytesOfKey, escapeKey, type Key, showKey, textOf } from '../bytes.ts';
 import { formatBytes, formatCount, formatSpan, formatTime } from '../format.ts';
 import { drafts, href, useAction, useLoad } from '../hooks.tsx';
@@ -18,10 +19,12 @@ const HISTORY_PAGE = 25;
 
 interface Edit {
   readonly draft: Draft;
+  /** The stored bytes that the draft began with, which have the types of its value. */
+  readonly stored: Uint8Array;
   readonly seenRevision: number;
 }
 
-type Write = Pick<Parameters<typeof WriteDialog>[0], 'action' | 'value' | 'seenRevision'>;
+type Write = Pick<Parameters<typeof WriteDialog>[0], 'action' | 'value' | 'losses' | 'seenRevision'>;
 
 /** By user and key. */
 const edits = new Map<string, Edit>();
@@ -77,7 +80,7 @@ interface Versions {
 function previewOf(base64: string): string {
   const bytes = atob(base64);
   const text = new TextDecoder().decode(bytesOfKey(bytes), { stream: true });
-  return /\ufffd|(?!\s)\p{Cc}/u.test(text) ? escapeKey(bytes) : text;
+  return /\ufffd|(?!\s)\p{Cc}/u.test(text) ? escapeKey(bytes) : plainStart(text);
 }
 
 interface HistoryProps {
@@ -194,7 +197,7 @@ function Tools({ name, entry }: { readonly name: Key; readonly entry: Entry }) {
   return (
     <div class="row tools">
       {copy('key', () => showKey(name))}
-      {copy('value', () => textOf(entry.value))}
+      {copy('value', () => textOf(plainView(entry.value).bytes))}
       <Button kind="quiet" onClick={() => download(name, entry.value)}>
         Download
       </Button>
@@ -224,8 +227,8 @@ export function KeyPane({ name, back = href('keys') }: { readonly name: Key; rea
     if (isLost && !document.querySelector('dialog')) pane.current?.focus({ preventScroll: true });
   }, [edit === undefined, write, entry === null]);
   const seenRevision = entry?.modRevision ?? 0;
-  const begin = (action: Write['action'], value?: Write['value']): void =>
-    setWrite({ action, value, seenRevision: action === 'Save' ? edit!.seenRevision : seenRevision });
+  const begin = (action: Write['action'], value?: Write['value'], losses: Write['losses'] = []): void =>
+    setWrite({ action, value, losses, seenRevision: action === 'Save' ? edit!.seenRevision : seenRevision });
   const done = (): void => {
     if (write?.action === 'Save') setEdit();
     setShowsHistory(false);
@@ -234,7 +237,10 @@ export function KeyPane({ name, back = href('keys') }: { readonly name: Key; rea
     mayWrite(name) && (
       <>
         <Button onClick={() => begin('Delete')}>Delete</Button>
-        <Button kind="primary" onClick={() => setEdit({ draft: draft(), seenRevision })}>
+        <Button
+          kind="primary"
+          onClick={() => setEdit({ draft: draft(), stored: entry!.value, seenRevision })}
+        >
           Edit
         </Button>
       </>
@@ -251,7 +257,10 @@ export function KeyPane({ name, back = href('keys') }: { readonly name: Key; rea
         draft={edit.draft}
         onChange={(draft) => setEdit({ ...edit, draft })}
         onCancel={() => setEdit()}
-        onReview={(value) => begin('Save', value)}
+        onReview={(written) => {
+          const { bytes, losses } = edited(edit.stored, written);
+          begin('Save', bytes as Uint8Array<ArrayBuffer>, losses);
+        }}
       />
     </>
   ) : entry ? (

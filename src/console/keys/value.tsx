@@ -5,6 +5,7 @@
  */
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { plainView, typesIn } from '../../client/plain_view.ts';
 import { textOf, utf8 } from '../bytes.ts';
 import { formatCount } from '../format.ts';
 import { useAction } from '../hooks.tsx';
@@ -25,6 +26,7 @@ import { bytesOfDraft, type Draft, draftOf } from './draft.ts';
 
 const FORMATS = { text: 'Text', json: 'JSON', hex: 'Hex' } as const;
 const MAX_COLOURED_CHARS = 8_000;
+const MAX_TYPES_CHARS = 300;
 
 interface BarProps {
   readonly format: Format;
@@ -90,12 +92,19 @@ function coloured(json: string): ComponentChildren {
 }
 
 interface ValueProps {
+  /** As it is stored. */
   readonly value: Uint8Array;
   /** Renders the buttons. `edit` begins a draft of what is shown. */
   actions(edit: () => Draft): ComponentChildren;
 }
 
-export function Value({ value, actions }: ValueProps) {
+export function Value({ value: stored, actions }: ValueProps) {
+  const { value, types, damage } = useMemo(() => {
+    const { bytes, value, damage } = plainView(stored);
+    const all = [...typesIn(value)].join(', ');
+    const types = all.length > MAX_TYPES_CHARS ? `${all.slice(0, MAX_TYPES_CHARS)}…` : all;
+    return { value: bytes, types, damage };
+  }, [stored]);
   const { isText, json, natural } = useMemo(() => {
     const json = value.length <= MAX_JSON_BYTES ? formatJson(textOf(value)) : undefined;
     const first = value.subarray(0, partOf(value, 'text', 0).end);
@@ -139,6 +148,12 @@ export function Value({ value, actions }: ValueProps) {
       >
         {actions(() => draftOf(value, format, part.index))}
       </Bar>
+      <ErrorLine error={damage} />
+      {types && (
+        <p class="notice">
+          Types that an edit keeps: <bdi class="mono">{types}</bdi>
+        </p>
+      )}
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it */}
       <section class="value scrolls" aria-label="Value" tabIndex={0}>
         {content}
@@ -151,6 +166,7 @@ interface EditorProps {
   readonly draft: Draft;
   onChange(draft: Draft): void;
   onCancel(): void;
+  /** May throw, and the editor shows why. */
   onReview(value: Uint8Array<ArrayBuffer>): void;
 }
 
