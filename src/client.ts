@@ -12,6 +12,6 @@ export type { GrantKeys, RoleGrant, RoleInfo, StoreAuth } from './client/types/a
 export type * from './client/types/lease_types.ts';
 export type * from './client/types/maintenance_types.ts';
 export type * from './client/types/store_types.ts';
-export { type ErrorCode, KvError } from './foundation/errors.ts';
+export { type ErrorCode, KvError, type ValueIssue } from './foundation/errors.ts';
 export type { TlsOptions } from './security/tls/tls_options.ts';
 export type { AdminAction } from './wire/commands/actions.ts';

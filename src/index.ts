@@ -18,7 +18,7 @@ export type {
   ReaderSnapshot,
 } from './embedded/threads/reader.ts';
 export type { ReaderFunction, ReaderThread } from './embedded/threads/reader_thread.ts';
-export { type ErrorCode, KvError } from './foundation/errors.ts';
+export { type ErrorCode, KvError, type ValueIssue } from './foundation/errors.ts';
 export { type Logger, silentLogger } from './foundation/observability/logger.ts';
 export { pinoLogger } from './foundation/observability/pino_logger.ts';
 export type { ConfigInput } from './foundation/settings/config.ts';

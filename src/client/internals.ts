@@ -6,7 +6,12 @@
 import { invalidArgument, type KvError } from '../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
 import type { Compare, DeleteOp, PutOp } from '../kv/model/command.ts';
-import type { ScanPageRequest, ScanPageResponse } from '../wire/messages/messages.ts';
+import type {
+  RangeRequest,
+  RangeResponse,
+  ScanPageRequest,
+  ScanPageResponse,
+} from '../wire/messages/messages.ts';
 import type { EntryCodec, StoreLimits } from './requests/operations.ts';
 import type { StoreCore } from './store_core.ts';
 import type { ChannelOptions } from './types/channel.ts';
@@ -40,6 +45,8 @@ export interface CommitGuard {
 }
 
 export interface TransactionInternals {
+  /** Set it to have the next attempt checked for calls that were not given the transaction. */
+  hasCollections: boolean;
   /** @throws KvError CLOSED */
   checkOpen(): void;
   readonly writes: { find(key: Uint8Array): PutOp | DeleteOp | undefined };
@@ -50,6 +57,7 @@ export interface TransactionInternals {
   /** Reads a stored key as the transaction sees it. */
   read(key: Uint8Array, options?: ChannelOptions): MaybePromise<StoredRecord | undefined>;
   scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse>;
+  range(request: RangeRequest, options: ChannelOptions): Promise<RangeResponse>;
   /** Whether a key exists after this transaction's writes, given the result of `stored`. */
   exists(key: Uint8Array, stored: StoredRecord | undefined): boolean;
   /** Once the function has returned, all steps read at once, and then their results write in order. */

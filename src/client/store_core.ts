@@ -20,6 +20,8 @@ import { KeyBuffer } from './requests/key_range.ts';
 import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
+import type { StoreTime } from './store_time.ts';
+import type { NestedWrites } from './transactions/nested_writes.ts';
 import type { Turns } from './transactions/turns.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
 import { SeenRevisions } from './types/seen_revisions.ts';
@@ -77,6 +79,10 @@ export class StoreCore implements ReadSource {
   counters: Counters | undefined;
   /** Created on the first conflict of a transaction. */
   turns: Turns | undefined;
+  /** Created on the first conflict of a transaction over a collection. */
+  nestedWrites: NestedWrites | undefined;
+  /** Created by the first layer that needs the store's time. */
+  time: StoreTime | undefined;
   /** Sees every command but a plain put, before it is sent. */
   onWrite: ((command: Command) => void) | undefined;
   /** A remote channel keeps a command's bytes, so their buffer cannot be reused. */

@@ -31,6 +31,11 @@ export function isPlain(value: unknown): value is Readonly<Fields> {
 
 export const isWrapped = (json: unknown): json is Readonly<Fields> => isObject(json) && json[MARK] === FORM;
 
+const WRAPPER_START = `{"${MARK}":`;
+/** A cheap test that holds for every wrapper that `wrapped` has made. */
+export const startsAsWrapper = (bytes: Uint8Array): boolean =>
+  String.fromCharCode(...bytes.subarray(0, WRAPPER_START.length)) === WRAPPER_START;
+
 /** Returns undefined unless the text is an ISO 8601 day, or a time with its zone. */
 export function dateOf(text: unknown): Date | undefined {
   const [whole, day, dayOfMonth] = (typeof text === 'string' && ISO_DATE.exec(text)) || [];

@@ -3,7 +3,7 @@
  */
 import { ServiceChannel } from '../api/service_channel.ts';
 import type { Timers } from '../foundation/ports.ts';
-import type { MaybePromise } from '../foundation/record.ts';
+import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
 import type { LocalService } from '../service/service.ts';
 
 export class EmbeddedChannel extends ServiceChannel {
@@ -16,5 +16,9 @@ export class EmbeddedChannel extends ServiceChannel {
 
   getValue(storedKey: Uint8Array): MaybePromise<Uint8Array | undefined> {
     return this.#service.getValue(storedKey);
+  }
+
+  borrow(storedKey: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
+    return this.#service.borrow(storedKey, revision);
   }
 }

@@ -98,6 +98,14 @@ export interface KvErrorOptions {
   /** Machine-readable context as plain JSON values, such as a file, offset, limit or leader hint. */
   readonly details?: Readonly<Record<string, string | number | boolean>>;
   readonly cause?: unknown;
+  readonly issues?: readonly ValueIssue[] | undefined;
+}
+
+/** One complaint about a value. */
+export interface ValueIssue {
+  /** The fields and positions that lead to the part. Empty for the whole value. */
+  readonly path: readonly (string | number)[];
+  readonly message: string;
 }
 
 /**
@@ -118,6 +126,8 @@ export class KvError extends Error {
   readonly retryable: boolean;
   readonly maybeApplied: boolean;
   readonly details: Readonly<Record<string, string | number | boolean>>;
+  /** All complaints of a `SCHEMA_VIOLATION`. */
+  declare readonly issues?: readonly ValueIssue[];
 
   constructor(code: ErrorCode, message: string, options: KvErrorOptions = {}) {
     super(shortened(message), options.cause === undefined ? undefined : { cause: options.cause });
@@ -125,6 +135,7 @@ export class KvError extends Error {
     this.retryable = ERROR_CODES[code][1];
     this.maybeApplied = options.maybeApplied ?? false;
     this.details = options.details ?? {};
+    if (options.issues !== undefined) this.issues = options.issues;
   }
 }
 

@@ -20,12 +20,19 @@ import { invalidArgument } from '../foundation/errors.ts';
 import { isObject } from '../foundation/is_object.ts';
 import { clear, drop, migrate } from './collections/bulk.ts';
 import { check } from './collections/check.ts';
-import { type Bounds, Finds } from './collections/finds.ts';
+import { Finds } from './collections/finds.ts';
 import type { PartsByIndex } from './collections/index_types.ts';
 import { byFields, type Declaration } from './collections/indexes.ts';
-import { below, bytesOf, MAX_PARTS, RecordId } from './collections/keys.ts';
+import { bytesOf, MAX_PARTS, RecordId } from './collections/keys.ts';
 import { keysOf, Link } from './collections/link.ts';
 import { fieldsOf, MAX_INDEXES } from './collections/registry.ts';
+import {
+  type Bounds,
+  type Selection,
+  selectBounds,
+  selectIds,
+  selectValue,
+} from './collections/selection.ts';
 import type {
   AnyId,
   Collection,
@@ -35,12 +42,23 @@ import type {
   IndexOptions,
   ListOptions,
   RecordEvent,
+  RecordScanOptions,
 } from './collections/types.ts';
 import { Upkeep, waitFor } from './collections/upkeep.ts';
-import { RECORD_CODEC, Validator } from './collections/validator.ts';
+import { decodeRecord, RECORD_CODEC, Validator } from './collections/validator.ts';
 import { Writes } from './collections/writes.ts';
 
-export type { IndexBounds, IndexPart, IndexValue } from './collections/index_types.ts';
+// A library's declarations must be able to name every type that the signatures of the calls leave unresolved.
+export type {
+  BoundsArgument,
+  IndexBounds,
+  IndexPart,
+  IndexValue,
+  PartBounds,
+  PartsByIndex,
+  RangeArgument,
+  ValueArgument,
+} from './collections/index_types.ts';
 export type {
   AnyId,
   CheckOptions,
@@ -51,6 +69,7 @@ export type {
   CollectionRecord,
   FindRangeOptions,
   Id,
+  IdBounds,
   IdPrefix,
   IndexInfo,
   IndexOptions,
@@ -61,7 +80,9 @@ export type {
   RecordCondition,
   RecordEntry,
   RecordEvent,
+  RecordInput,
   RecordPutOptions,
+  RecordScanOptions,
   RecordWatchOptions,
   StandardSchema,
 } from './collections/types.ts';
@@ -88,11 +109,25 @@ const INDEX = new KnownOptions<IndexOptions<unknown>>('an index', {
     accepts: (value) => typeof value === 'function',
   },
 });
-const LIST = { limit: wholeFrom(1), cursor: ANY, reverse: FLAG };
-const BOUNDS = { prefix: ANY, gte: ANY, gt: ANY, lt: ANY, lte: ANY };
+const MAX_ANY_OF = 1_000;
+const SCAN = { limit: wholeFrom(1), reverse: FLAG };
+const LIST = { ...SCAN, cursor: ANY };
+const PART_BOUNDS = {
+  gte: ANY,
+  gt: ANY,
+  lt: ANY,
+  lte: ANY,
+  startsWith: { allowed: 'text', accepts: (value: unknown) => typeof value === 'string' },
+  anyOf: {
+    allowed: `an array of at most ${MAX_ANY_OF} values`,
+    accepts: (value: unknown) => Array.isArray(value) && value.length <= MAX_ANY_OF,
+  },
+};
+const BOUNDS = { prefix: ANY, ...PART_BOUNDS };
 const ID_PREFIX = {
   prefix: { allowed: "an array with the first parts of ids, such as ['acme']", accepts: Array.isArray },
 };
+const ID_BOUNDS = { ...ID_PREFIX, ...PART_BOUNDS };
 const CONDITION = { ifRevision: wholeFrom(0) };
 
 function knownOptions(common: object, where: string) {
@@ -101,25 +136,28 @@ function knownOptions(common: object, where: string) {
   return {
     plain: known('this call'),
     put: known('put', { ttlMs: wholeFrom(0), ifAbsent: FLAG, ...CONDITION }),
+    putMany: known('putMany', { ttlMs: wholeFrom(0), ifAbsent: FLAG }),
     update: known('update', CONDITION),
     delete: known('delete', CONDITION),
-    list: known('list', { ...ID_PREFIX, ...LIST }),
-    count: known('count', ID_PREFIX),
+    list: known('list', { ...ID_BOUNDS, ...LIST }),
+    count: known('count', ID_BOUNDS),
+    scan: known('scan', { ...ID_BOUNDS, ...SCAN }),
+    scanIndex: known('scan', SCAN),
     find: known('find', LIST),
     findRange: known('findRange', { ...BOUNDS, ...LIST }),
-    check: known('check', { repair: FLAG }),
+    check: known('check', { repair: FLAG, schema: FLAG }),
     migrate: known('migrate', { name: { allowed: 'text', accepts: isName } }),
     watch: known('watch', { ...ID_PREFIX, fromRevision: wholeFrom(0) }),
-    clear: known('clear', ID_PREFIX),
+    clear: known('clear', ID_BOUNDS),
   };
 }
 const ALONE = knownOptions(CALL, '');
 const IN_TRANSACTION = knownOptions({}, ' in a transaction');
-const COUNTED = new KnownOptions('the range of count', BOUNDS);
+const RANGE = new KnownOptions('the range of count or scan', BOUNDS);
 
 type Untyped = Collection<unknown, unknown, string, unknown, AnyId>;
 type Calls = CollectionCalls<unknown, unknown, string, CallOptions, unknown, AnyId>;
-/** Lets the compiler infer what each index declares. */
+/** Lets the compiler infer what each index declares, where the options name their indexes. */
 interface Inferred<Out, By, Fields> {
   readonly indexes?:
     | ({
@@ -155,7 +193,8 @@ export function collection<
 >(
   store: AnyStore,
   name: string,
-  options?: CollectionOptions<In, Out, Index> & (unknown extends By ? unknown : Inferred<Out, By, Fields>),
+  options?: CollectionOptions<In, Out, Index> &
+    (unknown extends By ? unknown : string extends keyof By ? unknown : Inferred<Out, By, Fields>),
 ): Collection<In, Out, Index, PartsByIndex<Out, Index, By, Fields>>;
 export function collection(
   store: AnyStore,
@@ -198,8 +237,15 @@ export function collection(
       return { dropped: await upkeep.drop(checkedName(index, 'an index'), call) };
     },
     async check(input = {}) {
-      const { repair, ...call } = exact(ALONE.check, input);
-      return check(link, Boolean(repair), call);
+      const { repair, schema: comparesSchema, ...call } = exact(ALONE.check, input);
+      if (comparesSchema && schema === undefined)
+        throw invalidArgument(`this program has no schema for ${name} to check the records against`);
+      return check(
+        link,
+        Boolean(repair),
+        call,
+        comparesSchema ? (one) => validator.problemOf(one) : undefined,
+      );
     },
     async migrate(change, input = {}) {
       if (typeof change !== 'function')
@@ -216,13 +262,19 @@ export function collection(
       // `prefix: user?.tenant` must not clear all records.
       if ('prefix' in known && !known.prefix?.length)
         throw invalidArgument('the prefix is empty: omit it to clear all records');
-      const start =
-        link.keys.records + (known.prefix ? RecordId.checked(known.prefix, 'the prefix').encoded : '');
-      return { deleted: (await clear(link, below(start), known)).deleted };
+      const unset = Object.keys(PART_BOUNDS).find(
+        (bound) => bound in known && (Reflect.get(known, bound) ?? '') === '',
+      );
+      if (unset !== undefined)
+        throw invalidArgument(`${unset} is empty: omit it to clear without that bound`);
+      let deleted = 0;
+      for (const range of selectIds(link.keys, known).ranges)
+        deleted += (await clear(link, range, known)).deleted;
+      return { deleted };
     },
     drop: async (input = {}) => ({ deleted: await drop(link, upkeep, exact(ALONE.plain, input)) }),
     in(tx: AnyTransaction) {
-      transactionInternalsOf(tx);
+      transactionInternalsOf(tx).hasCollections = true;
       return callsOf(parts, tx.join(view));
     },
     withIds: () => handle as never,
@@ -293,23 +345,36 @@ function callsOf(
     return joined === undefined ? result : joined.tracked(result);
   }
 
+  /** Reads the arguments of a call that takes a value or bounds. */
+  function select(name: string, value: unknown): Selection {
+    const index = finds.index(name);
+    return isPlain(value) ? selectBounds(index, RANGE.check(value, true)) : selectValue(index, value);
+  }
+
   function count(
     first: unknown = NO_OPTIONS,
     value?: unknown,
     input: CallOptions = NO_OPTIONS,
   ): Promise<number> {
-    if (typeof first !== 'string')
-      // An option that is ignored may have been meant as a filter.
-      return call(known.plain, NO_OPTIONS, () => {
-        const options = known.count.check(first as IdPrefix, true);
-        return reader.count({ ...options, prefix: idPrefixOf(options) });
-      });
     return call(known.plain, input, (options) => {
-      const index = finds.index(first);
-      const range = isPlain(value)
-        ? finds.rangeOfBounds(index, COUNTED.check(value, true))
-        : finds.rangeOfValue(index, value);
-      return finds.count(joined, index, range, options);
+      if (typeof first === 'string') return finds.count(joined, select(first, value), options);
+      // An option that is ignored may have been meant as a filter.
+      const own = known.count.check(first as Bounds & CallOptions, true);
+      return finds.count(joined, selectIds(keys, own), own);
+    });
+  }
+
+  function scan(
+    first: unknown = NO_OPTIONS,
+    value?: unknown,
+    input: RecordScanOptions & CallOptions = NO_OPTIONS,
+  ): ReturnType<Finds['scan']> {
+    return withDeferredError(() => {
+      core.checkOpen();
+      if (typeof first === 'string')
+        return finds.scan(joined, select(first, value), known.scanIndex.check(input, true));
+      const own = known.scan.check(first as Bounds & RecordScanOptions, true, value);
+      return finds.scan(joined, selectIds(keys, own), own);
     });
   }
 
@@ -318,8 +383,8 @@ function callsOf(
       call(known.plain, input, (options) => {
         const key = keys.record(RecordId.checked(id));
         const decoded = (value: Uint8Array | undefined): unknown =>
-          value && validator.decode({ key: bytesOf(key), value });
-        if (joined !== undefined) return Promise.resolve(joined.read(bytesOf(key))).then(validator.decode);
+          value && decodeRecord({ key: bytesOf(key), value });
+        if (joined !== undefined) return Promise.resolve(joined.read(bytesOf(key))).then(decodeRecord);
         const value = link.value(key, options);
         return value instanceof Promise ? value.then(decoded) : decoded(value);
       }),
@@ -336,6 +401,22 @@ function callsOf(
           }
         );
       }),
+    getMany: (ids, input = NO_OPTIONS) =>
+      call(known.plain, input, (options) => {
+        if (!Array.isArray(ids)) throw invalidArgument('getMany takes an array of ids');
+        return reader.getMany(
+          Array.from(ids, (id) => [RecordId.checked(id).id].flat()),
+          options,
+        );
+      }),
+    putMany: (records, input = NO_OPTIONS) =>
+      call(known.putMany, input, async (options) => ({
+        written: await writes.putMany(joined, records, options),
+      })),
+    deleteMany: (ids, input = NO_OPTIONS) =>
+      call(known.plain, input, async (options) => ({
+        deleted: await writes.deleteMany(joined, ids, options),
+      })),
     put: (id, value, input = NO_OPTIONS) =>
       call(known.put, input, async (options) => {
         const checked = RecordId.checked(id);
@@ -355,29 +436,24 @@ function callsOf(
         deleted: await writes.delete(joined, RecordId.checked(id), options),
       })),
     count,
+    scan,
     list: (input = {}) =>
-      call(known.list, input, async (options) => {
-        const { entries, cursor } = await reader.page({ ...options, prefix: idPrefixOf(options) });
-        return { entries: entries.map(({ key, value }) => ({ id: idOfKey(key), value })), cursor };
-      }),
+      call(known.list, input, (options) => finds.page(joined, selectIds(keys, options), options)),
     findOne: (name, value, input = NO_OPTIONS) =>
       call(known.plain, input, (options) => {
         const index = finds.index(name);
-        const range = finds.rangeOfValue(index, value);
-        const first = async () =>
-          (await finds.page(joined, index, range, { ...options, limit: 1 })).entries[0];
-        const found = joined === undefined ? finds.lookUp(index, range, options) : undefined;
+        const selection = selectValue(index, value);
+        const first = async () => (await finds.page(joined, selection, { ...options, limit: 1 })).entries[0];
+        const found = joined === undefined ? finds.lookUp(index, selection, options) : undefined;
         return found instanceof Promise ? found.then((one) => one ?? first()) : (found ?? first());
       }),
     find: (name, value, input = NO_OPTIONS) =>
-      call(known.find, input, (options) => {
-        const index = finds.index(name);
-        return finds.page(joined, index, finds.rangeOfValue(index, value), options);
-      }),
+      call(known.find, input, (options) =>
+        finds.page(joined, selectValue(finds.index(name), value), options),
+      ),
     findRange: (name: string, input: Bounds & ListOptions & CallOptions = {}) =>
-      call(known.findRange, input, (options) => {
-        const index = finds.index(name);
-        return finds.page(joined, index, finds.rangeOfBounds(index, options), options);
-      }),
+      call(known.findRange, input, (options) =>
+        finds.page(joined, selectBounds(finds.index(name), options), options),
+      ),
   };
 }

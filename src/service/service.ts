@@ -8,7 +8,7 @@
 
 import { KvError } from '../foundation/errors.ts';
 import type { Span, TraceContext } from '../foundation/observability/tracing/tracer.ts';
-import type { MaybePromise } from '../foundation/record.ts';
+import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
 import type {
   Alarm,
   AlarmCommand,
@@ -251,6 +251,12 @@ export interface LocalService extends Service {
    * @throws KvError
    */
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined>;
+  /**
+   * Like `getValue`, at a revision that this node has applied. A record that is returned at once is valid only
+   * until the next call.
+   * @throws KvError COMPACTED
+   */
+  borrow(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined>;
 }
 
 /** A snapshot streamed in chunks (docs/internals/formats/snapshot.md). */

@@ -15,7 +15,7 @@ import { type Block, ROOT } from './blocks.ts';
 
 const LIMIT_MS = 30_000;
 /** The other packages that the pages import. */
-const LIBRARIES = [
+export const LIBRARIES = [
   '@fastify',
   'express',
   'express-rate-limit',
@@ -29,10 +29,10 @@ const LIBRARIES = [
 export const isProgram = ({ language }: Block): boolean => language === 'ts' || language === 'js';
 
 /** A block that starts with a file name is a module that another program runs. */
-const moduleNameOf = ({ text }: Block): string | undefined => /^\/\/ (\S+\.js)\b/.exec(text)?.[1];
+export const moduleNameOf = ({ text }: Block): string | undefined => /^\/\/ (\S+\.js)\b/.exec(text)?.[1];
 
 /** Returns the imports and declarations that a snippet assumes from earlier in its page. */
-function prelude(text: string): string {
+export function prelude(text: string): string {
   const lines: string[] = [];
   const imported = /import \{ (.*?) \} from 'kvorum(?:\/client)?'/.exec(text)?.[1]?.split(', ') ?? [];
   const others = ['connect', 'KvError', 'open'].filter(
@@ -41,7 +41,7 @@ function prelude(text: string): string {
   lines.push(`import { ${others.join(', ')} } from 'kvorum';`);
   if (!/const store\b/.test(text))
     lines.push("const store = await connect({ endpoints: ['127.0.0.1:7400'] });");
-  if (text.includes('await work(')) lines.push('const work = async () => undefined;');
+  if (text.includes('await work(')) lines.push('const work = async (..._: unknown[]) => undefined;');
   // An observer would run forever.
   if (text.includes('.observe()')) lines.push('setTimeout(() => process.exit(), 1_500);');
   return lines.join('\n');

@@ -217,4 +217,31 @@ test('works beside a program of release 0.3.0 on the same collection', async () 
   assert.is(await codeOf(old.put(5, { email: 'd' })), 'fine');
 });
 
+test('takes the cursors of a program of release 0.4.0, and gives it those of lists and values', async () => {
+  const { index } = unpackProgram('0.4.0');
+  const earlier = await import(pathToFileURL(index).href);
+  await using oldStore = await earlier.connect({ endpoints: [lab.server.tcp] });
+  const { collection: oldCollection } = await import(new URL('./collections.js', pathToFileURL(index)).href);
+  const indexes = { email: { unique: true }, tag };
+  const old = oldCollection(oldStore.withPrefix('paged/'), 'users', { indexes });
+  const next = release(lab.client.withPrefix('paged/'), indexes);
+  for (const id of [1, 2]) await old.put(['a', id], { email: `e${id}`, tags: ['t'] });
+  const calls = [
+    (users: typeof next, page: object) => users.findRange('email', { gte: 'e', ...page }),
+    (users: typeof next, page: object) => users.list(page),
+    (users: typeof next, page: object) => users.list({ prefix: ['a'], ...page }),
+    (users: typeof next, page: object) => users.find('tag', 't', page),
+  ];
+  for (const [at, call] of calls.entries())
+    for (const [from, to] of at === 0
+      ? [[old, next]]
+      : [
+          [old, next],
+          [next, old],
+        ])
+      assert.equal(await idsOf<unknown>(call(to, { cursor: (await call(from, { limit: 1 })).cursor })), [
+        ['a', 2],
+      ]);
+});
+
 test.run();

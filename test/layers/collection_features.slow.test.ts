@@ -185,7 +185,10 @@ testBoth(
       if (id === crashesAt) throw new Error('crashed');
       return { ...user, n: user.n + 1 };
     };
-    assert.is(await users.migrate(step).catch(({ message }) => message), 'crashed');
+    assert.is(
+      await users.migrate(step).catch(({ message }) => message),
+      'crashed (the migration has stopped at the record 450)',
+    );
     crashesAt = -1;
     const visit = async (id: number) => {
       for (let i = 0; i < 20; i++) await users.update(id, (user) => ({ ...user!, visits: user!.visits + 1 }));

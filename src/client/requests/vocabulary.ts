@@ -92,11 +92,9 @@ const SYNONYMS: readonly Row[] = [
   ],
   ['selection', 'gt after startAfter exclusiveStartKey exclusiveStart'],
   ['selection', 'lte le endAt inclusive inclusiveEnd'],
-  [
-    'selection',
-    `prefix withPrefix keyPrefix startsWith beginsWith recursive recurse match pattern glob namespace range
-     prefixBase64`,
-  ],
+  ['selection', `prefix withPrefix keyPrefix recursive recurse namespace range prefixBase64`],
+  ['selection', 'startsWith beginsWith match pattern glob like prefix'],
+  ['selection', 'anyOf oneOf in $in ids'],
   ['selection', 'key keys keyBase64'],
   ['limit', 'limit count take first last top size maxResults maxCount'],
   [

@@ -2,10 +2,7 @@
  * One run of a transaction's function: serves its reads from one snapshot and its own writes, notes what it
  * read, and commits if none of that has changed.
  *
- * Invariants:
- * - The first answer to a linearizable read fixes the snapshot. A read that was sent beside it is repeated at
- *   the snapshot, unless its answer holds there too.
- * - Every key and range that a result depends on is compared in the commit.
+ * Invariant: every key and range that a result depends on is compared in the commit.
  */
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
@@ -37,10 +34,10 @@ import type { ReadSource, StoreCore } from '../store_core.ts';
 import { KeyRequest } from '../store_reads.ts';
 import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
+import { type CallOptionsOf, LATEST, Snapshot } from './snapshot.ts';
 import type { Footprint } from './turns.ts';
 import { mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
 
-const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 const IGNORE = (): void => undefined;
 const MAX_RANGE_BYTES = 64 * 1024 * 1024;
 const MAX_RECHECKED_KEYS = 500;
@@ -64,8 +61,11 @@ export class Attempt implements ReadSource, TransactionInternals {
   isOutdated = false;
   /** The revision of the commit, if it wrote something and had no guards. */
   revision = 0;
-  readonly #callOptions: (own?: ChannelOptions) => ChannelOptions;
-  #snapshot: ReadOptions | undefined;
+  /** A collection has joined it, or runs the application's function in it. */
+  hasCollections = false;
+  /** What is read from here directly is not compared in the commit. */
+  readonly snapshot: Snapshot;
+  readonly #callOptions: CallOptionsOf;
   /** May repeat a key. A transaction that writes nothing need not pay for finding out. */
   readonly #readKeys: Compare[] = [];
   readonly #readRanges: StoredRange[] = [];
@@ -77,10 +77,10 @@ export class Attempt implements ReadSource, TransactionInternals {
   #guards: CommitGuard[] | undefined;
   #hasEnded = false;
 
-  /** @param callOptions Adds the transaction's signal and remaining time to those of a call. */
-  constructor(core: StoreCore, callOptions: (own?: ChannelOptions) => ChannelOptions) {
+  constructor(core: StoreCore, callOptions: CallOptionsOf) {
     this.core = core;
     this.#callOptions = callOptions;
+    this.snapshot = new Snapshot(core, callOptions);
   }
 
   observeRevision(): void {}
@@ -193,9 +193,7 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   /** Reads a key from the snapshot, without this transaction's writes. */
   stored(key: Uint8Array, options?: ChannelOptions): MaybePromise<StoredRecord | undefined> {
-    const response = this.#atSnapshot((at) =>
-      this.core.channel.get(new KeyRequest(key, at), this.#callOptions(options)),
-    );
+    const response = this.snapshot.get(key, options);
     const note = ({ record }: GetResponse): MaybePromise<StoredRecord | undefined> => {
       this.#readKeys.push(revisionCompare(key, record?.modRevision ?? 0));
       return record !== undefined && this.#isDue(record)
@@ -229,9 +227,7 @@ export class Attempt implements ReadSource, TransactionInternals {
     const { reverse, limit } = request;
     const rest = { ...request, end: request.end ?? USER_SPACE_END };
     for (;;) {
-      const page = await this.#atSnapshot((at) =>
-        this.core.channel.scan({ ...rest, ...at }, this.#callOptions(options)),
-      );
+      const page = await this.snapshot.scan(rest, options);
       const due = page.records.find((record) => this.#isDue(record));
       if (due !== undefined) await this.#checkExpiry(due);
       const covered = upTo(rest, reverse, page.more ? page.records.at(-1) : undefined);
@@ -289,31 +285,14 @@ export class Attempt implements ReadSource, TransactionInternals {
       throw invalidArgument('a transaction reads its own snapshot: remove level, revision and atTimeMs');
   }
 
-  #atSnapshot<R extends { readonly revision: number; readonly record?: StoredRecord | undefined }>(
-    read: (at: ReadOptions) => MaybePromise<R>,
-  ): MaybePromise<R> {
-    if (this.#snapshot !== undefined) return read(this.#snapshot);
-    const fix = (response: R): MaybePromise<R> => {
-      const { revision, record } = response;
-      this.core.observeRevision(revision);
-      this.#snapshot ??= { level: 'sequential', revision, minRevision: revision };
-      const own = this.#snapshot.revision;
-      const holds = revision === own || (revision > own && record !== undefined && record.modRevision <= own);
-      return holds ? response : read(this.#snapshot);
-    };
-    const response = read(LATEST);
-    return response instanceof Promise ? response.then(fix) : fix(response);
-  }
-
   #isDue({ expiresAtMs }: StoredRecord): boolean {
     return expiresAtMs !== 0 && expiresAtMs <= this.core.ports.clock.wallMs();
   }
 
-  /** A snapshot shows an expired key until it is deleted, which a linearizable read does at once. */
-  async #checkExpiry({ key }: StoredRecord): Promise<void> {
-    const { record } = await this.core.channel.get({ key, ...LATEST }, this.#callOptions());
+  async #checkExpiry(record: StoredRecord): Promise<void> {
+    const isGone = await this.snapshot.isGone(record);
     // A page that a scan has prefetched may arrive during the commit, which must not be repeated then.
-    if (record === undefined && !this.#hasEnded) this.isOutdated = true;
+    if (isGone && !this.#hasEnded) this.isOutdated = true;
   }
 
   end(): void {
@@ -361,7 +340,11 @@ export class Attempt implements ReadSource, TransactionInternals {
     const compares = [...this.#distinctReads().values()];
     for (const { start, end } of mergedRanges(this.#readRanges)) {
       if (compareKeys(start, end) < 0)
-        compares.push({ ...revisionCompare(start, this.#snapshot!.revision), end, target: 'unchangedSince' });
+        compares.push({
+          ...revisionCompare(start, this.snapshot.at!.revision),
+          end,
+          target: 'unchangedSince',
+        });
     }
     const success = this.writes.operations();
     checkCount(Math.max(compares.length, success.length), core.limits);

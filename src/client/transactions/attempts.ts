@@ -7,11 +7,13 @@ import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { cancelled } from '../requests/call_options.ts';
+import { keyText } from '../requests/key_range.ts';
 import { NO_OPTIONS, type StoreCore } from '../store_core.ts';
 import { streamSignal } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { TransactionOptions } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
+import { findRead, NestedWrites } from './nested_writes.ts';
 import { type Turn, Turns } from './turns.ts';
 
 const DEFAULT_ATTEMPTS = 64;
@@ -44,6 +46,9 @@ export async function runAttempts<T>(
   };
   let turn: Turn | undefined;
   let turnMs: number | undefined;
+  const enclosing = core.nestedWrites?.enclosing;
+  /** The keys that the function has written through other transactions, if it is being followed. */
+  let nested: Uint8Array[] | undefined;
   for (let attempts = 1, compacted = 0, losses = 0; ; attempts++) {
     const attempt = new Attempt(core, callOptions);
     let limit: { cancel(): void } | undefined;
@@ -53,16 +58,22 @@ export async function runAttempts<T>(
       limit = turn && timers.after(turnMs!, turn.end);
       core.checkOpen();
       callOptions();
-      const result = await attempt.resultOf(work(attempt));
+      const result = await (nested === undefined
+        ? attempt.resultOf(work(attempt))
+        : core.nestedWrites!.follow(nested, () => attempt.resultOf(work(attempt))));
       attempt.end();
       const { turns } = core;
-      if (turn === undefined && turns !== undefined && !turns.isEmpty) {
+      // The enclosing transaction holds a turn, and waits for this one.
+      if (turn === undefined && enclosing === undefined && turns !== undefined && !turns.isEmpty) {
         const { footprint } = attempt;
         const others = turns.spoiledBy(footprint.writes);
         gaveWay = others !== undefined && attempts < maxAttempts && turns.overwrites(footprint);
         if (others !== undefined && !gaveWay) await waitFor(core, others, callOptions());
       }
-      if (!gaveWay && (await attempt.commit())) return result;
+      if (!gaveWay && (await attempt.commit())) {
+        enclosing?.push(...attempt.writes.keys);
+        return result;
+      }
     } catch (error) {
       attempt.end();
       if (error instanceof KvError && error.code === 'COMPACTED' && !error.maybeApplied) {
@@ -72,7 +83,11 @@ export async function runAttempts<T>(
       limit?.cancel();
       turn?.end();
     }
+    const spoiled = nested && findRead(nested, attempt.footprint);
+    if (spoiled !== undefined) throw conflictWithItself(spoiled, attempts);
     if (attempts >= maxAttempts) throw await conflict(attempt, attempts);
+    nested = attempt.hasCollections ? [] : undefined;
+    if (nested !== undefined) core.nestedWrites ??= new NestedWrites();
     turnMs ??= TURN_MS + TURN_FACTOR * (clock.monotonicMs() - startMs);
     // A turn does not hold back other processes, or writes outside transactions.
     if (turn !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
@@ -106,6 +121,15 @@ async function conflict(attempt: Attempt, attempts: number): Promise<KvError> {
     'CONFLICT',
     `the transaction conflicted with ${what} in each of ${attempts} attempts; ${advice}`,
     { details: { attempts, keys: keys.join(', ') } },
+  );
+}
+
+function conflictWithItself(key: Uint8Array, attempts: number): KvError {
+  const keys = keyText(key);
+  return new KvError(
+    'CONFLICT',
+    `the transaction conflicted with a write of its own function to ${keys}, which took effect outside it; it must write through tx, as in collection.in(tx)`,
+    { details: { attempts, keys } },
   );
 }
 

@@ -4,7 +4,7 @@
  */
 
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
-import type { MaybePromise } from '../../foundation/record.ts';
+import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { AnswerOf, ArgumentsOf, ClientCall } from '../../service/calls.ts';
 import type {
@@ -60,6 +60,8 @@ export interface Channel {
   getValue?(storedKey: Uint8Array, level: ReadLevel): MaybePromise<Uint8Array | undefined>;
   /** True if `getValue` serves every level and respects `seen`. Otherwise it serves only `linearizable`. */
   readonly getsValueAtAnyLevel?: boolean;
+  /** Like `getValue`, at a revision. A record that is returned at once is valid only until the next call. */
+  borrow?(storedKey: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined>;
   /** The caller owns the returned records. */
   get(request: GetRequest, options: ChannelOptions): MaybePromise<GetResponse>;
   scan(request: ScanPageRequest, options: ChannelOptions): MaybePromise<ScanPageResponse>;

@@ -7,17 +7,17 @@
 import { nothingReturned } from '../../client/internals.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
-import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { invalidArgument } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { parseRecord } from '../../wire/queue/job_keys.ts';
-import { detailOf } from './indexes.ts';
 import { below, bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
-import type { Link } from './link.ts';
+import { evenIfFull, type Link } from './link.ts';
 import type { Change } from './rules.ts';
+import { stoppedAt } from './stopped_at.ts';
 import type { AnyId, MigrateOptions, MigrateResult } from './types.ts';
 import type { Upkeep } from './upkeep.ts';
-import type { Validator } from './validator.ts';
-import { evenIfFull, type Writes } from './writes.ts';
+import { decodeRecord, type Validator } from './validator.ts';
+import type { Writes } from './writes.ts';
 
 /** Deletes records up to the one that is last at the start, so that writers cannot keep it running. */
 export async function clear(
@@ -145,11 +145,11 @@ async function runMigration(
     for (const [at, old] of olds.entries()) {
       if (old === undefined) continue;
       const id = ids[at]!;
-      const input = await change(validator.decode(old), id.id);
       const next = await (async () => {
+        const input = await change(decodeRecord(old), id.id);
         if (input === undefined) throw nothingReturned();
         return validator.updated(old, input, true);
-      })().catch((error: unknown) => Promise.reject(stoppedAt(id, error)));
+      })().catch((error: unknown) => Promise.reject(stoppedAt(error, 'the migration', id)));
       if (compareKeys(next.bytes, old.value) !== 0) changes.push({ id, stored: next, keepsTtl: true });
     }
     await writes.apply(tx, changes);
@@ -170,13 +170,4 @@ async function runMigration(
     return { more: page.more, done };
   }, options);
   return result;
-}
-
-function stoppedAt(id: RecordId, cause: unknown): unknown {
-  if (!(cause instanceof KvError)) return cause;
-  const details = { ...cause.details, id: detailOf(id) };
-  return new KvError(cause.code, `the migration has stopped at the record ${id.json}: ${cause.message}`, {
-    cause,
-    details,
-  });
 }

@@ -20,7 +20,13 @@ const MAX_LISTED_PROBLEMS = 1_000;
 type Finding = Omit<IndexProblem, 'repaired'>;
 type Report = (findings: readonly Finding[]) => void;
 
-export async function check(link: Link, repair: boolean, options: CallOptions): Promise<CheckResult> {
+/** @param problemOf Compares a record with the schema. */
+export async function check(
+  link: Link,
+  repair: boolean,
+  options: CallOptions,
+  problemOf?: (record: StoredRecord) => Promise<string | undefined>,
+): Promise<CheckResult> {
   const { keys } = link;
   const { live } = await link.transaction((tx) => link.indexes(tx), options);
   const checked = live.filter(({ isReady, computable }) => isReady && computable !== undefined);
@@ -48,6 +54,17 @@ export async function check(link: Link, repair: boolean, options: CallOptions): 
           return record === undefined ? [] : checkRecord(plan, facts, ready, id, record);
         });
       });
+      for (const record of problemOf ? await Promise.all(records.map(({ key }) => tx.read(key))) : []) {
+        const id = record && idAfter(keys.records, record.key);
+        const problem = id && storedValueOf(record) !== undefined ? await problemOf!(record!) : undefined;
+        if (problem !== undefined)
+          findings.push({
+            kind: 'invalid',
+            index: undefined,
+            id: id!.id,
+            message: `the record ${id!.json}: ${problem}`,
+          });
+      }
       return () => {
         counts.records += records.length;
         report(findings);

@@ -7,6 +7,10 @@ export type IndexPart = IndexValue | bigint | Date;
 type Leaf = IndexPart | null | undefined | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>;
 type ItemOf<T> = T extends readonly (infer Item)[] ? Item : T extends ReadonlySet<infer Item> ? Item : T;
 
+type Named<T> = { [Name in keyof T as string extends Name ? never : Name]: T[Name] };
+/** The fields that `T` names, as a loose schema does beside "any other". If it names none, all count. */
+type Declared<T> = string extends keyof T ? ([keyof Named<T>] extends [never] ? T : Named<T>) : T;
+
 /** The fields of `T` and the dotted paths into it. Any text may follow the third level. */
 export type PathOf<T, Levels extends unknown[] = []> = unknown extends T
   ? string
@@ -22,17 +26,16 @@ export type PathOf<T, Levels extends unknown[] = []> = unknown extends T
             | `${number}`
             | `${number}.${string}`
             | (Item extends readonly unknown[] ? string : PathOf<Item, Levels>)
-        : {
-            [Name in keyof T & (string | number)]:
-              | `${Name}`
-              | `${Name}.${PathOf<T[Name], [...Levels, Name]>}`;
-          }[keyof T & (string | number)];
+        : PathOfFields<Declared<T>, Levels>;
+type PathOfFields<T, Levels extends unknown[]> = {
+  [Name in keyof T & (string | number)]: `${Name}` | `${Name}.${PathOf<T[Name], [...Levels, Name]>}`;
+}[keyof T & (string | number)];
 
 type FieldOf<T, Name> = unknown extends T
   ? unknown
   : T extends unknown
-    ? Name extends keyof T
-      ? T[Name]
+    ? Name extends keyof Declared<T>
+      ? Declared<T>[Name]
       : T extends readonly (infer Item)[]
         ? Name extends `${number}`
           ? Item
@@ -85,19 +88,72 @@ type Prefixes<T> = T extends readonly [...infer Before, unknown]
 type FirstOf<T> = T extends readonly unknown[] ? T[0] : never;
 
 /** What a find takes: a value, or the first parts of a compound one. */
-export type ValueIn<Parts, Name> = FirstOf<PartsIn<Parts, Name>> | Prefixes<PartsIn<Parts, Name>>;
+type ValueIn<Parts, Name> = FirstOf<PartsIn<Parts, Name>> | Prefixes<PartsIn<Parts, Name>>;
 
-export interface IndexBounds<Bound = IndexPart, Prefix = readonly IndexPart[]> {
-  /** The first parts of a compound value. The bounds apply to the next part. */
-  readonly prefix?: Prefix | undefined;
+/** Conditions on one part of an index value or an id. All of them must hold. */
+export interface PartBounds<Bound> {
   readonly gte?: Bound | undefined;
   readonly gt?: Bound | undefined;
   readonly lt?: Bound | undefined;
   readonly lte?: Bound | undefined;
+  /** The part is text that begins with this. */
+  readonly startsWith?: string | undefined;
+  /** The part is one of up to 1,000 values. A record that has several of them appears once. */
+  readonly anyOf?: readonly Bound[] | undefined;
+}
+export interface IndexBounds<Bound = IndexPart, Prefix = readonly IndexPart[]> extends PartBounds<Bound> {
+  /** The first parts of a compound value. The bounds apply to the next part. */
+  readonly prefix?: Prefix | undefined;
 }
 type BoundsOf<T> = T extends readonly [...infer Before, infer Last]
   ? Before extends []
     ? IndexBounds<Last, readonly []>
     : (IndexBounds<Last, Readonly<Before>> & { readonly prefix: unknown }) | BoundsOf<Before>
   : IndexBounds<FirstOf<T>, Readonly<T>>;
-export type BoundsIn<Parts, Name> = BoundsOf<PartsIn<Parts, Name>>;
+type BoundsIn<Parts, Name> = BoundsOf<PartsIn<Parts, Name>>;
+
+/** Accepts anything, and lets the compiler infer `Given` from the argument. */
+type Capture<Given> = unknown extends Given ? Given : unknown;
+/**
+ * Includes true if a `Given` may or may not be a `Part`, as `string | number` may be a string.
+ *
+ * The first test must not mention `Part`. The compiler compares methods with `any` for `Given`, so `Parts`
+ * drops out, and a collection with typed indexes is assignable to one without.
+ */
+type IsWider<Given, Part> = IndexValue extends Given
+  ? true
+  : Part extends Widened<Given>
+    ? Widened<Given> extends Widened<Part>
+      ? false
+      : true
+    : false;
+type BoundIn<Given> = keyof Given & keyof PartBounds<never>;
+/** Like `IsWider`, for `Given` itself or any of its bounds. */
+type IsAnyWider<Given, Part> =
+  | IsWider<Given, Part>
+  | { [Bound in BoundIn<Given>]: IsWider<ItemOf<Given[Bound]>, Part> }[BoundIn<Given>];
+/**
+ * An argument of the type `Given` must be an `Exact`, or only a `Loose` if its type cannot show that it is
+ * wrong. Generic code gets `Loose` too, because element 0 of an unresolved condition accepts either branch.
+ */
+type Checked<Given, Undecided, Exact, Loose> = Capture<Given> &
+  (true extends Undecided ? [Loose] : [Exact])[0];
+type AnyValue = IndexPart | readonly IndexPart[];
+
+/** A value of the index `Name`. `Given` is the type of the argument. */
+export type ValueArgument<Parts, Name, Given> = Checked<
+  Given,
+  IsWider<Given, FirstOf<PartsIn<Parts, Name>>>,
+  ValueIn<Parts, Name>,
+  AnyValue
+>;
+/** Bounds of the index `Name`, among other `Options`. */
+export type BoundsArgument<Parts, Name, Given, Options> = Options &
+  Checked<Given, IsAnyWider<Given, ItemOf<PartsIn<Parts, Name>>>, BoundsIn<Parts, Name>, IndexBounds>;
+/** A value or bounds of the index `Name`. */
+export type RangeArgument<Parts, Name, Given> = Checked<
+  Given,
+  IsAnyWider<Given, ItemOf<PartsIn<Parts, Name>>>,
+  ValueIn<Parts, Name> | BoundsIn<Parts, Name>,
+  AnyValue | IndexBounds
+>;

@@ -49,7 +49,7 @@ const TYPE_RANGES: Readonly<Record<string, KeyRange>> = {
   Date: { start: '\x01D', end: '\x01E' },
 };
 
-const isMissing = (part: unknown): boolean => part === undefined || part === null;
+export const isMissing = (part: unknown): boolean => part === undefined || part === null;
 const tooMany = (count: number): KvError =>
   invalidArgument(`it has ${count} values, allowed: at most ${MAX_VALUES}`);
 

@@ -2,7 +2,6 @@
  * The keys of a collection, below `['collection', name]` (docs/internals/formats/collection.md).
  *
  *     ['backfill', index]              the last id that the backfill has covered, or null
- *     ['clock']                        null, for a millisecond
  *     ['index', index, ...value]       id, in a unique index
  *     ['index', index, ...value, id]   id, in a plain index
  *     ['indexes']                      the registry (registry.ts)

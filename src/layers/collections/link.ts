@@ -10,14 +10,13 @@ import { readOptionsOf } from '../../client/requests/ranges.ts';
 import { NO_OPTIONS, type StoreCore, TRANSIENT } from '../../client/store_core.ts';
 import { KeyRequest } from '../../client/store_reads.ts';
 import { PAGE_BYTES } from '../../client/store_streams.ts';
+import { StoreTime } from '../../client/store_time.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
-import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
-import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import type { Declaration } from './indexes.ts';
 import { below, bytesOf, CollectionKeys, type KeyRange } from './keys.ts';
@@ -29,7 +28,6 @@ export type Tx = TransactionInternals;
 export const LATEST = readOptionsOf({});
 /** The store takes only deletes. */
 export const FULL = ['NO_SPACE', 'ALARM_NO_SPACE', 'QUOTA_EXCEEDED'];
-const CLOCK_REUSE_MS = 250;
 const BATCH_RECORDS = 200;
 /** A batch that conflicts this often is halved, so that busy writers cannot starve it. */
 const BATCH_ATTEMPTS = 2;
@@ -61,13 +59,11 @@ class TransactionFacts implements Facts {
   readonly #link: Link;
   readonly #tx: Tx;
   readonly #known = new Map<string, StoredRecord | undefined>();
-  readonly #beganAtMs: number;
-  #storeMs: number | undefined;
+  #hasAskedTime = false;
 
   constructor(link: Link, tx: Tx) {
     this.#link = link;
     this.#tx = tx;
-    this.#beganAtMs = link.core.ports.clock.wallMs();
   }
 
   read(key: string): StoredRecord | undefined {
@@ -84,15 +80,14 @@ class TransactionFacts implements Facts {
     this.#known.set(key, record);
   }
 
-  ttlOf({ expiresAtMs, modRevision }: StoredRecord): number {
+  ttlOf({ key, expiresAtMs, modRevision }: StoredRecord): number {
     if (expiresAtMs === 0) return 0;
-    if (this.#storeMs === undefined) {
-      this.#storeMs = 0;
-      this.pending.push(this.#link.storeMs().then((ms) => (this.#storeMs = ms)));
-    }
-    // A transaction dates its own writes by the local clock.
-    const fromMs = modRevision === 0 ? Math.min(this.#beganAtMs, this.#storeMs) : this.#storeMs;
-    return Math.max(1, Math.ceil(expiresAtMs - fromMs));
+    const own = modRevision === 0 ? this.#tx.writes.find(key) : undefined;
+    if (own?.type === 'put' && !own.keepTtl) return own.ttlMs;
+    const time = StoreTime.of(this.#link.core);
+    if (!this.#hasAskedTime && !time.isSynced) this.pending.push(time.sync());
+    this.#hasAskedTime = true;
+    return this.pending.length > 0 ? 1 : Math.max(1, Math.ceil(expiresAtMs - time.earliestMs()));
   }
 }
 
@@ -101,7 +96,6 @@ export class Link {
   readonly limits: StoreLimits;
   readonly keys: CollectionKeys;
   readonly registry: Registry;
-  #clock: { readonly storeMs: number; readonly askedAtMs: number } | undefined;
 
   constructor(core: StoreCore, keys: CollectionKeys, declared: ReadonlyMap<string, Declaration> = new Map()) {
     this.core = core;
@@ -187,10 +181,15 @@ export class Link {
   /**
    * Commits batches until one returns false. A batch that is too large or too contested is halved.
    * @param step Gets the number of keys to take. Its `done` runs once the batch is committed.
+   * @param joined The application's transaction, which then takes all batches.
    */
   async inBatches(
     step: (tx: Attempt, size: number) => Promise<{ readonly more: boolean; done?(): void }>,
     { signal, timeoutMs }: CallOptions = NO_OPTIONS,
+    {
+      joined,
+      halvesOn = [],
+    }: { readonly joined?: Tx | undefined; readonly halvesOn?: readonly string[] } = {},
   ): Promise<void> {
     const { clock, timers } = this.core.ports;
     const startMs = clock.monotonicMs();
@@ -199,16 +198,18 @@ export class Link {
       // A conflict means that a record or another program has made progress.
       const maxAttempts = size === 1 ? Number.MAX_SAFE_INTEGER : BATCH_ATTEMPTS;
       try {
-        const batch = await runAttempts(this.core, (tx) => step(tx, size), {
-          signal,
-          timeoutMs: leftMs,
-          maxAttempts,
-        });
+        const batch = await (joined === undefined
+          ? runAttempts(this.core, (tx) => step(tx, size), { signal, timeoutMs: leftMs, maxAttempts })
+          : joined.exclusively(() => step(joined as Attempt, size)));
         batch.done?.();
         if (!batch.more) return;
         size = Math.min(BATCH_RECORDS, size + Math.ceil(size / 8));
       } catch (error) {
-        if (size === 1 || !hasCode(error, 'CONFLICT', 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS'))
+        if (
+          size === 1 ||
+          !hasCode(error, 'CONFLICT', 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS', ...halvesOn) ||
+          error.maybeApplied
+        )
           throw error;
         size = Math.ceil(size / 2);
       }
@@ -259,34 +260,12 @@ export class Link {
     const response = core.channel.get(new KeyRequest(bytesOf(key), LATEST), options);
     return response instanceof Promise ? response.then(taken) : taken(response);
   }
+}
 
-  /** Returns the store's time at a recent moment, however wrong this process's clock is. */
-  async storeMs(): Promise<number> {
-    const { core } = this;
-    const askedAtMs = core.ports.clock.monotonicMs();
-    if (this.#clock !== undefined && askedAtMs - this.#clock.askedAtMs <= CLOCK_REUSE_MS)
-      return this.#clock.storeMs;
-    const plan = new Plan(this.keys, { read: () => undefined, ttlOf: () => 0 }, this.limits);
-    const key = this.keys.key('clock');
-    plan.put(key, Buffer.from('null'), { ttlMs: 1, lease: 0n });
-    const read = {
-      type: 'range',
-      key: bytesOf(key),
-      end: undefined,
-      revision: 0,
-      ...PLAIN_SELECTION,
-    } as const;
-    const probe = {
-      type: 'txn',
-      id: NO_WRITE_ID,
-      compares: [],
-      success: [...plan.writes, read],
-      failure: [],
-    } as const;
-    const [found] = core
-      .accept('txn', await core.write(probe, NO_OPTIONS))
-      .results.filter((one) => one.type === 'range');
-    this.#clock = { storeMs: found!.records[0]!.expiresAtMs - 1, askedAtMs };
-    return this.#clock.storeMs;
-  }
+/** Deletes again without marks if the store has no room for them. */
+export function evenIfFull<T>(remove: (withoutMarks: boolean) => Promise<T>): Promise<T> {
+  return remove(false).catch((error: unknown) => {
+    if (!hasCode(error, ...FULL) || error.maybeApplied) throw error;
+    return remove(true);
+  });
 }

@@ -15,10 +15,9 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { check } from './check.ts';
 import { below, bytesOf, type CollectionKey, type CollectionKeys, type RecordId } from './keys.ts';
-import { Link, scanOf, type Tx } from './link.ts';
+import { evenIfFull, Link, scanOf, type Tx } from './link.ts';
 import { type Indexes, isLive, parseRegistry, type Registered } from './registry.ts';
 import { type Change, type Facts, type Hint, ownerOf, type Plan } from './rules.ts';
-import { evenIfFull } from './writes.ts';
 
 /** One key of the source. */
 export interface Item extends Pick<Change, 'ttlMs' | 'keepsTtl' | 'lease'> {

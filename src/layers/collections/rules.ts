@@ -80,11 +80,24 @@ const [TRUE, BARE_MARK, SWEEP_MARK] = ['true', '{}', '{"sweep":true}'].map((text
 const [BEFORE, END] = [Buffer.from('{"before":'), Buffer.from('}')];
 /** More than a comparison and an operation add to their keys. */
 const OVERHEAD_BYTES = 64;
+const MAX_EXACT_DIGITS = 15;
 
 export const needsSweep = (mark: StoredRecord | undefined): boolean =>
   mark !== undefined && Object(parseRecord(mark.value)).sweep === true;
 export const ownerOf = (entry: { readonly value: Uint8Array } | undefined): RecordId | undefined =>
-  entry && RecordId.stored(parseRecord(entry.value));
+  entry && RecordId.stored(wholeNumberOf(entry.value) ?? parseRecord(entry.value));
+
+/** Reads the usual id without the cost of parsing JSON. Returns undefined for any other. */
+function wholeNumberOf(text: Uint8Array): number | undefined {
+  if (text.length > MAX_EXACT_DIGITS) return undefined;
+  let number = 0;
+  for (let at = 0; at < text.length; at++) {
+    const digit = text[at]! - 0x30;
+    if (digit < 0 || digit > 9) return undefined;
+    number = number * 10 + digit;
+  }
+  return text[0]! > 0x30 ? number : undefined;
+}
 
 /** The writes of some changes. It is thrown away if one of them is refused. */
 export class Plan {

@@ -1,13 +1,15 @@
 /** The public types of `kvorum/collections`. */
 import type { AnyTransaction, CallOptions, Codec, Page } from '../../client/types/store_types.ts';
 import type {
-  BoundsIn,
+  BoundsArgument,
   HasPath,
   IndexBounds,
   IndexPart,
   IndexValue,
+  PartBounds,
   PathOf,
-  ValueIn,
+  RangeArgument,
+  ValueArgument,
 } from './index_types.ts';
 
 /** A validator that implements Standard Schema (standardschema.dev), as zod, Valibot and ArkType do. */
@@ -46,6 +48,8 @@ export interface IndexOptions<Out> {
     | ((value: Out) => Indexed | readonly (Indexed | readonly Indexed[])[] | ReadonlySet<Indexed>)
     | undefined;
 }
+/** `NoInfer<Out>` would hide the fields that only some members of a union have. */
+type OneIndex<Out> = NoInfer<IndexOptions<Out>>;
 /** An index that is not named after a field needs one of these. */
 type Sourced = { readonly by: unknown } | { readonly fields: unknown };
 
@@ -55,18 +59,16 @@ export interface CollectionOptions<In, Out, Index extends string> {
   /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
   /** An index that is not named after a field needs `fields` or `by`. */
-  readonly indexes?: DeclaredIndexes<NoInfer<Out>, Index> | undefined;
+  readonly indexes?: DeclaredIndexes<Out, Index> | undefined;
 }
 /**
  * With explicit type arguments the names are not inferred. The compiler then checks each property of a
  * literal against both members of a union, and a misspelt name fits neither.
  */
 type DeclaredIndexes<Out, Index extends string> = string extends Index
-  ?
-      | { readonly [Name in PathOf<Out>]?: IndexOptions<Out> }
-      | { readonly [name: string]: IndexOptions<Out> & Sourced }
+  ? { readonly [Name in PathOf<Out>]?: OneIndex<Out> } | { readonly [name: string]: OneIndex<Out> & Sourced }
   : {
-      readonly [Name in Index]: IndexOptions<Out> & (true extends HasPath<Out, Name> ? unknown : Sourced);
+      readonly [Name in Index]: OneIndex<Out> & (true extends HasPath<Out, Name> ? unknown : Sourced);
     };
 
 export interface CollectionRecord<Out, RecordId = Id> {
@@ -91,13 +93,25 @@ export interface RecordPutOptions extends RecordCondition {
 export interface ListOptions {
   /** The maximum number of records. Defaults to 100. */
   readonly limit?: number | undefined;
-  /** The `cursor` of the previous page, which had the same bounds and order. */
+  /** The `cursor` of the previous page, which had the same value or prefix, and order. Bounds may move. */
   readonly cursor?: string | undefined;
   readonly reverse?: boolean | undefined;
 }
 export interface IdPrefix {
   /** Only the records whose tuple id extends these parts. */
   readonly prefix?: readonly Id[] | undefined;
+}
+/** The bounds apply to the id, or to its part after `prefix`. */
+export interface IdBounds extends IdPrefix, PartBounds<Id> {}
+export interface RecordScanOptions {
+  /** The maximum number of records. Default: all. */
+  readonly limit?: number | undefined;
+  readonly reverse?: boolean | undefined;
+}
+/** One record of `putMany`. */
+export interface RecordInput<In, RecordId = Id> {
+  readonly id: RecordId;
+  readonly value: In;
 }
 export interface FindRangeOptions<Bound = IndexValue, Prefix = never>
   extends ListOptions,
@@ -134,31 +148,54 @@ export interface CollectionCalls<
     options?: RecordCondition & Call,
   ): Promise<Out | undefined>;
   delete(id: IdArgument<RecordId>, options?: RecordCondition & Call): Promise<{ readonly deleted: boolean }>;
+  /** Reads records at one revision, in the order of `ids`. */
+  getMany(ids: readonly IdArgument<RecordId>[], options?: Call): Promise<(Out | undefined)[]>;
+  /**
+   * Puts records in order, in as many transactions as they need. It stops at the first record that fails.
+   * @throws KvError as `put` does; `details.done` counts the records before that one, which are written
+   */
+  putMany(
+    records: Many<RecordInput<In, IdArgument<RecordId>>>,
+    options?: Omit<RecordPutOptions, 'ifRevision'> & Call,
+  ): Promise<{ readonly written: number }>;
+  /**
+   * Deletes records in order, in as many transactions as they need.
+   * @throws KvError whose `details.done` counts the ids that were handled
+   */
+  deleteMany(ids: Many<IdArgument<RecordId>>, options?: Call): Promise<{ readonly deleted: number }>;
   /** Counts what `find` returns for a value, or `findRange` for bounds. */
-  count<Name extends Index>(
+  count<Name extends Index, Given = never>(
     index: Name,
-    value: ValueIn<Parts, Name> | BoundsIn<Parts, Name>,
+    value: RangeArgument<Parts, Name, Given>,
     options?: Call,
   ): Promise<number>;
-  count(options?: IdPrefix & Call): Promise<number>;
+  count(options?: IdBounds & Call): Promise<number>;
   /** Reads a page of records in the order of their ids. */
-  list(options?: IdPrefix & ListOptions & Call): Promise<Page<CollectionRecord<Out, RecordId>>>;
-  /** Returns the first record that `find` would. */
-  findOne<Name extends Index>(
+  list(options?: (IdBounds | IdPrefix) & ListOptions & Call): Promise<Page<CollectionRecord<Out, RecordId>>>;
+  /** Yields what `find` returns for a value, or `findRange` for bounds, all at one revision. */
+  scan<Name extends Index, Given = never>(
     index: Name,
-    value: ValueIn<Parts, Name>,
+    value: RangeArgument<Parts, Name, Given>,
+    options?: RecordScanOptions & Call,
+  ): AsyncIterable<CollectionRecord<Out, RecordId>>;
+  /** Yields what `list` returns, all at one revision. */
+  scan(options?: IdBounds & RecordScanOptions & Call): AsyncIterable<CollectionRecord<Out, RecordId>>;
+  /** Returns the first record that `find` would. */
+  findOne<Name extends Index, Given = never>(
+    index: Name,
+    value: ValueArgument<Parts, Name, Given>,
     options?: Call,
   ): Promise<CollectionRecord<Out, RecordId> | undefined>;
   /** Reads a page of the records that have this value, or a compound value that begins with it. */
-  find<Name extends Index>(
+  find<Name extends Index, Given = never>(
     index: Name,
-    value: ValueIn<Parts, Name>,
+    value: ValueArgument<Parts, Name, Given>,
     options?: ListOptions & Call,
   ): Promise<Page<CollectionRecord<Out, RecordId>>>;
   /** Reads a page of records in the order of an index. A record appears once for each value in range. */
-  findRange<Name extends Index>(
+  findRange<Name extends Index, Given = never>(
     index: Name,
-    options?: BoundsIn<Parts, Name> & ListOptions & Call,
+    options?: BoundsArgument<Parts, Name, Given, ListOptions & Call>,
   ): Promise<Page<CollectionRecord<Out, RecordId>>>;
 }
 
@@ -188,7 +225,7 @@ export interface Collection<In, Out = In, Index extends string = string, Parts =
   /** Yields the changes of records after this call, as `Store.watch` does. */
   watch(options?: RecordWatchOptions): AsyncIterable<RecordEvent<Out, RecordId>>;
   /** Deletes the records in batches, and keeps the indexes. */
-  clear(options?: IdPrefix & CallOptions): Promise<{ readonly deleted: number }>;
+  clear(options?: IdBounds & CallOptions): Promise<{ readonly deleted: number }>;
   /** Deletes the records, the indexes and what is known of migrations. */
   drop(options?: CallOptions): Promise<{ readonly deleted: number }>;
   /** Returns the reads and writes within a transaction of the same store. */
@@ -207,6 +244,8 @@ export interface IndexInfo {
 export interface CheckOptions extends CallOptions {
   /** Adds missing entries and removes extra ones. Records are never changed. */
   readonly repair?: boolean | undefined;
+  /** Also reports, as `invalid`, the records that the schema refuses or that `migrate` would convert. */
+  readonly schema?: boolean | undefined;
 }
 export interface IndexProblem {
   /** A `duplicate` in a unique index, and an `invalid` record, need a change of the record. */
@@ -247,3 +286,4 @@ export type RecordEvent<Out, RecordId = Id> = {
 
 /** A collection whose ids have no type of their own takes tuples too. */
 type IdArgument<RecordId> = Id extends RecordId ? AnyId : Readonly<RecordId>;
+type Many<Item> = (Iterable<Item> | AsyncIterable<Item>) & object;

@@ -5,19 +5,22 @@
  * schema do not.
  */
 import { nothingReturned } from '../../client/internals.ts';
-import type { Storable } from '../../client/rich_codec.ts';
+import { describe, type Storable } from '../../client/rich_codec.ts';
 import { TRANSIENT } from '../../client/store_core.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
-import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { isObject } from '../../foundation/is_object.ts';
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { bytesOf, type RecordId } from './keys.ts';
-import { FULL, type Link, type Tx } from './link.ts';
+import { evenIfFull, type Link, type Tx } from './link.ts';
+import { type Items, writeMany } from './many.ts';
+import { readRecords } from './matches.ts';
 import type { Indexes } from './registry.ts';
 import { type Change, type Facts, Plan } from './rules.ts';
-import type { RecordPutOptions } from './types.ts';
+import type { RecordInput, RecordPutOptions } from './types.ts';
 import type { Upkeep } from './upkeep.ts';
-import type { Validator } from './validator.ts';
+import { decodeRecord, type Validator } from './validator.ts';
 
 type Condition = Pick<RecordPutOptions, 'ifAbsent' | 'ifRevision'>;
 
@@ -50,14 +53,72 @@ export class Writes {
     if (joined !== undefined) return joined.exclusively(async () => this.apply(joined, [change]));
     let mayGuess = !options.ifRevision && (this.#expectsInsert || options.ifAbsent === true);
     return this.#link.transaction((attempt) => {
-      const isGuessed = mayGuess && this.#insert(attempt, change);
+      const isGuessed = mayGuess && this.#insert(attempt, [change]);
       mayGuess = false;
       return isGuessed ? undefined : this.apply(attempt, [change]);
     }, options);
   }
 
+  async putMany(
+    joined: Tx | undefined,
+    records: Items<RecordInput<unknown, unknown>>,
+    options: RecordPutOptions & CallOptions,
+  ): Promise<number> {
+    const { ttlMs, ifAbsent } = options;
+    return writeMany(this.#link, records, {
+      name: 'putMany',
+      joined,
+      options,
+      idOf(record) {
+        const names = isObject(record) ? Object.keys(record) : [];
+        if (names.length === 2 && 'id' in record && 'value' in record) return record.id;
+        throw invalidArgument(
+          `a record must be { id, value }; got ${isObject(record) ? `{ ${names.join(', ')} }` : describe(record)}`,
+        );
+      },
+      changeOf: (id, { value }) => {
+        const changeOf = (stored: Storable): Change => ({
+          id,
+          stored,
+          ttlMs,
+          check: this.#checkOf(id, options),
+        });
+        const output = this.#validator.output(value);
+        return output instanceof Promise ? output.then(changeOf) : changeOf(output);
+      },
+      write: async (tx, changes, isRetry) => {
+        const mayGuess = joined === undefined && !isRetry && (this.#expectsInsert || ifAbsent === true);
+        if (!mayGuess || !this.#insert(tx as Attempt, changes)) await this.apply(tx, changes);
+        return undefined;
+      },
+    });
+  }
+
+  /** Returns how many of the records existed. */
+  async deleteMany(joined: Tx | undefined, ids: Items<unknown>, options: CallOptions): Promise<number> {
+    const { keys } = this.#link;
+    let deleted = 0;
+    await writeMany(this.#link, ids, {
+      name: 'deleteMany',
+      joined,
+      options,
+      idOf: (id) => id,
+      changeOf: (id) => ({ id, stored: undefined }),
+      write: async (tx, changes) => {
+        const olds = await readRecords(
+          tx,
+          keys,
+          changes.map(({ id }) => id),
+        );
+        await this.apply(tx, changes, olds);
+        return () => (deleted += olds.filter(Boolean).length);
+      },
+    });
+    return deleted;
+  }
+
   /** Writes without reading: the remembered registry holds, and every other key that matters is missing. */
-  #insert(attempt: Attempt, change: Change): boolean {
+  #insert(attempt: Attempt, changes: readonly Change[]): boolean {
     const { core, keys, limits, registry } = this.#link;
     const { remembered } = registry;
     if (remembered === undefined || !isSettled(remembered.indexes)) return false;
@@ -65,12 +126,12 @@ export class Writes {
     const facts: Facts = { read: (key) => void missing.add(key), ttlOf: () => 0 };
     const plan = new Plan(keys, facts, limits);
     try {
-      plan.change(remembered.indexes, change)();
+      for (const change of changes) plan.change(remembered.indexes, change)();
     } catch {
       // The next attempt reads, and refuses the record if the present registry does.
       return false;
     }
-    const record = keys.record(change.id);
+    const record = keys.record(changes[0]!.id);
     if (missing.has(record) && core.channel.getValue !== undefined) {
       const local = core.channel.getValue(bytesOf(record), 'eventual');
       if (local instanceof Uint8Array) return false;
@@ -109,11 +170,12 @@ export class Writes {
     const key = bytesOf(link.keys.record(id));
     const check = this.#checkOf(id, options);
     const run = async (tx: Tx): Promise<unknown> => {
+      tx.hasCollections = true;
       for (let runs = 0; runs < MAX_CHANGE_RUNS; runs++) {
         const reading = tx.read(key, TRANSIENT);
         const before = reading instanceof Promise ? await reading : reading;
         check?.(before);
-        const input = await change(this.#validator.decode(before));
+        const input = await change(decodeRecord(before));
         if (input === undefined && before !== undefined) throw nothingReturned();
         if (input === undefined) return undefined;
         const stored = await this.#validator.updated(before, input, false);
@@ -154,8 +216,10 @@ export class Writes {
         const indexes = link.indexesIn(facts);
         if (hasPut && indexes.obstacle !== undefined) throw link.registry.mismatch(indexes.obstacle);
         if (hasPut && mayRegister && indexes.isIncomplete) return undefined;
-        for (const step of changes.map((change) => plan.change(indexes, change))) step();
         const [first] = changes;
+        // Only a migration lets its records exchange unique values. Other batches act like single writes.
+        if (first?.keepsTtl) for (const step of changes.map((change) => plan.change(indexes, change))) step();
+        else for (const change of changes) plan.change(indexes, change)();
         if (hasPut && !first!.keepsTtl)
           this.#expectsInsert =
             indexes.live.length === 0 || facts.read(link.keys.record(first!.id)) === undefined;
@@ -202,11 +266,3 @@ export class Writes {
 
 const isSettled = ({ live, isIncomplete, obstacle }: Indexes): boolean =>
   !isIncomplete && obstacle === undefined && live.every(({ isReady, isDeclared }) => isReady || !isDeclared);
-
-/** Deletes again without marks if the store has no room for them. */
-export function evenIfFull<T>(remove: (withoutMarks: boolean) => Promise<T>): Promise<T> {
-  return remove(false).catch((error: unknown) => {
-    if (!hasCode(error, ...FULL) || error.maybeApplied) throw error;
-    return remove(true);
-  });
-}

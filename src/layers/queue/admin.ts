@@ -3,7 +3,6 @@
  *
  * Invariant: a job is moved only if its key is as it was read, so no running job is touched.
  */
-import { isRich } from '../../client/codecs.ts';
 import { revived } from '../../client/rich_codec.ts';
 import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { Operation, TxnOp } from '../../kv/model/command.ts';
@@ -33,7 +32,7 @@ function deletion(queue: QueueLink, entry: Entry): TxnOp {
 }
 
 function revival(queue: QueueLink, entry: Entry, withPlace = true): TxnOp {
-  const [parts, atMs] = [partsOfText(entry.key), queue.nowMs()];
+  const [parts, atMs] = [partsOfText(entry.key), queue.time.nowMs()];
   const { priority = 0 } = activeRecordOf(entry.value);
   const place = { id: parts.at(-1)!, section: 'ready', atMs, priority, isSuspect: false } as const;
   const writes = queue.moves.wait(place, 0, atMs).slice(0, withPlace ? undefined : 1);
@@ -60,7 +59,7 @@ export function deleteDead(queue: QueueLink, id: string): Promise<boolean> {
 }
 
 export async function retryDead(queue: QueueLink, id: string): Promise<boolean> {
-  const [entry] = await Promise.all([queue.view.getEntry(['dead', id]), queue.syncClock()]);
+  const [entry] = await Promise.all([queue.view.getEntry(['dead', id]), queue.time.sync()]);
   return entry !== undefined && (await revive(queue, [entry]))[0] === true;
 }
 
@@ -78,11 +77,11 @@ function revive(queue: QueueLink, entries: readonly Entry[]): Promise<boolean[]>
 }
 
 export async function retryAllDead(queue: QueueLink): Promise<number> {
-  return moveAll(queue, rangesOf('dead', await queue.syncClock()), (entries) => revive(queue, entries));
+  return moveAll(queue, rangesOf('dead', await queue.time.sync()), (entries) => revive(queue, entries));
 }
 
 export async function clear(queue: QueueLink, { state }: ClearOptions): Promise<number> {
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   // The delayed jobs go first, because they may become ready meanwhile.
   const ranges = state
     ? rangesOf(state, nowMs)
@@ -129,7 +128,7 @@ export async function schedule(
   if (timeZone !== undefined && cron === undefined) throw invalidArgument('timeZone needs cron');
   const payload: unknown = JSON.parse(Buffer.from(queue.encode(given)).toString());
   const rule = { everyMs, cron, timeZone };
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   const firstMs = nextRunMs(rule, nowMs, nowMs);
   if (firstMs === undefined) throw invalidArgument(`cron ${JSON.stringify(cron)} never fires`);
   await queue.view.transaction(async (tx) => {
@@ -152,11 +151,11 @@ export async function schedule(
   });
 }
 
-export async function schedules({ view, payloads }: QueueLink): Promise<Schedule<unknown>[]> {
+export async function schedules({ view }: QueueLink): Promise<Schedule<unknown>[]> {
   const all: Schedule<unknown>[] = [];
   for await (const { key, value } of view.scan({ prefix: ['schedule'] })) {
     const record = value as ScheduleRecord;
-    const payload = isRich(payloads) ? revived(record?.payload) : record?.payload;
+    const payload = revived(record?.payload);
     all.push({ name: partsOfText(key).at(-1)!, ...record, payload });
   }
   return all;

@@ -38,7 +38,7 @@ export function additionOf(
   const runAtMs = options.runAt === undefined ? undefined : Number(options.runAt);
   if (runAtMs !== undefined && delayMs > 0) throw invalidArgument('a job takes either delayMs or runAt');
   if (rememberMs > 0 && options.id === undefined) throw invalidArgument('rememberMs needs an id');
-  const [last, ms] = [lastIds.get(producer), queue.nowMs()];
+  const [last, ms] = [lastIds.get(producer), queue.time.nowMs()];
   const next = last && last.ms >= ms ? { ms: last.ms, sequence: last.sequence + 1 } : { ms, sequence: 0 };
   lastIds.set(producer, next);
   const order = turnOf(next.ms, next.sequence);
@@ -49,7 +49,7 @@ export function additionOf(
     hasOwnId: options.id !== undefined,
     isTimed: delayMs > 0 || runAtMs !== undefined,
     writes() {
-      const nowMs = queue.nowMs();
+      const nowMs = queue.time.nowMs();
       const dueMs = runAtMs ?? nowMs + delayMs;
       const isDelayed = dueMs > nowMs;
       const job = { id, payload, atMs: isDelayed ? dueMs : next.ms, isDelayed, priority, turn, rememberMs };
@@ -60,7 +60,7 @@ export function additionOf(
 
 /** Adds the jobs in one transaction. Returns false if the last one's id was taken. */
 export async function addJobs(queue: QueueLink, additions: readonly Addition[]): Promise<boolean> {
-  if (additions.some(({ isTimed }) => isTimed) && !queue.isClockSynced) await queue.syncClock();
+  if (additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced) await queue.time.sync();
   const operations: Operation[] = [];
   const ownIds = new Set<string>();
   for (const { id, hasOwnId, writes } of additions) {
@@ -73,13 +73,13 @@ export async function addJobs(queue: QueueLink, additions: readonly Addition[]):
 
 export function addInTransaction(queue: QueueLink, tx: TransactionInternals, addition: Addition): void {
   const { id, hasOwnId, isTimed, writes } = addition;
-  const needsTime = isTimed && !queue.isClockSynced;
+  const needsTime = isTimed && !queue.time.isSynced;
   if (!hasOwnId && !needsTime) return tx.write(writes());
   const keys = hasOwnId ? queue.moves.isFree(id).map(({ key }) => key) : [];
   tx.beforeCommit(async () => {
     const [records] = await Promise.all([
       Promise.all(keys.map((key) => tx.stored(key))),
-      needsTime && queue.syncClock(),
+      needsTime && queue.time.sync(),
     ]);
     return () => {
       if (keys.every((key, at) => !tx.exists(key, records[at]))) tx.write(writes());

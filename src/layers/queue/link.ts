@@ -10,12 +10,13 @@ import { onAbort } from '../../client/requests/call_options.ts';
 import { checkCount, valueBytes } from '../../client/requests/operations.ts';
 import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
+import { StoreTime } from '../../client/store_time.ts';
 import type { Codec, Store } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Operation, TxnOp, TxnResult } from '../../kv/model/command.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
-import { type ActiveRecord, parseRecord, QueueKeys } from '../../wire/queue/job_keys.ts';
+import { type ActiveRecord, QueueKeys } from '../../wire/queue/job_keys.ts';
 import { type JobChange, JobMoves, type QueueRules, when } from '../../wire/queue/job_moves.ts';
 import { stopOf, type WorkRequest, type WorkResponse } from '../../wire/queue/work_codec.ts';
 
@@ -26,9 +27,6 @@ const CALL_MS = 5_000;
 const RETRY_MS = 100;
 /** How long a call may take to end once it is stopped. */
 const STOP_MS = 1_000;
-const OFFSET_LIFE_MS = 10_000;
-/** Clocks that differ by less count as equal. */
-const CLOCK_TOLERANCE_MS = 100;
 
 export interface Change extends JobChange {
   readonly record: ActiveRecord;
@@ -41,12 +39,10 @@ export interface WorkResult extends WorkResponse {
   readonly wasRepeated: boolean;
 }
 
-/** The store's time minus the wall clock, and the clocks when it was measured. */
-const offsets = new WeakMap<StoreCore, { offsetMs: number; wallMs: number; monotonicMs: number }>();
-
 export class QueueLink {
   readonly name: string;
   readonly core: StoreCore;
+  readonly time: StoreTime;
   /** Reads a value that is no JSON as undefined. */
   readonly view: Store<unknown, unknown, string>;
   readonly keys: QueueKeys;
@@ -57,11 +53,12 @@ export class QueueLink {
   constructor(store: AnyStore, name: string, rules: QueueRules, isRich = false) {
     this.payloads = isRich ? richCodec() : exactCodec(jsonCodec());
     const { encode } = this.payloads;
-    const decode = isRich ? (value: Uint8Array) => storedValueOf({ value }) : parseRecord;
+    const decode = (value: Uint8Array): unknown => storedValueOf({ value });
     this.name = name;
     this.view = store.withPrefix(['queue', name]).withCodec({ encode, decode }).withTextKeys();
     const { core, limits } = internalsOf(this.view);
     this.core = core;
+    this.time = StoreTime.of(core);
     this.keys = new QueueKeys(limits.below!.start);
     this.moves = new JobMoves(this.keys);
     this.rules = rules;
@@ -71,37 +68,6 @@ export class QueueLink {
   encode(payload: unknown): Uint8Array {
     const { form, limits } = internalsOf(this.view);
     return valueBytes(payload, form, limits);
-  }
-
-  /** The store's time, by the last `syncClock`, or else the wall clock. */
-  nowMs(): number {
-    return Math.floor(this.core.ports.clock.wallMs() + (offsets.get(this.core)?.offsetMs ?? 0));
-  }
-
-  get isClockSynced(): boolean {
-    const { clock } = this.core.ports;
-    const last = offsets.get(this.core);
-    if (last === undefined) return false;
-    const ageMs = clock.monotonicMs() - last.monotonicMs;
-    return ageMs < OFFSET_LIFE_MS && Math.abs(clock.wallMs() - last.wallMs - ageMs) < CLOCK_TOLERANCE_MS;
-  }
-
-  /** Returns the store's time. With a node of an earlier release, that is the wall clock. */
-  async syncClock(): Promise<number> {
-    const { core } = this;
-    core.checkOpen();
-    if (this.isClockSynced) return this.nowMs();
-    const { clock } = core.ports;
-    const [wallMs, monotonicMs] = [clock.wallMs(), clock.monotonicMs()];
-    const storeMs = await core.channel.call?.('storeTime', [], NO_OPTIONS).catch((error: unknown) => {
-      if (!hasCode(error, 'UNSUPPORTED')) throw error;
-      return undefined;
-    });
-    const aheadMs = (storeMs ?? wallMs) - wallMs;
-    const tookMs = clock.monotonicMs() - monotonicMs;
-    const isEqual = aheadMs > -CLOCK_TOLERANCE_MS && aheadMs < tookMs + CLOCK_TOLERANCE_MS;
-    offsets.set(core, { offsetMs: isEqual ? 0 : aheadMs, wallMs, monotonicMs });
-    return this.nowMs();
   }
 
   /** Writes the operations in one transaction. Returns for each whether it took effect. */
@@ -188,7 +154,7 @@ export class QueueLink {
       const message = `jobs can be claimed only from release 0.4.0 on: upgrade the nodes, or the owner of a shared store (${cause.message})`;
       throw new KvError('UNSUPPORTED', message, { cause });
     }
-    const nowMs = this.nowMs();
+    const nowMs = this.time.nowMs();
     const moves = changes.map((change) => this.moves.change(change, change.record, this.rules, nowMs));
     return { nowMs, applied: await this.commit(moves), jobs: [], wasRepeated };
   }

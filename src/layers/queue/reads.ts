@@ -53,7 +53,7 @@ export function rangesOf(state: JobState, nowMs: number): Range[] {
 
 export async function lengthOf(queue: QueueLink): Promise<QueueLength> {
   const { view, core } = queue;
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   // The store of a reader thread has no `range`, so it scans the keys. Otherwise the node counts them.
   if (core.channel.call === undefined)
     return view.transaction((tx) => countStates(nowMs, (range) => tx.count(boundsOf(range))));
@@ -106,7 +106,7 @@ export async function queueNames(
 
 /** Reads the first job of each priority, so the number of jobs does not matter. */
 export async function lagOf(queue: QueueLink): Promise<number> {
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const first = async (range: Range): Promise<Parts | undefined> => {
       const [entry] = (await tx.range({ ...boundsOf(range), limit: 1, keysOnly: true })).entries;
@@ -128,7 +128,7 @@ export async function lagOf(queue: QueueLink): Promise<number> {
 }
 
 export async function peek(queue: QueueLink, limit: number): Promise<WaitingJob<unknown>[]> {
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   const orderOf = ({ key }: Entry): string =>
     partsOfPlace({ ...placeOfParts(partsOfText(key)), section: 'ready' }).join();
   return queue.view.transaction(async (tx) => {
@@ -157,7 +157,7 @@ export async function list(queue: QueueLink, options: ListOptions): Promise<Page
   const [section] = partsOfText(after.toString());
   if (cursor !== undefined && section !== state && !(state === 'ready' && section === 'delayed'))
     throw invalidArgument(`the cursor is not one of a list of ${state} jobs`);
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const entries: Entry[] = [];
     for (const { start, end } of rangesOf(state, nowMs)) {
@@ -172,7 +172,7 @@ export async function list(queue: QueueLink, options: ListOptions): Promise<Page
 }
 
 export async function get(queue: QueueLink, id: string): Promise<JobInfo<unknown> | undefined> {
-  const nowMs = await queue.syncClock();
+  const nowMs = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const entry = await locate(tx, id);
     return entry && (await infosOf(tx, [entry], nowMs))[0];

@@ -174,6 +174,10 @@ export class KvService implements LocalService {
     return this.#reads.getValue(key);
   }
 
+  borrow(key: Uint8Array, revision: number): ReturnType<LocalService['borrow']> {
+    return this.#reads.borrow(key, revision);
+  }
+
   /**
    * Starts a watch. Without a start revision, it begins at the next one that this node applies, so it misses
    * no later write.

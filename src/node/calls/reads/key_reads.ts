@@ -78,6 +78,16 @@ export class KeyReads {
     return ready === undefined ? this.#getValue(key, false) : this.#getValueAfter(ready, key, false);
   }
 
+  /** As `LocalService.borrow`. */
+  borrow(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined> {
+    const { engine, stateMachine } = this.#replicator;
+    this.#replicator.checkOpen();
+    const found =
+      this.#replicator.pendingInstall()?.then(() => this.borrow(key, revision)) ??
+      engine.get(key, checkedRevision(revision, stateMachine));
+    return found instanceof Promise ? found.then((record) => record && ownedRecord(record)) : found;
+  }
+
   #getValue(key: Uint8Array, isRetry: boolean): MaybePromise<Uint8Array | undefined> {
     const { engine, stateMachine } = this.#replicator;
     const found = engine.get(key, stateMachine.revision, true);

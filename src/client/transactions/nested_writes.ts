@@ -1,0 +1,43 @@
+/**
+ * Finds a transaction whose function conflicts with itself, through a call that was not given `tx`.
+ *
+ * Following a function across its awaits slows down every promise of the process, so it is done only for the
+ * attempt after a conflict.
+ */
+import type { AsyncLocalStorage } from 'node:async_hooks';
+import { rangeContains } from '../../kv/model/keyspace.ts';
+import type { Footprint } from './turns.ts';
+import { nameOf } from './write_buffer.ts';
+
+export class NestedWrites {
+  readonly #context: AsyncLocalStorage<Uint8Array[]> = new (process.getBuiltinModule(
+    'node:async_hooks',
+  ).AsyncLocalStorage)();
+  #running = 0;
+
+  /** The list of the function from which the caller was called, if that is being followed. */
+  get enclosing(): Uint8Array[] | undefined {
+    return this.#context.getStore();
+  }
+
+  /** Runs a function, whose nested transactions add the keys that they write to `written`. */
+  async follow<T>(written: Uint8Array[], run: () => T | Promise<T>): Promise<T> {
+    this.#running++;
+    try {
+      return await this.#context.run(written, run);
+    } finally {
+      if (--this.#running === 0) this.#context.disable();
+    }
+  }
+}
+
+/** Returns one of the written keys that an attempt has read. */
+export function findRead(
+  written: readonly Uint8Array[],
+  { reads, ranges }: Footprint,
+): Uint8Array | undefined {
+  const names = new Set(reads);
+  return written.find(
+    (key) => names.has(nameOf(key)) || ranges.some(({ start, end }) => rangeContains(start, end, key)),
+  );
+}

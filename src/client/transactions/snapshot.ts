@@ -1,0 +1,68 @@
+/**
+ * Reads keys and pages at one revision.
+ *
+ * Invariant: the first answer to a linearizable read fixes the revision. A read that was sent beside it is
+ * repeated at that revision, unless its answer holds there too.
+ */
+import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import type {
+  GetResponse,
+  ReadOptions,
+  ScanPageRequest,
+  ScanPageResponse,
+} from '../../wire/messages/messages.ts';
+import type { StoreCore } from '../store_core.ts';
+import { KeyRequest } from '../store_reads.ts';
+import type { ChannelOptions } from '../types/channel.ts';
+
+export const LATEST: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
+/** Adds a signal and the remaining time to the options of one read. */
+export type CallOptionsOf = (own?: ChannelOptions) => ChannelOptions;
+
+export class Snapshot {
+  /** Undefined until the first answer. */
+  at: ReadOptions | undefined;
+  readonly #core: StoreCore;
+  readonly #callOptions: CallOptionsOf;
+
+  constructor(core: StoreCore, callOptions: CallOptionsOf, at?: ReadOptions) {
+    this.#core = core;
+    this.#callOptions = callOptions;
+    this.at = at;
+  }
+
+  get(key: Uint8Array, options?: ChannelOptions): MaybePromise<GetResponse> {
+    if (this.at !== undefined) return this.#get(key, this.at, options);
+    return this.#first((at) => this.#get(key, at, options));
+  }
+
+  #get(key: Uint8Array, at: ReadOptions, options?: ChannelOptions): MaybePromise<GetResponse> {
+    return this.#core.channel.get(new KeyRequest(key, at), this.#callOptions(options));
+  }
+
+  scan(request: ScanPageRequest, options?: ChannelOptions): MaybePromise<ScanPageResponse> {
+    const read = (at: ReadOptions) =>
+      this.#core.channel.scan({ ...request, ...at }, this.#callOptions(options));
+    return this.at === undefined ? this.#first(read) : read(this.at);
+  }
+
+  /** A snapshot shows an expired key until it is deleted, which a linearizable read does at once. */
+  async isGone({ key }: StoredRecord): Promise<boolean> {
+    return (await this.#get(key, LATEST)).record === undefined;
+  }
+
+  #first<R extends { readonly revision: number; readonly record?: StoredRecord | undefined }>(
+    read: (at: ReadOptions) => MaybePromise<R>,
+  ): MaybePromise<R> {
+    const fix = (response: R): MaybePromise<R> => {
+      const { revision, record } = response;
+      this.#core.observeRevision(revision);
+      this.at ??= { level: 'sequential', revision, minRevision: revision };
+      const own = this.at.revision;
+      const holds = revision === own || (revision > own && record !== undefined && record.modRevision <= own);
+      return holds ? response : read(this.at);
+    };
+    const response = read(LATEST);
+    return response instanceof Promise ? response.then(fix) : fix(response);
+  }
+}

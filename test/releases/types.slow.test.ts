@@ -1,0 +1,61 @@
+/**
+ * Compiles the programs and the manuals' examples of earlier releases against this build's declarations.
+ * Never edit them to suit a later release.
+ */
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import * as assert from 'uvu/assert';
+import { type Block, ROOT } from '../docs/blocks.ts';
+import { isProgram, moduleNameOf, prelude } from '../docs/page_programs.ts';
+import { test } from '../suite.ts';
+import { COMPILERS, compile } from './compilers.ts';
+import { EXAMPLES } from './example_settings.ts';
+import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
+
+/** The lines of JavaScript that lack annotations, and that earlier declarations reject too. */
+const UNTYPED = Object.entries({
+  '0.1.0': [137, 140],
+  '0.2.0': [73],
+  '0.3.0': [81, 95, 97, 98, 102],
+  '0.4.0': [38, 41, 43],
+}).flatMap(([release, lines]) => lines.map((line) => `${release}/program.mjs:${line}`));
+
+function programsOf(release: string): [string, string][] {
+  const folder = join(ROOT, 'test/releases/programs', release);
+  return readdirSync(folder)
+    .filter((name) => /\.m[jt]s$/.test(name))
+    .map((name) => [`${release}/${name}`, readFileSync(join(folder, name), 'utf8')]);
+}
+
+function examplesOf(release: string): [string, string][] {
+  // The manual of 0.1.0 is not kept.
+  if (release === '0.1.0') return [];
+  const { notRun, programs } = EXAMPLES[release]!;
+  const all: Block[] = JSON.parse(readFileSync(join(FIXTURES_DIR, release, 'examples.json'), 'utf8'));
+  const whole = all.filter(
+    (block) => isProgram(block) && !(block.page in notRun || `${block.page}:${block.line}` in notRun),
+  );
+  assert.is(whole.length, programs);
+  return whole.map((block) => [
+    `${release}/${block.page}.${block.line}.${moduleNameOf(block) === undefined ? block.language : 'js'}`,
+    `${prelude(block.text)}\n${block.text}`,
+  ]);
+}
+
+const files = KEPT_RELEASES.flatMap((release) => [...programsOf(release), ...examplesOf(release)]);
+
+const filesLike = (name: RegExp) => Object.fromEntries(files.filter(([path]) => name.test(path)));
+
+for (const compiler of COMPILERS) {
+  test(`compiles the TypeScript of every release with ${compiler}`, () => {
+    assert.equal(compile(compiler, filesLike(/ts$/), { declaration: true }), []);
+  });
+
+  test(`checks the JavaScript of every release with ${compiler}`, () => {
+    const errors = compile(compiler, filesLike(/js$/), { allowJs: true, checkJs: true, strict: false });
+    const lines = new Set(errors.map(({ file, line }) => `${file}:${line}`));
+    assert.equal([...lines].sort(), UNTYPED.toSorted(), JSON.stringify(errors, undefined, 2));
+  });
+}
+
+test.run();
