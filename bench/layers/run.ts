@@ -9,6 +9,7 @@ import { loadRound, type Operation, type Round } from '../load.ts';
 import type { BenchOptions, BenchRun, Emit } from '../result.ts';
 import { measureAdapters, measureLevel } from './adapters.ts';
 import { measureJobs } from './jobs.ts';
+import { measureQueries } from './queries.ts';
 import { measureRecords } from './records.ts';
 
 const KEYS = Array.from({ length: 1_000 }, (_, n) => `key/${String(n).padStart(8, '0')}`);
@@ -18,6 +19,7 @@ const SECTIONS: Readonly<Record<string, BenchRun>> = {
   mirror: measureMirror,
   jobs: measureJobs,
   records: measureRecords,
+  queries: measureQueries,
   level: measureLevel,
   adapters: measureAdapters,
 };

@@ -1,6 +1,6 @@
 /** The shop's data and rules. An order, its stock and its mail are committed together or not at all. */
 import { randomUUID } from 'node:crypto';
-import { jsonCodec } from 'kvorum';
+import { jsonCodec, richCodec } from 'kvorum';
 import { collection } from 'kvorum/collections';
 import { rateLimit } from 'kvorum/limiter';
 import { mirror } from 'kvorum/mirror';
@@ -8,6 +8,8 @@ import { queue } from 'kvorum/queue';
 import { z } from 'zod';
 
 const FIRST_STOCK = { tea: 1000, cup: 10 };
+const CENTS = { tea: 450, cup: 900 };
+const DAY_MS = 86_400_000;
 
 export const Customer = z.object({ email: z.email().max(200) });
 export const Wish = z.object({
@@ -16,7 +18,14 @@ export const Wish = z.object({
   // Chosen by the customer, so that a request can be repeated when its answer was lost.
   reference: z.string().min(1).max(100),
 });
-const Order = z.object({ ...Customer.shape, ...Wish.shape });
+export const Search = z.object({
+  reference: z.string().max(100).optional(),
+  days: z.coerce.number().positive().max(10_000).default(30),
+  limit: z.coerce.number().int().min(1).max(100).default(20),
+  cursor: z.string().optional(),
+});
+export const Month = z.string().regex(/^\d{4}-(0[1-9]|1[0-2])$/);
+const Order = z.looseObject({ ...Customer.shape, ...Wish.shape, cents: z.int(), placedAt: z.date() });
 
 export class Refusal extends Error {
   constructor(status, message) {
@@ -31,7 +40,13 @@ export async function openShop(store, { ordersPerMinute, reportCron }) {
   const json = store.withCodec(jsonCodec()).withTupleKeys();
   const orders = collection(store, 'orders', {
     schema: Order,
-    indexes: { receipt: { by: receiptOf, unique: true }, email: {} },
+    codec: richCodec(),
+    indexes: {
+      receipt: { by: receiptOf, unique: true },
+      recent: { fields: ['email', 'placedAt'] },
+      references: { fields: ['email', 'reference'] },
+      placedAt: {},
+    },
   });
   const mails = queue(store, 'mails', { visibilityMs: 5_000 });
   const flags = await mirror(json, ['flags'], { maxStaleMs: 10_000 });
@@ -51,7 +66,7 @@ export async function openShop(store, { ordersPerMinute, reportCron }) {
     if (!allowed) throw new Refusal(429, 'too many orders');
 
     const id = randomUUID();
-    const value = { email, ...wish };
+    const value = { email, ...wish, cents: CENTS[wish.product] * wish.quantity, placedAt: new Date() };
     // The function runs again after a conflict, so it only queues the mail.
     return json.transaction(async (tx) => {
       const earlier = await orders.in(tx).findOne('receipt', receiptOf(value));
@@ -67,6 +82,22 @@ export async function openShop(store, { ordersPerMinute, reportCron }) {
       await mails.in(tx).enqueue({ to: email, order: id }, { id: `order ${id}` });
       return { id, value };
     });
+  }
+
+  /** A page of the orders whose reference begins with a text, or else of the latest ones, newest first. */
+  function ordersOf(email, { reference, days, limit, cursor }) {
+    const page = { prefix: [email], limit, cursor };
+    if (reference) return orders.findRange('references', { ...page, startsWith: reference });
+    return orders.findRange('recent', { ...page, gte: new Date(Date.now() - days * DAY_MS), reverse: true });
+  }
+
+  /** The takings of a month in UTC, such as 2026-03. */
+  async function salesOf(month) {
+    const [gte, lt] = [new Date(month), new Date(month)];
+    lt.setUTCMonth(gte.getUTCMonth() + 1);
+    let cents = 0;
+    for await (const { value } of orders.scan('placedAt', { gte, lt })) cents += value.cents;
+    return { month, cents };
   }
 
   /** A mail may be sent twice, but it is counted once: the count and the end of its job commit together. */
@@ -94,7 +125,8 @@ export async function openShop(store, { ordersPerMinute, reportCron }) {
 
   return {
     order,
-    ordersOf: (email, cursor) => orders.find('email', email, { cursor }),
+    ordersOf,
+    salesOf,
     stock,
     setFlag,
     mails,

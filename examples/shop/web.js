@@ -7,7 +7,7 @@ import { KvError } from 'kvorum';
 import { KvorumRateLimitStore } from 'kvorum/express-rate-limit';
 import { KvorumSessionStore } from 'kvorum/session';
 import { z } from 'zod';
-import { Customer, Refusal, Wish } from './shop.js';
+import { Customer, Month, Refusal, Search, Wish } from './shop.js';
 
 export function webApp(store, shop, { secret, adminToken }) {
   const app = express();
@@ -40,12 +40,20 @@ export function webApp(store, shop, { secret, adminToken }) {
   });
 
   app.get('/orders', async (request, response) => {
-    response.json(await shop.ordersOf(customerOf(request), request.query.cursor));
+    response.json(await shop.ordersOf(customerOf(request), Search.parse(request.query)));
   });
 
-  app.put('/flags/:name', async (request, response) => {
+  function admin(request, _response, next) {
     if (!adminToken || !isSame(request.get('authorization') ?? '', `Bearer ${adminToken}`))
       throw new Refusal(401, 'this needs SHOP_ADMIN_TOKEN');
+    next();
+  }
+
+  app.get('/sales/:month', admin, async (request, response) => {
+    response.json(await shop.salesOf(Month.parse(request.params.month)));
+  });
+
+  app.put('/flags/:name', admin, async (request, response) => {
     const { value } = z.object({ value: z.boolean() }).parse(request.body);
     await shop.setFlag(request.params.name, value);
     response.json({ value });

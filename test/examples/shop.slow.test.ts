@@ -96,6 +96,40 @@ test('sells, refuses and mails when embedded, and keeps sessions and orders over
   await stopShop(shop);
 });
 
+test('pages through the latest orders, searches them, and adds up a month', async () => {
+  const shop = await startShop({ SHOP_DATA: temporaryDirectory() });
+  const [ann, bob] = [new Visitor(), new Visitor()];
+  await ann.send(shop, 'POST /login', { email: 'ann@example.com' });
+  await bob.send(shop, 'POST /login', { email: 'bob@example.com' });
+  await bob.order(shop, 'cup', 1, 'gift for ann');
+  const months = new Set<string>();
+  for (const reference of ['gift 1', 'office', 'gift 2']) {
+    const { placedAt } = (await ann.order(shop, 'tea', 2, reference)).body.value;
+    months.add(placedAt.slice(0, 7));
+    await until(() => Date.now() > Date.parse(placedAt));
+  }
+  const page = async (query: string) => {
+    const { entries, cursor } = (await ann.send(shop, `GET /orders?${query}`)).body;
+    return {
+      cursor,
+      references: entries.map(({ value }: { value: { reference: string } }) => value.reference),
+    };
+  };
+  const first = await page('limit=2');
+  assert.equal(first.references, ['gift 2', 'office']);
+  assert.equal(await page(`limit=2&cursor=${first.cursor}`), { cursor: undefined, references: ['gift 1'] });
+  assert.equal((await page('reference=gift')).references, ['gift 1', 'gift 2']);
+  assert.is((await bob.send(shop, `GET /orders?cursor=${first.cursor}`)).status, 400);
+
+  const sales = (month: string, token = 'admin') => ann.send(shop, `GET /sales/${month}`, undefined, token);
+  const totals = await Promise.all(
+    [...months, '2001-12'].map(async (month) => (await sales(month)).body.cents),
+  );
+  assert.equal([totals.pop(), totals.reduce((sum, cents) => sum + cents)], [0, 900 + 6 * 450]);
+  assert.equal([(await sales('2026-13')).status, (await sales('2026-12', 'wrong')).status], [400, 401]);
+  await stopShop(shop);
+});
+
 /** @param envsOf Returns the environment of each shop, of which there are at least two. */
 async function killLeaderUnderLoad(envsOf: (endpoints: string) => NodeJS.ProcessEnv[]): Promise<void> {
   const cluster = await ThreeNodeCluster.start();
@@ -211,7 +245,7 @@ test('fails no request when a rolling restart adds indexes, fails to add one, an
   }
   async function deploy(indexes: string, outcome: RegExp): Promise<void> {
     const [before, sold] = [printed(outcome), Math.min(ids.length + 5, FIRST_TEA - 10)];
-    writeFileSync(join(folder, 'shop.js'), first.replace('email: {} }', `email: {}, ${indexes} }`));
+    writeFileSync(join(folder, 'shop.js'), first.replace('placedAt: {},', `placedAt: {}, ${indexes}`));
     signal(shop.command.pid, 'SIGHUP');
     await until(() => printed(outcome) > before && ids.length >= sold, `a deploy of ${indexes}`, LIMIT_MS);
   }
@@ -230,9 +264,11 @@ test('fails no request when a rolling restart adds indexes, fails to add one, an
     indexes: { product: {}, size: { by: (order) => order.quantity * 2 } },
   });
   assert.equal((await orders.indexes()).map(({ name, state }) => `${name} ${state}`).sort(), [
-    'email ready',
+    'placedAt ready',
     'product ready',
     'receipt ready',
+    'recent ready',
+    'references ready',
     'size ready',
   ]);
   for (const page of [
