@@ -4,8 +4,9 @@ import { z } from 'zod';
 import { internalsOf } from '../../src/client/internals.ts';
 import { open } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
-import { rejects, thrownBy } from '../outcomes.ts';
+import { codeOf, rejects, thrownBy } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { idsOf, useStores } from './collection_lab.ts';
 
 const { testBoth } = useStores();
@@ -131,10 +132,26 @@ test('counts what a find returns after a delete without the function in a full s
   for (const { id, value } of numbered(6)) await users.put(id, value);
   const prefix = ['collection', 'users'];
   await store.maintenance.setQuota(prefix, { maxKeys: await store.count({ prefix }) });
+  await until(
+    async () =>
+      (await codeOf(store.put([...prefix, 'probe'], '').then(() => store.delete([...prefix, 'probe'])))) ===
+      'QUOTA_EXCEEDED',
+  );
   await collection(store, 'users').delete(0);
   assert.equal([await users.count('even', true), await idsOf(users.find('even', true))], [2, [2, 4]]);
   assert.equal(await collection(store, 'users').deleteMany([2, 9]), { deleted: 1 });
 });
+
+testBoth(
+  'counts what a find returns once that has met the entry of a record deleted by hand',
+  async (store) => {
+    const users = usersOf(store);
+    for (const { id, value } of numbered(3)) await users.put(id, value);
+    await store.delete(['collection', 'users', 'record', 1]);
+    assert.equal(await idsOf(users.findRange('n', {})), [0, 2]);
+    await until(async () => (await users.count('n', {})) === 2);
+  },
+);
 
 test('updates an expiring record in one revision at a quota, and its entries expire with it', async () => {
   await using store = await open({ memory: true });

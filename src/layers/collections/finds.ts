@@ -219,6 +219,8 @@ export class Finds {
         ]);
         if (extra === undefined) return NOT_READY;
         matches.extra = extra;
+        // The node counts the entries of such an index, stale ones too.
+        if (index?.fields) matches.onStale = () => this.#upkeep.sweepInBackground(index.name);
         return read(matches, await matches.resolve(scanned), snapshot);
       };
       const result = await (joined === undefined

@@ -92,6 +92,8 @@ export class Matches {
   reader: Reader;
   /** The entries of marked records, which the index may lack. */
   extra: readonly Match[] = [];
+  /** Is called for a lasting entry that its record does not imply. */
+  onStale: (() => void) | undefined;
   /** How many records of the last batch's size fit into the next one. */
   fittingRecords = 16;
   readonly #keys: CollectionKeys;
@@ -167,12 +169,14 @@ export class Matches {
       record: StoredRecord | undefined,
     ): Match | undefined => {
       const value = storedValueOf(record);
-      if (value === undefined) return undefined;
-      bytes += record!.value.length;
+      bytes += record?.value.length ?? 0;
       const match = new Match(entry.key, id, value);
       // A record that was written together with its entry implies it.
-      const isImplied = entry.modRevision > 0 && entry.modRevision === record!.modRevision;
-      return isImplied || storedEntriesOf(index, id, value).has(match.key) ? match : undefined;
+      const isImplied = entry.modRevision > 0 && entry.modRevision === record?.modRevision;
+      if (value !== undefined && (isImplied || storedEntriesOf(index, id, value).has(match.key)))
+        return match;
+      if (entry.expiresAtMs === 0) this.onStale?.();
+      return undefined;
     };
     const reading = allOf(
       entries.map((entry) => {

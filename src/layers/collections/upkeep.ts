@@ -35,6 +35,8 @@ export class Upkeep {
   readonly #runs = new Map<string, Promise<void>>();
   /** Indexes whose background work failed in a way that will not pass. */
   readonly #stopped = new Set<string>();
+  /** Indexes whose sweep is running, or has failed in such a way. */
+  readonly #sweeps = new Set<string>();
 
   constructor(link: Link) {
     this.#link = link;
@@ -93,6 +95,17 @@ export class Upkeep {
     this.#shared(name).catch((error) => {
       // `ready` and the finds resume the work, and report what stops it.
       if (!(error instanceof KvError && error.retryable)) this.#stopped.add(name);
+    });
+  }
+
+  /** Removes the entries that writes around the rules have left. */
+  sweepInBackground(name: string): void {
+    if (this.#sweeps.has(name)) return;
+    this.#sweeps.add(name);
+    const allowNext = (): void => void this.#sweeps.delete(name);
+    removeExtraEntries(this.#link, name).then(allowNext, (error: unknown) => {
+      // Finds are right without it, and `check` reports the entries.
+      if (error instanceof KvError && error.retryable) allowNext();
     });
   }
 
