@@ -80,8 +80,8 @@ export function transactionInternalsOf(tx: AnyTransaction): TransactionInternals
 }
 
 /** A forgotten `return` must not delete a value. */
-export function nothingReturned(): KvError {
+export function nothingReturned(call = 'update'): KvError {
   return invalidArgument(
-    "update's function returned undefined: return the new or the old value, or use delete",
+    `${call}'s function returned undefined: return the new or the old value, or use delete`,
   );
 }

@@ -1,7 +1,18 @@
 /** A client's reading of the store clock, by which keys expire, however wrong its own wall clock is. */
 import { hasCode } from '../foundation/errors.ts';
-import { NO_OPTIONS, type StoreCore } from './store_core.ts';
+import type { Ports } from '../foundation/ports.ts';
+import type { Channel } from './types/channel.ts';
 
+/** What it needs of store_core.ts. */
+interface StoreCore {
+  readonly ports: Ports;
+  readonly channel: Channel;
+  readonly isRemote: boolean;
+  time: StoreTime | undefined;
+  checkOpen(): void;
+}
+
+const NO_OPTIONS = {};
 const SAMPLE_LIFE_MS = 10_000;
 /** Clocks that differ by less count as equal. */
 const TOLERANCE_MS = 100;

@@ -252,8 +252,8 @@ export interface LocalService extends Service {
    */
   getValue(key: Uint8Array): MaybePromise<Uint8Array | undefined>;
   /**
-   * Like `getValue`, at a revision that this node has applied. A record that is returned at once is valid only
-   * until the next call.
+   * Like `getValue`, at a revision that this node has applied. A record that is returned at once is valid
+   * only until the next call.
    * @throws KvError COMPACTED
    */
   borrow(key: Uint8Array, revision: number): MaybePromise<StoredRecord | undefined>;

@@ -100,6 +100,91 @@ test('transforms a new item that equals a stored one', async () => {
   });
 });
 
+test('keeps the prices of items that are copied, or moved and edited, also in maps and sets', async () => {
+  await using store = await memory();
+  const line = z.object({ sku: z.string(), price: cents, count: z.int() });
+  const schema = z.object({ lines: z.array(line), map: z.map(z.string(), cents), set: z.set(cents) });
+  const carts = collection(store, 'carts', { schema });
+  const lines = ['a', 'b'].map((sku, at) => ({ sku, price: at + 1, count: 1 }));
+  await carts.put(1, { lines, map: new Map([['a', 1]]), set: new Set([1]) });
+  await carts.update(1, (cart) => ({ ...cart!, lines: [{ ...cart!.lines[1]!, count: 5 }] }));
+  const cart = await carts.update(1, (old) => ({
+    lines: [...old!.lines, ...old!.lines],
+    map: old!.map.set('b', 2),
+    set: old!.set.add(2),
+  }));
+  const kept = { sku: 'b', price: 200, count: 5 };
+  assert.equal(
+    [cart!.lines, [...cart!.map].flat(), [...cart!.set]],
+    [
+      [kept, kept],
+      ['a', 100, 'b', 200],
+      [100, 200],
+    ],
+  );
+});
+
+const withHash = ({ password, ...user }: { name: string; password?: string | undefined }) => ({
+  ...user,
+  hash: password ? salted(password) : null,
+});
+const toDate = (text: string) => new Date(text);
+const toKib = (bytes: number) => Math.round(bytes / 1_024);
+for (const [title, schema, input] of [
+  [
+    'an optional input',
+    z.object({ name: z.string(), password: z.string().optional() }).transform(withHash),
+    { password: 'p' },
+  ],
+  [
+    'a fallback',
+    z.object({ name: z.string(), at: z.string().transform(toDate).catch(new Date(0)) }),
+    { at: NOON },
+  ],
+  [
+    "Valibot's fallback",
+    v.object({ name: v.string(), at: v.fallback(v.nullable(v.pipe(v.string(), v.transform(toDate))), null) }),
+    { at: NOON },
+  ],
+  ['rounding', z.object({ name: z.string(), kib: z.number().transform(toKib) }), { kib: 300_000 }],
+  [
+    "Valibot's rounding",
+    v.object({ name: v.string(), kib: v.pipe(v.number(), v.transform(toKib)) }),
+    { kib: 300_000 },
+  ],
+  [
+    'a default input',
+    z
+      .object({ name: z.string(), off: z.number().default(0) })
+      .transform(({ name, off }) => ({ name, total: 9 - off })),
+    { off: 2 },
+  ],
+] as const)
+  test(`erases no field in an update or a migration, with ${title}`, async () => {
+    await using store = await memory();
+    const rows = collection<object>(store, 'rows', { schema: schema as never });
+    const stored = await rows.put(1, { name: 'a', ...input });
+    assert.equal(await rows.update(1, (row) => ({ ...row, name: 'b' })), { ...stored, name: 'b' });
+    assert.equal(await rows.migrate((row) => row), { changed: 0, unchanged: 1 });
+  });
+
+test('derives no new field from a value that Valibot has transformed twice', async () => {
+  await using store = await memory();
+  await collection(store, 'lines').put(1, { price: 200 });
+  const price = v.pipe(
+    v.number(),
+    v.transform((euros) => euros * 100),
+  );
+  const schema = v.pipe(
+    v.object({ price }),
+    v.transform((line) => ({ ...line, total: 2 * line.price })),
+  );
+  await rejects(
+    collection(store, 'lines', { schema }).migrate((line) => line),
+    'SCHEMA_VIOLATION',
+  );
+});
+
 test('spares the parts below a preprocess, a record, a catchall and a strict object', async () => {
   await using store = await memory();
   const inner = z.strictObject({

@@ -655,10 +655,10 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'find-ignores-marks',
     what: 'A find reads only the entries of an index: it misses the records of a release without its function.',
-    file: 'finds.ts',
+    file: 'matches.ts',
     by: ['index'],
     settings: { kinds: ['crash'], parts: ['applications'] },
-    edits: [{ find: 'if (extra.length > 0)', replace: 'if (false)' }],
+    edits: [{ find: 'if (this.extra.length > 0)', replace: 'if (false)' }],
   },
   {
     name: 'undo-repeats-a-unique-value',

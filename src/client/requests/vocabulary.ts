@@ -94,7 +94,7 @@ const SYNONYMS: readonly Row[] = [
   ['selection', 'lte le endAt inclusive inclusiveEnd'],
   ['selection', `prefix withPrefix keyPrefix recursive recurse namespace range prefixBase64`],
   ['selection', 'startsWith beginsWith match pattern glob like prefix'],
-  ['selection', 'anyOf oneOf in $in ids'],
+  ['selection', 'anyOf oneOf'],
   ['selection', 'key keys keyBase64'],
   ['limit', 'limit count take first last top size maxResults maxCount'],
   [

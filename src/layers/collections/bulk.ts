@@ -147,7 +147,7 @@ async function runMigration(
       const id = ids[at]!;
       const next = await (async () => {
         const input = await change(decodeRecord(old), id.id);
-        if (input === undefined) throw nothingReturned();
+        if (input === undefined) throw nothingReturned('migrate');
         return validator.updated(old, input, true);
       })().catch((error: unknown) => Promise.reject(stoppedAt(error, 'the migration', id)));
       if (compareKeys(next.bytes, old.value) !== 0) changes.push({ id, stored: next, keepsTtl: true });

@@ -9,7 +9,6 @@ import { PAGE_BYTES } from '../../client/store_streams.ts';
 import type { Snapshot } from '../../client/transactions/snapshot.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { copyRecord, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
-import { EMPTY_BYTES } from '../../kv/model/limits.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import { storedEntriesOf } from './indexes.ts';
 import { bytesOf, type CollectionKeys, idAfter, type KeyRange, RecordId } from './keys.ts';
@@ -45,6 +44,7 @@ export class Match {
 }
 
 export const MAX_READS_IN_FLIGHT = 512;
+const NO_KEY = new Uint8Array(0);
 const MAX_BATCH_BYTES = 4 * PAGE_BYTES;
 
 const byKey = (a: Match, b: Match): number => (a.key < b.key ? -1 : a.key > b.key ? 1 : 0);
@@ -58,7 +58,7 @@ export function readerOf({ core, keys }: Link, snapshot: Snapshot, wallMs: numbe
     record && isDue(record) ? unlessGone(copyRecord(record)) : record;
   const unlessGone = async (record: StoredRecord) => ((await snapshot.isGone(record)) ? undefined : record);
   const { channel } = core;
-  let key: Uint8Array = EMPTY_BYTES;
+  let key: Uint8Array = NO_KEY;
   const borrow = ({ encoded }: RecordId): MaybePromise<StoredRecord | undefined> => {
     const start = keys.records.length;
     if (key.length !== start + encoded.length) key = bytesOf(keys.records + encoded);
@@ -66,7 +66,7 @@ export function readerOf({ core, keys }: Link, snapshot: Snapshot, wallMs: numbe
     const record = channel.borrow!(key, snapshot.at!.revision);
     if (!(record instanceof Promise)) return live(record);
     // The read still uses the key.
-    key = EMPTY_BYTES;
+    key = NO_KEY;
     return record.then(live);
   };
   return {

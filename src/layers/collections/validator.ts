@@ -5,14 +5,22 @@
  * - A write makes no record worse: the schema may only have complaints that it has about the stored value.
  * - No part is transformed twice, and a part that the schema derives follows its inputs.
  */
-import { checkedCodec } from '../../client/codecs.ts';
+import { checkedCodec, typeName } from '../../client/codecs.ts';
 import { checkValue } from '../../client/requests/operations.ts';
-import { type Refusal, richCodec, Storable } from '../../client/rich_codec.ts';
+import { isPlain, type Refusal, richCodec, Storable } from '../../client/rich_codec.ts';
 import { startsAsWrapper } from '../../client/stored_value.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import { fieldOf } from './indexes.ts';
-import { containerOf, isContainer, isSame, type Name, partsOf, sourcesOf, typeOf } from './shared_parts.ts';
+import {
+  containerOf,
+  isContainer,
+  isErased,
+  isSame,
+  type Name,
+  partOf,
+  partsOf,
+  sourcesOf,
+} from './shared_parts.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
 import { type Result, StoredParts, validate } from './zod_parts.ts';
 
@@ -35,7 +43,7 @@ const pathOf = ({ path = [] }: SchemaIssue): Name[] =>
     return typeof name === 'number' ? name : String(name);
   });
 const partAt = (result: Result | undefined, path: readonly Name[]): unknown =>
-  result?.issues ? undefined : path.reduce(fieldOf, result?.value);
+  result?.issues ? undefined : path.reduce(partOf, result?.value);
 
 export class Validator {
   readonly #collection: string;
@@ -97,18 +105,34 @@ export class Validator {
     const mapped = (base: unknown, choose: (part: Redone) => unknown): unknown =>
       withRedone(base, choose, { output, input, stored, path: [], storedPath: [] });
     const isReproduced = (part: Redone): boolean => isSame(partAt(again, part.storedPath), part.stored);
-    const fedInput = mapped(input, (part) => (isReproduced(part) ? part.input : part.output));
-    if (isSame(fedInput, input)) return output;
+    const isFinal = (part: Redone): boolean =>
+      parts.converted.has(part.storedPath.map((name) => `/${name}`).join('')) ||
+      (isMigration && typeName(part.output) !== typeName(part.stored) && !isErased(part.stored, part.output));
+    const canFeed = (part: Redone): boolean => typeName(part.output) === typeName(part.stored);
+    const fedInput = mapped(input, (part) =>
+      isFinal(part) || isReproduced(part) || !canFeed(part) ? part.input : part.output,
+    );
 
     // A part that comes out the same when it is fed back is derived, or its transform settles.
-    const fedBack = await parts.parse(fedInput).catch(() => undefined);
+    const fedBack = isSame(fedInput, input)
+      ? { value: output }
+      : await parts.parse(fedInput).catch(() => undefined);
+    const isFed = fedBack !== undefined && !fedBack.issues;
     const doubtful: Redone[] = [];
     const result = mapped(output, (part) => {
-      const settles = !parts.hasGaps && isSame(partAt(fedBack, part.path), part.output);
-      if (isSame(partAt(again, part.storedPath), part.output))
-        return isMigration && settles ? part.output : part.stored;
-      if (settles || (isReproduced(part) && (parts.hasGaps || !fedBack || fedBack.issues)))
-        return part.output;
+      const settles = isSame(partAt(fedBack, part.path), part.output);
+      if (part.stored === undefined || isReproduced(part)) {
+        if (settles || !isFed) return part.output;
+        doubtful.push(part);
+        return part.stored ?? part.output;
+      }
+      if (isFinal(part)) return part.output;
+      const isSafe = settles && !parts.hasGaps;
+      const isUnaffected =
+        again?.issues || !again ? !canFeed(part) : isSame(partAt(again, part.storedPath), part.output);
+      if (isUnaffected)
+        return isMigration && isSafe && !isErased(part.stored, part.output) ? part.output : part.stored;
+      if (isSafe) return part.output;
       if (again && !again.issues) doubtful.push(part);
       return part.stored;
     });
@@ -156,26 +180,26 @@ interface Redone {
 
 /**
  * Rebuilds the input or the output with `choose` at each part that the caller has left alone, and that the
- * schema has changed within its type.
+ * schema has changed or added.
  */
 function withRedone(base: unknown, choose: (part: Redone) => unknown, place: Redone): unknown {
   const { output, input, stored } = place;
-  if (stored === undefined || typeOf(output) !== typeOf(stored) || isSame(output, stored)) return base;
+  if (isSame(output, stored)) return base;
   const sourceOf = sourcesOf(input, stored);
-  const isResized = Array.isArray(output) && output.length !== fieldOf(input, 'length');
-  if (sourceOf === undefined || isResized || !isContainer(base))
-    return isSame(input, stored) ? choose(place) : base;
-  const rebuilt = partsOf(base).map(([name, part]): [Name, unknown] => {
+  const isAlike = isContainer(output) && isContainer(input) && typeName(output) === typeName(input);
+  const isResized = isAlike && !isPlain(output) && partsOf(output).length !== partsOf(input).length;
+  if (sourceOf === undefined || !isAlike || isResized) return isSame(input, stored) ? choose(place) : base;
+  const rebuilt = partsOf(base as object).map(([name, part]): [Name, unknown] => {
     const from = sourceOf(name);
     if (from === undefined) return [name, part];
     const inner = {
-      output: fieldOf(output, name),
-      input: fieldOf(input, name),
-      stored: fieldOf(stored, from),
+      output: partOf(output, name),
+      input: partOf(input, name),
+      stored: partOf(stored, from),
       path: [...place.path, name],
       storedPath: [...place.storedPath, from],
     };
     return [name, withRedone(part, choose, inner)];
   });
-  return containerOf(base, rebuilt);
+  return containerOf(base as object, rebuilt);
 }

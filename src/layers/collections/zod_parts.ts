@@ -6,9 +6,19 @@
  *
  * Invariant: a part is spared only from what the schema does to that part of the stored record too.
  */
+import { typeName } from '../../client/codecs.ts';
 import { isPlain } from '../../client/rich_codec.ts';
 import { fieldOf } from './indexes.ts';
-import { containerOf, isContainer, isSame, type Name, partsOf, sourcesOf, typeOf } from './shared_parts.ts';
+import {
+  containerOf,
+  isContainer,
+  isErased,
+  isSame,
+  type Name,
+  partOf,
+  partsOf,
+  sourcesOf,
+} from './shared_parts.ts';
 import type { SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
 
 export type Result = SchemaResult<unknown>;
@@ -42,13 +52,21 @@ const cached = (cache: WeakMap<Zod, Zod>, schema: Zod, make: () => Zod): Zod =>
 function shellOf(schema: Zod): Zod {
   return cached(shells, schema, () => {
     const { def } = schema;
-    const any = schema.transform((value) => value).def.out!.optional();
-    const shape = def.shape && Object.fromEntries(Object.keys(def.shape).map((name) => [name, any]));
-    const catchall = def.catchall && (def.catchall.def.type === 'never' ? def.catchall : any);
+    const open = schema.transform((value) => value).def.out!.optional();
+    const shape = def.shape && Object.fromEntries(Object.keys(def.shape).map((name) => [name, open]));
+    const catchall = def.catchall && (def.catchall.def.type === 'never' ? def.catchall : open);
     // A union has no shell of its own kind, so its checks move to one that takes anything.
-    if (def.options) return any.clone({ ...any.def, checks: fieldOf(def, 'checks') });
-    const first = def.in?.def.type === 'transform' ? { in: any, out: any } : { in: any };
-    return schema.clone({ ...def, shape, catchall, innerType: any, element: any, valueType: any, ...first });
+    if (def.options) return open.clone({ ...open.def, checks: fieldOf(def, 'checks') });
+    const first = def.in?.def.type === 'transform' ? { in: open, out: open } : { in: open };
+    return schema.clone({
+      ...def,
+      shape,
+      catchall,
+      innerType: open,
+      element: open,
+      valueType: open,
+      ...first,
+    });
   });
 }
 
@@ -59,13 +77,17 @@ async function isOutput({ def }: Zod, part: unknown): Promise<boolean> {
   if (def.out.def.type !== 'transform') return (await validate(def.out, part)).issues === undefined;
   // A transform that cannot handle the part says nothing against it.
   const result = await validate(def.out, part).catch(() => undefined);
-  return !result || !!result.issues || result.value === undefined || typeOf(result.value) === typeOf(part);
+  return (
+    !result || !!result.issues || result.value === undefined || typeName(result.value) === typeName(part)
+  );
 }
 
 /** One stored record under a schema. */
 export class StoredParts {
-  /** An input lacks a required field, so the schema's transforms may have computed nonsense. */
+  /** A field that a transform needs is not stored, so the schema's transforms may have computed nonsense. */
   hasGaps = false;
+  /** The paths of the fields that have been converted for the first time. */
+  readonly converted = new Set<string>();
   readonly #schema: StandardSchema;
   readonly #stored: unknown;
   readonly #isMigration: boolean;
@@ -100,25 +122,28 @@ export class StoredParts {
     const [schema, input, stored, path] = place;
     const result = await (parse ?? this.#inParts(place, learns));
     if (!isSame(input, stored)) return result;
-    // An output of another type shows that the part was not converted yet.
     const isRedone =
-      !result.issues &&
-      !isContainer(input) &&
-      typeOf(result.value) === typeOf(input) &&
-      !isSame(result.value, input);
+      !result.issues && !isContainer(input) && input !== undefined && !isSame(result.value, input);
     const effects = (isRedone ? [CHANGED] : complaintsOf(result)).map((effect) => `${path} ${effect}`);
     if (effects.length === 0) return result;
     if (learns && (!this.#isMigration || (await this.#isConverted(schema, input, result))))
       for (const effect of effects) this.#excused.add(effect);
-    if (!effects.every((effect) => this.#excused.has(effect))) return result;
+    if (!effects.every((effect) => this.#excused.has(effect))) {
+      if (isRedone) this.converted.add(path);
+      return result;
+    }
     this.hasGaps ||= !learns && input === undefined;
     return { value: input };
   }
 
-  /** A transform whose second pass changes nothing is safe to apply, and any other counts as applied. */
+  /** A transform counts as applied, unless it changes the type, or a second pass would change nothing. */
   async #isConverted(schema: Zod, part: unknown, result: Result): Promise<boolean> {
     if (result.issues)
-      return !(isContainer(part) && typeOf(part) === containerTypeOf(schema)) && isOutput(schema, part);
+      return !(isContainer(part) && typeName(part) === containerTypeOf(schema)) && isOutput(schema, part);
+    const fallsBack = schema.def.type === 'catch' && (await validate(schema.def.innerType!, part)).issues;
+    if (fallsBack) return isOutput(schema, part);
+    if (typeName(result.value) !== typeName(part)) return false;
+    if (isErased(part, result.value)) return true;
     const twice = await validate(schema, result.value);
     return twice.issues !== undefined || !isSame(twice.value, result.value);
   }
@@ -126,11 +151,16 @@ export class StoredParts {
   async #inParts(place: Place, learns: boolean): Promise<Result> {
     const [schema, input, stored] = place;
     const inner =
-      isContainer(input) && typeOf(input) === typeOf(stored) && (await this.#inner(place, learns));
+      isContainer(input) && typeName(input) === typeName(stored) && (await this.#inner(place, learns));
     if (!inner) return validate(schema, input);
     if (inner.issues) return inner;
     // A transform may throw on a spared part. The plain run then reports that part, or throws again.
-    return validate(shellOf(schema), inner.value).catch(() => validate(schema, input));
+    const result = await validate(shellOf(schema), inner.value).catch(() => validate(schema, input));
+    // A default that the output does not keep stands in for an input that is gone.
+    const isGone = ([name]: [Name, unknown]): boolean =>
+      !result.issues && partOf(input, name) === undefined && partOf(result.value, name) === undefined;
+    this.hasGaps ||= !learns && isPlain(inner.value) && partsOf(inner.value).some(isGone);
+    return result;
   }
 
   /** Parses what lies within a schema. Returns undefined for a kind of schema that has to run whole. */
@@ -143,7 +173,7 @@ export class StoredParts {
     const wrapped = def.options ? await optionOf(schema, input) : (def.in ?? def.innerType);
     if (wrapped !== undefined && def.type !== 'catch')
       return this.#inParts([wrapped, input, ...source], learns);
-    if (typeOf(input) !== containerTypeOf(schema) || def.type === 'catch') return undefined;
+    if (typeName(input) !== containerTypeOf(schema) || def.type === 'catch') return undefined;
     return this.#parts([schema, input, ...source], learns);
   }
 
@@ -157,7 +187,7 @@ export class StoredParts {
     for (const [name, part] of [...partsOf(input as never), ...absent.map((name) => [name] as const)]) {
       const own = (fieldOf(shape, name) as Zod | undefined) ?? others;
       const from = sourceOf(name);
-      const before = from === undefined ? undefined : fieldOf(stored, from);
+      const before = from === undefined ? undefined : partOf(stored, from);
       const missing = own && part === undefined && isPlain(input) && schema.def.shape;
       const result: Result = own
         ? await this.#parse(
@@ -168,7 +198,7 @@ export class StoredParts {
         : { value: part };
       if (result.issues)
         for (const one of result.issues) issues.push({ ...one, path: [name, ...(one.path ?? [])] });
-      else if (result.value !== undefined || element) parts.push([name, result.value]);
+      else if (result.value !== undefined || !isPlain(input)) parts.push([name, result.value]);
     }
     return issues.length > 0 ? { issues } : { value: containerOf(input as never, parts) };
   }
@@ -178,6 +208,7 @@ export class StoredParts {
 function containerTypeOf({ def }: Zod): string | undefined {
   const inner = def.innerType ?? def.in;
   if (inner) return containerTypeOf(inner);
+  if (def.type === 'set' || def.type === 'map') return def.type === 'set' ? 'Set' : 'Map';
   return def.element ? 'Array' : def.shape || def.valueType ? 'Object' : undefined;
 }
 
