@@ -44,6 +44,8 @@ const pathOf = ({ path = [] }: SchemaIssue): Name[] =>
   });
 const partAt = (result: Result | undefined, path: readonly Name[]): unknown =>
   result?.issues ? undefined : path.reduce(partOf, result?.value);
+/** The schema's own functions may throw on one of its outputs, which is then no valid input. */
+const unlessThrown = (result: Promise<Result>): Promise<Result | undefined> => result.catch(() => undefined);
 
 export class Validator {
   readonly #collection: string;
@@ -99,8 +101,7 @@ export class Validator {
   /** Runs the schema, and takes back what it has done a second time to the parts that were left alone. */
   async #transformedOnce(schema: StandardSchema, stored: unknown, input: unknown, isMigration: boolean) {
     const parts = new StoredParts(schema, stored, isMigration);
-    // The schema's own functions may throw on a stored value, which is then no valid input.
-    const again = await parts.parseStored().catch(() => undefined);
+    const again = await unlessThrown(parts.parseStored());
     const output = this.#valueOf(await parts.parse(input));
     const mapped = (base: unknown, choose: (part: Redone) => unknown): unknown =>
       withRedone(base, choose, { output, input, stored, path: [], storedPath: [] });
@@ -114,9 +115,7 @@ export class Validator {
     );
 
     // A part that comes out the same when it is fed back is derived, or its transform settles.
-    const fedBack = isSame(fedInput, input)
-      ? { value: output }
-      : await parts.parse(fedInput).catch(() => undefined);
+    const fedBack = isSame(fedInput, input) ? { value: output } : await unlessThrown(parts.parse(fedInput));
     const isFed = fedBack !== undefined && !fedBack.issues;
     const doubtful: Redone[] = [];
     const result = mapped(output, (part) => {
