@@ -28,7 +28,7 @@ import type { Clock } from '../foundation/ports.ts';
 import { compareKeys } from '../foundation/record.ts';
 import { collectionKeyOf } from '../layers/collections/keys.ts';
 import { type Item, Loader } from '../layers/collections/loader.ts';
-import { jobKeyOf } from '../wire/queue/job_keys.ts';
+import { jobKeyOf, STATE_SECTIONS } from '../wire/queue/job_keys.ts';
 
 const MAX_OPERATIONS = 100;
 const MAX_BYTES = 512 * 1024;
@@ -158,7 +158,7 @@ async function* unitsOf(changes: AsyncIterable<KeyChange>): AsyncGenerator<Unit,
     else {
       const keys = held.get(job) ?? [];
       held.delete(job);
-      const states = keys.filter(({ section }) => section !== 'place' && section !== 'slot');
+      const states = keys.filter(({ section }) => STATE_SECTIONS.includes(section));
       // A job that has moved on is changed as a whole. Restoring its old key beside the new would double it.
       const isInBoth =
         states.some(({ change }) => change.past) && states.some(({ change }) => change.present);

@@ -23,6 +23,8 @@ interface Sample {
   readonly storeMs: number;
   /** The store's time minus the wall clock. */
   readonly offsetMs: number;
+  /** The leader's wall clock minus the store's time. */
+  readonly skewMs: number;
   /** The clocks when the answer arrived. */
   readonly wallMs: number;
   readonly monotonicMs: number;
@@ -47,6 +49,12 @@ export class StoreTime {
     return Math.floor(this.#core.ports.clock.wallMs() + (this.#sample?.offsetMs ?? 0));
   }
 
+  /** Like `nowMs`, with the time of the leader's wall clock. */
+  now(): { readonly storeMs: number; readonly wallMs: number } {
+    const storeMs = this.nowMs();
+    return { storeMs, wallMs: storeMs + (this.#sample?.skewMs ?? 0) };
+  }
+
   /** A time that the store clock has reached. REQUIRES: a `sync` has resolved. */
   earliestMs(): number {
     const { ports, isRemote } = this.#core;
@@ -64,22 +72,32 @@ export class StoreTime {
     return ageMs < SAMPLE_LIFE_MS && Math.abs(clock.wallMs() - last.wallMs - ageMs) < TOLERANCE_MS;
   }
 
-  /** Returns the store's time. On a reader thread, and with a node before 0.4.0, that is the wall clock. */
-  async sync(): Promise<number> {
-    const core = this.#core;
-    core.checkOpen();
-    if (this.isSynced) return this.nowMs();
-    const { clock } = core.ports;
+  /** Returns `now` after a recent reading. */
+  async sync(): Promise<ReturnType<StoreTime['now']>> {
+    this.#core.checkOpen();
+    if (!this.isSynced) await this.read();
+    return this.now();
+  }
+
+  /** Asks the leader. On a reader thread, and with a node before 0.4.0, both times are the wall clock's. */
+  async read(): Promise<ReturnType<StoreTime['now']>> {
+    const { channel, ports } = this.#core;
+    const { clock } = ports;
     const [askedMs, askedAtMs] = [clock.wallMs(), clock.monotonicMs()];
-    const answer = await core.channel.call?.('storeTime', [], NO_OPTIONS).catch((error: unknown) => {
-      if (!hasCode(error, 'UNSUPPORTED')) throw error;
-      return undefined;
-    });
-    const storeMs = answer ?? askedMs;
+    const clocks = await channel.call?.('clocks', [], NO_OPTIONS).catch(ifUnsupported);
+    const storeMs =
+      clocks?.storeMs ?? (await channel.call?.('storeTime', [], NO_OPTIONS).catch(ifUnsupported)) ?? askedMs;
+    const wallMs = clocks?.wallMs ?? storeMs;
     const monotonicMs = clock.monotonicMs();
     const [aheadMs, tookMs] = [storeMs - askedMs, monotonicMs - askedAtMs];
-    const isEqual = aheadMs > -TOLERANCE_MS && aheadMs < tookMs + TOLERANCE_MS;
-    this.#sample = { storeMs, offsetMs: isEqual ? 0 : aheadMs, wallMs: askedMs + tookMs, monotonicMs };
-    return this.nowMs();
+    const offsetMs = aheadMs > -TOLERANCE_MS && aheadMs < tookMs + TOLERANCE_MS ? 0 : aheadMs;
+    const skewMs = Math.abs(wallMs - storeMs) < TOLERANCE_MS ? 0 : wallMs - storeMs;
+    this.#sample = { storeMs, offsetMs, skewMs, wallMs: askedMs + tookMs, monotonicMs };
+    return { storeMs, wallMs };
   }
+}
+
+function ifUnsupported(error: unknown): undefined {
+  if (hasCode(error, 'UNSUPPORTED')) return undefined;
+  throw error;
 }

@@ -19,7 +19,7 @@ import type { Channel } from '../client/types/channel.ts';
 import type { AnyKey, ReadCallOptions, Store } from '../client/types/store_types.ts';
 import { closeOnExit, keepProcessAlive } from '../foundation/close_on_exit.ts';
 import type { Clock } from '../foundation/ports.ts';
-import { realPorts } from '../foundation/real_ports.ts';
+import { realPorts, unrefPorts } from '../foundation/real_ports.ts';
 import { USER_SPACE_END, USER_SPACE_START } from '../kv/model/keyspace.ts';
 import type { AnyStore, OpenSettings } from './open_options.ts';
 import { refuseAdvance } from './test_time.ts';
@@ -52,7 +52,9 @@ export function storeView(settings: OpenSettings, parts: StoreParts): AnyStore {
   const { channel, isBusy, forReaders, clock = realPorts().clock } = parts;
   const readers = forReaders && new StoreReaders(forReaders, config, strict);
   // Calls use referenced timers, so that a pending call keeps the process alive.
-  const ports = { ...realPorts(), clock };
+  const real = realPorts();
+  // The node's `afterIo` runs under a test's fake timers too.
+  const ports = { ...real, clock, timers: { ...real.timers, afterIo: unrefPorts().timers.afterIo } };
   const store = createStore({
     channel: tracedChannel(channel, tracer),
     limits: { ...config.limits, strict },

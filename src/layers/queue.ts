@@ -9,17 +9,22 @@ import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/in
 import type { KnownOptions } from '../client/requests/known_options.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import { isValidId } from '../wire/queue/job_keys.ts';
-import { DEFAULT_RULES } from '../wire/queue/job_moves.ts';
+import { DEFAULT_RULES, rulesOf, type StoredRules } from '../wire/queue/job_notes.ts';
 import * as admin from './queue/admin.ts';
 import { Claim, claimOne } from './queue/claim.ts';
-import { addInTransaction, additionOf, addJobs } from './queue/enqueue.ts';
+import { addInTransaction, additionOf, addJobs, addNow } from './queue/enqueue.ts';
 import { QueueLink } from './queue/link.ts';
+import { lagOf, peek } from './queue/next_jobs.ts';
 import { OPTIONS, shown } from './queue/options.ts';
 import * as reads from './queue/reads.ts';
-import type { EnqueueOptions, Queue, QueueOptions } from './queue/types.ts';
+import { schedule, schedules, unschedule } from './queue/schedules.ts';
+import type { EnqueueOptions, Queue, QueueOptions, QueueRules } from './queue/types.ts';
 import { WorkLoop } from './queue/worker.ts';
 
+export type { RunEnd } from '../wire/queue/schedule_rule.ts';
 export type {
+  AddOutcome,
+  AddResult,
   ClaimOptions,
   ClearOptions,
   CloseOptions,
@@ -29,19 +34,31 @@ export type {
   FailOptions,
   Job,
   JobInfo,
+  JobRules,
   JobState,
   JobToEnqueue,
+  LastFailure,
   ListOptions,
   Queue,
   QueueInTransaction,
   QueueLength,
   QueueOptions,
+  QueueRules,
   QueueWorker,
   Schedule,
   ScheduleOptions,
   WaitingJob,
   WorkOptions,
 } from './queue/types.ts';
+
+/** REQUIRES: each rule is valid. */
+const wholeRulesOf = ({ visibilityMs, maxAttempts, backoffMs, concurrency }: QueueRules): StoredRules =>
+  rulesOf({
+    visibilityMs: visibilityMs && Math.ceil(visibilityMs),
+    maxAttempts: maxAttempts && Math.min(Number(maxAttempts), Number.MAX_SAFE_INTEGER),
+    backoffMs: backoffMs && Math.ceil(backoffMs),
+    concurrency,
+  });
 
 /**
  * Returns the named queue, whose keys lie below `['queue', name]`. Payloads are stored as JSON by default.
@@ -58,18 +75,8 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     core.checkOpen();
     return known.check(given, true);
   };
-  const { visibilityMs, maxAttempts, backoffMs, concurrency, codec = form } = checked(OPTIONS.queue, options);
-  const link = new QueueLink(
-    store,
-    name,
-    {
-      visibilityMs: Math.ceil(visibilityMs ?? DEFAULT_RULES.visibilityMs),
-      maxAttempts: Math.min(Number(maxAttempts ?? DEFAULT_RULES.maxAttempts), Number.MAX_SAFE_INTEGER),
-      backoffMs: Math.ceil(backoffMs ?? DEFAULT_RULES.backoffMs),
-      concurrency: Number(concurrency ?? DEFAULT_RULES.concurrency),
-    },
-    isRich(codec),
-  );
+  const { codec = form, ...rules } = checked(OPTIONS.queue, options);
+  const link = new QueueLink(store, name, { ...DEFAULT_RULES, ...wholeRulesOf(rules) }, isRich(codec));
   const { view } = link;
   const addition = (payload: unknown, given: EnqueueOptions) => {
     if (Object(given).jobId !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
@@ -89,6 +96,10 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
       await addJobs(link, [one]);
       return one.id;
     },
+    async add(payload, given = {}) {
+      const one = addition(payload, given);
+      return { id: one.id, outcome: await addJobs(link, [one]) };
+    },
     async enqueueMany(jobs) {
       core.checkOpen();
       if (!Array.isArray(jobs) || !jobs.every((job) => Object(job).payload !== undefined))
@@ -102,7 +113,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     },
     in(tx) {
       const attempt = transactionInternalsOf(tx);
-      tx.join(view);
+      const joined = tx.join(view);
       return {
         enqueue(payload, given = {}) {
           attempt.checkOpen();
@@ -110,6 +121,12 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
           addInTransaction(link, attempt, one);
           return one.id;
         },
+        add: (payload, given = {}) =>
+          attempt.exclusively(async () => {
+            const one = addition(payload, given);
+            return { id: one.id, outcome: await addNow(link, joined, one) };
+          }),
+        cancel: (id) => attempt.exclusively(async () => mayExist(id) && admin.cancelIn(link, joined, id)),
         ack(job) {
           attempt.checkOpen();
           Claim.ackInTransaction(link, attempt, job);
@@ -123,24 +140,31 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
       return new WorkLoop(link, handler, { ...checked(OPTIONS.work, given) });
     },
     length: () => reads.lengthOf(link),
-    lagMs: () => reads.lagOf(link),
-    peek: async (given = {}) => reads.peek(link, Number(checked(OPTIONS.peek, given).limit ?? 10)),
+    lagMs: () => lagOf(link),
+    peek: async (given = {}) => peek(link, Number(checked(OPTIONS.peek, given).limit ?? 10)),
     get: async (id) => (mayExist(id) ? reads.get(link, id) : undefined),
     list: async (given) => reads.list(link, exact(OPTIONS.list, given ?? {})),
-    cancel: async (id) => mayExist(id) && admin.cancel(link, id),
+    cancel: async (id) => mayExist(id) && view.transaction((tx) => admin.cancelIn(link, tx, id)),
+    runNow: async (id) => mayExist(id) && admin.runNow(link, id),
     clear: async (given = {}) => admin.clear(link, exact(OPTIONS.clear, given)),
     pause: async () => void (await view.put(['paused'], true)),
     resume: async () => void (await view.delete(['paused'])),
     isPaused: async () => (await view.getEntry(['paused'])) !== undefined,
+    async setRules(given) {
+      const stored = wholeRulesOf(exact(OPTIONS.setRules, given));
+      await link.commit([
+        Object.keys(stored).length > 0 ? link.moves.put(['rules'], stored) : link.moves.remove(['rules']),
+      ]);
+    },
+    rules: async () => rulesOf(await view.get(['rules'])),
     deadLetters: async (given = {}) => reads.deadLetters(link, checked(OPTIONS.deadLetters, given)),
     retryDead: async (id) => mayExist(id) && admin.retryDead(link, id),
     retryAllDead: () => admin.retryAllDead(link),
     deleteDead: async (id) => mayExist(id) && admin.deleteDead(link, id),
     schedule: async (name, payload, given) =>
-      admin.schedule(link, name, payload, exact(OPTIONS.schedule, given ?? {})),
-    unschedule: async (name) =>
-      mayExist(name, 'the name of a schedule') && (await view.delete(['schedule', name])).deleted,
-    schedules: () => admin.schedules(link),
+      schedule(link, name, payload, exact(OPTIONS.schedule, given ?? {})),
+    unschedule: async (name) => mayExist(name, 'the name of a schedule') && unschedule(link, name),
+    schedules: () => schedules(link),
   };
   // Payloads are not validated when they are read, as with `jsonCodec`.
   return handle as Queue<T>;

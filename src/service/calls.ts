@@ -74,6 +74,8 @@ export type AnswerOf<Name extends CallName> = Awaited<ReturnType<MethodOf<Name>>
 /** How a client sends a call whose request is a timeout and a few small fields, and that has one response. */
 export interface TcpCall<Arguments extends unknown[], Answer> {
   readonly opcode: number;
+  /** Chooses another opcode for arguments that an earlier release would misread. */
+  readonly opcodeOf?: (...args: Arguments) => number;
   /** Writes the fields that follow the timeout, if there are any. */
   readonly write?: (writer: ByteWriter, ...args: Arguments) => void;
   readonly read: (reader: ByteReader) => Answer;
@@ -121,12 +123,27 @@ export const CALLS = {
   work: {
     needs: 'keys',
     optionsAt: 1,
-    tcp: { opcode: OPCODE.WORK, changes: true, write: writeWorkRequest, read: readWorkResponse },
+    tcp: {
+      opcode: OPCODE.WORK,
+      opcodeOf: ({ held }) => (held === undefined ? OPCODE.WORK : OPCODE.WORK_WITH_HELD),
+      changes: true,
+      write: writeWorkRequest,
+      read: readWorkResponse,
+    },
   },
   storeTime: {
     needs: 'nothing',
     optionsAt: 0,
     tcp: { opcode: OPCODE.STORE_TIME, preferLeader: true, read: readNumber },
+  },
+  clocks: {
+    needs: 'nothing',
+    optionsAt: 0,
+    tcp: {
+      opcode: OPCODE.CLOCKS,
+      preferLeader: true,
+      read: (reader) => ({ storeMs: reader.varint(), wallMs: reader.varint() }),
+    },
   },
   // A replica makes these two calls with the action `replica`.
   snapshot: { needs: 'backup', optionsAt: 0 },

@@ -303,6 +303,8 @@ export interface Service {
   work(request: WorkRequest, options?: CallOptions): Promise<WorkResponse>;
   /** Returns the store's time, as far as this node knows it. */
   storeTime(options?: CallOptions): number;
+  /** Like `storeTime`, with this node's wall clock. */
+  clocks(options?: CallOptions): { readonly storeMs: number; readonly wallMs: number };
   readonly leases: LeaseService;
   readonly quotas: QuotaService;
   readonly upgrade: UpgradeService;

@@ -76,6 +76,10 @@ export abstract class FakeMaintenance {
     return { nowMs: this.storeTime(), applied: changes.map(() => false), jobs: [] };
   }
 
+  clocks(): { storeMs: number; wallMs: number } {
+    return { storeMs: this.storeTime(), wallMs: this.storeTime() };
+  }
+
   storeTime(): number {
     return 1_700_000_000_000;
   }

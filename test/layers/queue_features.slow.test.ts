@@ -2,9 +2,9 @@
 import * as assert from 'uvu/assert';
 import { internalsOf } from '../../src/client/internals.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import { type Job, queue } from '../../src/layers/queue.ts';
+import { type Job, queue, type Schedule } from '../../src/layers/queue.ts';
 import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
-import { nextRunMs } from '../../src/wire/queue/schedule_rule.ts';
+import { nextRunUnder } from '../../src/wire/queue/schedule_rule.ts';
 import { withLab } from '../node/cluster_lab.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -220,7 +220,8 @@ scenario(
       payload: 'new',
       lastRunMs: startMs + 5_000,
     };
-    assert.equal(await jobs.schedules(), [expected]);
+    const [{ lastEnd, ...schedule }] = (await jobs.schedules()) as [Schedule<string>];
+    assert.equal([schedule, lastEnd?.outcome, lastEnd?.runMs], [expected, 'done', startMs + 5_000]);
     assert.equal([await jobs.unschedule('tick'), await jobs.unschedule('tick')], [true, false]);
     await sleep(2_000);
     assert.equal(
@@ -232,16 +233,17 @@ scenario(
 
 test('fires once a day in its time zone when the clocks change', () => {
   const rule = { cron: '30 2 * * *', timeZone: 'Europe/Berlin' };
+  const after = (ms: number) => nextRunUnder(rule, undefined, { storeMs: 0, wallMs: ms });
   const runsFrom = (time: string): string[] => {
     let ms = Date.parse(time);
     return [1, 2, 3].map(() => {
-      ms = nextRunMs(rule, 0, ms)!;
+      ms = after(ms);
       return new Date(ms).toISOString().slice(5, 16);
     });
   };
   assert.equal(runsFrom('2027-03-27T00:00Z'), ['03-27T01:30', '03-28T01:00', '03-29T00:30']);
   assert.equal(runsFrom('2027-10-30T00:00Z'), ['10-30T00:30', '10-31T00:30', '11-01T01:30']);
-  assert.is(nextRunMs(rule, 0, Date.parse('2027-10-31T01:10Z')), Date.parse('2027-11-01T01:30Z'));
+  assert.is(after(Date.parse('2027-10-31T01:10Z')), Date.parse('2027-11-01T01:30Z'));
 });
 
 scenario('says once that the node is too old, writes its results and waits', async (store) => {

@@ -211,6 +211,12 @@ const readName = (reader: ByteReader): string => reader.string();
 const readNumber = (reader: ByteReader): number => reader.varint();
 const writeNumber = (out: ByteWriter, number: number): void => void out.varint(number);
 
+const work = unary(
+  readWorkRequest,
+  (service, call, request, { onLeaving }) => service.work(request, Object.assign(call, { onLeaving })),
+  writeWorkResponse,
+);
+
 const HANDLERS: Readonly<Record<number, Handler>> = {
   [OPCODE.RANGE]: async (reader, service, call, { maxFrameBytes, answers }) => {
     // Do not read more than fits in the client's largest frame.
@@ -229,10 +235,12 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
     },
     writeLogPage,
   ),
-  [OPCODE.WORK]: unary(
-    readWorkRequest,
-    (service, call, request, { onLeaving }) => service.work(request, Object.assign(call, { onLeaving })),
-    writeWorkResponse,
+  [OPCODE.WORK]: work,
+  [OPCODE.WORK_WITH_HELD]: work,
+  [OPCODE.CLOCKS]: unary(
+    nothing,
+    (service, call) => service.clocks(call),
+    (out, { storeMs, wallMs }) => void out.varint(storeMs).varint(wallMs),
   ),
   [OPCODE.STORE_TIME]: unary(nothing, (service, call) => service.storeTime(call), writeNumber),
 

@@ -224,7 +224,7 @@ export function plainCall<Arguments extends unknown[], T>(
 ): CallRequest<T> {
   const { opcode, read, changes = false, preferLeader = changes, attemptTimeoutMs } = call;
   return {
-    opcode,
+    opcode: call.opcodeOf?.(...args) ?? opcode,
     sizeBytes: PLAIN_CALL_BYTES,
     preferLeader,
     changes,

@@ -7,20 +7,25 @@ import { compareKeys } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { type ActiveRecord, type Failure, NOT_JSON } from '../../wire/queue/job_keys.ts';
-import { type JobAction, when } from '../../wire/queue/job_moves.ts';
+import { type HeldClaim, hasOwnId, type JobAction, when } from '../../wire/queue/job_moves.ts';
+import { nextJobOf } from '../../wire/queue/job_notes.ts';
+import { runOfId } from '../../wire/queue/schedule_rule.ts';
 import {
   type ClaimedJob,
   MAX_ERROR_LENGTH,
   MAX_STACK_LENGTH,
   singleCall,
 } from '../../wire/queue/work_codec.ts';
-import { type Change, LONG_POLL_MS, type QueueLink } from './link.ts';
+import { type Change, LONG_POLL_MS, type QueueLink, type WorkResult } from './link.ts';
 import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './options.ts';
 import type { ClaimOptions, FailOptions, Job } from './types.ts';
 
 const MAX_CAUSES = 5;
 /** How often a node of an earlier release is asked again. */
 export const UPGRADE_POLL_MS = 1_000;
+export const GIVE_BACK: JobAction = { type: 'postpone', ms: 0 };
+/** An answer is trusted for this long, however short its claim is, so that even such a job can begin. */
+const MIN_TRUSTED_MS = 250;
 /** Registered, because each CommonJS entry point holds its own copy of this file. */
 const CLAIM = Symbol.for('kvorum.claim');
 const warnings = new Warnings('KVORUM_QUEUE_ERROR');
@@ -33,7 +38,9 @@ export class Claim {
   readonly job: Job<unknown>;
   /** Set if the payload is no JSON. The job must not run. */
   readonly refusal: JobAction | undefined;
-  /** When the claim runs out as far as this process knows, on the monotonic clock. */
+  /** What an extension adds by default. */
+  readonly lengthMs: number;
+  /** The earliest time at which the claim runs out, on the monotonic clock. */
   untilMs: number;
   /** The application has ended the job itself. */
   isEnded = false;
@@ -42,14 +49,17 @@ export class Claim {
   /** Resolves when the application's own attempts to end the job have settled. */
   ending: Promise<void> | undefined;
   #controller: AbortController | undefined;
+  /** When the call was sent that has last confirmed the claim. */
+  #confirmedAtMs: number;
 
-  /** @param nowMs The store's time. */
-  constructor(queue: QueueLink, { id, fence, record, payload }: ClaimedJob, nowMs: number) {
+  constructor(queue: QueueLink, { id, fence, record, payload }: ClaimedJob, { nowMs, sentAtMs }: WorkResult) {
     this.queue = queue;
     this.id = id;
     this.fence = fence;
     this.record = record;
-    this.untilMs = queue.core.ports.clock.monotonicMs() + Number(record.until) - nowMs;
+    this.lengthMs = record.visibilityMs ?? queue.rules.visibilityMs;
+    this.untilMs = sentAtMs + Number(record.until) - nowMs;
+    this.#confirmedAtMs = Number(record.until) > nowMs ? sentAtMs : Number.NEGATIVE_INFINITY;
     let value: unknown;
     try {
       value = queue.payloads.decode(payload);
@@ -66,6 +76,27 @@ export class Claim {
     return this.#controller;
   }
 
+  /** The answer has come so late that another worker may have the job, or get it before an extension. */
+  get mayBeLost(): boolean {
+    const nowMs = this.queue.core.ports.clock.monotonicMs();
+    return this.untilMs - nowMs < this.lengthMs / 3 && nowMs - this.#confirmedAtMs > MIN_TRUSTED_MS;
+  }
+
+  extended(ms: number, { sentAtMs }: Pick<WorkResult, 'sentAtMs'>): void {
+    this.untilMs = sentAtMs + ms;
+    this.#confirmedAtMs = sentAtMs;
+  }
+
+  /** Extends a claim that may be lost. Returns false if it is, and gives its attempt back. */
+  async confirm(): Promise<boolean> {
+    if (!this.mayBeLost) return true;
+    const sentAtMs = this.queue.core.ports.clock.monotonicMs();
+    const isHeld = await this.#send({ type: 'extend', ms: this.lengthMs });
+    if (isHeld) this.extended(this.lengthMs, { sentAtMs });
+    else await this.#send(GIVE_BACK);
+    return isHeld;
+  }
+
   change(action: JobAction): Change {
     return { id: this.id, fence: this.fence, record: this.record, action };
   }
@@ -75,7 +106,7 @@ export class Claim {
     const { id, fence, queue } = this;
     const message =
       `job ${id} of the queue ${JSON.stringify(queue.name)} is already finished, or was taken back ` +
-      `after its visibility timeout: extend a long job, or raise visibilityMs (${queue.rules.visibilityMs})`;
+      `after its visibility timeout: extend a long job, or raise visibilityMs (${this.lengthMs})`;
     const error = new KvError('JOB_LOST', message, { details: { id, fence } });
     if (!this.isEnded) this.controller.abort(error);
     return error;
@@ -87,13 +118,12 @@ export class Claim {
     const writing = this.#send(action);
     if (action.type !== 'extend') this.#ends(writing);
     if (!(await writing)) throw this.lose();
-    if (action.type === 'extend') this.untilMs = startMs + action.ms;
+    if (action.type === 'extend') this.extended(action.ms, { sentAtMs: startMs });
   }
 
   async #send(action: JobAction): Promise<boolean> {
-    const { queue, id, fence, record } = this;
-    if (action.type === 'ack')
-      return queue.commitOne(when([queue.moves.isHeld(id, fence)], queue.moves.ack(id, record)));
+    const { queue } = this;
+    if (action.type === 'ack') return this.#ack();
     const call = {
       ...singleCall(queue.core.ports.random),
       limit: 0,
@@ -102,6 +132,31 @@ export class Claim {
     };
     const { applied, wasRepeated } = await queue.exchange(call);
     return applied[0] === true || (wasRepeated && action.type !== 'extend');
+  }
+
+  get #plain(): HeldClaim {
+    return { id: this.id, fence: this.fence, record: this.record, rules: this.queue.rules };
+  }
+
+  async #ack(): Promise<boolean> {
+    const { queue, id, fence } = this;
+    const { moves, time } = queue;
+    const compares = [moves.isHeld(id, fence), ...(hasOwnId(id) ? [moves.unchanged(['again', id], 0)] : [])];
+    if (
+      runOfId(id) === undefined &&
+      (await queue.commitOne(when(compares, moves.ack(this.#plain, time.now()))))
+    )
+      return true;
+    if (!hasOwnId(id)) return false;
+    // The job may be a run, or have a next one. The leader knows, and may write that to a full store.
+    const call = {
+      ...singleCall(queue.core.ports.random),
+      limit: 0,
+      waitMs: 0,
+      changes: [this.change({ type: 'ack' })],
+    };
+    const { applied, wasRepeated } = await queue.exchange(call);
+    return applied[0] === true || wasRepeated;
   }
 
   #ends(outcome: Promise<boolean>): void {
@@ -128,8 +183,28 @@ export class Claim {
   }
 
   joinTransaction(tx: TransactionInternals): void {
-    const { moves } = this.queue;
-    tx.write(moves.ack(this.id, this.record));
+    const { id, queue } = this;
+    const { moves, keys, time } = queue;
+    tx.write(moves.ack(this.#plain, time.now()));
+    if (hasOwnId(id))
+      tx.beforeCommit(async () => {
+        const name = runOfId(id)?.name;
+        const [again, schedule] = await Promise.all([
+          tx.stored(keys.key(['again', id])),
+          name === undefined ? undefined : tx.read(keys.key(['schedule', name])),
+        ]);
+        if (again === undefined && schedule === undefined) return () => undefined;
+        const claim = {
+          ...this.#plain,
+          next: again && nextJobOf(again.value),
+          isRun: schedule !== undefined,
+        };
+        const now = await time.sync();
+        // The transaction may have added a job under the same id.
+        const isReplaced = (): boolean => tx.writes.find(keys.key(['value', id]))?.type === 'put';
+        return () =>
+          tx.write(isReplaced() ? moves.runEnd(claim, 'done', undefined, now) : moves.ack(claim, now));
+      });
     tx.require({
       compare: moves.isHeld(this.id, this.fence),
       error: () => this.lose(),
@@ -179,7 +254,7 @@ class HeldJob implements Job<unknown> {
   };
 
   readonly extend = async (ms?: number): Promise<void> => {
-    const lengthMs = ms === undefined ? this.#claim.queue.rules.visibilityMs : ms;
+    const lengthMs = ms === undefined ? this.#claim.lengthMs : ms;
     checkArgument('the argument of extend', duration(1), lengthMs);
     return this.#claim.write({ type: 'extend', ms: Math.ceil(lengthMs) });
   };
@@ -191,17 +266,23 @@ export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise
   const { waitMs = 0, signal } = options;
   const endMs = core.ports.clock.monotonicMs() + waitMs;
   const leftMs = (): number => Math.max(0, Math.ceil(endMs - core.ports.clock.monotonicMs()));
-  for (let mayRetry = true; !signal?.aborted; mayRetry = leftMs() > 0) {
-    if (!mayRetry) return undefined;
-    const call = { ...singleCall(queue.core.ports.random), limit: 1, changes: [] };
+  const { unanswered } = queue;
+  for (let hasAsked = false; !signal?.aborted; ) {
+    if (hasAsked && leftMs() === 0) return undefined;
+    const repeated = unanswered.shift();
+    const waitMs = Math.min(leftMs(), LONG_POLL_MS);
+    const call = repeated ?? { ...singleCall(core.ports.random), limit: 1, waitMs, changes: [] };
     try {
-      for (;;) {
-        const response = await queue.exchange({ ...call, waitMs: Math.min(leftMs(), LONG_POLL_MS) }, signal);
-        if (response.jobs.length === 0) break;
-        const claim = new Claim(queue, response.jobs[0]!, response.nowMs);
-        if (claim.refusal === undefined) return claim.job;
-        await claim.write(claim.refusal);
-      }
+      const response = await queue.exchange(call, signal, repeated !== undefined).catch((error: unknown) => {
+        if (error instanceof KvError && error.maybeApplied) unanswered.push(call);
+        throw error;
+      });
+      const [job] = response.jobs;
+      hasAsked = job === undefined && repeated === undefined;
+      if (job === undefined) continue;
+      const claim = new Claim(queue, job, response);
+      if (claim.refusal !== undefined) await claim.write(claim.refusal);
+      else if (await claim.confirm()) return claim.job;
     } catch (error) {
       if (signal?.aborted) break;
       if (!hasCode(error, 'UNSUPPORTED') || leftMs() <= UPGRADE_POLL_MS) throw error;

@@ -3,13 +3,15 @@
  *
  * Invariant: a job gets its id and its payload's bytes within the call, before any wait.
  */
-import type { TransactionInternals } from '../../client/internals.ts';
+import { type TransactionInternals, transactionInternalsOf } from '../../client/internals.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import type { Operation, PutOp } from '../../kv/model/command.ts';
-import { generatedId, turnOf } from '../../wire/queue/job_keys.ts';
-import { when } from '../../wire/queue/job_moves.ts';
+import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
+import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
+import { hasOwnId, when } from '../../wire/queue/job_moves.ts';
+import { jobRulesOf } from '../../wire/queue/job_notes.ts';
 import type { QueueLink } from './link.ts';
-import type { EnqueueOptions } from './types.ts';
+import { locate, type Reader } from './reads.ts';
+import type { AddOutcome, EnqueueOptions } from './types.ts';
 
 /** The time and sequence number of each producer's last job, which keep its order if the clock steps. */
 const lastIds = new WeakMap<object, { ms: number; sequence: number }>();
@@ -19,8 +21,14 @@ export interface Addition {
   readonly hasOwnId: boolean;
   /** Whether `writes` needs the store's time. */
   readonly isTimed: boolean;
-  writes(): PutOp[];
+  readonly replaces: boolean;
+  writes(): (PutOp | DeleteOp)[];
+  /** Present if the job is to follow a running one with its id. */
+  readonly asNext: (() => PutOp) | undefined;
 }
+
+/** The additions of each transaction that wait for its commit. */
+const deferred = new WeakMap<TransactionInternals, Set<() => Promise<() => void>>>();
 
 /**
  * REQUIRES: each option is valid.
@@ -37,29 +45,57 @@ export function additionOf(
   const { delayMs = 0, priority = 0, rememberMs = 0 } = options;
   const runAtMs = options.runAt === undefined ? undefined : Number(options.runAt);
   if (runAtMs !== undefined && delayMs > 0) throw invalidArgument('a job takes either delayMs or runAt');
-  if (rememberMs > 0 && options.id === undefined) throw invalidArgument('rememberMs needs an id');
+  const { replace = false, runAgain = false } = options;
+  const needsId = rememberMs > 0 ? 'rememberMs' : replace ? 'replace' : runAgain ? 'runAgain' : undefined;
+  if (needsId !== undefined && options.id === undefined) throw invalidArgument(`${needsId} needs an id`);
+  if (runAgain && runAtMs !== undefined)
+    throw invalidArgument(
+      'runAgain takes delayMs, which counts from the end of the running job, and no runAt',
+    );
+  if (runAgain && !hasOwnId(options.id!))
+    throw invalidArgument('runAgain needs an id of your own, not one that the queue has generated');
+  const rules = jobRulesOf({
+    maxAttempts: options.maxAttempts && Math.min(Number(options.maxAttempts), Number.MAX_SAFE_INTEGER),
+    backoffMs: options.backoffMs && Math.ceil(options.backoffMs),
+  });
   const [last, ms] = [lastIds.get(producer), queue.time.nowMs()];
   const next = last && last.ms >= ms ? { ms: last.ms, sequence: last.sequence + 1 } : { ms, sequence: 0 };
   lastIds.set(producer, next);
   const order = turnOf(next.ms, next.sequence);
   const id = options.id ?? generatedId(order, core.ports.random.bytes(9));
-  const turn = options.id === undefined ? undefined : order;
+  // With a turn, the key does not follow from the id, which tells a claim that the job may have notes.
+  const turn = options.id === undefined && rules === undefined ? undefined : order;
   return {
     id,
     hasOwnId: options.id !== undefined,
     isTimed: delayMs > 0 || runAtMs !== undefined,
+    replaces: replace,
     writes() {
-      const nowMs = queue.time.nowMs();
-      const dueMs = runAtMs ?? nowMs + delayMs;
-      const isDelayed = dueMs > nowMs;
-      const job = { id, payload, atMs: isDelayed ? dueMs : next.ms, isDelayed, priority, turn, rememberMs };
-      return queue.moves.add(job, nowMs);
+      const { storeMs, wallMs } = queue.time.now();
+      const isDate = runAtMs !== undefined && runAtMs > wallMs;
+      const section = isDate || delayMs > 0 ? 'delayed' : 'ready';
+      const atMs = isDate ? runAtMs : delayMs > 0 ? storeMs + delayMs : next.ms;
+      return queue.moves.add(
+        { id, payload, place: { section, atMs, priority, turn, isDate }, rules, rememberMs },
+        storeMs,
+      );
     },
+    asNext: runAgain
+      ? () => queue.moves.addNext(id, { payload, priority, delayMs: Math.ceil(delayMs), rules })
+      : undefined,
   };
 }
 
-/** Adds the jobs in one transaction. Returns false if the last one's id was taken. */
-export async function addJobs(queue: QueueLink, additions: readonly Addition[]): Promise<boolean> {
+const readsState = ({ replaces, asNext }: Addition): boolean => replaces || asNext !== undefined;
+
+/** Adds the jobs in one transaction, and returns what became of the last one. */
+export async function addJobs(queue: QueueLink, additions: readonly Addition[]): Promise<AddOutcome> {
+  if (additions.some(readsState))
+    return queue.view.transaction(async (tx) => {
+      let outcome: AddOutcome = 'kept';
+      for (const addition of additions) outcome = await addNow(queue, tx, addition);
+      return outcome;
+    });
   if (additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced) await queue.time.sync();
   const operations: Operation[] = [];
   const ownIds = new Set<string>();
@@ -68,15 +104,42 @@ export async function addJobs(queue: QueueLink, additions: readonly Addition[]):
     else if (!ownIds.has(id)) operations.push(when(queue.moves.isFree(id), writes()));
     if (hasOwnId) ownIds.add(id);
   }
-  return operations.length > 0 && (await queue.commit(operations)).at(-1) === true;
+  return operations.length > 0 && (await queue.commit(operations)).at(-1) ? 'added' : 'kept';
+}
+
+/** Reads the id's state within a transaction, and buffers the job. */
+export async function addNow(queue: QueueLink, tx: Reader, addition: Addition): Promise<AddOutcome> {
+  const { id, hasOwnId, isTimed, replaces, writes, asNext } = addition;
+  const attempt = transactionInternalsOf(tx);
+  if (isTimed) await queue.time.sync();
+  await writeDeferred(attempt);
+  const [payload, seen] = hasOwnId
+    ? await Promise.all(queue.moves.isFree(id).map(({ key }) => attempt.read(key)))
+    : [];
+  if (payload === undefined && seen === undefined) {
+    attempt.write(writes());
+    return 'added';
+  }
+  const entry = payload && readsState(addition) ? await locate(tx, id) : undefined;
+  const state = entry && partsOfText(entry.key);
+  if (state?.[0] === 'active' && asNext !== undefined) {
+    // The claim's end compares this key, and this transaction the claim.
+    attempt.write([asNext()]);
+    return 'next';
+  }
+  if (state === undefined || state[0] === 'active' || !replaces) return 'kept';
+  attempt.write([...queue.moves.leave(state), ...queue.moves.erase(id), ...writes()]);
+  return 'replaced';
 }
 
 export function addInTransaction(queue: QueueLink, tx: TransactionInternals, addition: Addition): void {
+  if (readsState(addition))
+    throw invalidArgument('in a transaction, replace and runAgain need a read: await add instead');
   const { id, hasOwnId, isTimed, writes } = addition;
   const needsTime = isTimed && !queue.time.isSynced;
   if (!hasOwnId && !needsTime) return tx.write(writes());
   const keys = hasOwnId ? queue.moves.isFree(id).map(({ key }) => key) : [];
-  tx.beforeCommit(async () => {
+  const step = async (): Promise<() => void> => {
     const [records] = await Promise.all([
       Promise.all(keys.map((key) => tx.stored(key))),
       needsTime && queue.time.sync(),
@@ -84,5 +147,15 @@ export function addInTransaction(queue: QueueLink, tx: TransactionInternals, add
     return () => {
       if (keys.every((key, at) => !tx.exists(key, records[at]))) tx.write(writes());
     };
-  });
+  };
+  const steps = deferred.get(tx) ?? new Set();
+  deferred.set(tx, steps.add(step));
+  tx.beforeCommit(async () => (steps.has(step) ? step() : () => undefined));
+}
+
+/** Lets a read of a transaction see the jobs that it has enqueued. */
+export async function writeDeferred(tx: TransactionInternals): Promise<void> {
+  const steps = [...(deferred.get(tx) ?? [])];
+  deferred.get(tx)?.clear();
+  for (const write of await Promise.all(steps.map((step) => step()))) write();
 }

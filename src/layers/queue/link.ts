@@ -2,6 +2,7 @@
  * What the parts of a queue's handle share: its keys, the store's time, and the calls to the node.
  *
  * Invariant: a call with an unknown outcome is repeated under its own name, so it returns the same jobs.
+ * If that fails too, the error has `maybeApplied`, and the caller repeats the call later.
  */
 
 import { exactCodec, jsonCodec } from '../../client/codecs.ts';
@@ -10,6 +11,7 @@ import { onAbort } from '../../client/requests/call_options.ts';
 import { checkCount, valueBytes } from '../../client/requests/operations.ts';
 import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
+import { streamSignal } from '../../client/store_streams.ts';
 import { StoreTime } from '../../client/store_time.ts';
 import type { Codec, Store } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
@@ -17,7 +19,8 @@ import { sleep } from '../../foundation/sleep.ts';
 import type { Operation, TxnOp, TxnResult } from '../../kv/model/command.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { type ActiveRecord, QueueKeys } from '../../wire/queue/job_keys.ts';
-import { type JobChange, JobMoves, type QueueRules, when } from '../../wire/queue/job_moves.ts';
+import { type JobChange, JobMoves, when } from '../../wire/queue/job_moves.ts';
+import type { QueueRules } from '../../wire/queue/job_notes.ts';
 import { stopOf, type WorkRequest, type WorkResponse } from '../../wire/queue/work_codec.ts';
 
 /** A waiting call is renewed after this long, which bounds what a vanished worker can still claim. */
@@ -27,6 +30,8 @@ const CALL_MS = 5_000;
 const RETRY_MS = 100;
 /** How long a call may take to end once it is stopped. */
 const STOP_MS = 1_000;
+/** For how long a node of release 0.4.0 gets the calls in its own form. */
+const EARLIER_FORM_MS = 10_000;
 
 export interface Change extends JobChange {
   readonly record: ActiveRecord;
@@ -37,6 +42,8 @@ export type WorkCall = Omit<WorkRequest, 'prefix' | 'rules' | 'isRetry' | 'stops
 export interface WorkResult extends WorkResponse {
   /** An earlier attempt may have applied the changes. */
   readonly wasRepeated: boolean;
+  /** The node has made the answer since then, on the monotonic clock. */
+  readonly sentAtMs: number;
 }
 
 export class QueueLink {
@@ -49,6 +56,9 @@ export class QueueLink {
   readonly moves: JobMoves;
   readonly rules: QueueRules;
   readonly payloads: Codec<unknown>;
+  /** The calls of `claim` whose outcome is unknown. The next ones repeat them. */
+  readonly unanswered: WorkCall[] = [];
+  #earlierFormUntilMs = 0;
 
   constructor(store: AnyStore, name: string, rules: QueueRules, isRich = false) {
     this.payloads = isRich ? richCodec() : exactCodec(jsonCodec());
@@ -93,22 +103,32 @@ export class QueueLink {
    * @param stop Ends the wait. The call may still return jobs.
    * @throws KvError UNSUPPORTED if it has no changes, and the node runs an earlier release
    */
-  async exchange(call: WorkCall, stop?: AbortSignal): Promise<WorkResult> {
+  async exchange(call: WorkCall, stop?: AbortSignal, isRepeated = false): Promise<WorkResult> {
     const { core, rules } = this;
     const { clock, random } = core.ports;
     // A spread would cost several times as much.
     let request: WorkRequest = Object.assign(
-      { prefix: this.keys.prefix, rules, isRetry: false, stops: false },
+      { prefix: this.keys.prefix, rules, isRetry: isRepeated, stops: false },
       call,
+      isRepeated ? { waitMs: 0 } : undefined,
     );
     for (let endMs: number | undefined; ; ) {
+      const [startMs, startWallMs] = [clock.monotonicMs(), clock.wallMs()];
+      const namesClaims = request.held !== undefined && startMs >= this.#earlierFormUntilMs;
       try {
-        const { nowMs, applied, jobs } = await this.#call(request, stop);
+        const sent = namesClaims || request.held === undefined ? request : { ...request, held: undefined };
+        const { nowMs, applied, jobs } = await this.#call(sent, stop);
         // Weak reads of a handler must show what was written together with its job.
         for (const { fence } of jobs) core.seen.wrote(fence);
-        return { nowMs, applied, jobs, wasRepeated: request.isRetry };
+        // The monotonic clock stands still while a machine is suspended.
+        const sentAtMs = Math.min(startMs, clock.monotonicMs() - (clock.wallMs() - startWallMs));
+        return { nowMs, applied, jobs, wasRepeated: request.isRetry, sentAtMs };
       } catch (error) {
         core.checkOpen();
+        if (namesClaims && hasCode(error, 'UNSUPPORTED')) {
+          this.#earlierFormUntilMs = clock.monotonicMs() + EARLIER_FORM_MS;
+          continue;
+        }
         if (hasCode(error, 'UNSUPPORTED')) return this.#workOnEarlierRelease(call, request.isRetry, error);
         if (!(error instanceof KvError)) throw error;
         const isPassing = error.retryable || (error.maybeApplied && error.code === 'UNAUTHENTICATED');
@@ -116,7 +136,7 @@ export class QueueLink {
         endMs ??= clock.monotonicMs() + CALL_MS;
         if (!isPassing || stop?.aborted || clock.monotonicMs() > endMs)
           throw new KvError(error.code, error.message, { maybeApplied: true, cause: error });
-        await sleep(core.ports, RETRY_MS * random.next(), core.closeController.signal);
+        await sleep(core.ports, RETRY_MS * random.next(), streamSignal(core));
         request = { ...request, isRetry: true, waitMs: 0 };
       }
     }
@@ -127,18 +147,18 @@ export class QueueLink {
     const { call } = core.channel;
     core.checkOpen();
     if (call === undefined) throw new KvError('INVALID_ARGUMENT', 'the store of a reader cannot claim jobs');
-    if (request.waitMs === 0) return call('work', [request], NO_OPTIONS);
+    if (request.waitMs === 0 && stop === undefined) return call('work', [request], NO_OPTIONS);
     const giveUp = new AbortController();
     const response = call('work', [request], { timeoutMs: request.waitMs + CALL_MS, signal: giveUp.signal });
     const endWait = (): void => {
       const limit = core.ports.timers.after(STOP_MS, () => giveUp.abort());
       // The caller gets the response, or CANCELLED if the node did not take the stop.
-      const stopping = call('work', [stopOf(request)], { signal: giveUp.signal });
+      const stopping = request.waitMs > 0 && call('work', [stopOf(request)], { signal: giveUp.signal });
       void Promise.allSettled([response, stopping]).then(() => limit.cancel());
     };
-    if (stop?.aborted) endWait();
     const releases = [onAbort(core.closeController.signal, () => giveUp.abort())];
-    if (stop !== undefined) releases.push(onAbort(stop, endWait));
+    if (stop?.aborted) endWait();
+    else if (stop !== undefined) releases.push(onAbort(stop, endWait));
     return response.finally(() => {
       for (const release of releases) release();
     });
@@ -154,8 +174,11 @@ export class QueueLink {
       const message = `jobs can be claimed only from release 0.4.0 on: upgrade the nodes, or the owner of a shared store (${cause.message})`;
       throw new KvError('UNSUPPORTED', message, { cause });
     }
-    const nowMs = this.time.nowMs();
-    const moves = changes.map((change) => this.moves.change(change, change.record, this.rules, nowMs));
-    return { nowMs, applied: await this.commit(moves), jobs: [], wasRepeated };
+    const { moves, rules, core } = this;
+    const [now, sentAtMs] = [this.time.now(), core.ports.clock.monotonicMs()];
+    const writes = changes.map(({ id, fence, record, action }) =>
+      when([moves.isHeld(id, fence)], moves.act({ id, fence, record, rules }, action, now)),
+    );
+    return { nowMs: now.storeMs, applied: await this.commit(writes), jobs: [], wasRepeated, sentAtMs };
   }
 }

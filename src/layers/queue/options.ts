@@ -20,6 +20,7 @@ import type {
   JobToEnqueue,
   ListOptions,
   QueueOptions,
+  QueueRules,
   ScheduleOptions,
   WorkOptions,
 } from './types.ts';
@@ -57,16 +58,21 @@ const JOB = {
     accepts: isOwnId,
   },
   rememberMs: duration(0),
+  replace: ofType('boolean'),
+  runAgain: ofType('boolean'),
+  maxAttempts: wholeFrom(1),
+  backoffMs: duration(0),
+};
+const RULES = {
+  visibilityMs: duration(1),
+  maxAttempts: wholeFrom(1),
+  backoffMs: duration(0),
+  concurrency: whole(1, MAX_CONCURRENCY),
 };
 
 export const OPTIONS = {
-  queue: new KnownOptions<QueueOptions>('queue', {
-    visibilityMs: duration(1),
-    maxAttempts: wholeFrom(1),
-    backoffMs: duration(0),
-    codec: LAYER_CODEC,
-    concurrency: whole(1, MAX_CONCURRENCY),
-  }),
+  queue: new KnownOptions<QueueOptions>('queue', { ...RULES, codec: LAYER_CODEC }),
+  setRules: new KnownOptions<QueueRules>('setRules', RULES),
   enqueue: new KnownOptions<EnqueueOptions>('enqueue', JOB),
   enqueueMany: new KnownOptions<JobToEnqueue<unknown>>('a job of enqueueMany', { payload: ANY, ...JOB }),
   claim: new KnownOptions<ClaimOptions>('claim', { waitMs: duration(0, UNLIMITED), signal: SIGNAL }),

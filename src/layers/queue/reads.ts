@@ -12,65 +12,74 @@ import { earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
 import {
   activeRecordOf,
   attemptsOf,
+  type Clocks,
   type DeadRecord,
+  isReady,
   isValidId,
-  orderAfterBand,
-  type Parts,
-  partsOfPlace,
   partsOfText,
   placeOfParts,
+  placesOf,
   QueueKeys,
   type Range,
-  timeOfId,
   timeText,
 } from '../../wire/queue/job_keys.ts';
+import { notesOf } from '../../wire/queue/job_notes.ts';
 import type { QueueLink } from './link.ts';
-import type {
-  DeadLetter,
-  DeadLetterOptions,
-  JobInfo,
-  JobState,
-  ListOptions,
-  QueueLength,
-  WaitingJob,
-} from './types.ts';
+import type { DeadLetter, DeadLetterOptions, JobInfo, JobState, ListOptions, QueueLength } from './types.ts';
 
 export type Entry = KeyEntry<unknown, string>;
-type Reader = Transaction<unknown, unknown, string>;
+export type Reader = Transaction<unknown, unknown, string>;
 
 /** The keys of a queue as its view sees them. */
-const KEYS = new QueueKeys(new Uint8Array(0));
+export const KEYS = new QueueKeys(new Uint8Array(0));
 
 export const boundsOf = ({ start, end }: Range) => ({ gte: start, lt: end });
 const idOf = ({ key }: Entry): string => partsOfText(key).at(-1)!;
 
-/** In key order. */
-export function rangesOf(state: JobState, nowMs: number): Range[] {
-  const later = timeText(nowMs + 1);
-  if (state === 'ready') return [KEYS.range('delayed', '', later), KEYS.range('ready')];
-  return [KEYS.range(state, state === 'delayed' ? later : '')];
+/** In key order. While the clocks differ, the ranges of ready and delayed jobs overlap, and need `hasState`. */
+export function rangesOf(state: JobState, { storeMs, wallMs }: Clocks): Range[] {
+  if (state === 'ready')
+    return [KEYS.range('delayed', '', timeText(Math.max(storeMs, wallMs) + 1)), KEYS.range('ready')];
+  return [KEYS.range(state, state === 'delayed' ? timeText(Math.min(storeMs, wallMs) + 1) : '')];
+}
+
+/** REQUIRES: the key lies in a range of that state. */
+export function hasState({ key }: Pick<Entry, 'key'>, state: JobState, now: Clocks): boolean {
+  const parts = partsOfText(key);
+  return parts[0] !== 'delayed' || isReady(placeOfParts(parts), now) === (state === 'ready');
 }
 
 export async function lengthOf(queue: QueueLink): Promise<QueueLength> {
   const { view, core } = queue;
-  const nowMs = await queue.time.sync();
+  const now = await queue.time.sync();
   // The store of a reader thread has no `range`, so it scans the keys. Otherwise the node counts them.
-  if (core.channel.call === undefined)
-    return view.transaction((tx) => countStates(nowMs, (range) => tx.count(boundsOf(range))));
+  if (core.channel.call === undefined) return view.transaction((tx) => countStates(tx, now, {}));
   const { revision } = await view.range({ prefix: ['paused'] });
-  return countStates(nowMs, (range) => view.count({ ...boundsOf(range), revision }));
+  return countStates(view, now, { revision });
 }
 
-async function countStates(nowMs: number, countOf: (range: Range) => Promise<number>): Promise<QueueLength> {
-  const count = async (state: JobState): Promise<number> =>
-    (await Promise.all(rangesOf(state, nowMs).map(countOf))).reduce((sum, one) => sum + one);
+async function countStates(
+  reader: Pick<Reader, 'count' | 'scan'>,
+  now: Clocks,
+  at: object,
+): Promise<QueueLength> {
+  const count = async (state: JobState): Promise<number> => {
+    const counts = rangesOf(state, now).map((range) => reader.count({ ...boundsOf(range), ...at }));
+    return (await Promise.all(counts)).reduce((sum, one) => sum + one);
+  };
   const [ready, delayed, active, dead] = await Promise.all([
     count('ready'),
     count('delayed'),
     count('active'),
     count('dead'),
   ]);
-  return { ready, delayed, active, dead };
+  const length = { ready, delayed, active, dead };
+  if (now.storeMs === now.wallMs) return length;
+  // These were counted twice.
+  const overlap = { start: rangesOf('delayed', now)[0]!.start, end: rangesOf('ready', now)[0]!.end };
+  for await (const entry of reader.scan({ ...boundsOf(overlap), ...at, keysOnly: true }))
+    length[hasState(entry, 'ready', now) ? 'delayed' : 'ready']--;
+  return length;
 }
 
 /** No part of a tuple begins with 0xff. */
@@ -104,43 +113,6 @@ export async function queueNames(
   return { names };
 }
 
-/** Reads the first job of each priority, so the number of jobs does not matter. */
-export async function lagOf(queue: QueueLink): Promise<number> {
-  const nowMs = await queue.time.sync();
-  return queue.view.transaction(async (tx) => {
-    const first = async (range: Range): Promise<Parts | undefined> => {
-      const [entry] = (await tx.range({ ...boundsOf(range), limit: 1, keysOnly: true })).entries;
-      return entry && partsOfText(entry.key);
-    };
-    let oldestMs = nowMs;
-    const note = (parts: Parts | undefined): void => {
-      oldestMs = Math.min(oldestMs, (parts && placeOfParts(parts).atMs) || nowMs);
-    };
-    note(await first(KEYS.range('delayed')));
-    for (let from = ''; ; ) {
-      const parts = await first(KEYS.range('ready', from));
-      note(parts);
-      const order = parts?.[1];
-      if (order === undefined) return nowMs - oldestMs;
-      from = orderAfterBand(order) > order ? orderAfterBand(order) : `${order}\x01`;
-    }
-  });
-}
-
-export async function peek(queue: QueueLink, limit: number): Promise<WaitingJob<unknown>[]> {
-  const nowMs = await queue.time.sync();
-  const orderOf = ({ key }: Entry): string =>
-    partsOfPlace({ ...placeOfParts(partsOfText(key)), section: 'ready' }).join();
-  return queue.view.transaction(async (tx) => {
-    const heads = await Promise.all(
-      rangesOf('ready', nowMs).map((one) => tx.range({ ...boundsOf(one), limit })),
-    );
-    const next = heads.flatMap(({ entries }) => entries).sort((a, b) => (orderOf(a) < orderOf(b) ? -1 : 1));
-    const jobs = await infosOf(tx, next.slice(0, limit), nowMs);
-    return jobs.map(({ id, payload, attempts }) => ({ id, payload, attempts }));
-  });
-}
-
 export function deadLetters(queue: QueueLink, paging: DeadLetterOptions): Promise<Page<DeadLetter<unknown>>> {
   return queue.view.transaction(async (tx) => {
     const { entries, cursor } = await tx.page({ prefix: ['dead'], ...paging });
@@ -157,39 +129,35 @@ export async function list(queue: QueueLink, options: ListOptions): Promise<Page
   const [section] = partsOfText(after.toString());
   if (cursor !== undefined && section !== state && !(state === 'ready' && section === 'delayed'))
     throw invalidArgument(`the cursor is not one of a list of ${state} jobs`);
-  const nowMs = await queue.time.sync();
+  const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const entries: Entry[] = [];
-    for (const { start, end } of rangesOf(state, nowMs)) {
-      const from = Buffer.compare(after, start) < 0 ? { gte: start } : { gt: after };
-      if (entries.length <= limit && Buffer.compare(after, end) < 0)
-        entries.push(...(await tx.range({ ...from, lt: end, limit: limit + 1 - entries.length })).entries);
+    for (const { start, end } of rangesOf(state, now)) {
+      let from: object = Buffer.compare(after, start) < 0 ? { gte: start } : { gt: after };
+      for (let more = Buffer.compare(after, end) < 0; more && entries.length <= limit; ) {
+        const page = await tx.range({ ...from, lt: end, limit: limit + 1 });
+        entries.push(...page.entries.filter((entry) => hasState(entry, state, now)));
+        [more, from] = [page.more, { gt: page.entries.at(-1)?.key }];
+      }
     }
     const last = entries.length > limit ? entries[limit - 1] : undefined;
     const next = last && Buffer.from(last.key).toString('base64url');
-    return { entries: await infosOf(tx, entries.slice(0, limit), nowMs), cursor: next };
+    return { entries: await infosOf(tx, entries.slice(0, limit), now), cursor: next };
   });
 }
 
 export async function get(queue: QueueLink, id: string): Promise<JobInfo<unknown> | undefined> {
-  const nowMs = await queue.time.sync();
+  const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const entry = await locate(tx, id);
-    return entry && (await infosOf(tx, [entry], nowMs))[0];
+    return entry && (await infosOf(tx, [entry], now))[0];
   });
 }
 
 /** Returns the key that holds a job's state. */
 export async function locate(tx: Reader, id: string): Promise<Entry | undefined> {
   if (!isValidId(id)) return undefined;
-  const place = await tx.get(['place', id]);
-  const candidates: Parts[] = [
-    ['active', id],
-    ['dead', id],
-    ['ready', timeText(timeOfId(id) ?? 0), id],
-  ];
-  if (Array.isArray(place) && place.every(isValidId) && place.at(-1) === id)
-    candidates.push(place, partsOfPlace({ ...placeOfParts(place), section: 'ready' }));
+  const candidates = placesOf(id, await tx.get(['place', id]));
   const found = (await Promise.all(candidates.map((parts) => tx.getEntry(parts)))).find(Boolean);
   if (found !== undefined || (await tx.count({ gte: ['value', id], lte: ['value', id] })) === 0) return found;
   // A worker of release 0.3.0 has moved the job, and left no place.
@@ -201,23 +169,39 @@ export async function locate(tx: Reader, id: string): Promise<Entry | undefined>
 const payloadsOf = (tx: Reader, entries: readonly Entry[]): Promise<unknown[]> =>
   tx.getMany(entries.map((entry) => ['value', idOf(entry)]));
 
-async function infosOf(tx: Reader, entries: readonly Entry[], nowMs: number): Promise<JobInfo<unknown>[]> {
-  const payloads = await payloadsOf(tx, entries);
+async function infosOf(tx: Reader, entries: readonly Entry[], now: Clocks): Promise<JobInfo<unknown>[]> {
+  const [payloads, allNotes] = await Promise.all([
+    payloadsOf(tx, entries),
+    tx.getMany(entries.map((entry) => ['notes', idOf(entry)])),
+  ]);
   return entries.map((entry, at): JobInfo<unknown> => {
     const [parts, id, payload] = [partsOfText(entry.key), idOf(entry), payloads[at]];
     const { attempt: attempts, priority = 0, until } = activeRecordOf(entry.value);
-    if (parts[0] === 'dead') return { ...deadLetterOf(entry, payload), state: 'dead', priority };
+    const { rules, failure } = notesOf(allNotes[at]);
+    if (parts[0] === 'dead') return { ...deadLetterOf(entry, payload), state: 'dead', priority, ...rules };
+    const known = Object.entries(failure ?? {}).filter(([, field]) => field !== undefined);
+    /** A job without a used attempt may have the notes of an earlier one with its id. */
+    const notes = (used: number) => ({ ...rules, ...(used > 0 && Object.fromEntries(known)) });
     if (parts[0] === 'active')
-      return { id, payload, attempts, state: 'active', priority, claimedUntilMs: Number(until) };
-    const place = placeOfParts(parts);
-    const state = place.section === 'delayed' && place.atMs > nowMs ? 'delayed' : 'ready';
+      return {
+        id,
+        payload,
+        attempts,
+        state: 'active',
+        priority,
+        claimedUntilMs: Number(until),
+        ...notes(attempts - 1),
+      };
+    const [place, used] = [placeOfParts(parts), attemptsOf(entry.value)];
+    const state = isReady(place, now) ? 'ready' : 'delayed';
     return {
       id,
       payload,
-      attempts: attemptsOf(entry.value),
+      attempts: used,
       state,
       priority: place.priority,
       runAtMs: place.atMs,
+      ...notes(used),
     };
   });
 }

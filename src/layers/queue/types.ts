@@ -1,11 +1,10 @@
 /** The public types of `kvorum/queue`. */
 import type { AnyTransaction } from '../../client/internals.ts';
 import type { Codec, Page } from '../../client/types/store_types.ts';
+import type { RunEnd } from '../../wire/queue/schedule_rule.ts';
 
-/** Settings are not stored, so give every process the same ones. */
-export interface QueueOptions {
-  /** `richCodec()` lets payloads hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
-  readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
+/** The rules that `setRules` has stored override those that a process gives to `queue`. */
+export interface QueueRules {
   /** How long a claim lasts unless it is extended. Defaults to 30,000. */
   readonly visibilityMs?: number | undefined;
   /** How often a job is claimed before it becomes a dead letter. Defaults to 5. */
@@ -15,10 +14,16 @@ export interface QueueOptions {
   /** The most jobs that are claimed at once, in all processes together. Default: no limit. */
   readonly concurrency?: number | undefined;
 }
-export interface EnqueueOptions {
+export interface QueueOptions extends QueueRules {
+  /** `richCodec()` lets payloads hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
+  readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
+}
+/** These override the queue's rules for one job. */
+export type JobRules = Pick<QueueRules, 'maxAttempts' | 'backoffMs'>;
+export interface EnqueueOptions extends JobRules {
   /** The job cannot be claimed for this long. */
   readonly delayMs?: number | undefined;
-  /** The job cannot be claimed before this time. */
+  /** The job cannot be claimed before the leader's wall clock shows this time. */
   readonly runAt?: Date | number | undefined;
   /** From -1,000 to 1,000. Higher runs first. Defaults to 0. */
   readonly priority?: number | undefined;
@@ -26,6 +31,16 @@ export interface EnqueueOptions {
   readonly id?: string | undefined;
   /** Keeps `id` taken for this long from now, even if the job ends sooner. */
   readonly rememberMs?: number | undefined;
+  /** Replaces a waiting or dead job with this `id`, with its payload, time and attempts. */
+  readonly replace?: boolean | undefined;
+  /** If a job with this `id` is running, this one follows when it has ended. The last such call wins. */
+  readonly runAgain?: boolean | undefined;
+}
+/** `kept` means that the id was taken and nothing changed, and `next` that the job follows a running one. */
+export type AddOutcome = 'added' | 'kept' | 'replaced' | 'next';
+export interface AddResult {
+  readonly id: string;
+  readonly outcome: AddOutcome;
 }
 export interface JobToEnqueue<T> extends EnqueueOptions {
   readonly payload: T;
@@ -81,6 +96,10 @@ export interface Schedule<T> extends ScheduleOptions {
   readonly nextRunMs?: number | undefined;
   /** When the last job that it added was due. */
   readonly lastRunMs?: number | undefined;
+  /** How the last attempt of any of its runs has ended. */
+  readonly lastEnd?: RunEnd | undefined;
+  /** For how long its next run has been due, if it is. */
+  readonly overdueMs?: number | undefined;
 }
 
 /** A claimed job. Its methods fail with JOB_LOST once it is finished or has been taken back. */
@@ -116,11 +135,14 @@ export interface DeadLetter<T> extends WaitingJob<T> {
   readonly cause?: string | undefined;
   readonly failedAtMs: number;
 }
-export type JobInfo<T> = { readonly priority: number } & (
-  | (WaitingJob<T> & { readonly state: 'ready' | 'delayed'; readonly runAtMs: number })
-  | (WaitingJob<T> & { readonly state: 'active'; readonly claimedUntilMs: number })
-  | (DeadLetter<T> & { readonly state: 'dead' })
-);
+/** The failure of the job's last attempt, if it has failed. */
+export type LastFailure = Partial<Pick<DeadLetter<unknown>, 'error' | 'stack' | 'cause' | 'failedAtMs'>>;
+export type JobInfo<T> = { readonly priority: number } & JobRules &
+  (
+    | (WaitingJob<T> & LastFailure & { readonly state: 'ready' | 'delayed'; readonly runAtMs: number })
+    | (WaitingJob<T> & LastFailure & { readonly state: 'active'; readonly claimedUntilMs: number })
+    | (DeadLetter<T> & { readonly state: 'dead' })
+  );
 export interface QueueLength {
   readonly ready: number;
   readonly delayed: number;
@@ -134,7 +156,10 @@ export interface QueueWorker extends AsyncDisposable {
 
 /** The calls of a queue that take effect if and when a transaction commits. */
 export interface QueueInTransaction<T> {
+  /** Takes no `replace` or `runAgain`, which need `add`. */
   enqueue(payload: T, options?: EnqueueOptions): string;
+  add(payload: T, options?: EnqueueOptions): Promise<AddResult>;
+  cancel(id: string): Promise<boolean>;
   /** Ends the job with the transaction, which fails with JOB_LOST unless the claim is still held. */
   ack(job: Job<T>): void;
 }
@@ -143,6 +168,8 @@ export interface QueueInTransaction<T> {
 export interface Queue<T> {
   /** Adds a job and returns its id. */
   enqueue(payload: T, options?: EnqueueOptions): Promise<string>;
+  /** Like `enqueue`, and tells what became of the job if its id was taken. */
+  add(payload: T, options?: EnqueueOptions): Promise<AddResult>;
   /** Adds all of the jobs or none, and returns their ids. */
   enqueueMany(jobs: readonly JobToEnqueue<T>[]): Promise<string[]>;
   in(tx: AnyTransaction): QueueInTransaction<T>;
@@ -152,21 +179,27 @@ export interface Queue<T> {
   work(handler: (job: Job<T>) => unknown, options?: WorkOptions<T>): QueueWorker;
   /** Counts the jobs at one revision. */
   length(): Promise<QueueLength>;
-  /** Returns how long the oldest ready job has waited, or 0 if none is ready. */
+  /** Returns how long the oldest ready job, overdue run or claim that has run out has waited, or 0. */
   lagMs(): Promise<number>;
   /** Returns the next ready jobs, by default 10, without claiming them. */
   peek(options?: { readonly limit?: number | undefined }): Promise<WaitingJob<T>[]>;
   /** Returns undefined if the job has been acknowledged, or never existed. */
   get(id: string): Promise<JobInfo<T> | undefined>;
   list(options: ListOptions): Promise<Page<JobInfo<T>>>;
-  /** Deletes a job and frees its id. Returns false if there is none, or it is running. */
+  /** Deletes a job and frees its id. Returns false if there is none, or it is running; then none follows it. */
   cancel(id: string): Promise<boolean>;
+  /** Ends the delay or the backoff of a job. Returns false unless the job waits. */
+  runNow(id: string): Promise<boolean>;
   /** Deletes jobs in batches, and returns their number. */
   clear(options?: ClearOptions): Promise<number>;
   /** Stops the claims of all workers. Running jobs go on. */
   pause(): Promise<void>;
   resume(): Promise<void>;
   isPaused(): Promise<boolean>;
+  /** Stores rules that bind every worker, in place of those stored before. `{}` removes them. */
+  setRules(rules: QueueRules): Promise<void>;
+  /** Returns the stored rules. */
+  rules(): Promise<QueueRules>;
   deadLetters(options?: DeadLetterOptions): Promise<Page<DeadLetter<T>>>;
   /** Makes a dead letter ready, with no attempts counted. Returns false if there is none with this id. */
   retryDead(id: string): Promise<boolean>;
@@ -176,7 +209,7 @@ export interface Queue<T> {
   deleteDead(id: string): Promise<boolean>;
   /** Creates or changes a schedule. Every process may make this call at its start. */
   schedule(name: string, payload: T, options: ScheduleOptions): Promise<void>;
-  /** Returns false if there is no such schedule. */
+  /** Also deletes a run that has not begun. Returns false if there is no such schedule. */
   unschedule(name: string): Promise<boolean>;
   schedules(): Promise<Schedule<T>[]>;
 }

@@ -1,11 +1,11 @@
 /**
- * The worker behind `work`. It has at most two calls on their way: one that reports results and claims the
- * next jobs, and one that waits on the node for new jobs.
+ * The worker behind `work`. It makes one numbered call at a time, which reports its results, names the claims
+ * that it holds, and asks for the next jobs. A call without results waits on the node.
  *
  * Invariants:
- * - A job is claimed only when a handler can start at once, and every claimed job is run.
- * - A result is written again after an error until its claim has run out. It cannot apply twice.
- * - A result that is given up is reported with its job.
+ * - A job is claimed only when a handler can start at once. It runs, or goes back without using an attempt.
+ * - A call with an unknown outcome is repeated until it is answered, and no other call is made before.
+ * - A claim is held until the leader has its result. One that has run out by then is reported with its job.
  * - No error ends the worker: only `close` and the closing of the store do.
  */
 
@@ -18,8 +18,8 @@ import { MAX_TIMER_MS } from '../../foundation/ports.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
 import type { JobAction } from '../../wire/queue/job_moves.ts';
 import { MAX_CALL_JOBS, newWorkerId } from '../../wire/queue/work_codec.ts';
-import { Claim, failureOf, UPGRADE_POLL_MS } from './claim.ts';
-import { LONG_POLL_MS, type QueueLink, type WorkResult } from './link.ts';
+import { Claim, failureOf, GIVE_BACK, UPGRADE_POLL_MS } from './claim.ts';
+import { LONG_POLL_MS, type QueueLink, type WorkCall, type WorkResult } from './link.ts';
 import { OPTIONS } from './options.ts';
 import type { CloseOptions, Job, QueueWorker, WorkOptions } from './types.ts';
 
@@ -30,16 +30,21 @@ interface Held {
   readonly claim: Claim;
   /** The call that claimed it. */
   readonly sequence: number;
+  /** False while the worker makes sure that a claim which arrived late is still its own. */
+  hasBegun: boolean;
   /** Set when the handler has ended or is given up. */
   result: JobAction | undefined;
+  /** The application was told that the job may run again. */
+  isReported: boolean;
   timeout: TimerHandle | undefined;
 }
 
-interface Lane {
-  readonly sequence: number;
-  readonly limit: number;
-  readonly takesSuspect: boolean;
-  readonly stop: AbortController | undefined;
+interface Call {
+  readonly request: WorkCall;
+  /** The claims of the request's changes. */
+  readonly due: readonly Held[];
+  /** Ends a call without changes. */
+  stop: AbortController | undefined;
 }
 
 export class WorkLoop implements QueueWorker {
@@ -51,16 +56,17 @@ export class WorkLoop implements QueueWorker {
   readonly #scope = new AsyncResource('kvorum.worker');
   /** The claims that this worker has to extend or to end. */
   readonly #held = new Set<Held>();
+  /** Those that take up a share of `concurrency`. */
   readonly #running = new Set<Held>();
   readonly #ended: Promise<void>;
   #end = (): void => undefined;
   #sequence = 0;
-  #reporting: Lane | undefined;
-  #waiting: Lane | undefined;
+  #sending: Call | undefined;
+  #unanswered: Call | undefined;
   #isScheduled = false;
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
   /** After an error, no call is made until then. */
-  #reportAtMs = 0;
+  #callAtMs = 0;
   #claimAtMs = 0;
   #hasReportedRelease = false;
   #isClosing = false;
@@ -86,7 +92,8 @@ export class WorkLoop implements QueueWorker {
       Object.getPrototypeOf(options ?? 0) === Object.prototype || typeof options === 'number';
     const { timeoutMs = NEVER } = hasOptions && options ? OPTIONS.close.check(options, limits.strict) : {};
     this.#isClosing = true;
-    this.#waiting?.stop?.abort();
+    this.#callAtMs = 0;
+    this.#sending?.stop?.abort();
     this.#schedule();
     const limit = timeoutMs > MAX_TIMER_MS ? undefined : ports.timers.after(timeoutMs, () => this.#giveUp());
     await this.#ended;
@@ -99,9 +106,9 @@ export class WorkLoop implements QueueWorker {
 
   #giveUp(): void {
     this.#isOverdue = true;
-    this.#reportAtMs = 0;
+    this.#callAtMs = 0;
     for (const held of this.#running) {
-      this.#finish(held, { type: 'postpone', ms: 0 });
+      this.#finish(held, GIVE_BACK);
       held.claim.controller.abort(new KvError('CLOSED', 'the worker was closed before the job ended'));
     }
     this.#schedule();
@@ -109,14 +116,17 @@ export class WorkLoop implements QueueWorker {
 
   #storeClosed(): void {
     this.#isClosing = true;
-    for (const { claim } of this.#held) {
-      if (claim.isEnded) continue;
+    for (const held of this.#held) {
+      const { claim, hasBegun } = held;
+      if (!hasBegun) this.#running.delete(held);
+      if (claim.isEnded || !hasBegun) continue;
       const message = `the store was closed before the result of job ${claim.id} was written, so it may run again: close the worker first`;
       const error = new KvError('CLOSED', message);
       claim.controller.abort(error);
       this.#report(error, claim.job);
     }
     this.#held.clear();
+    this.#unanswered = undefined;
     this.#schedule();
   }
 
@@ -133,22 +143,32 @@ export class WorkLoop implements QueueWorker {
   #pump(): void {
     const nowMs = this.#queue.core.ports.clock.monotonicMs();
     let nextMs = NEVER;
+    let takesSuspect = true;
     const due = new Map<string, Held>();
     for (const held of this.#held) {
-      const { claim, result } = held;
+      const { claim, result, hasBegun } = held;
       // A claim is extended when a third of it has passed, which leaves time for retries.
-      const atMs = result === undefined ? claim.untilMs - (this.#queue.rules.visibilityMs * 2) / 3 : 0;
-      const dueMs = Math.max(atMs, this.#reportAtMs);
+      const dueMs = result === undefined && hasBegun ? claim.untilMs - (claim.lengthMs * 2) / 3 : 0;
       if (claim.isEnded) this.#held.delete(held);
       else if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs);
       else if (due.size < MAX_CALL_JOBS) due.set(claim.id, held);
+      if (claim.record.suspect && result === undefined && !claim.isEnded) takesSuspect = false;
     }
-    const mayClaim = !this.#isClosing && nowMs >= this.#claimAtMs;
-    if (due.size > 0 && this.#reporting === undefined) void this.#call([...due.values()], mayClaim);
-    else if (due.size === 0 && mayClaim && this.#waiting === undefined && this.#free > 0)
-      void this.#call([], true);
-    if (!this.#isClosing && !mayClaim) nextMs = Math.min(nextMs, this.#claimAtMs);
-    const isIdle = this.#reporting === undefined && this.#waiting === undefined;
+    const sending = this.#sending;
+    if (sending !== undefined) {
+      if (due.size > 0 || (takesSuspect && !sending.request.takesSuspect)) sending.stop?.abort();
+    } else if (nowMs < this.#callAtMs) nextMs = this.#callAtMs;
+    else if (this.#unanswered !== undefined) void this.#send(this.#unanswered, true);
+    else {
+      const mayClaim = !this.#isClosing && nowMs >= this.#claimAtMs;
+      const limit = mayClaim
+        ? Math.min(MAX_CALL_JOBS, (this.#options.concurrency ?? 1) - this.#running.size)
+        : 0;
+      if (due.size > 0 || limit > 0)
+        void this.#send(this.#nextCall([...due.values()], limit, takesSuspect), false);
+      else if (!this.#isClosing && !mayClaim) nextMs = Math.min(nextMs, this.#claimAtMs);
+    }
+    const isIdle = this.#sending === undefined && this.#unanswered === undefined;
     if (this.#isClosing && isIdle && this.#held.size + this.#running.size === 0) {
       this.#timer?.handle.cancel();
       this.#end();
@@ -168,91 +188,109 @@ export class WorkLoop implements QueueWorker {
     this.#timer = { atMs, handle };
   }
 
-  get #free(): number {
-    const reserved = (this.#reporting?.limit ?? 0) + (this.#waiting?.limit ?? 0);
-    return Math.min(MAX_CALL_JOBS, (this.#options.concurrency ?? 1) - this.#running.size - reserved);
+  #nextCall(due: readonly Held[], limit: number, takesSuspect: boolean): Call {
+    const sequence = ++this.#sequence;
+    const fences = new Set<number>();
+    let heldFrom = sequence;
+    for (const held of this.#held) {
+      fences.add(held.claim.fence);
+      heldFrom = Math.min(heldFrom, held.sequence);
+    }
+    const changes = due.map(({ claim, result }) =>
+      claim.change(result ?? { type: 'extend', ms: claim.lengthMs }),
+    );
+    const waitMs = due.length === 0 ? LONG_POLL_MS : 0;
+    const request = {
+      worker: this.#id,
+      sequence,
+      held: [...fences],
+      heldFrom,
+      takesSuspect,
+      limit,
+      waitMs,
+      changes,
+    };
+    return { request, due, stop: undefined };
   }
 
-  /** Reports what is due, or else waits for jobs. Never rejects. */
-  async #call(due: readonly Held[], mayClaim: boolean): Promise<void> {
+  /** Never rejects. */
+  async #send(call: Call, isRepeated: boolean): Promise<void> {
     const queue = this.#queue;
-    const { visibilityMs } = queue.rules;
-    const other = this.#reporting ?? this.#waiting;
-    const [sequence, limit] = [++this.#sequence, mayClaim ? this.#free : 0];
-    let heldFrom = other?.sequence ?? sequence;
-    let takesSuspect = limit > 0 && other?.takesSuspect !== true;
-    for (const held of this.#held) {
-      heldFrom = Math.min(heldFrom, held.sequence);
-      if (held.claim.record.suspect && held.result === undefined) takesSuspect = false;
-    }
-    const stop = due.length === 0 ? new AbortController() : undefined;
-    const setLane = (lane: Lane | undefined): void => {
-      if (stop === undefined) this.#reporting = lane;
-      else this.#waiting = lane;
-    };
-    setLane({ sequence, limit, takesSuspect, stop });
-    const changes = due.map(({ claim, result }) =>
-      claim.change(result ?? { type: 'extend', ms: visibilityMs }),
-    );
-    const results = due.map(({ result }) => result);
-    const startMs = queue.core.ports.clock.monotonicMs();
-    const waitMs = stop === undefined ? 0 : LONG_POLL_MS;
-    const call = { worker: this.#id, sequence, heldFrom, takesSuspect, limit, waitMs, changes };
+    const { request, due } = call;
+    call.stop = due.length === 0 ? new AbortController() : undefined;
+    const isLast = this.#isClosing;
+    if (isLast) call.stop?.abort();
+    [this.#sending, this.#unanswered] = [call, undefined];
     try {
-      const response = await queue.exchange(call, stop?.signal);
-      for (const [at, held] of due.entries()) this.#written(held, results[at], response, at, startMs);
-      for (const job of response.jobs) this.#start(new Claim(queue, job, response.nowMs), sequence);
-      if (stop !== undefined) this.#hasReportedRelease = false;
+      const response = await queue.exchange(request, call.stop?.signal, isRepeated);
+      for (const [at, held] of due.entries()) this.#written(held, request.changes[at]!.action, response, at);
+      for (const job of response.jobs) this.#take(new Claim(queue, job, response), request.sequence);
+      if (due.length === 0) this.#hasReportedRelease = false;
     } catch (error) {
-      if (!stop?.signal.aborted && !queue.core.closeController.signal.aborted) this.#failed(error, due);
+      if (!queue.core.closeController.signal.aborted) this.#failed(error, call, isLast);
     }
-    setLane(undefined);
+    this.#sending = undefined;
     this.#schedule();
   }
 
-  #written(
-    held: Held,
-    result: JobAction | undefined,
-    response: WorkResult,
-    at: number,
-    startMs: number,
-  ): void {
+  #written(held: Held, action: JobAction, response: WorkResult, at: number): void {
     const { claim } = held;
     const isApplied = response.applied[at] === true;
-    if (isApplied && result === undefined) claim.untilMs = startMs + this.#queue.rules.visibilityMs;
-    else if (this.#held.delete(held) && !isApplied) {
-      const mayBeOwn = claim.isEnded || claim.doubts > 0 || (response.wasRepeated && result !== undefined);
+    if (action.type === 'extend' && (isApplied || !held.hasBegun)) {
+      claim.extended(action.ms, response);
+      if (held.hasBegun || held.result !== undefined) return;
+      // Giving back a claim that has run out returns its attempt.
+      if (!isApplied) this.#finish(held, GIVE_BACK);
+      else if (!claim.mayBeLost) this.#begin(held);
+    } else if (this.#held.delete(held) && !isApplied && held.hasBegun && !held.isReported) {
+      const mayBeOwn =
+        claim.isEnded || claim.doubts > 0 || (response.wasRepeated && action.type !== 'extend');
       if (!mayBeOwn) this.#report(claim.lose(), claim.job);
     }
   }
 
-  #failed(error: unknown, due: readonly Held[]): void {
+  /** @param isLast The call was made after `close`, which does not wait for a node that is gone. */
+  #failed(error: unknown, call: Call, isLast: boolean): void {
     const { clock, random } = this.#queue.core.ports;
     const nowMs = clock.monotonicMs();
-    const retryMs = withJitter(Math.min(MAX_RETRY_MS, this.#queue.rules.visibilityMs / 6), random);
-    const isEarlierRelease = hasCode(error, 'UNSUPPORTED') && due.length === 0;
-    if (!isEarlierRelease || !this.#hasReportedRelease) this.#report(error, undefined);
-    this.#hasReportedRelease ||= isEarlierRelease;
-    this.#claimAtMs = nowMs + (isEarlierRelease ? UPGRADE_POLL_MS : retryMs);
-    if (due.length > 0) this.#reportAtMs = nowMs + retryMs;
-    for (const held of due.length > 0 ? this.#held : []) {
-      const { claim, result } = held;
-      if (result === undefined) continue;
-      if (error instanceof KvError && error.maybeApplied && due.includes(held)) claim.doubts++;
-      if (claim.untilMs > nowMs && !this.#isOverdue) continue;
-      this.#held.delete(held);
+    const isStopped = call.stop?.signal.aborted === true && (this.#isClosing || hasCode(error, 'CANCELLED'));
+    if (hasCode(error, 'UNSUPPORTED') && call.due.length === 0) {
+      if (!this.#hasReportedRelease) this.#report(error, undefined);
+      this.#hasReportedRelease = true;
+      this.#claimAtMs = nowMs + UPGRADE_POLL_MS;
+      return;
+    }
+    if (!isStopped) {
+      this.#report(error, undefined);
+      this.#callAtMs = nowMs + withJitter(Math.min(MAX_RETRY_MS, this.#queue.rules.visibilityMs / 6), random);
+    }
+    for (const held of this.#held) {
+      const { claim, result, hasBegun } = held;
+      if (!hasBegun && this.#isClosing) this.#finish(held, GIVE_BACK);
+      if (result === undefined || (claim.untilMs > nowMs && !this.#isOverdue) || isStopped) continue;
+      if (this.#isClosing) this.#held.delete(held);
+      if (held.isReported || !hasBegun) continue;
+      held.isReported = true;
       const message = `the result of job ${claim.id} could not be written, so it may run again: ${failureOf(error).error}`;
       this.#report(new KvError('JOB_LOST', message, { cause: error }), claim.job);
     }
+    const isUnknown = error instanceof KvError && error.maybeApplied;
+    if (isUnknown && !(isLast && this.#held.size === 0)) this.#unanswered = call;
   }
 
-  #start(claim: Claim, sequence: number): void {
+  #take(claim: Claim, sequence: number): void {
     if (this.#queue.core.closeController.signal.aborted) return;
-    const result = claim.refusal ?? (this.#isOverdue ? { type: 'postpone', ms: 0 } : undefined);
-    const held: Held = { claim, sequence, result, timeout: undefined };
+    const result = claim.refusal ?? (this.#isOverdue ? GIVE_BACK : undefined);
+    const held: Held = { claim, sequence, hasBegun: false, result, isReported: false, timeout: undefined };
     this.#held.add(held);
     if (result !== undefined) return;
     this.#running.add(held);
+    if (!claim.mayBeLost) this.#begin(held);
+  }
+
+  #begin(held: Held): void {
+    const { claim } = held;
+    held.hasBegun = true;
     const fail = (error: unknown): void => {
       if (this.#finish(held, { type: 'fail', failure: failureOf(error), isFinal: false }))
         this.#report(error, claim.job);

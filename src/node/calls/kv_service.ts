@@ -201,6 +201,10 @@ export class KvService implements LocalService {
     return this.#replicator.storeClock.estimateMs();
   }
 
+  clocks(): ReturnType<Service['clocks']> {
+    return { storeMs: this.storeTime(), wallMs: Math.floor(this.#replicator.clock.wallMs()) };
+  }
+
   status(): NodeStatus {
     return this.#replicator.status();
   }

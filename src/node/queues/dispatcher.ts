@@ -14,28 +14,41 @@ import type { TimerHandle } from '../../foundation/ports.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import type { WatchHandle } from '../../service/service.ts';
+import { rulesOf } from '../../wire/queue/job_notes.ts';
 import type { WorkRequest, WorkResponse } from '../../wire/queue/work_codec.ts';
 import type { Watches } from '../calls/reads/watches.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { DueMoves, isRefusal } from './due_moves.ts';
+import { settleLostClaims } from './lost_claims.ts';
 import { MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
-import { findEarlierClaims, nameOf, Step, type Turn, wantsJobs } from './step.ts';
+import { Step } from './step.ts';
+import { type EndedCalls, Turn, WorkerCalls } from './turn.ts';
 
 const MAX_STEP_CALLS = 256;
 const MAX_STEP_WAITERS = 64;
+/** Claims wait this many steps for the jobs that fall due together, so that their priorities count. */
+const MAX_BACKLOG_STEPS = 100;
+/** How long an unused dispatcher stays. A new one reads all claims and schedules of its queue. */
+const LINGER_MS = 2_000;
+const LINGER_MS_PER_SCHEDULE = 10;
+/** Only the deletion of a claim matters, or that of a short key: a slot, a pause or the rules. */
+const ACTIVE_INITIAL = 'active'.charCodeAt(0);
 const MAX_SHORT_KEY_BYTES = 16;
-/** The store's time may step, so a timer never waits longer. */
+/** A clock may step, so a timer never waits longer. */
 const MAX_TIMER_MS = 10_000;
+const NO_RULES = {};
 
 export interface DispatcherOptions {
   readonly replicator: Replicator;
   readonly watches: Watches;
   /** Resolves when a quorum has confirmed that this node leads. */
   readonly barrier: () => Promise<void>;
+  readonly ended: EndedCalls;
   readonly warn: (message: string, error: unknown) => void;
 }
 
-interface Call extends Turn {
+type Call = Turn & Caller;
+interface Caller {
   readonly deadlineMs: number;
   readonly resolve: (response: WorkResponse) => void;
   readonly reject: (error: unknown) => void;
@@ -52,6 +65,7 @@ export class Dispatcher {
   readonly #calls = new Set<Call>();
   /** The newest call of each worker and sequence number. */
   readonly #byName = new Map<string, Call>();
+  readonly #workers = new WorkerCalls();
   #arrived: Call[] = [];
   readonly #waiting = new Set<Call>();
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
@@ -61,9 +75,10 @@ export class Dispatcher {
   /** False at first and after an error, when writes of this queue may be in the log but not applied. */
   #isSettled = false;
   #maxMoves = MAX_BATCH_MOVES;
-  isClosed = false;
+  #backlogSteps = 0;
   /** When the last call ended, on the monotonic clock. */
-  usedMs = 0;
+  #usedMs = 0;
+  isClosed = false;
 
   constructor(store: QueueStore, options: DispatcherOptions) {
     this.#store = store;
@@ -83,25 +98,33 @@ export class Dispatcher {
     return this.#calls.size === 0 && !this.#isRunning;
   }
 
+  /** Whether it is worth keeping without a call. It counts the jobs that workers acknowledge themselves. */
+  isUseful(monotonicMs: number): boolean {
+    const { attempts } = this.#store;
+    const lingerMs = LINGER_MS + LINGER_MS_PER_SCHEDULE * this.#due.schedules.checked;
+    return (
+      monotonicMs - this.#usedMs < lingerMs || (!attempts.isEmpty && this.#store.nowMs() < attempts.untilMs)
+    );
+  }
+
   serve(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
-    const name = nameOf(request.worker, request.sequence);
-    const earlier = this.#byName.get(name);
-    if (earlier !== undefined) this.#stop(earlier);
+    const { ended } = this.#options;
+    const turn = new Turn(request);
+    const { name } = turn;
+    turn.isStopped = ended.has(name);
+    // A stop may overtake its call.
+    if (request.isRetry || (request.stops && !this.#byName.has(name))) ended.add(name);
+    this.#stop(name);
     if (request.stops) return Promise.resolve({ nowMs: this.#store.nowMs(), applied: [], jobs: [] });
+    this.#stop(this.#workers.admit(turn));
     return new Promise((resolve, reject) => {
-      const call: Call = {
-        request,
-        name,
+      const call: Call = Object.assign(turn, {
         deadlineMs,
-        applied: [],
-        jobs: [],
         resolve,
         reject,
         timer: undefined,
-        isRetry: request.isRetry,
-        isStopped: false,
         hasEnded: false,
-      };
+      });
       if (request.waitMs > 0 && request.limit > 0 && request.changes.length === 0)
         call.timer = this.#options.replicator.timers.after(request.waitMs, () => this.#endWait(call));
       if (request.limit > 0) this.#due.noteTaker();
@@ -121,7 +144,9 @@ export class Dispatcher {
     for (const call of this.#calls) this.#fail(call, this.#waiting.has(call) ? error : unknown);
   }
 
-  #stop(call: Call): void {
+  #stop(name: string | undefined): void {
+    const call = name === undefined ? undefined : this.#byName.get(name);
+    if (call === undefined) return;
     call.isStopped = true;
     this.#endWait(call);
   }
@@ -134,12 +159,12 @@ export class Dispatcher {
 
   #answer(call: Call): void {
     this.#remove(call);
-    call.resolve({ nowMs: this.#store.nowMs(), applied: call.applied, jobs: call.jobs });
+    call.resolve({ nowMs: this.#store.nowMs(), applied: call.applied.map(Boolean), jobs: call.jobs });
   }
 
   #fail(call: Call, error: unknown): void {
     this.#remove(call);
-    const hasEffects = call.applied.length + call.jobs.length > 0;
+    const hasEffects = call.settled + call.jobs.length > 0;
     call.reject(hasEffects && error instanceof KvError ? maybeApplied(error) : error);
   }
 
@@ -149,18 +174,22 @@ export class Dispatcher {
     this.#calls.delete(call);
     this.#waiting.delete(call);
     if (this.#byName.get(call.name) === call) this.#byName.delete(call.name);
-    this.usedMs = this.#options.replicator.clock.monotonicMs();
+    this.#usedMs = this.#options.replicator.clock.monotonicMs();
   }
 
   #observe(events: readonly KvEvent[]): boolean {
+    const { keys, attempts } = this.#store;
     for (const { type, record } of events) {
-      // Only the deletion of a slot or a pause matters, and their keys are short.
-      if (type !== 'put' && record.key.length > this.#store.keys.prefix.length + MAX_SHORT_KEY_BYTES)
-        continue;
-      const parts = this.#store.keys.partsOf(record.key);
-      if (type === 'put') this.#due.observe(parts, record.value);
+      const isPut = type === 'put';
+      const initial = record.key[keys.prefix.length + 1]!;
+      const isShort = record.key.length <= keys.prefix.length + MAX_SHORT_KEY_BYTES;
+      if (!isPut && initial !== ACTIVE_INITIAL && !isShort) continue;
+      const parts = keys.partsOf(record.key);
       const [section] = parts;
-      this.#hasNews ||= type === 'put' ? section === 'ready' : section === 'slot' || section === 'paused';
+      if (isPut) this.#due.observe(parts, record.value);
+      else if (section === 'active') attempts.noteEnd(parts.at(-1)!, this.#store.nowMs());
+      this.#hasNews ||=
+        section === 'rules' || (isPut ? section === 'ready' : section === 'slot' || section === 'paused');
     }
     if (this.#hasNews) this.#wake();
     else if (!this.#isRunning) this.#setTimer();
@@ -168,12 +197,15 @@ export class Dispatcher {
   }
 
   #setTimer(): void {
-    const atMs = this.#due.nextMs;
-    if (this.isClosed || this.#waiting.size === 0 || atMs >= (this.#timer?.atMs ?? Number.POSITIVE_INFINITY))
+    if (this.isClosed || this.#waiting.size === 0) return;
+    const { clock, timers } = this.#options.replicator;
+    const leftMs = this.#due.leftMs();
+    const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, leftMs));
+    const atMs = clock.monotonicMs() + delayMs;
+    if (leftMs === Number.POSITIVE_INFINITY || atMs + 1 >= (this.#timer?.atMs ?? Number.POSITIVE_INFINITY))
       return;
     this.#timer?.handle.cancel();
-    const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, atMs - this.#store.nowMs()));
-    this.#timer = { atMs, handle: this.#options.replicator.timers.after(delayMs, () => this.#onDue()) };
+    this.#timer = { atMs, handle: timers.after(delayMs, () => this.#onDue()) };
   }
 
   #onDue(): void {
@@ -183,9 +215,9 @@ export class Dispatcher {
     this.#wake();
   }
 
-  /** Timers do not follow a jump of the store's time. */
+  /** Timers do not follow a step of either clock. */
   checkTime(): void {
-    if (this.#timer !== undefined && this.#store.nowMs() >= this.#timer.atMs) this.#onDue();
+    if (this.#timer !== undefined && !this.#isRunning && this.#due.leftMs() <= 0) this.#onDue();
   }
 
   get #hasWork(): boolean {
@@ -233,19 +265,30 @@ export class Dispatcher {
   async #step(calls: readonly Call[]): Promise<boolean> {
     const store = this.#store;
     await this.#settle();
-    await findEarlierClaims(store, calls);
+    await settleLostClaims(store, calls);
     const isPaused = (await store.get(['paused'])) !== undefined;
-    const takers = isPaused ? [] : calls.filter(wantsJobs);
-    if (takers.length > 0 && store.nowMs() >= this.#due.nextMs) {
+    const rules = await store.get(['rules']);
+    const stored = rules === undefined ? NO_RULES : rulesOf(rules.value);
+    for (const call of calls)
+      call.rules = rules === undefined ? call.request.rules : { ...call.request.rules, ...stored };
+    const takers = isPaused ? [] : calls.filter(({ wantsJobs }) => wantsJobs);
+    const step = new Step<Call>(store, this.#maxMoves, stored);
+    let hasBacklog = false;
+    if (takers.length > 0 && this.#due.leftMs() <= 0) {
       const changes = [...calls, ...this.#arrived].flatMap(({ request }) => request.changes);
       const reported = new Set(changes.map(({ id }) => id));
-      const requests = [...takers, ...this.#waiting].map(({ request }) => request);
-      await this.#due.run(requests, (id) => reported.has(id));
+      for (const call of this.#waiting) call.rules = { ...call.request.rules, ...stored };
+      hasBacklog = await this.#due.run({
+        turns: [...takers, ...this.#waiting],
+        isReported: (id) => reported.has(id),
+      });
+      step.isIncomplete = hasBacklog || this.#due.isChecking;
     }
-    const step = new Step<Call>(store, this.#maxMoves);
+    this.#backlogSteps = hasBacklog ? this.#backlogSteps + 1 : 0;
     const reporting = new Set<Call>();
     for (const call of calls) if (!(await step.addChanges(call))) reporting.add(call);
-    await step.addClaims(takers.filter((call) => !reporting.has(call)));
+    if (!hasBacklog || this.#backlogSteps > MAX_BACKLOG_STEPS)
+      await step.addClaims(takers.filter((call) => call.wantsJobs && !reporting.has(call)));
     await this.#commit(step);
     this.#hasNews ||= step.hasLeftJobs && this.#waiting.size > 0;
     this.#arrived.unshift(...calls.filter((call) => !call.hasEnded && !this.#finish(call, step)));
@@ -263,8 +306,8 @@ export class Dispatcher {
       step.isIncomplete = true;
       this.#maxMoves = Math.ceil(batch.moves.length / 2);
       if (batch.moves.length > 1) return;
-      const { applied, request } = firstOwner;
-      if (applied.length === 0 || applied.length < request.changes.length) this.#fail(firstOwner, error);
+      const { settled, request } = firstOwner;
+      if (settled === 0 || settled < request.changes.length) this.#fail(firstOwner, error);
     }
   }
 
@@ -272,10 +315,10 @@ export class Dispatcher {
   #finish(call: Call, { isIncomplete, batch }: Step<Call>): boolean {
     const { barrier, replicator } = this.#options;
     const { changes, waitMs } = call.request;
-    if (call.applied.length < changes.length || (isIncomplete && changes.length === 0 && wantsJobs(call))) {
+    if (call.settled < changes.length || (isIncomplete && changes.length === 0 && call.wantsJobs)) {
       if (replicator.clock.monotonicMs() < call.deadlineMs) return false;
       this.#fail(call, new KvError('TIMEOUT', 'the queue is too busy; try again'));
-    } else if (call.timer !== undefined && wantsJobs(call)) this.#waiting.add(call);
+    } else if (call.timer !== undefined && call.wantsJobs) this.#waiting.add(call);
     else if (batch.moves.length > 0 || waitMs > 0) this.#answer(call);
     // Only a leader may say that there is no job.
     else

@@ -2,174 +2,214 @@
  * Moves the jobs of a queue whose time has come: it makes delayed jobs ready, takes back claims that have run
  * out, and fires schedules. It does so only while a worker asks for jobs.
  *
- * Invariant: nothing is due before the bound of its section, if `observe` gets every write of the queue.
+ * Invariant: nothing is due before the bound of its task, if `observe` gets every write of the queue.
  */
 import { KvError } from '../../foundation/errors.ts';
 import {
   type ActiveRecord,
   activeRecordOf,
   attemptsOf,
-  isValidId,
+  type ClockName,
+  type Clocks,
+  clockOfPlace,
   type Parts,
   parseRecord,
-  partsOfPlace,
   placeOfParts,
+  timeText,
 } from '../../wire/queue/job_keys.ts';
-import { type NewJob, when } from '../../wire/queue/job_moves.ts';
-import { nextRunMs, type ScheduleRecord } from '../../wire/queue/schedule_rule.ts';
+import { TIMED_OUT, when } from '../../wire/queue/job_moves.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
-import type { Batch, Entry, QueueStore } from './queue_store.ts';
+import type { Batch, QueueStore } from './queue_store.ts';
+import { ScheduleRuns } from './schedule_runs.ts';
+import type { Turn } from './turn.ts';
 
 /** The pause after the store has refused a batch. */
 const RETRY_MS = 1_000;
 const NEVER = Number.POSITIVE_INFINITY;
 
-type Section = 'delayed' | 'active' | 'schedule';
+/** The keys of a section that are due by one clock. */
+interface Task {
+  readonly section: 'active' | 'delayed' | 'due';
+  readonly clock: ClockName;
+  boundMs: number;
+  /** By the store clock. */
+  retryMs: number;
+}
 
-/** Adds the due moves of a section to the batch, and returns when the next one is due. */
-type Collect = (batch: Batch, nowMs: number) => Promise<number>;
+export interface Takers {
+  /** The calls that want jobs. */
+  readonly turns: readonly Turn[];
+  /** Whether a change of this job has arrived, which goes first. */
+  isReported(id: string): boolean;
+}
+
+const taskOf = (section: Task['section'], clock: ClockName): Task => ({
+  section,
+  clock,
+  boundMs: 0,
+  retryMs: 0,
+});
 
 export class DueMoves {
+  readonly schedules: ScheduleRuns;
   readonly #store: QueueStore;
   readonly #warn: (message: string, error: unknown) => void;
-  readonly #boundsMs: Record<Section, number> = { delayed: 0, active: 0, schedule: 0 };
+  readonly #active = taskOf('active', 'storeMs');
+  readonly #delayed = { storeMs: taskOf('delayed', 'storeMs'), wallMs: taskOf('delayed', 'wallMs') };
+  readonly #due = { storeMs: taskOf('due', 'storeMs'), wallMs: taskOf('due', 'wallMs') };
+  readonly #tasks = [this.#active, ...Object.values(this.#delayed), ...Object.values(this.#due)];
+  #checkRetryMs = 0;
   /** Whether a claim has run out that was left to its worker. */
   #hasOverdue = false;
 
   constructor(store: QueueStore, warn: (message: string, error: unknown) => void) {
     this.#store = store;
     this.#warn = warn;
+    this.schedules = new ScheduleRuns(store, warn);
   }
 
-  get nextMs(): number {
-    const { delayed, active, schedule } = this.#boundsMs;
-    return Math.min(delayed, active, schedule);
+  /** Returns the time until the next move, if no clock steps. */
+  leftMs(now = this.#store.now()): number {
+    let leftMs = this.schedules.needsCheck(now) ? this.#checkRetryMs - now.storeMs : NEVER;
+    for (const task of this.#tasks) leftMs = Math.min(leftMs, leftMsOf(task, now));
+    return leftMs;
+  }
+
+  /** Whether a schedule may be due that has no `due` key yet. */
+  get isChecking(): boolean {
+    const now = this.#store.now();
+    return this.schedules.hasUnchecked && now.storeMs >= this.#checkRetryMs;
   }
 
   /** Takes note of a put. */
   observe(parts: Parts, value: Uint8Array): void {
-    const [section] = parts;
-    if (section === 'delayed') this.#lower(section, placeOfParts(parts).atMs);
-    else if (section === 'active') this.#lower(section, Number(activeRecordOf(parseRecord(value)).until));
-    else if (section === 'schedule') this.#lower(section, 0);
+    const [section, second] = parts;
+    if (section === 'delayed') {
+      const place = placeOfParts(parts);
+      lower(this.#delayed[clockOfPlace(place)], place.atMs);
+    } else if (section === 'active') {
+      const untilMs = Number(activeRecordOf(parseRecord(value)).until);
+      lower(this.#active, untilMs);
+      this.#store.attempts.untilMs = Math.max(this.#store.attempts.untilMs, untilMs);
+    } else if (section === 'schedule') this.schedules.noteChange(parts.at(-1)!);
+    else if (section === 'due' && (second === 'storeMs' || second === 'wallMs'))
+      lower(this.#due[second], Number(parts[2]) || 0);
   }
 
   /** Another worker may take back the claims that were left to theirs. */
   noteTaker(): void {
-    if (this.#hasOverdue) this.#lower('active', 0);
+    if (this.#hasOverdue) lower(this.#active, 0);
   }
 
-  #lower(section: Section, ms: number): void {
-    this.#boundsMs[section] = Math.min(this.#boundsMs[section], ms);
+  /** Makes at most one batch of moves for each task. Returns whether jobs that were due are still left. */
+  async run(takers: Takers): Promise<boolean> {
+    const now = this.#store.now();
+    if (this.schedules.needsCheck(now) && now.storeMs >= this.#checkRetryMs) await this.#checkSchedules(now);
+    let hasLeftJobs = false;
+    for (const task of this.#tasks) {
+      if (leftMsOf(task, now) > 0) continue;
+      const nextMs = await this.#runTask(task, now, takers);
+      hasLeftJobs ||= nextMs <= now[task.clock];
+    }
+    return hasLeftJobs;
   }
 
-  /**
-   * Makes at most one batch of moves in each section.
-   * @param takers The calls that want jobs.
-   * @param isReported Whether a change of this job has arrived, which goes first.
-   */
-  async run(takers: readonly WorkRequest[], isReported: (id: string) => boolean): Promise<void> {
-    await this.#runSection('active', (batch, nowMs) => this.#takeBack(batch, nowMs, takers, isReported));
-    await this.#runSection('delayed', (batch, nowMs) => this.#promote(batch, nowMs));
-    await this.#runSection('schedule', (batch, nowMs) => this.#fire(batch, nowMs));
-  }
-
-  async #runSection(section: Section, collect: Collect): Promise<void> {
-    const nowMs = this.#store.nowMs();
-    if (nowMs < this.#boundsMs[section]) return;
-    // Writes during the search lower it again.
-    this.#boundsMs[section] = NEVER;
-    const batch = this.#store.batch();
+  async #checkSchedules(now: Clocks): Promise<void> {
+    const batch = this.#store.timedBatch();
     try {
-      const nextMs = await collect(batch, nowMs);
-      await this.#store.commit(batch, section === 'schedule');
-      this.#lower(section, nextMs);
+      await this.schedules.check(batch, now);
+      await this.#store.commit(batch);
+      // The watch may deliver these writes only after the tasks have run.
+      if (batch.moves.length > 0) for (const task of Object.values(this.#due)) lower(task, 0);
     } catch (error) {
-      this.#lower(section, isRefusal(error) ? nowMs + RETRY_MS : 0);
-      if (!isRefusal(error)) throw error;
-      this.#warn(`a queue cannot move the jobs of its ${section} keys; retrying`, error);
+      this.schedules.checkAll();
+      this.#checkRetryMs = this.#retryMsAfter(error, 'schedule', now);
     }
   }
 
-  async #promote(batch: Batch, nowMs: number): Promise<number> {
-    const { moves } = this.#store;
-    for await (const { parts, value, modRevision } of this.#store.section('delayed')) {
+  /** Returns when its next move is due. */
+  async #runTask(task: Task, now: Clocks, takers: Takers): Promise<number> {
+    const { section, clock, boundMs } = task;
+    // Writes during the search lower it again.
+    task.boundMs = NEVER;
+    const batch = section === 'due' ? this.#store.timedBatch() : this.#store.batch();
+    try {
+      const nextMs = await (section === 'active'
+        ? this.#takeBack(batch, now, takers)
+        : section === 'delayed'
+          ? this.#promote(batch, clock, boundMs, now)
+          : this.schedules.fire(batch, clock, boundMs, now));
+      await this.#store.commit(batch, section === 'due');
+      lower(task, nextMs);
+      return nextMs;
+    } catch (error) {
+      lower(task, boundMs);
+      task.retryMs = this.#retryMsAfter(error, section, now);
+      return NEVER;
+    }
+  }
+
+  /** @throws the error, unless it is a refusal */
+  #retryMsAfter(error: unknown, section: string, { storeMs }: Clocks): number {
+    if (!isRefusal(error)) throw error;
+    this.#warn(`a queue cannot move the jobs of its ${section} keys; retrying`, error);
+    return storeMs + RETRY_MS;
+  }
+
+  /** The jobs of both clocks share the section, in which earlier releases find them. */
+  async #promote(batch: Batch, clock: ClockName, fromMs: number, now: Clocks): Promise<number> {
+    const { moves, keys } = this.#store;
+    const range = keys.range('delayed', fromMs > 0 ? timeText(fromMs) : '');
+    for await (const { parts, value, modRevision } of this.#store.entries(range)) {
       const place = placeOfParts(parts);
-      if (place.atMs > nowMs || batch.isFull || batch.has(place.id)) return place.atMs;
-      const writes = moves.promote(parts, place, attemptsOf(value));
+      if (place.atMs > now[clock] || batch.isFull || batch.has(place.id)) return place.atMs;
+      if (clockOfPlace(place) !== clock) continue;
+      const writes = moves.promote(parts, place, attemptsOf(value), now);
       batch.add(place.id, when([moves.unchanged(parts, modRevision)], writes));
     }
     return NEVER;
   }
 
-  async #takeBack(
-    batch: Batch,
-    nowMs: number,
-    takers: readonly WorkRequest[],
-    isReported: (id: string) => boolean,
-  ): Promise<number> {
-    const { moves } = this.#store;
+  async #takeBack(batch: Batch, now: Clocks, { turns, isReported }: Takers): Promise<number> {
+    const store = this.#store;
+    const { moves } = store;
     let nextMs = NEVER;
     this.#hasOverdue = false;
-    for await (const { parts, value, modRevision } of this.#store.section('active')) {
+    for await (const { parts, value, modRevision, createRevision: fence } of store.section('active')) {
       const [id, record] = [parts.at(-1)!, activeRecordOf(value)];
       const untilMs = Number(record.until);
-      const taker = untilMs > nowMs || isReported(id) ? undefined : takers.find((one) => !holds(one, record));
-      if (untilMs > nowMs) nextMs = Math.min(nextMs, untilMs);
+      const isLeft = untilMs > now.storeMs || isReported(id);
+      const taker = isLeft ? undefined : turns.find(({ request }) => !holds(request, record, fence));
+      if (untilMs > now.storeMs) nextMs = Math.min(nextMs, untilMs);
       else if (taker === undefined) this.#hasOverdue = true;
-      else if (batch.isFull) return nowMs;
+      else if (batch.isFull) return now.storeMs;
       else if (parts.length === 2) {
-        const writes = moves.takeBack(id, record, taker.rules, nowMs);
-        batch.add(id, when([moves.unchanged(parts, modRevision)], writes));
+        const claim = await store.claim(id, fence, record, taker.rules, true);
+        store.attempts.expect(id, { type: 'failed', error: TIMED_OUT.error });
+        batch.add(
+          id,
+          when([moves.unchanged(parts, modRevision), ...claim.guards], moves.takeBack(claim, now)),
+          (isDone) => {
+            if (isDone) return;
+            store.attempts.expect(id, undefined);
+            lower(this.#active, 0);
+          },
+        );
       }
     }
     return nextMs;
   }
-
-  async #fire(batch: Batch, nowMs: number): Promise<number> {
-    let nextMs = NEVER;
-    for await (const entry of this.#store.section('schedule')) {
-      const { nextRunMs: dueMs }: ScheduleRecord = Object(entry.value);
-      if (dueMs === undefined || !Number.isSafeInteger(dueMs) || dueMs < 0) continue;
-      if (dueMs > nowMs) nextMs = Math.min(nextMs, dueMs);
-      else if (batch.isFull) return nowMs;
-      else await this.#addRun(batch, entry, dueMs, nowMs);
-    }
-    return nextMs;
-  }
-
-  /** A run is left out while the last one has not been claimed, so a slow handler builds no backlog. */
-  async #addRun(
-    batch: Batch,
-    { parts, value, modRevision }: Entry,
-    dueMs: number,
-    nowMs: number,
-  ): Promise<void> {
-    const { moves } = this.#store;
-    const record = value as ScheduleRecord;
-    const idOf = (ms: number): string => `${parts.at(-1)}@${ms}`;
-    const [id, atMs, { priority = 0 }] = [idOf(dueMs), Number(record.lastRunMs), activeRecordOf(record)];
-    const last = partsOfPlace({ id: idOf(atMs), section: 'ready', atMs, priority, isSuspect: false });
-    const isLeftOut = (await this.#store.get(last)) !== undefined;
-    try {
-      if (!isValidId(id) || record.payload === undefined) throw new Error('the queue did not write it');
-      const next = moves.put(parts, {
-        ...record,
-        nextRunMs: nextRunMs(record, dueMs, nowMs),
-        lastRunMs: isLeftOut ? atMs : dueMs,
-      });
-      const payload = Buffer.from(JSON.stringify(record.payload));
-      const job: NewJob = { id, payload, atMs: dueMs, isDelayed: false, priority, rememberMs: 0 };
-      const run = when(moves.isFree(id), moves.add(job, nowMs));
-      batch.add(id, when([moves.unchanged(parts, modRevision)], isLeftOut ? [next] : [next, run]));
-    } catch (error) {
-      this.#warn('a queue has a schedule that is not valid, and skips it', error);
-    }
-  }
 }
 
-function holds({ worker, heldFrom }: WorkRequest, { by }: ActiveRecord): boolean {
-  return by?.[0] === worker && by[1] >= heldFrom;
+const leftMsOf = ({ clock, boundMs, retryMs }: Task, now: Clocks): number =>
+  Math.max(boundMs - now[clock], retryMs - now.storeMs);
+
+function lower(task: Task, ms: number): void {
+  task.boundMs = Math.min(task.boundMs, ms);
+}
+
+function holds({ worker, held, heldFrom }: WorkRequest, { by }: ActiveRecord, fence: number): boolean {
+  return by?.[0] === worker && (held?.includes(fence) ?? by[1] >= heldFrom);
 }
 
 /** Whether the store has refused a batch for what it holds, so that another batch may pass. */

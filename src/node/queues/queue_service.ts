@@ -37,13 +37,16 @@ import type { Watches } from '../calls/reads/watches.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
+import { QueueActivity } from './activity.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
 import { QueueStore } from './queue_store.ts';
+import { EndedCalls } from './turn.ts';
 
-/** How long an unused dispatcher stays. A new one reads all claims of its queue. */
-const LINGER_MS = 2_000;
 const MAX_LINGERING = 1_024;
 const MAX_CALLS = 65_536;
+const MAX_ACTIVITIES = 1_024;
+/** A call waits this many election timeouts for a leader. Another node may know one. */
+const LEADER_WAIT_TIMEOUTS = 4;
 
 const querySchema = lazy(() => z.object({ queue: z.base64() }));
 
@@ -60,6 +63,9 @@ export class QueueService {
   readonly #options: QueueServiceOptions;
   readonly #warnings: BoundedWarnings;
   readonly #dispatchers = new Map<string, Dispatcher>();
+  /** By the Latin-1 text of each queue's stored prefix. The most recently used come last. */
+  readonly activities = new Map<string, QueueActivity>();
+  readonly #ended = new EndedCalls();
   /** Reject the forwarded calls. */
   readonly #forwarded = new Set<(error: KvError) => void>();
   #calls = 0;
@@ -76,8 +82,14 @@ export class QueueService {
     checkKey(request.prefix, replicator.config.limits);
     const deadlineMs = replicator.deadline(options);
     if (gate.auth.enabled) await this.#authorize(request, options);
-    while (replicator.raft.leader === 0)
-      await replicator.waiters.until(() => replicator.raft.leader !== 0, deadlineMs, noLeaderError);
+    while (replicator.raft.leader === 0) {
+      const endMs = replicator.readyLoop.leaderSeenMs + LEADER_WAIT_TIMEOUTS * replicator.electionTimeoutMs;
+      await replicator.waiters.until(
+        () => replicator.raft.leader !== 0,
+        Math.min(deadlineMs, endMs),
+        noLeaderError,
+      );
+    }
     const answer = this.#route(request, deadlineMs);
     const stop = (): void =>
       void this.#route(stopOf(request), replicator.deadline()).catch((error: unknown) =>
@@ -139,8 +151,14 @@ export class QueueService {
     const { submitter, watches, barrier } = this.#options;
     const replicator = this.#replicator;
     const warn = (message: string, error: unknown): void => this.#warnings.warn(message, { error });
-    const store = new QueueStore(replicator, submitter, prefix);
-    const dispatcher = new Dispatcher(store, { replicator, watches, barrier, warn });
+    const activity = this.activities.get(name) ?? new QueueActivity();
+    this.activities.delete(name);
+    for (const oldest of this.activities.keys())
+      if (this.activities.size < MAX_ACTIVITIES) break;
+      else this.activities.delete(oldest);
+    this.activities.set(name, activity);
+    const store = new QueueStore(replicator, submitter, prefix, activity);
+    const dispatcher = new Dispatcher(store, { replicator, watches, barrier, ended: this.#ended, warn });
     this.#dispatchers.set(name, dispatcher);
     return dispatcher;
   }
@@ -173,8 +191,7 @@ export class QueueService {
     let lingering = 0;
     for (const [name, dispatcher] of this.#dispatchers) {
       dispatcher.checkTime();
-      if (!dispatcher.isIdle || (nowMs - dispatcher.usedMs < LINGER_MS && ++lingering <= MAX_LINGERING))
-        continue;
+      if (!dispatcher.isIdle || (dispatcher.isUseful(nowMs) && ++lingering <= MAX_LINGERING)) continue;
       dispatcher.close(new KvError('UNAVAILABLE', 'the queue was idle'));
       this.#dispatchers.delete(name);
     }

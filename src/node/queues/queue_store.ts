@@ -6,9 +6,11 @@
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { keyAfter, type StoredRecord } from '../../foundation/record.ts';
-import type { OperationResult, TxnOp } from '../../kv/model/command.ts';
+import type { Compare, OperationResult, TxnOp } from '../../kv/model/command.ts';
 import { maxTxnBytes } from '../../wire/commands/operation_codec.ts';
 import {
+  type ActiveRecord,
+  type Clocks,
   isValidId,
   type Parts,
   parseRecord,
@@ -16,15 +18,21 @@ import {
   QueueKeys,
   type Range,
 } from '../../wire/queue/job_keys.ts';
-import { JobMoves } from '../../wire/queue/job_moves.ts';
-import { MAX_SCHEDULE_BYTES } from '../../wire/queue/schedule_rule.ts';
+import { type HeldClaim, hasOwnId, JobMoves } from '../../wire/queue/job_moves.ts';
+import { lapsedClaimsOf, nextJobOf, notesOf, type QueueRules } from '../../wire/queue/job_notes.ts';
+import { MAX_SCHEDULE_BYTES, runOfId } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Replicator } from '../replication/replicator.ts';
+import { Attempts, type QueueActivity } from './activity.ts';
 
+const FIRST_PAGE_RECORDS = 4;
 const PAGE_RECORDS = 256;
 const PAGE_BYTES = 256 * 1024;
 export const MAX_BATCH_MOVES = 512;
 const MAX_BATCH_BYTES = 256 * 1024;
+/** The largest is a schedule, with the times that the leader adds. */
+const MAX_RECORD_BYTES = MAX_SCHEDULE_BYTES + 1_024;
+const MAX_TIMED_BATCH_MS = 10;
 
 export interface Entry {
   readonly parts: Parts;
@@ -43,15 +51,17 @@ export class Batch {
   readonly listeners: (OnCommitted | undefined)[] = [];
   readonly #jobs = new Set<string>();
   readonly #maxMoves: number;
+  readonly #isLate: (() => boolean) | undefined;
   #bytesLeft: number;
 
-  constructor(maxMoves: number, maxBytes: number) {
+  constructor(maxMoves: number, maxBytes: number, isLate?: () => boolean) {
     this.#maxMoves = maxMoves;
     this.#bytesLeft = maxBytes;
+    this.#isLate = isLate;
   }
 
   get isFull(): boolean {
-    return this.moves.length >= this.#maxMoves || this.#bytesLeft <= 0;
+    return this.moves.length >= this.#maxMoves || this.#bytesLeft <= 0 || this.#isLate?.() === true;
   }
 
   has(job: string): boolean {
@@ -69,10 +79,17 @@ export class Batch {
 export class QueueStore {
   readonly keys: QueueKeys;
   readonly moves: JobMoves;
+  readonly attempts: Attempts;
   readonly #replicator: Replicator;
   readonly #submitter: CommandSubmitter;
 
-  constructor(replicator: Replicator, submitter: CommandSubmitter, prefix: Uint8Array) {
+  constructor(
+    replicator: Replicator,
+    submitter: CommandSubmitter,
+    prefix: Uint8Array,
+    activity: QueueActivity,
+  ) {
+    this.attempts = new Attempts(activity);
     this.keys = new QueueKeys(new Uint8Array(prefix));
     this.moves = new JobMoves(this.keys);
     this.#replicator = replicator;
@@ -81,6 +98,10 @@ export class QueueStore {
 
   nowMs(): number {
     return this.#replicator.storeClock.estimateMs();
+  }
+
+  now(): Clocks {
+    return { storeMs: this.nowMs(), wallMs: Math.floor(this.#replicator.clock.wallMs()) };
   }
 
   /** Whether a move must keep its growth small, because it may pass a limit on space. */
@@ -99,9 +120,37 @@ export class QueueStore {
     return record && entryOf(parts, record);
   }
 
-  async payload(id: string): Promise<Uint8Array | undefined> {
+  async bytes(parts: Parts): Promise<Uint8Array | undefined> {
     const { engine, stateMachine } = this.#replicator;
-    return (await engine.get(this.keys.key(['value', id]), stateMachine.revision, true))?.value;
+    return (await engine.get(this.keys.key(parts), stateMachine.revision, true))?.value;
+  }
+
+  /** Reads what the end of a claim depends on. `guards` hold until a producer changes that. */
+  async claim(
+    id: string,
+    fence: number,
+    record: ActiveRecord,
+    rules: QueueRules,
+    hasFailed: boolean,
+  ): Promise<HeldClaim & { readonly guards: readonly Compare[] }> {
+    const notes = hasFailed ? notesOf((await this.get(['notes', id]))?.value) : undefined;
+    const lapsed = hasFailed ? await this.get(['lapsed', id]) : undefined;
+    const claim = {
+      id,
+      fence,
+      record,
+      rules: notes ? { ...rules, ...notes.rules } : rules,
+      notes,
+      lapsed: lapsed && lapsedClaimsOf(lapsed.value),
+      guards: [],
+    };
+    if (!hasOwnId(id)) return claim;
+    const again = await this.get(['again', id]);
+    const bytes = again && (await this.bytes(again.parts));
+    const name = runOfId(id)?.name;
+    const schedule = name === undefined ? undefined : await this.get(['schedule', name]);
+    const guards = [this.moves.unchanged(['again', id], again?.modRevision ?? 0)];
+    return { ...claim, next: bytes && nextJobOf(bytes), isRun: schedule !== undefined, guards };
   }
 
   /** Returns the first entries of a range, and the rest of it if more follow. Skips foreign keys. */
@@ -137,19 +186,35 @@ export class QueueStore {
     this.#replicator.checkOpen();
   }
 
-  /** Yields the entries of a section, and lets other work run between pages. */
-  async *section(name: string): AsyncGenerator<Entry> {
-    for (let range = this.keys.range(name); ; ) {
-      const { entries, rest } = await this.page(range);
+  section(name: string): AsyncGenerator<Entry> {
+    return this.entries(this.keys.range(name));
+  }
+
+  /** Begins with a small page, because most callers stop early. Lets other work run between full pages. */
+  async *entries(whole: Range): AsyncGenerator<Entry> {
+    for (let [range, limit] = [whole, FIRST_PAGE_RECORDS]; ; limit = PAGE_RECORDS) {
+      const { entries, rest } = await this.page(range, limit);
       yield* entries;
       if (rest === undefined) return;
       range = rest;
-      await this.#yield();
+      if (limit === PAGE_RECORDS) await this.#yield();
     }
   }
 
-  batch(maxMoves = MAX_BATCH_MOVES): Batch {
-    return new Batch(maxMoves, Math.min(MAX_BATCH_BYTES, this.#replicator.config.limits.maxCommandBytes / 4));
+  batch(maxMoves = MAX_BATCH_MOVES, isLate?: () => boolean): Batch {
+    const { maxCommandBytes } = this.#replicator.config.limits;
+    return new Batch(maxMoves, Math.min(MAX_BATCH_BYTES, maxCommandBytes / 4), isLate);
+  }
+
+  /** For moves whose cost a user chooses, as with a pattern. The time counts from the first of them. */
+  timedBatch(): Batch {
+    const { clock } = this.#replicator;
+    let endMs: number | undefined;
+    return this.batch(MAX_BATCH_MOVES, () => {
+      const nowMs = clock.monotonicMs();
+      endMs ??= nowMs + MAX_TIMED_BATCH_MS;
+      return nowMs > endMs;
+    });
   }
 
   /**
@@ -168,6 +233,6 @@ export class QueueStore {
 }
 
 function entryOf(parts: Parts, { value, modRevision, createRevision }: StoredRecord): Entry {
-  const parsed = value.length > MAX_SCHEDULE_BYTES ? undefined : parseRecord(value);
+  const parsed = value.length > MAX_RECORD_BYTES ? undefined : parseRecord(value);
   return { parts, value: parsed, modRevision, createRevision };
 }

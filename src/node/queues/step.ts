@@ -5,10 +5,12 @@
  */
 import { shortened } from '../../foundation/errors.ts';
 import type { TxnOp } from '../../kv/model/command.ts';
-import { activeRecordOf, attemptsOf, placeOfParts, timeText } from '../../wire/queue/job_keys.ts';
-import { type JobChange, when } from '../../wire/queue/job_moves.ts';
-import type { ClaimedJob, WorkRequest } from '../../wire/queue/work_codec.ts';
+import { activeRecordOf, attemptsOf, isImplied, placeOfParts, timeText } from '../../wire/queue/job_keys.ts';
+import { type JobAction, type JobChange, when } from '../../wire/queue/job_moves.ts';
+import type { StoredRules } from '../../wire/queue/job_notes.ts';
+import { refund } from './lost_claims.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
+import type { Turn } from './turn.ts';
 
 /** The payloads of one response, unless its first job alone is larger, and those of one step. */
 const MAX_CALL_BYTES = 1024 * 1024;
@@ -17,37 +19,6 @@ const MAX_STEP_BYTES = 16 * 1024 * 1024;
 const JOB_BYTES = 1_024;
 /** What a dead letter keeps of each text if space is short. */
 const SHORT_FAILURE_LENGTH = 300;
-
-/** A worker's call, and what it has achieved so far. */
-export interface Turn {
-  readonly request: WorkRequest;
-  readonly name: string;
-  readonly applied: boolean[];
-  readonly jobs: ClaimedJob[];
-  /** Until the claims of its earlier attempts have been looked up. */
-  isRetry: boolean;
-  /** The call is to claim nothing more. */
-  isStopped: boolean;
-}
-
-export const nameOf = (worker: string, sequence: number): string => `${sequence} ${worker}`;
-
-export const wantsJobs = ({ request, jobs, isStopped }: Turn): boolean =>
-  request.limit > 0 && jobs.length === 0 && !isStopped;
-
-/** Gives repeated calls the jobs that their earlier attempts have claimed. */
-export async function findEarlierClaims(store: QueueStore, turns: readonly Turn[]): Promise<void> {
-  const retries = turns.filter(({ isRetry, request }) => isRetry && request.limit > 0);
-  if (retries.length === 0) return;
-  const byName = new Map(retries.map((turn) => [turn.name, turn]));
-  for await (const { parts, value, createRevision: fence } of store.section('active')) {
-    const [id, record] = [parts.at(-1)!, activeRecordOf(value)];
-    const turn = record.by && byName.get(nameOf(...record.by));
-    const payload = turn && (await store.payload(id));
-    if (payload !== undefined) turn?.jobs.push({ id, fence, record, payload });
-  }
-  for (const turn of retries) turn.isRetry = false;
-}
 
 export class Step<T extends Turn> {
   readonly batch: Batch;
@@ -58,9 +29,11 @@ export class Step<T extends Turn> {
   /** It has claimed jobs, and more are ready. */
   hasLeftJobs = false;
   readonly #store: QueueStore;
+  readonly #stored: StoredRules;
 
-  constructor(store: QueueStore, maxMoves: number) {
+  constructor(store: QueueStore, maxMoves: number, stored: StoredRules) {
     this.#store = store;
+    this.#stored = stored;
     this.batch = store.batch(maxMoves);
   }
 
@@ -71,25 +44,55 @@ export class Step<T extends Turn> {
 
   /** Returns false if some changes of the call must wait for the next step. */
   async addChanges(turn: T): Promise<boolean> {
-    const store = this.#store;
-    const { changes, rules } = turn.request;
-    for (const change of changes.slice(turn.applied.length)) {
+    for (const [at, change] of turn.request.changes.entries()) {
+      if (turn.applied[at] !== undefined) continue;
       if (this.batch.isFull || this.batch.has(change.id)) return false;
-      // The comparison decides. It also shows that this node still leads.
-      const record = activeRecordOf((await store.get(['active', change.id]))?.value);
-      const move = store.moves.change(this.#fitted(change), record, rules, store.nowMs());
-      this.#add(turn, change.id, move, (succeeded) => turn.applied.push(succeeded));
+      await this.#addChange(turn, at, change);
     }
     return true;
   }
 
-  #fitted(change: JobChange): JobChange {
-    const { action } = change;
-    if (action.type !== 'fail' || !this.#store.isShortOfSpace) return change;
+  /** Even a change that comes too late is logged, which shows that this node still leads. */
+  async #addChange(turn: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
+    const store = this.#store;
+    const { moves, attempts } = store;
+    const active = await store.get(['active', id]);
+    const isHeld = moves.isHeld(id, fence);
+    if (active?.createRevision !== fence) {
+      const move =
+        given.type === 'postpone' ? await refund(store, id, ([lapsed]) => lapsed === fence) : undefined;
+      return this.#add(turn, id, move ?? when([isHeld], []), () => turn.settle(at, false));
+    }
+    const action = this.#fitted(given);
+    const claim = await store.claim(
+      id,
+      fence,
+      activeRecordOf(active.value),
+      turn.rules,
+      action.type === 'fail',
+    );
+    if (action.type === 'fail') attempts.expect(id, { type: 'failed', error: action.failure.error });
+    else if (action.type === 'postpone') attempts.expect(id, { type: 'givenBack' });
+    this.#add(
+      turn,
+      id,
+      when([isHeld, ...claim.guards], moves.act(claim, action, store.now())),
+      (succeeded) => {
+        // Otherwise the job has changed since it was read, and the next step reads it again.
+        if (succeeded) turn.settle(at, true);
+        else attempts.expect(id, undefined);
+      },
+    );
+  }
+
+  #fitted(action: JobAction): JobAction {
+    if (action.type !== 'fail' || !this.#store.isShortOfSpace) return action;
     const { error, stack, cause } = action.failure;
     const short = (text: string): string => shortened(text, SHORT_FAILURE_LENGTH);
-    const failure = { error: short(error), stack: stack && short(stack), cause: cause && short(cause) };
-    return { ...change, action: { ...action, failure } };
+    return {
+      ...action,
+      failure: { error: short(error), stack: stack && short(stack), cause: cause && short(cause) },
+    };
   }
 
   async addClaims(takers: readonly T[]): Promise<void> {
@@ -103,12 +106,12 @@ export class Step<T extends Turn> {
     const { entries, rest } =
       suspects.length === 0 ? head : await store.page(store.keys.readyWithoutSuspects, pageSize);
     const slots = new Set<string>();
-    if (takers.some(({ request }) => request.rules.concurrency > 0))
+    if (takers.some(({ rules }) => rules.concurrency > 0))
       for await (const { parts } of store.section('slot')) slots.add(parts.at(-1)!);
     const maxBytes = Math.min(MAX_CALL_BYTES, store.maxValueBytes);
     let stepBytes = 0;
     for (const turn of takers) {
-      const { limit, takesSuspect, rules } = turn.request;
+      const [{ limit, takesSuspect }, { rules }] = [turn.request, turn];
       for (let count = 0, bytes = 0; count < limit; ) {
         const slot = freeSlot(slots, rules.concurrency);
         if (slot === undefined && rules.concurrency > 0) break;
@@ -118,7 +121,7 @@ export class Step<T extends Turn> {
           this.isIncomplete ||= from.length > 0 || rest !== undefined;
           break;
         }
-        const payload = await store.payload(entry.parts.at(-1)!);
+        const payload = await store.bytes(['value', entry.parts.at(-1)!]);
         const sizeBytes = (payload?.length ?? 0) + JOB_BYTES;
         if (count > 0 && bytes + sizeBytes > maxBytes) break;
         from.shift();
@@ -139,7 +142,7 @@ export class Step<T extends Turn> {
     slot: string | undefined,
   ): Promise<boolean> {
     const { moves } = this.#store;
-    const { worker, sequence, rules } = turn.request;
+    const [{ worker, sequence }, { rules }] = [turn.request, turn];
     const [place, attempts, nowMs] = [placeOfParts(parts), attemptsOf(value), this.#store.nowMs()];
     const { id } = place;
     if (this.batch.has(id)) return false;
@@ -160,16 +163,23 @@ export class Step<T extends Turn> {
       by: [worker, sequence] as const,
       priority: place.priority || undefined,
       suspect: place.isSuspect || undefined,
+      since: isImplied(parts) ? undefined : place.atMs,
+      turn: place.turn,
+      visibilityMs: this.#stored.visibilityMs,
     };
     this.#add(turn, id, moves.claim(parts, modRevision, record), (succeeded, fence) => {
-      if (succeeded) turn.jobs.push({ id, fence, record, payload });
-      else this.isIncomplete = true;
+      this.isIncomplete ||= !succeeded;
+      if (!succeeded) return;
+      turn.jobs.push({ id, fence, record, payload });
+      this.#store.attempts.noteClaim(id, place.atMs, nowMs);
     });
     return true;
   }
 }
 
 function freeSlot(taken: ReadonlySet<string>, concurrency: number): string | undefined {
-  for (let slot = 0; slot < concurrency; slot++) if (!taken.has(String(slot))) return String(slot);
+  // After the limit was lowered, claims may hold slots above it.
+  for (let slot = 0; slot < concurrency && taken.size < concurrency; slot++)
+    if (!taken.has(String(slot))) return String(slot);
   return undefined;
 }

@@ -34,6 +34,7 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
     'auth.admit': 'refusal',
     status: 'refusal',
     storeTime: 'refusal',
+    clocks: 'refusal',
     'leases.keepAlive': 'counted',
     get: 'read',
     scan: 'read',

@@ -62,6 +62,8 @@ export const OPCODE = {
   QUOTA: 0x49,
   WORK: 0x50,
   STORE_TIME: 0x51,
+  WORK_WITH_HELD: 0x52,
+  CLOCKS: 0x53,
   WELCOME: 0x80,
   RESULT: 0x81,
   ERROR: 0x82,

@@ -2,11 +2,17 @@
  * The keys and records of a queue, below `['queue', name]` (docs/internals/formats/queue.md).
  *
  *     ['active', id]                     ActiveRecord; its createRevision is the claim's fence
+ *     ['again', id]                      NextJob (job_notes.ts)
  *     ['dead', id]                       DeadRecord
  *     ['delayed', time, ...rank, id]     attempts so far
+ *     ['due', clock, time, name]         true; orders the schedules by their next runs
+ *     ['lapsed', id]                     a list of LapsedClaim (job_notes.ts)
+ *     ['notes', id]                      JobNotes (job_notes.ts)
  *     ['paused']                         true
  *     ['place', id]                      the parts of a waiting job's key, unless its id implies them
+ *     ['ran', name]                      RunEnd (schedule_rule.ts)
  *     ['ready', order, ...rank, id]      attempts so far; rank is an optional priority and turn
+ *     ['rules']                          StoredRules (job_notes.ts)
  *     ['schedule', name]                 ScheduleRecord (schedule_rule.ts)
  *     ['seen', id]                       true, until its TTL ends
  *     ['slot', number]                   id; one for each claim under a concurrency limit
@@ -28,6 +34,10 @@ export const MAX_DURATION_MS = 1e13;
 export const MAX_CONCURRENCY = 1_000;
 const TIME_DIGITS = 15;
 const TURN_LENGTH = 15;
+/** Ends the priority of a job that waits for a date. Earlier releases read the number before it. */
+const DATE_MARK = '.';
+/** Clocks that differ by less count as equal. */
+const SKEW_TOLERANCE_MS = 100;
 /** Prefixes of a ready key's order. Priority 0 has none: its digits sort between HIGH and LOW. */
 const [SUSPECT, HIGH, LOW] = [' ', '!', '~'];
 /** Works on any bytes, without a Buffer's view of them. */
@@ -41,6 +51,19 @@ export interface Range {
   readonly end: Uint8Array;
 }
 
+/** The store's time, which measures durations, and the leader's wall clock, which tells dates. */
+export interface Clocks {
+  readonly storeMs: number;
+  readonly wallMs: number;
+}
+export type ClockName = keyof Clocks;
+
+/** Converts a time to the store clock, which orders the ready jobs. */
+export function storeMsOf(ms: number, clock: ClockName, now: Clocks): number {
+  const skewMs = now.storeMs - now[clock];
+  return Math.abs(skewMs) < SKEW_TOLERANCE_MS ? ms : Math.max(0, ms + skewMs);
+}
+
 /** Where a job waits. */
 export interface Place {
   readonly id: string;
@@ -51,8 +74,22 @@ export interface Place {
   /** Orders an own id among the jobs of its millisecond, as the start of a generated id does. */
   readonly turn?: string | undefined;
   /** The job may have crashed its worker, so a worker runs only one such job at a time. */
-  readonly isSuspect: boolean;
+  readonly isSuspect?: boolean | undefined;
+  /** `atMs` of a delayed job is a time of the wall clock. */
+  readonly isDate?: boolean | undefined;
 }
+
+export const clockOfPlace = ({ isDate }: Place): ClockName => (isDate ? 'wallMs' : 'storeMs');
+
+export const isReady = (place: Place, now: Clocks): boolean =>
+  place.section === 'ready' || place.atMs <= now[clockOfPlace(place)];
+
+/** Where a waiting job stands among the ready ones. */
+export const readyPlaceOf = (place: Place, now: Clocks): Place => ({
+  ...place,
+  section: 'ready',
+  atMs: storeMsOf(place.atMs, clockOfPlace(place), now),
+});
 
 export interface ActiveRecord {
   /** The end of the claim. It is the first field, because release 0.3.0 sorts records by their text. */
@@ -63,6 +100,11 @@ export interface ActiveRecord {
   readonly by?: readonly [worker: string, sequence: number] | undefined;
   readonly priority?: number | undefined;
   readonly suspect?: true | undefined;
+  /** With `turn`, where the job has waited, unless its id implies that. It goes back there. */
+  readonly since?: number | undefined;
+  readonly turn?: string | undefined;
+  /** How long the claim lasts, if the stored rules say so. */
+  readonly visibilityMs?: number | undefined;
 }
 
 export interface Failure {
@@ -104,11 +146,12 @@ export function isImplied(parts: Parts): boolean {
   return parts.length === 3 && parts[0] === 'ready' && Number(parts[1]) === timeOfId(parts[2]!);
 }
 
-export function partsOfPlace({ id, section, atMs, priority, turn, isSuspect }: Place): Parts {
+export function partsOfPlace({ id, section, atMs, priority, turn, isSuspect, isDate }: Place): Parts {
   const digits = String(priority > 0 ? MAX_PRIORITY - priority : -priority).padStart(4, '0');
   const band = priority === 0 ? '' : (priority > 0 ? HIGH : LOW) + digits;
   const order = (section === 'delayed' ? '' : (isSuspect ? SUSPECT : '') + band) + timeText(atMs);
-  const parts = priority === 0 ? [section, order] : [section, order, String(priority)];
+  const mark = isDate && section === 'delayed' ? DATE_MARK : '';
+  const parts = priority === 0 && !mark ? [section, order] : [section, order, priority + mark];
   if (turn !== undefined) parts.push(turn);
   parts.push(id);
   return parts;
@@ -118,7 +161,8 @@ export function partsOfPlace({ id, section, atMs, priority, turn, isSuspect }: P
 export function placeOfParts(parts: Parts): Place {
   const [section, order = ''] = parts;
   const turn = parts.length > 3 && parts.at(-2)!.length === TURN_LENGTH ? parts.at(-2) : undefined;
-  const priority = parts.length > (turn === undefined ? 3 : 4) ? Math.trunc(Number(parts[2])) : 0;
+  const rank = parts.length > (turn === undefined ? 3 : 4) ? parts[2]! : '';
+  const priority = Math.trunc(Number(rank));
   return {
     id: parts.at(-1)!,
     section: section === 'delayed' ? 'delayed' : 'ready',
@@ -126,7 +170,23 @@ export function placeOfParts(parts: Parts): Place {
     priority: Math.abs(priority) <= MAX_PRIORITY ? priority : 0,
     turn,
     isSuspect: order.startsWith(SUSPECT),
+    isDate: section === 'delayed' && rank.endsWith(DATE_MARK),
   };
+}
+
+/**
+ * Returns the keys of which one holds a job's state, unless a worker of release 0.3.0 has moved it.
+ * @param hint The value of its place.
+ */
+export function placesOf(id: string, hint: unknown): Parts[] {
+  const places: Parts[] = [
+    ['active', id],
+    ['dead', id],
+    ['ready', timeText(timeOfId(id) ?? 0), id],
+  ];
+  if (!Array.isArray(hint) || !hint.every(isValidId) || hint.at(-1) !== id) return places;
+  const place = placeOfParts(hint);
+  return [...places, partsOfPlace(place), partsOfPlace({ ...place, section: 'ready' })];
 }
 
 /** The least order after all those with the same priority. */
@@ -149,6 +209,11 @@ export class QueueKeys {
   range(section: string, from = '', to?: string): Range {
     const end = to === undefined ? `\x02${section}\0\x03` : `\x02${section}\0\x02${to}`;
     return { start: this.#below(`\x02${section}\0\x02${from}`), end: this.#below(end) };
+  }
+
+  /** The schedules of one clock whose next run is at least `from`. */
+  due(clock: ClockName, from = ''): Range {
+    return this.range(`due\0\x02${clock}`, from);
   }
 
   get all(): Range {
@@ -193,7 +258,7 @@ export const attemptsOf = (value: unknown): number =>
 
 /** A record that no queue wrote counts as a claim that has run out. */
 export function activeRecordOf(value: unknown): ActiveRecord {
-  const { until, attempt, slot, by, priority, suspect } = Object(value);
+  const { until, attempt, slot, by, priority, suspect, since, turn, visibilityMs } = Object(value);
   return {
     until: typeof until === 'string' && /^\d{15}$/.test(until) ? until : timeText(0),
     attempt: attemptsOf(attempt),
@@ -201,11 +266,16 @@ export function activeRecordOf(value: unknown): ActiveRecord {
     by: Array.isArray(by) ? [String(by[0]), Number(by[1])] : undefined,
     priority: Number.isInteger(priority) && Math.abs(priority) <= MAX_PRIORITY ? priority : undefined,
     suspect: suspect === true || undefined,
+    since: since > 0 && since < 10 ** TIME_DIGITS && Number.isInteger(since) ? since : undefined,
+    turn: turn?.length === TURN_LENGTH && isValidId(turn) ? turn : undefined,
+    visibilityMs: attemptsOf(visibilityMs) || undefined,
   };
 }
 
 const QUEUE_START = '\x02queue\0\x02';
-const JOB_SECTIONS: readonly string[] = ['active', 'dead', 'delayed', 'place', 'ready', 'slot', 'value'];
+/** A job has exactly one of these. */
+export const STATE_SECTIONS: readonly string[] = ['active', 'dead', 'delayed', 'ready'];
+const JOB_SECTIONS = [...STATE_SECTIONS, 'again', 'lapsed', 'notes', 'place', 'slot', 'value'];
 
 export interface JobKey {
   readonly section: string;

@@ -5,10 +5,12 @@
  * - Every move compares the key that it leaves, so a repeated, late or stale one changes nothing.
  * - Clocks decide only when a job moves, never who owns it.
  */
+import { shortened } from '../../foundation/errors.ts';
 import type { Compare, DeleteOp, Operation, PutOp, TxnOp } from '../../kv/model/command.ts';
 import { EMPTY_BYTES } from '../../kv/model/limits.ts';
 import {
   type ActiveRecord,
+  type Clocks,
   type DeadRecord,
   type Failure,
   isImplied,
@@ -16,30 +18,29 @@ import {
   type Place,
   partsOfPlace,
   type QueueKeys,
+  readyPlaceOf,
   timeOfId,
   timeText,
 } from './job_keys.ts';
+import {
+  type JobNotes,
+  type JobRules,
+  type LapsedClaim,
+  type NextJob,
+  nextJobBytes,
+  type QueueRules,
+} from './job_notes.ts';
+import { duePartsOf, type RunEnd, runOfId, type ScheduleRecord } from './schedule_rule.ts';
 
 const MAX_BACKOFF_MS = 3_600_000;
-/** A place ends by itself this long after its job is due, because workers of release 0.3.0 leave it. */
-const PLACE_TTL_MS = 30 * 24 * 3_600_000;
-const TIMED_OUT: Failure = { error: 'the visibility timeout ran out' };
+/** A place, and a failure, end this long after their job is due, because earlier releases leave them. */
+const HINT_TTL_MS = 30 * 24 * 3_600_000;
+/** How long a worker may take to tell that it never got a job, and how many such claims a job remembers. */
+const LAPSED_TTL_MS = 24 * 3_600_000;
+const MAX_LAPSED_CLAIMS = 8;
+const MAX_RUN_ERROR_LENGTH = 300;
+export const TIMED_OUT: Failure = { error: 'the visibility timeout ran out' };
 const NO_PAYLOAD: Failure = { error: 'the payload of the job is missing' };
-
-export interface QueueRules {
-  readonly visibilityMs: number;
-  readonly maxAttempts: number;
-  readonly backoffMs: number;
-  /** The most claims at once, or 0 for no limit. */
-  readonly concurrency: number;
-}
-
-export const DEFAULT_RULES: QueueRules = {
-  visibilityMs: 30_000,
-  maxAttempts: 5,
-  backoffMs: 1_000,
-  concurrency: 0,
-};
 
 /** What the holder of a claim does with it. */
 export type JobAction =
@@ -56,13 +57,30 @@ export interface JobChange {
 export interface NewJob {
   readonly id: string;
   readonly payload: Uint8Array;
-  readonly atMs: number;
-  readonly isDelayed: boolean;
-  readonly priority: number;
-  readonly turn?: Place['turn'];
+  readonly place: Omit<Place, 'id'>;
+  readonly rules?: JobRules | undefined;
   /** How long the id stays taken, even after the job has ended. */
   readonly rememberMs: number;
 }
+
+/** A claim, with what its end depends on. */
+export interface HeldClaim {
+  readonly id: string;
+  readonly fence: number;
+  readonly record: ActiveRecord;
+  /** With the job's own, if it has failed. */
+  readonly rules: QueueRules;
+  readonly notes?: JobNotes | undefined;
+  readonly lapsed?: readonly LapsedClaim[] | undefined;
+  readonly next?: NextJob | undefined;
+  /** The job is a run of a schedule that still exists. */
+  readonly isRun?: boolean | undefined;
+}
+
+type Write = PutOp | DeleteOp;
+
+/** Only a job with an own id can have a next one, or be a run. */
+export const hasOwnId = (id: string): boolean => timeOfId(id) === undefined;
 
 export const when = (compares: readonly Compare[], success: readonly Operation[]): TxnOp => ({
   type: 'txn',
@@ -114,24 +132,54 @@ export class JobMoves {
     return [this.unchanged(['value', id], 0), this.unchanged(['seen', id], 0)];
   }
 
-  add({ id, payload, atMs, isDelayed, priority, turn, rememberMs }: NewJob, nowMs: number): PutOp[] {
-    const place: Place = {
-      id,
-      section: isDelayed ? 'delayed' : 'ready',
-      atMs,
-      priority,
-      turn,
-      isSuspect: false,
-    };
-    const seen = rememberMs > 0 ? [this.put(['seen', id], true, Math.ceil(rememberMs))] : [];
-    return [this.#putBytes(['value', id], payload, 0), ...this.wait(place, 0, nowMs), ...seen];
+  /** Also replaces a job, once its state key is removed. */
+  add({ id, payload, place, rules, rememberMs }: NewJob, nowMs: number): Write[] {
+    const writes: Write[] = [
+      this.#putBytes(['value', id], payload, 0),
+      ...this.wait({ ...place, id }, 0, nowMs),
+    ];
+    if (rememberMs > 0) writes.push(this.put(['seen', id], true, Math.ceil(rememberMs)));
+    if (rules !== undefined || hasOwnId(id)) writes.push(this.#notes(id, { rules }, 0));
+    if (hasOwnId(id)) writes.push(this.remove(['again', id]), this.remove(['lapsed', id]));
+    return writes;
+  }
+
+  /** Adds a job as soon as the present one with its id has ended. */
+  addNext(id: string, next: NextJob): PutOp {
+    return this.#putBytes(['again', id], nextJobBytes(next), 0);
+  }
+
+  /** Removes what a job has beside its state. */
+  erase(id: string): DeleteOp[] {
+    return ['value', 'notes', 'lapsed', 'again'].map((section) => this.remove([section, id]));
+  }
+
+  #notes(id: string, notes: JobNotes, delayMs: number): Write {
+    if (notes.rules === undefined && notes.failure === undefined) return this.remove(['notes', id]);
+    return this.put(['notes', id], notes, notes.rules === undefined ? Math.ceil(delayMs) + HINT_TTL_MS : 0);
+  }
+
+  lapsed(id: string, claims: readonly LapsedClaim[]): Write {
+    if (claims.length === 0) return this.remove(['lapsed', id]);
+    return this.put(['lapsed', id], claims.slice(-MAX_LAPSED_CLAIMS), LAPSED_TTL_MS);
+  }
+
+  /** Writes or removes a schedule, with the key that orders it. */
+  schedule(name: string, old: ScheduleRecord | undefined, next: ScheduleRecord | undefined): Write[] {
+    const [before, after] = [duePartsOf(name, old), duePartsOf(name, next)];
+    const writes =
+      next === undefined
+        ? [this.remove(['schedule', name]), this.remove(['ran', name])]
+        : [this.put(['schedule', name], next)];
+    const stale = before !== undefined && before.join() !== after?.join() ? [this.remove(before)] : [];
+    return [...writes, ...stale, ...(after === undefined ? [] : [this.put(after, true)])];
   }
 
   wait(place: Place, attempts: number, nowMs: number): PutOp[] {
     const parts = partsOfPlace(place);
     const waiting = this.put(parts, attempts);
     if (isImplied(parts)) return [waiting];
-    const ttlMs = Math.ceil(Math.max(0, place.atMs - nowMs)) + PLACE_TTL_MS;
+    const ttlMs = Math.ceil(Math.max(0, place.atMs - nowMs)) + HINT_TTL_MS;
     return [waiting, this.put(['place', place.id], parts, ttlMs)];
   }
 
@@ -141,9 +189,19 @@ export class JobMoves {
     return isImplied(parts) ? [left] : [left, this.remove(['place', parts.at(-1)!])];
   }
 
-  /** Makes a delayed job ready. Its place stays, and readers try both keys. */
-  promote(parts: Parts, place: Place, attempts: number): Operation[] {
-    return [this.remove(parts), this.put(partsOfPlace({ ...place, section: 'ready' }), attempts)];
+  /** Makes a delayed job ready. Its place stays if it can, and readers try both keys. */
+  promote(parts: Parts, place: Place, attempts: number, now: Clocks): Operation[] {
+    const ready = readyPlaceOf(place, now);
+    const writes = this.wait(ready, attempts, now.storeMs);
+    return [this.remove(parts), ...(ready.atMs === place.atMs ? writes.slice(0, 1) : writes)];
+  }
+
+  /** Makes a dead letter ready. */
+  revive(id: string, priority: number, attempts: number, atMs: number): Write[] {
+    return [
+      this.remove(['dead', id]),
+      ...this.wait({ id, section: 'ready', atMs, priority }, attempts, atMs),
+    ];
   }
 
   claim(parts: Parts, revision: number, record: ActiveRecord): TxnOp {
@@ -165,45 +223,100 @@ export class JobMoves {
     return [this.remove(parts), ...this.wait(later, attempts + 1, nowMs)];
   }
 
-  ack(id: string, record: ActiveRecord): DeleteOp[] {
-    return [...this.#release(id, record), this.remove(['value', id])];
+  ack(claim: HeldClaim, now: Clocks): Write[] {
+    const { id, record, next } = claim;
+    const writes = [...this.#release(id, record), ...this.runEnd(claim, 'done', undefined, now)];
+    if (next !== undefined) return [...writes, ...this.#addNext(id, next, now.storeMs)];
+    // The usual job has only its payload.
+    const isPlain = record.attempt === 1 && record.since === undefined && !hasOwnId(id);
+    return [...writes, ...(isPlain ? [this.remove(['value', id])] : this.erase(id))];
   }
 
-  change({ id, fence, action }: JobChange, record: ActiveRecord, rules: QueueRules, nowMs: number): TxnOp {
-    return when([this.isHeld(id, fence)], this.#act(id, action, record, rules, nowMs));
-  }
-
-  #act(id: string, action: JobAction, record: ActiveRecord, rules: QueueRules, nowMs: number): Operation[] {
+  /** Returns the writes of a change. They need `isHeld`. */
+  act(claim: HeldClaim, action: JobAction, now: Clocks): Write[] {
+    const { id, record, rules, notes } = claim;
+    const nowMs = now.storeMs;
     const { attempt, priority = 0 } = record;
-    const wait = (delayMs: number, attempts: number, readyAtMs = nowMs): Operation[] => {
-      const section = delayMs > 0 ? 'delayed' : 'ready';
-      const atMs = delayMs > 0 ? nowMs + delayMs : readyAtMs;
-      const place: Place = { id, section, atMs, priority, isSuspect: false };
+    const wait = (delayMs: number, attempts: number): Write[] => {
+      const place: Place = {
+        id,
+        section: delayMs > 0 ? 'delayed' : 'ready',
+        atMs: nowMs + delayMs,
+        priority,
+      };
       return [...this.#release(id, record), ...this.wait(place, attempts, nowMs)];
     };
     switch (action.type) {
       case 'ack':
-        return this.ack(id, record);
+        return this.ack(claim, now);
       case 'extend':
         return [this.put(['active', id], { ...record, until: timeText(nowMs + action.ms) })];
       case 'postpone':
-        // Without a delay, the job keeps its turn.
-        return wait(action.ms, Math.max(0, attempt - 1), Math.min(timeOfId(id) ?? nowMs, nowMs));
-      case 'fail':
+        return action.ms > 0 ? wait(action.ms, Math.max(0, attempt - 1)) : this.giveBack(id, record, nowMs);
+      case 'fail': {
+        // An attempt that is returned later must not revive a job that was given up on purpose.
         if (action.isFinal || attempt >= rules.maxAttempts)
-          return [...this.#release(id, record), this.#bury(id, attempt, priority, action.failure, nowMs)];
-        return wait(backoffMsAfter(attempt, rules), attempt);
+          return this.#die(claim, action.failure, action.isFinal ? [] : claim.lapsed, now);
+        const delayMs = backoffMsAfter(attempt, rules);
+        const failure = { ...action.failure, failedAtMs: nowMs };
+        return [
+          ...wait(delayMs, attempt),
+          this.#notes(id, { rules: notes?.rules, failure }, delayMs),
+          ...this.runEnd(claim, 'retrying', failure, now),
+        ];
+      }
     }
   }
 
-  /** Ends a claim that has run out. One such claim is usual in a deployment, so it raises no suspicion. */
-  takeBack(id: string, record: ActiveRecord, { maxAttempts }: QueueRules, nowMs: number): Operation[] {
-    const { attempt, priority = 0 } = record;
-    const released = this.#release(id, record);
-    if (attempt >= maxAttempts) return [...released, this.#bury(id, attempt, priority, TIMED_OUT, nowMs)];
-    const isSuspect = attempt >= 2 || attempt + 1 >= maxAttempts;
-    const place: Place = { id, section: 'ready', atMs: nowMs, priority, isSuspect };
-    return [...released, ...this.wait(place, attempt, nowMs)];
+  /** Puts a job where it was before its claim. */
+  giveBack(id: string, record: ActiveRecord, nowMs: number): Write[] {
+    const { attempt, priority = 0, since, turn, suspect: isSuspect } = record;
+    const atMs = since ?? Math.min(timeOfId(id) ?? nowMs, nowMs);
+    const place: Place = { id, section: 'ready', atMs, priority, turn, isSuspect };
+    return [...this.#release(id, record), ...this.wait(place, Math.max(0, attempt - 1), nowMs)];
+  }
+
+  /** Ends a claim that has run out. */
+  takeBack(claim: HeldClaim, now: Clocks): Write[] {
+    const { id, fence, record, rules, notes, lapsed: earlier = [] } = claim;
+    const lapsed = record.by === undefined ? earlier : [...earlier, [fence, ...record.by] as const];
+    const place = placeAfterTimeout(id, record, rules);
+    if (place === undefined) return this.#die(claim, TIMED_OUT, lapsed, now);
+    const failure = { ...TIMED_OUT, failedAtMs: now.storeMs };
+    return [
+      ...this.#release(id, record),
+      ...this.wait(place, record.attempt, now.storeMs),
+      this.#notes(id, { rules: notes?.rules, failure }, 0),
+      this.lapsed(id, lapsed),
+      ...this.runEnd(claim, 'retrying', failure, now),
+    ];
+  }
+
+  /** The next job with the id takes the place of the dead letter. */
+  #die(claim: HeldClaim, failure: Failure, lapsed: readonly LapsedClaim[] | undefined, now: Clocks): Write[] {
+    const { id, record, notes, next } = claim;
+    const writes = [...this.#release(id, record), ...this.runEnd(claim, 'dead', failure, now)];
+    if (next !== undefined) return [...writes, ...this.#addNext(id, next, now.storeMs)];
+    writes.push(this.#bury(id, record.attempt, record.priority ?? 0, failure, now.storeMs));
+    if (notes?.failure !== undefined) writes.push(this.#notes(id, { rules: notes.rules }, 0));
+    return lapsed === undefined ? writes : [...writes, this.lapsed(id, lapsed)];
+  }
+
+  #addNext(id: string, { payload, priority, delayMs, rules }: NextJob, nowMs: number): Write[] {
+    const place = { section: delayMs > 0 ? 'delayed' : 'ready', atMs: nowMs + delayMs, priority } as const;
+    return this.add({ id, payload, place, rules, rememberMs: 0 }, nowMs);
+  }
+
+  runEnd(
+    { id, isRun }: HeldClaim,
+    outcome: RunEnd['outcome'],
+    failure: Failure | undefined,
+    now: Clocks,
+  ): PutOp[] {
+    if (!isRun) return [];
+    const { name, runMs } = runOfId(id)!;
+    const error = failure && shortened(failure.error, MAX_RUN_ERROR_LENGTH);
+    return [this.put(['ran', name], { outcome, runMs, endedAtMs: now.wallMs, error } satisfies RunEnd)];
   }
 
   #release(id: string, { slot }: ActiveRecord): DeleteOp[] {
@@ -215,6 +328,25 @@ export class JobMoves {
     const dead: DeadRecord = { attempts, ...failure, failedAtMs, priority: priority || undefined };
     return this.put(['dead', id], dead);
   }
+}
+
+/**
+ * Returns where a job waits after its claim has run out, or undefined if it dies. One such claim is usual in a
+ * deployment, so it raises no suspicion.
+ */
+export function placeAfterTimeout(
+  id: string,
+  { until, attempt, priority = 0 }: ActiveRecord,
+  { maxAttempts }: QueueRules,
+): Place | undefined {
+  if (attempt >= maxAttempts) return undefined;
+  return {
+    id,
+    section: 'ready',
+    atMs: Number(until),
+    priority,
+    isSuspect: attempt >= 2 || attempt + 1 >= maxAttempts,
+  };
 }
 
 function backoffMsAfter(attempt: number, { backoffMs }: QueueRules): number {

@@ -1,12 +1,17 @@
 /**
- * When a schedule fires.
+ * When a schedule fires. An interval follows the store clock, and a pattern the leader's wall clock.
  *
- * Invariant: the next run lies after the given time, so runs that were missed become one.
+ * Invariants:
+ * - A run stands for its own time and for the last one that has passed, so missed runs become one.
+ * - No time that a run has stood for fires again. Those between the two do, if the wall clock returns there.
  */
 import { Cron } from 'croner';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
+import { type ClockName, type Clocks, MAX_PRIORITY, type Parts, timeText } from './job_keys.ts';
+import { fieldsOf, textIn, wholeIn } from './job_notes.ts';
 
 const MAX_CRON_LENGTH = 200;
+const MAX_GAPS = 4;
 /** The leader parses a schedule's record at every run. */
 export const MAX_SCHEDULE_BYTES = 128 * 1024;
 
@@ -16,33 +21,169 @@ export interface ScheduleRule {
   readonly timeZone?: string | undefined;
 }
 
-export interface ScheduleRecord extends ScheduleRule {
+/** A run was due at the first time, and fired at the second. */
+type Gap = readonly [dueMs: number, firedMs: number];
+
+/** Where a schedule stands. */
+export interface SchedulePosition {
   /** Absent once a pattern has no further run. */
   readonly nextRunMs?: number | undefined;
-  readonly priority?: number | undefined;
-  readonly payload: unknown;
   /** When the last job that it added was due. */
   readonly lastRunMs?: number | undefined;
+  /** The latest wall time at which a pattern has fired. */
+  readonly reachedMs?: number | undefined;
+  readonly gaps?: readonly Gap[] | undefined;
 }
 
-/**
- * Returns the first run after `nowMs`, or undefined if there is none.
- * @param lastMs An interval counts from here, so that late runs do not shift it.
- * @throws KvError INVALID_ARGUMENT
- */
-export function nextRunMs(rule: ScheduleRule, lastMs: number, nowMs: number): number | undefined {
-  const { everyMs, cron, timeZone = 'UTC' } = rule;
-  if (everyMs !== undefined && cron === undefined && Number.isSafeInteger(everyMs) && everyMs > 0)
-    return lastMs + (Math.floor((nowMs - lastMs) / everyMs) + 1) * everyMs;
+export interface ScheduleRecord extends ScheduleRule, SchedulePosition {
+  readonly priority?: number | undefined;
+  readonly payload: unknown;
+}
+
+/** How the last attempt of a schedule's run has ended. */
+export interface RunEnd {
+  /** `retrying` has failed, and has attempts left. */
+  readonly outcome: 'done' | 'retrying' | 'dead';
+  /** When the run was due. */
+  readonly runMs: number;
+  readonly endedAtMs: number;
+  readonly error?: string | undefined;
+}
+
+export const clockOf = ({ cron }: ScheduleRule): ClockName => (cron === undefined ? 'storeMs' : 'wallMs');
+export const runIdOf = (name: string, dueMs: number): string => `${name}@${dueMs}`;
+
+/** Returns the schedule and the time that a job's id names, if it has the form of a run's. */
+export function runOfId(id: string): { readonly name: string; readonly runMs: number } | undefined {
+  const [, name, time] = (id.includes('@') && /^(.+)@(\d{1,15})$/s.exec(id)) || [];
+  return name === undefined ? undefined : { name, runMs: Number(time) };
+}
+
+/** The key that orders a schedule by its next run. */
+export const duePartsOf = (name: string, record: ScheduleRecord | undefined): Parts | undefined =>
+  record?.nextRunMs === undefined ? undefined : ['due', clockOf(record), timeText(record.nextRunMs), name];
+
+/** Returns undefined for a value that no queue has written. */
+export function scheduleOf(value: unknown): ScheduleRecord | undefined {
+  const { everyMs, cron, timeZone, nextRunMs, priority, payload, lastRunMs, reachedMs, gaps } =
+    fieldsOf(value);
+  if (payload === undefined) return undefined;
+  const timeIn = (ms: unknown): number | undefined => wholeIn(ms, 0, 1e15 - 1);
+  const isGap = (gap: unknown): gap is Gap =>
+    Array.isArray(gap) && gap.length === 2 && gap.every((ms) => timeIn(ms) !== undefined);
+  return {
+    everyMs: wholeIn(everyMs, 1),
+    cron: textIn(cron),
+    timeZone: textIn(timeZone),
+    nextRunMs: timeIn(nextRunMs),
+    priority: wholeIn(priority, -MAX_PRIORITY, MAX_PRIORITY),
+    payload,
+    lastRunMs: timeIn(lastRunMs),
+    reachedMs: timeIn(reachedMs),
+    gaps: Array.isArray(gaps) ? gaps.slice(0, MAX_GAPS).filter(isGap) : undefined,
+  };
+}
+
+export function runEndOf(value: unknown): RunEnd | undefined {
+  const { outcome, runMs, endedAtMs, error } = fieldsOf(value);
+  if (outcome !== 'done' && outcome !== 'retrying' && outcome !== 'dead') return undefined;
+  const end = { outcome, runMs: wholeIn(runMs, 0) ?? 0, endedAtMs: wholeIn(endedAtMs, 0) ?? 0 } as const;
+  return typeof error === 'string' ? { ...end, error } : end;
+}
+
+/** Returns the first time of a pattern after a given one, or undefined if there is none. */
+type Pattern = (afterMs: number | undefined) => number | undefined;
+
+/** @throws KvError INVALID_ARGUMENT, also from the result */
+function patternOf({ everyMs, cron, timeZone = 'UTC' }: ScheduleRule): Pattern {
   if (typeof cron !== 'string' || everyMs !== undefined)
     throw invalidArgument('a schedule takes either everyMs or cron');
   // The library takes a text with a colon for a date.
   if (cron.includes(':') || cron.length > MAX_CRON_LENGTH)
     throw invalidArgument(`cron is ${JSON.stringify(cron)}, allowed: a pattern such as "0 3 * * *"`);
-  try {
-    return new Cron(cron, { timezone: timeZone }).nextRun(new Date(nowMs))?.getTime();
-  } catch (error) {
-    const subject = `cron ${JSON.stringify(cron)} in the time zone ${JSON.stringify(timeZone)}`;
-    throw invalidArgument(`${subject} is not valid: ${messageOf(error)}`);
+  let parsed: Cron | undefined;
+  return (afterMs) => {
+    try {
+      parsed ??= new Cron(cron, { timezone: timeZone });
+      return afterMs === undefined ? undefined : parsed.nextRun(new Date(afterMs))?.getTime();
+    } catch (error) {
+      const subject = `cron ${JSON.stringify(cron)} in the time zone ${JSON.stringify(timeZone)}`;
+      throw invalidArgument(`${subject} is not valid: ${messageOf(error)}`);
+    }
+  };
+}
+
+const intervalOf = ({ everyMs, cron }: ScheduleRule): number | undefined =>
+  cron === undefined ? everyMs : undefined;
+/** A leader of release 0.4.0 notes only `lastRunMs`. */
+const reachedOf = ({ reachedMs = 0, lastRunMs = 0 }: SchedulePosition): number =>
+  Math.max(reachedMs, lastRunMs);
+
+/** Returns the first time after `wallMs` that no run has stood for. */
+function nextOfPattern(after: Pattern, position: SchedulePosition, wallMs: number): number | undefined {
+  for (const [dueMs, firedMs] of position.gaps?.toSorted(([a], [b]) => a - b) ?? []) {
+    const nextMs = wallMs < firedMs ? after(Math.max(wallMs, dueMs)) : undefined;
+    if ((after(nextMs) ?? Number.POSITIVE_INFINITY) <= firedMs) return nextMs;
   }
+  return after(Math.max(wallMs, reachedOf(position)));
+}
+
+/**
+ * Returns where a schedule stands once its due run has fired. An interval counts from the due time, so that
+ * late runs do not shift it.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function afterRun(
+  record: ScheduleRecord,
+  dueMs: number,
+  { storeMs, wallMs }: Clocks,
+): SchedulePosition {
+  const everyMs = intervalOf(record);
+  if (everyMs !== undefined)
+    return { nextRunMs: dueMs + (Math.floor((storeMs - dueMs) / everyMs) + 1) * everyMs };
+  const after = patternOf(record);
+  const reachedMs = reachedOf(record);
+  // The run uses up its gap as far as the clock has come.
+  const gaps = (record.gaps ?? []).map(([from, to]): Gap => [from < dueMs && dueMs < to ? dueMs : from, to]);
+  const from = Math.max(dueMs, reachedMs);
+  const nextMs = after(from);
+  if (nextMs !== undefined && nextMs <= wallMs) {
+    gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).splice(MAX_GAPS - 1);
+    gaps.push([from, wallMs]);
+  }
+  const position = { reachedMs: Math.max(reachedMs, wallMs), gaps: gaps.length > 0 ? gaps : undefined };
+  return { ...position, nextRunMs: nextOfPattern(after, position, wallMs) };
+}
+
+/**
+ * Returns an earlier next run if the wall clock has gone back to times that were left out.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function rewoundRunMs(record: ScheduleRecord, wallMs: number): number | undefined {
+  if (record.cron === undefined || !record.gaps?.some(([, firedMs]) => wallMs < firedMs)) return undefined;
+  const nextMs = nextOfPattern(patternOf(record), record, wallMs) ?? Number.POSITIVE_INFINITY;
+  return nextMs < (record.nextRunMs ?? Number.POSITIVE_INFINITY) ? nextMs : undefined;
+}
+
+export const isSameRule = (a: ScheduleRule, b: ScheduleRule): boolean =>
+  a.everyMs === b.everyMs && a.cron === b.cron && (a.timeZone ?? 'UTC') === (b.timeZone ?? 'UTC');
+
+/**
+ * Returns the next run under a new or changed rule. A run that is due stays, and a changed interval counts from
+ * the start of the present one.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function nextRunUnder(rule: ScheduleRule, old: ScheduleRecord | undefined, now: Clocks): number {
+  const everyMs = intervalOf(rule);
+  const nowMs = now[clockOf(rule)];
+  const position = old === undefined || clockOf(old) === 'storeMs' ? {} : old;
+  const firstMs = everyMs === undefined ? nextOfPattern(patternOf(rule), position, nowMs) : nowMs + everyMs;
+  if (firstMs === undefined) throw invalidArgument(`cron ${JSON.stringify(rule.cron)} never fires`);
+  if (old?.nextRunMs === undefined) return firstMs;
+  const leftMs = old.nextRunMs - now[clockOf(old)];
+  if (leftMs <= 0) return nowMs + leftMs;
+  const oldMs = intervalOf(old);
+  return everyMs === undefined || oldMs === undefined
+    ? firstMs
+    : Math.max(nowMs, old.nextRunMs - oldMs + everyMs);
 }

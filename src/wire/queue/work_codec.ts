@@ -2,7 +2,7 @@
  * A worker's call: its results, and the jobs that it wants next (docs/internals/formats/tcp_protocol.md).
  *
  *     request  := prefix:bytes worker:string sequence:varint heldFrom:varint flags:u8 limit:varint
- *                 waitMs:varint rules count*change
+ *                 waitMs:varint rules count*change [count*fence:varint]
  *     rules    := visibilityMs:varint maxAttempts:varint backoffMs:varint concurrency:varint
  *     change   := id:string fence:varint action
  *     action   := 0 (ack) | 1 ms:varint (extend) | 2 ms:varint (postpone)
@@ -21,7 +21,8 @@ import {
   MAX_DURATION_MS,
   parseRecord,
 } from './job_keys.ts';
-import type { JobAction, JobChange, QueueRules } from './job_moves.ts';
+import type { JobAction, JobChange } from './job_moves.ts';
+import type { QueueRules } from './job_notes.ts';
 
 /** The most changes and the most jobs of one call. */
 export const MAX_CALL_JOBS = 256;
@@ -29,6 +30,8 @@ export const MAX_WAIT_MS = 60_000;
 export const MAX_ERROR_LENGTH = 1_000;
 export const MAX_STACK_LENGTH = 2_500;
 const MAX_WORKER_LENGTH = 32;
+/** A worker holds its running jobs, and the results of as many again. */
+const MAX_HELD_FENCES = 4 * MAX_CONCURRENCY;
 const [IS_RETRY, STOPS, TAKES_SUSPECT] = [1, 2, 4];
 const ACTIONS = ['ack', 'extend', 'postpone', 'fail'] as const;
 
@@ -38,7 +41,12 @@ export interface WorkRequest {
   /** With `sequence`, identifies the call and the claims that it makes. */
   readonly worker: string;
   readonly sequence: number;
-  /** The worker may still hold the claims of its calls from this one on, so it does not take them back. */
+  /**
+   * The fences of the claims that the worker holds. It does not take those back, and the leader gives back any
+   * other claim of its earlier calls. Only a worker that makes one call at a time names them.
+   */
+  readonly held?: readonly number[] | undefined;
+  /** Stands in for `held` with release 0.4.0: the worker may hold the claims of its calls from this one on. */
   readonly heldFrom: number;
   /** The client repeats the call. The leader returns the jobs that an earlier attempt has claimed. */
   readonly isRetry: boolean;
@@ -83,6 +91,9 @@ export function writeWorkRequest(writer: ByteWriter, request: WorkRequest): void
       writer.bool(action.isFinal).string(error).string(stack).string(cause);
     } else if (action.type !== 'ack') writer.varint(action.ms);
   }
+  if (request.held === undefined) return;
+  writer.varint(request.held.length);
+  for (const fence of request.held) writer.varint(fence);
 }
 
 /** @throws KvError PROTOCOL */
@@ -106,7 +117,24 @@ export function readWorkRequest(reader: ByteReader): WorkRequest {
   }
   const [isRetry, stops] = [(flags & IS_RETRY) !== 0, (flags & STOPS) !== 0];
   const takesSuspect = (flags & TAKES_SUSPECT) !== 0;
-  return { prefix, worker, sequence, heldFrom, isRetry, stops, takesSuspect, limit, waitMs, rules, changes };
+  const held =
+    reader.remaining > 0
+      ? Array.from({ length: reader.varintUpTo(MAX_HELD_FENCES, 'held claims') }, () => reader.varint())
+      : undefined;
+  return {
+    prefix,
+    worker,
+    sequence,
+    held,
+    heldFrom,
+    isRetry,
+    stops,
+    takesSuspect,
+    limit,
+    waitMs,
+    rules,
+    changes,
+  };
 }
 
 function readAction(reader: ByteReader): JobAction {
@@ -153,6 +181,7 @@ export function readWorkResponse(reader: ByteReader): WorkResponse {
 /** The call that ends the wait of `request`. */
 export const stopOf = (request: WorkRequest): WorkRequest => ({
   ...request,
+  held: undefined,
   stops: true,
   isRetry: false,
   limit: 0,

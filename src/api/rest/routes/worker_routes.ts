@@ -19,7 +19,8 @@ import {
   NOT_JSON,
   parseRecord,
 } from '../../../wire/queue/job_keys.ts';
-import { DEFAULT_RULES, type JobAction, type JobChange } from '../../../wire/queue/job_moves.ts';
+import type { JobAction, JobChange } from '../../../wire/queue/job_moves.ts';
+import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
 import {
   MAX_CALL_JOBS,
   MAX_ERROR_LENGTH,
@@ -160,7 +161,7 @@ export const WORKER_ROUTES: readonly Route[] = [
       ]);
       const queue = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
       const addition = additionOf(queue, payload, { id, rememberMs, delayMs, priority }, call.api.service);
-      return { id: addition.id, added: await addJobs(queue, [addition]) };
+      return { id: addition.id, added: (await addJobs(queue, [addition])) === 'added' };
     },
   }),
   route({

@@ -1,0 +1,140 @@
+/**
+ * Tells which jobs the leader would hand out next, and how long the oldest of them has waited.
+ *
+ * Invariant: a due job, a claim that has run out and a due run count as ready, whether or not the leader has
+ * moved them, and stand where it would put them.
+ */
+import { revived } from '../../client/rich_codec.ts';
+import {
+  activeRecordOf,
+  attemptsOf,
+  type Clocks,
+  isReady,
+  orderAfterBand,
+  type Place,
+  partsOfPlace,
+  partsOfText,
+  placeOfParts,
+  readyPlaceOf,
+  storeMsOf,
+  timeText,
+} from '../../wire/queue/job_keys.ts';
+import { placeAfterTimeout } from '../../wire/queue/job_moves.ts';
+import { notesOf, rulesOf } from '../../wire/queue/job_notes.ts';
+import { duePartsOf, runIdOf, scheduleOf } from '../../wire/queue/schedule_rule.ts';
+import type { QueueLink } from './link.ts';
+import { boundsOf, KEYS, type Reader, rangesOf } from './reads.ts';
+import type { WaitingJob } from './types.ts';
+
+/** The leader orders about as many jobs that fall due together before it hands out the first. */
+const MAX_ORDERED_JOBS = 50_000;
+const MAX_READ_CLAIMS = 10_000;
+const MAX_READ_RUNS = 1_000;
+/** An earlier release leaves a stale `due` key when it changes a schedule. */
+const MAX_STALE_RUNS = 16;
+
+interface Candidate {
+  readonly place: Place;
+  readonly attempts: number;
+  /** Of a run, which is no job yet. */
+  readonly payload?: unknown;
+}
+
+async function* delayedJobs(tx: Reader, now: Clocks): AsyncGenerator<Candidate> {
+  const [due] = rangesOf('ready', now);
+  for await (const { key, value } of tx.scan({ ...boundsOf(due!), limit: MAX_ORDERED_JOBS })) {
+    const place = placeOfParts(partsOfText(key));
+    if (isReady(place, now)) yield { place: readyPlaceOf(place, now), attempts: attemptsOf(value) };
+  }
+}
+
+async function lapsedClaims(tx: Reader, now: Clocks) {
+  const { entries } = await tx.range({ ...boundsOf(KEYS.range('active')), limit: MAX_READ_CLAIMS });
+  return entries
+    .map(({ key, value }) => ({ id: partsOfText(key).at(-1)!, record: activeRecordOf(value) }))
+    .filter(({ record }) => Number(record.until) <= now.storeMs);
+}
+
+/** Returns the schedules that are due, the earliest of each clock first. */
+export async function dueRuns(
+  tx: Reader,
+  now: Clocks,
+  limit: number,
+): Promise<(Candidate & { name: string })[]> {
+  const runs: (Candidate & { name: string })[] = [];
+  for (const clock of ['storeMs', 'wallMs'] as const) {
+    const range = { start: KEYS.due(clock).start, end: KEYS.due(clock, timeText(now[clock] + 1)).start };
+    const { entries } = await tx.range({ ...boundsOf(range), limit, keysOnly: true });
+    const keys = entries.map(({ key }) => partsOfText(key));
+    const records = await tx.getMany(keys.map((parts) => ['schedule', parts.at(-1)!]));
+    for (const [at, parts] of keys.entries()) {
+      const [name, record] = [parts.at(-1)!, scheduleOf(records[at])];
+      if (record === undefined || duePartsOf(name, record)?.join() !== parts.join()) continue;
+      const { nextRunMs: dueMs = 0, priority = 0, payload } = record;
+      const place = {
+        id: runIdOf(name, dueMs),
+        section: 'ready',
+        atMs: storeMsOf(dueMs, clock, now),
+        priority,
+      } as const;
+      runs.push({ name, place, attempts: 0, payload });
+    }
+  }
+  return runs;
+}
+
+/** Reads the first job of each priority, so the number of waiting jobs does not matter. */
+export async function lagOf(queue: QueueLink): Promise<number> {
+  const now = await queue.time.sync();
+  return queue.view.transaction(async (tx) => {
+    let oldestMs = now.storeMs;
+    const note = (ms: number): void => {
+      oldestMs = Math.min(oldestMs, ms || now.storeMs);
+    };
+    const [due] = rangesOf('ready', now);
+    const limit = now.storeMs === now.wallMs ? 1 : MAX_READ_RUNS;
+    for (const { key } of (await tx.range({ ...boundsOf(due!), limit, keysOnly: true })).entries)
+      note(readyPlaceOf(placeOfParts(partsOfText(key)), now).atMs);
+    for (const { record } of await lapsedClaims(tx, now)) note(Number(record.until));
+    for (const { place } of await dueRuns(tx, now, MAX_STALE_RUNS)) note(place.atMs);
+    for (let from = ''; ; ) {
+      const [entry] = (await tx.range({ ...boundsOf(KEYS.range('ready', from)), limit: 1, keysOnly: true }))
+        .entries;
+      const parts = entry && partsOfText(entry.key);
+      const order = parts?.[1];
+      if (order === undefined) return now.storeMs - oldestMs;
+      note(placeOfParts(parts!).atMs);
+      from = orderAfterBand(order) > order ? orderAfterBand(order) : `${order}\x01`;
+    }
+  });
+}
+
+export async function peek(queue: QueueLink, limit: number): Promise<WaitingJob<unknown>[]> {
+  const now = await queue.time.sync();
+  return queue.view.transaction(async (tx) => {
+    const candidates: Candidate[] = await dueRuns(tx, now, MAX_READ_RUNS);
+    for (const { key, value } of (await tx.range({ ...boundsOf(KEYS.range('ready')), limit })).entries)
+      candidates.push({ place: placeOfParts(partsOfText(key)), attempts: attemptsOf(value) });
+    for await (const job of delayedJobs(tx, now)) candidates.push(job);
+    const lapsed = await lapsedClaims(tx, now);
+    const [stored, ...notes] = await tx.getMany([['rules'], ...lapsed.map(({ id }) => ['notes', id])]);
+    for (const [at, { id, record }] of lapsed.entries()) {
+      const place = placeAfterTimeout(id, record, {
+        ...queue.rules,
+        ...rulesOf(stored),
+        ...notesOf(notes[at]).rules,
+      });
+      if (place !== undefined) candidates.push({ place, attempts: record.attempt });
+    }
+    const next = candidates
+      .map((job) => ({ job, key: KEYS.key(partsOfPlace(job.place)) }))
+      .sort((a, b) => Buffer.compare(a.key, b.key))
+      .slice(0, limit);
+    const payloads = await tx.getMany(next.map(({ job }) => ['value', job.place.id]));
+    return next.map(({ job: { place, attempts, payload } }, at) => ({
+      id: place.id,
+      payload: payload === undefined ? payloads[at] : revived(payload),
+      attempts,
+    }));
+  });
+}

@@ -1,0 +1,96 @@
+/**
+ * Creates, changes, removes and lists the schedules of a queue.
+ *
+ * Invariant: a change reads the leader's clocks after the schedule, so it neither drops a run that is due nor
+ * repeats one that has just fired.
+ */
+import { transactionInternalsOf } from '../../client/internals.ts';
+import { revived } from '../../client/rich_codec.ts';
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { isValidId, parseRecord, partsOfText } from '../../wire/queue/job_keys.ts';
+import {
+  clockOf,
+  duePartsOf,
+  isSameRule,
+  MAX_SCHEDULE_BYTES,
+  nextRunUnder,
+  runEndOf,
+  runIdOf,
+  type ScheduleRecord,
+  scheduleOf,
+} from '../../wire/queue/schedule_rule.ts';
+import { cancelIn } from './admin.ts';
+import type { QueueLink } from './link.ts';
+import { checkArgument } from './options.ts';
+import type { Schedule, ScheduleOptions } from './types.ts';
+
+/** Leaves room for the time in the id of a run. */
+const SCHEDULE_NAME = {
+  allowed: 'a string of 1 to 200 characters, without control characters',
+  accepts: (name: unknown) => isValidId(name) && name.length <= 200,
+};
+
+/** REQUIRES: each option is valid. */
+export async function schedule(
+  queue: QueueLink,
+  name: string,
+  given: unknown,
+  { everyMs, cron, timeZone, priority }: ScheduleOptions,
+): Promise<void> {
+  checkArgument('the name of a schedule', SCHEDULE_NAME, name);
+  if (timeZone !== undefined && cron === undefined) throw invalidArgument('timeZone needs cron');
+  if ((everyMs === undefined) === (cron === undefined))
+    throw invalidArgument('a schedule takes either everyMs or cron');
+  const payload = parseRecord(queue.encode(given));
+  const rule = { everyMs, cron, timeZone };
+  await queue.view.transaction(async (tx) => {
+    const old = scheduleOf(await tx.get(['schedule', name]));
+    const kept = old !== undefined && isSameRule(old, rule) ? old.nextRunMs : undefined;
+    const nextRunMs = kept ?? nextRunUnder(rule, old, await queue.time.read());
+    const { lastRunMs, reachedMs, gaps } = old ?? {};
+    const record: ScheduleRecord = { ...rule, nextRunMs, priority, payload, lastRunMs, reachedMs, gaps };
+    const text = JSON.stringify(record);
+    if (Buffer.byteLength(JSON.stringify({ ...rule, nextRunMs, priority, payload })) > MAX_SCHEDULE_BYTES)
+      throw new KvError(
+        'VALUE_TOO_LARGE',
+        `a schedule with its payload may have ${MAX_SCHEDULE_BYTES} bytes`,
+      );
+    const isOrdered = text === JSON.stringify(old) && (await tx.get(duePartsOf(name, record)!)) !== undefined;
+    if (!isOrdered) transactionInternalsOf(tx).write(queue.moves.schedule(name, old, record));
+  });
+}
+
+/** Also deletes the last run, unless it has begun. */
+export function unschedule(queue: QueueLink, name: string): Promise<boolean> {
+  return queue.view.transaction(async (tx) => {
+    const entry = await tx.getEntry(['schedule', name]);
+    if (entry === undefined) return false;
+    const old = scheduleOf(entry.value);
+    transactionInternalsOf(tx).write(queue.moves.schedule(name, old, undefined));
+    if (old?.lastRunMs !== undefined)
+      await cancelIn(queue, tx, runIdOf(name, old.lastRunMs), ({ value }) => value === 0);
+    return true;
+  });
+}
+
+export async function schedules({ view, time }: QueueLink): Promise<Schedule<unknown>[]> {
+  const now = await time.sync();
+  const ends = new Map<string, unknown>();
+  for await (const { key, value } of view.scan({ prefix: ['ran'] }))
+    ends.set(partsOfText(key).at(-1)!, value);
+  const all: Schedule<unknown>[] = [];
+  for await (const { key, value } of view.scan({ prefix: ['schedule'] })) {
+    const name = partsOfText(key).at(-1)!;
+    const { reachedMs: _, gaps: __, ...record } = scheduleOf(value) ?? { payload: undefined };
+    const overdueMs = now[clockOf(record)] - (record.nextRunMs ?? Number.POSITIVE_INFINITY);
+    const fields = {
+      name,
+      ...record,
+      lastEnd: runEndOf(ends.get(name)),
+      overdueMs: overdueMs > 0 ? overdueMs : undefined,
+    };
+    const known = Object.fromEntries(Object.entries(fields).filter(([, field]) => field !== undefined));
+    all.push({ ...known, name, payload: revived(record.payload) });
+  }
+  return all;
+}

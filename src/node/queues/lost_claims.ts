@@ -1,0 +1,74 @@
+/**
+ * Settles the claims whose answer has not reached their worker.
+ *
+ * Invariant: a job that a live worker never got uses no attempt. A repeated call gets its jobs, a claim that
+ * its worker does not name goes back, and the attempt of one that has run out meanwhile is returned.
+ */
+import type { Operation, TxnOp } from '../../kv/model/command.ts';
+import { activeRecordOf, attemptsOf, placesOf } from '../../wire/queue/job_keys.ts';
+import { when } from '../../wire/queue/job_moves.ts';
+import { fieldsOf, type LapsedClaim, lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
+import type { Entry, QueueStore } from './queue_store.ts';
+import { nameOf, type Turn } from './turn.ts';
+
+/** Gives repeated calls their jobs, and undoes the claims that no worker has. */
+export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]): Promise<void> {
+  const unsure = turns.filter(({ mayHaveLostClaims }) => mayHaveLostClaims);
+  if (unsure.length === 0) return;
+  const retries = new Map(unsure.filter(({ request }) => request.isRetry).map((turn) => [turn.name, turn]));
+  const byWorker = new Map(unsure.map(({ request }) => [request.worker, request]));
+  let batch = store.batch();
+  const add = async (id: string, move: TxnOp | undefined): Promise<void> => {
+    if (batch.isFull || batch.has(id)) {
+      await store.commit(batch);
+      batch = store.batch();
+    }
+    if (move !== undefined) batch.add(id, move);
+  };
+  for await (const { parts, value, createRevision: fence } of store.section('active')) {
+    const [id, record] = [parts.at(-1)!, activeRecordOf(value)];
+    if (record.by === undefined) continue;
+    const [turn, request] = [retries.get(nameOf(...record.by)), byWorker.get(record.by[0])];
+    const payload = turn && (await store.bytes(['value', id]));
+    if (payload !== undefined && !turn!.jobs.some((job) => job.id === id))
+      turn!.jobs.push({ id, fence, record, payload });
+    if (request?.held === undefined || record.by[1] >= request.sequence || request.held.includes(fence))
+      continue;
+    store.attempts.expect(id, { type: 'givenBack' });
+    await add(id, when([store.moves.isHeld(id, fence)], store.moves.giveBack(id, record, store.nowMs())));
+  }
+  const isUnanswered = ([, worker, sequence]: LapsedClaim): boolean => retries.has(nameOf(worker, sequence));
+  for await (const { parts, value } of retries.size > 0 ? store.section('lapsed') : [])
+    if (lapsedClaimsOf(value).some(isUnanswered))
+      await add(parts.at(-1)!, await refund(store, parts.at(-1)!, isUnanswered));
+  await store.commit(batch);
+  for (const turn of unsure) turn.mayHaveLostClaims = false;
+}
+
+/** Returns the move that gives a job back the attempts of some of its lapsed claims, if it has any. */
+export async function refund(
+  store: QueueStore,
+  id: string,
+  isUnused: (claim: LapsedClaim) => boolean,
+): Promise<TxnOp | undefined> {
+  const { moves } = store;
+  const lapsed = await store.get(['lapsed', id]);
+  const all = lapsedClaimsOf(lapsed?.value);
+  const left = all.filter((claim) => !isUnused(claim));
+  if (left.length === all.length) return undefined;
+  let state: Entry | undefined;
+  for (const parts of placesOf(id, (await store.get(['place', id]))?.value)) state ??= await store.get(parts);
+  if (state === undefined) return undefined;
+  const { parts, value } = state;
+  const fewer = (attempts: unknown): number => Math.max(0, attemptsOf(attempts) - (all.length - left.length));
+  const record = activeRecordOf(value);
+  const writes: Operation[] = [moves.lapsed(id, left)];
+  if (parts[0] === 'active') writes.push(moves.put(parts, { ...record, attempt: fewer(record.attempt) }));
+  else if (parts[0] !== 'dead') writes.push(moves.put(parts, fewer(value)));
+  else
+    writes.push(...moves.revive(id, record.priority ?? 0, fewer(fieldsOf(value)['attempts']), store.nowMs()));
+  return when(
+    [moves.unchanged(parts, state.modRevision), moves.unchanged(lapsed!.parts, lapsed!.modRevision)],
+    writes,
+  );
+}

@@ -1,0 +1,160 @@
+/**
+ * Fires the schedules of a queue in the order of their `due` keys, and keeps those keys right.
+ *
+ * Invariant: a `due` key is only a hint, because earlier releases and imports write a schedule without it. So
+ * every schedule is checked once by each dispatcher, whenever it is written, and when the wall clock goes back.
+ */
+import { keyAfter } from '../../foundation/record.ts';
+import {
+  type ClockName,
+  type Clocks,
+  isValidId,
+  type Parts,
+  placesOf,
+  type Range,
+  storeMsOf,
+  timeText,
+} from '../../wire/queue/job_keys.ts';
+import { type NewJob, when } from '../../wire/queue/job_moves.ts';
+import {
+  afterRun,
+  duePartsOf,
+  rewoundRunMs,
+  runIdOf,
+  type ScheduleRecord,
+  scheduleOf,
+} from '../../wire/queue/schedule_rule.ts';
+import type { Batch, Entry, QueueStore } from './queue_store.ts';
+
+const MAX_CHANGED_NAMES = 10_000;
+/** A smaller step back leaves out no run of a pattern. */
+const MIN_STEP_BACK_MS = 1_000;
+const NOT_VALID = 'a queue has a schedule that is not valid, and skips it';
+
+export class ScheduleRuns {
+  /** How many schedules have been read to check them. */
+  checked = 0;
+  readonly #store: QueueStore;
+  readonly #warn: (message: string, error: unknown) => void;
+  #unchecked: Range | undefined;
+  readonly #changed = new Set<string>();
+  /** The most that the wall clock has been ahead of the store clock since the last full check began. */
+  #aheadMs = Number.POSITIVE_INFINITY;
+
+  constructor(store: QueueStore, warn: (message: string, error: unknown) => void) {
+    this.#store = store;
+    this.#warn = warn;
+  }
+
+  get hasUnchecked(): boolean {
+    return this.#unchecked !== undefined;
+  }
+
+  needsCheck({ storeMs, wallMs }: Clocks): boolean {
+    if (wallMs - storeMs < this.#aheadMs - MIN_STEP_BACK_MS) this.checkAll();
+    this.#aheadMs = Math.max(this.#aheadMs, wallMs - storeMs);
+    return this.#unchecked !== undefined || this.#changed.size > 0;
+  }
+
+  checkAll(): void {
+    this.#unchecked = this.#store.keys.range('schedule');
+    this.#aheadMs = Number.NEGATIVE_INFINITY;
+    this.#changed.clear();
+  }
+
+  noteChange(name: string): void {
+    if (this.#changed.add(name).size > MAX_CHANGED_NAMES) this.checkAll();
+  }
+
+  /** Checks as many schedules as the batch takes. If it is not committed, `checkAll` must follow. */
+  async check(batch: Batch, { wallMs }: Clocks): Promise<void> {
+    const store = this.#store;
+    for (const name of this.#changed) {
+      if (batch.isFull) return;
+      this.#changed.delete(name);
+      const entry = await store.get(['schedule', name]);
+      if (entry !== undefined) await this.#check(batch, entry, wallMs);
+    }
+    let range = this.#unchecked;
+    if (range === undefined) return;
+    for await (const entry of store.entries(range)) {
+      // The check may have begun anew meanwhile.
+      if (batch.isFull || range !== this.#unchecked) return;
+      range = { start: keyAfter(store.keys.key(entry.parts)), end: range.end };
+      this.#unchecked = range;
+      this.checked++;
+      await this.#check(batch, entry, wallMs);
+    }
+    if (range === this.#unchecked) this.#unchecked = undefined;
+  }
+
+  async #check(batch: Batch, { parts, value, modRevision }: Entry, wallMs: number): Promise<void> {
+    const { moves } = this.#store;
+    const [name, record] = [parts.at(-1)!, scheduleOf(value)];
+    if (record === undefined || parts.length !== 2 || batch.has(name)) return;
+    const nextRunMs = this.#tried(() => rewoundRunMs(record, wallMs));
+    const due = duePartsOf(name, record);
+    const isMissing = due !== undefined && (await this.#store.get(due)) === undefined;
+    if (nextRunMs === undefined && !isMissing) return;
+    const writes =
+      nextRunMs === undefined
+        ? [moves.put(due!, true)]
+        : moves.schedule(name, record, { ...record, nextRunMs });
+    batch.add(name, when([moves.unchanged(parts, modRevision)], writes));
+  }
+
+  /** Adds the runs that are due by one clock, and returns when the next one is. */
+  async fire(batch: Batch, clock: ClockName, fromMs: number, now: Clocks): Promise<number> {
+    const store = this.#store;
+    const { moves } = store;
+    for await (const { parts } of store.entries(store.keys.due(clock, timeText(fromMs)))) {
+      const [dueMs, name] = [Number(parts[2]) || 0, parts.at(-1)!];
+      if (dueMs > now[clock] || batch.isFull || batch.has(name)) return dueMs;
+      const entry = await store.get(['schedule', name]);
+      const record = scheduleOf(entry?.value);
+      const isCurrent = duePartsOf(name, record)?.join('\0') === parts.join('\0');
+      const writes = (isCurrent && (await this.#run(name, record!, dueMs, clock, now))) || [
+        moves.remove(parts),
+      ];
+      batch.add(name, when([moves.unchanged(['schedule', name], entry?.modRevision ?? 0)], writes));
+    }
+    return Number.POSITIVE_INFINITY;
+  }
+
+  /** A run is left out while the last one has not been claimed, so a slow handler builds no backlog. */
+  async #run(name: string, record: ScheduleRecord, dueMs: number, clock: ClockName, now: Clocks) {
+    const { moves } = this.#store;
+    const id = runIdOf(name, dueMs);
+    const position = this.#tried(() => {
+      if (!isValidId(id)) throw new Error('its name is too long');
+      return afterRun(record, dueMs, now);
+    });
+    if (position === undefined) return undefined;
+    if (record.lastRunMs !== undefined && (await this.#isUnclaimed(runIdOf(name, record.lastRunMs))))
+      return moves.schedule(name, record, { ...record, ...position });
+    const job: NewJob = {
+      id,
+      payload: Buffer.from(JSON.stringify(record.payload)),
+      place: { section: 'ready', atMs: storeMsOf(dueMs, clock, now), priority: record.priority ?? 0 },
+      rememberMs: 0,
+    };
+    const next = moves.schedule(name, record, { ...record, ...position, lastRunMs: dueMs });
+    return [...next, when(moves.isFree(id), moves.add(job, now.storeMs))];
+  }
+
+  async #isUnclaimed(id: string): Promise<boolean> {
+    const isReady = ([section]: Parts): boolean => section === 'ready';
+    for (const parts of placesOf(id, (await this.#store.get(['place', id]))?.value).filter(isReady))
+      if ((await this.#store.get(parts))?.value === 0) return true;
+    return false;
+  }
+
+  #tried<T>(compute: () => T): T | undefined {
+    try {
+      return compute();
+    } catch (error) {
+      this.#warn(NOT_VALID, error);
+      return undefined;
+    }
+  }
+}

@@ -1,0 +1,102 @@
+/**
+ * The stored rules of a queue, and what a job may have beside its payload and state (job_keys.ts).
+ *
+ * Invariant: the readers take any value, because anybody may have written to a queue's keys.
+ */
+import { bufferOf } from '../../foundation/byte_views.ts';
+import { isObject } from '../../foundation/is_object.ts';
+import { type Failure, MAX_CONCURRENCY, MAX_DURATION_MS, MAX_PRIORITY, parseRecord } from './job_keys.ts';
+
+export interface QueueRules {
+  readonly visibilityMs: number;
+  readonly maxAttempts: number;
+  readonly backoffMs: number;
+  /** The most claims at once, or 0 for no limit. */
+  readonly concurrency: number;
+}
+export type StoredRules = { -readonly [Name in keyof QueueRules]?: number };
+export type JobRules = Pick<StoredRules, 'maxAttempts' | 'backoffMs'>;
+
+export const DEFAULT_RULES: QueueRules = {
+  visibilityMs: 30_000,
+  maxAttempts: 5,
+  backoffMs: 1_000,
+  concurrency: 0,
+};
+
+/** A job's own rules, and the failure that it waits to retry. */
+export interface JobNotes {
+  readonly rules?: JobRules | undefined;
+  readonly failure?: (Failure & { readonly failedAtMs: number }) | undefined;
+}
+
+/** A claim that has run out, and whose worker may never have begun it. */
+export type LapsedClaim = readonly [fence: number, worker: string, sequence: number];
+
+/** The job that takes an id once its present job has ended. */
+export interface NextJob {
+  readonly payload: Uint8Array;
+  readonly priority: number;
+  /** Counts from the end of the present job. */
+  readonly delayMs: number;
+  readonly rules: JobRules | undefined;
+}
+
+const PAYLOAD_FIELD = ',"payload":';
+const MAX_NEXT_HEAD_BYTES = 256;
+
+export const fieldsOf = (value: unknown): Readonly<Record<string, unknown>> => (isObject(value) ? value : {});
+export const wholeIn = (value: unknown, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined =>
+  typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max ? value : undefined;
+export const textIn = (value: unknown): string | undefined => (typeof value === 'string' ? value : undefined);
+
+/** Has only the rules that are set, so that it can be spread over others. */
+export function rulesOf(value: unknown): StoredRules {
+  const { visibilityMs, maxAttempts, backoffMs, concurrency } = fieldsOf(value);
+  const rules = {
+    visibilityMs: wholeIn(visibilityMs, 1, MAX_DURATION_MS),
+    maxAttempts: wholeIn(maxAttempts, 1),
+    backoffMs: wholeIn(backoffMs, 0, MAX_DURATION_MS),
+    concurrency: wholeIn(concurrency, 1, MAX_CONCURRENCY),
+  };
+  return Object.fromEntries(Object.entries(rules).filter(([, rule]) => rule !== undefined));
+}
+
+/** Returns undefined if the job has no rule of its own. */
+export function jobRulesOf(value: unknown): JobRules | undefined {
+  if (value === undefined) return undefined;
+  const { visibilityMs: _, concurrency: __, ...rules } = rulesOf(value);
+  return Object.keys(rules).length > 0 ? rules : undefined;
+}
+
+export function notesOf(value: unknown): JobNotes {
+  const { rules, failure } = fieldsOf(value);
+  const { error, stack, cause, failedAtMs } = fieldsOf(failure);
+  const texts = typeof error === 'string' ? { error, stack: textIn(stack), cause: textIn(cause) } : undefined;
+  return {
+    rules: jobRulesOf(rules),
+    failure: texts && { ...texts, failedAtMs: wholeIn(failedAtMs, 0) ?? 0 },
+  };
+}
+
+export const lapsedClaimsOf = (value: unknown): LapsedClaim[] =>
+  Array.isArray(value) ? value.filter((claim) => Array.isArray(claim) && claim.length === 3) : [];
+
+/** The payload is the last field, and stays as it is written. */
+export function nextJobBytes({ payload, priority, delayMs, rules }: NextJob): Uint8Array {
+  const head = JSON.stringify({ priority, delayMs, rules }).slice(0, -1);
+  return Buffer.concat([Buffer.from(head + PAYLOAD_FIELD), payload, Buffer.from('}')]);
+}
+
+export function nextJobOf(bytes: Uint8Array): NextJob | undefined {
+  const start = bufferOf(bytes).toString('latin1', 0, MAX_NEXT_HEAD_BYTES);
+  const at = start.indexOf(PAYLOAD_FIELD);
+  if (at < 0) return undefined;
+  const { priority, delayMs, rules } = fieldsOf(parseRecord(Buffer.from(`${start.slice(0, at)}}`)));
+  return {
+    payload: bytes.subarray(at + PAYLOAD_FIELD.length, -1),
+    priority: wholeIn(priority, -MAX_PRIORITY, MAX_PRIORITY) ?? 0,
+    delayMs: wholeIn(delayMs, 0, MAX_DURATION_MS) ?? 0,
+    rules: jobRulesOf(rules),
+  };
+}
