@@ -11,6 +11,7 @@ import { measureAdapters, measureLevel } from './adapters.ts';
 import { measureJobs } from './jobs.ts';
 import { measureQueries } from './queries.ts';
 import { measureRecords } from './records.ts';
+import { measureSchedules } from './schedules.ts';
 
 const KEYS = Array.from({ length: 1_000 }, (_, n) => `key/${String(n).padStart(8, '0')}`);
 
@@ -18,6 +19,7 @@ const SECTIONS: Readonly<Record<string, BenchRun>> = {
   transaction: measureTransaction,
   mirror: measureMirror,
   jobs: measureJobs,
+  schedules: measureSchedules,
   records: measureRecords,
   queries: measureQueries,
   level: measureLevel,
