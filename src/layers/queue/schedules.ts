@@ -14,6 +14,7 @@ import {
   isSameRule,
   MAX_SCHEDULE_BYTES,
   nextRunUnder,
+  positionUnder,
   runEndOf,
   runIdOf,
   type ScheduleRecord,
@@ -45,9 +46,10 @@ export async function schedule(
   const rule = { everyMs, cron, timeZone };
   await queue.view.transaction(async (tx) => {
     const old = scheduleOf(await tx.get(['schedule', name]));
-    const kept = old !== undefined && isSameRule(old, rule) ? old.nextRunMs : undefined;
-    const nextRunMs = kept ?? nextRunUnder(rule, old, await queue.time.read());
-    const { lastRunMs, reachedMs, gaps } = old ?? {};
+    const isKept = old?.nextRunMs !== undefined && isSameRule(old, rule);
+    const now = isKept ? undefined : await queue.time.read();
+    const nextRunMs = now === undefined ? old!.nextRunMs : nextRunUnder(rule, old, now);
+    const { lastRunMs, reachedMs, gaps } = now === undefined ? old! : positionUnder(rule, old, now);
     const record: ScheduleRecord = { ...rule, nextRunMs, priority, payload, lastRunMs, reachedMs, gaps };
     const text = JSON.stringify(record);
     if (Buffer.byteLength(JSON.stringify({ ...rule, nextRunMs, priority, payload })) > MAX_SCHEDULE_BYTES)

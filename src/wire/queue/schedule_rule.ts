@@ -3,7 +3,7 @@
  *
  * Invariants:
  * - A run stands for its own time and for the last one that has passed, so missed runs become one.
- * - No time that a run has stood for fires again. Those between the two do, if the wall clock returns there.
+ * - No time that a run has stood for fires again. Any other does, if the wall clock returns there.
  */
 import { Cron } from 'croner';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
@@ -11,7 +11,7 @@ import { type ClockName, type Clocks, MAX_PRIORITY, type Parts, timeText } from 
 import { fieldsOf, textIn, wholeIn } from './job_notes.ts';
 
 const MAX_CRON_LENGTH = 200;
-const MAX_GAPS = 4;
+const MAX_GAPS = 8;
 /** The leader parses a schedule's record at every run. */
 export const MAX_SCHEDULE_BYTES = 128 * 1024;
 
@@ -21,8 +21,11 @@ export interface ScheduleRule {
   readonly timeZone?: string | undefined;
 }
 
-/** A run was due at the first time, and fired at the second. */
-type Gap = readonly [dueMs: number, firedMs: number];
+/**
+ * No run has stood for the times after `fromMs`, up to `toMs`. Unless the gap is whole, one has stood for the
+ * last of them.
+ */
+type Gap = readonly [fromMs: number, toMs: number, isWhole?: boolean];
 
 /** Where a schedule stands. */
 export interface SchedulePosition {
@@ -30,7 +33,7 @@ export interface SchedulePosition {
   readonly nextRunMs?: number | undefined;
   /** When the last job that it added was due. */
   readonly lastRunMs?: number | undefined;
-  /** The latest wall time at which a pattern has fired. */
+  /** The latest wall time at which a pattern has fired or was set. */
   readonly reachedMs?: number | undefined;
   readonly gaps?: readonly Gap[] | undefined;
 }
@@ -70,7 +73,7 @@ export function scheduleOf(value: unknown): ScheduleRecord | undefined {
   if (payload === undefined) return undefined;
   const timeIn = (ms: unknown): number | undefined => wholeIn(ms, 0, 1e15 - 1);
   const isGap = (gap: unknown): gap is Gap =>
-    Array.isArray(gap) && gap.length === 2 && gap.every((ms) => timeIn(ms) !== undefined);
+    Array.isArray(gap) && timeIn(gap[0]) !== undefined && timeIn(gap[1]) !== undefined;
   return {
     everyMs: wholeIn(everyMs, 1),
     cron: textIn(cron),
@@ -119,13 +122,31 @@ const intervalOf = ({ everyMs, cron }: ScheduleRule): number | undefined =>
 const reachedOf = ({ reachedMs = 0, lastRunMs = 0 }: SchedulePosition): number =>
   Math.max(reachedMs, lastRunMs);
 
+/** Returns the first time of a gap that lies after `afterMs`. */
+function firstIn(after: Pattern, [fromMs, toMs, isWhole]: Gap, afterMs = 0): number | undefined {
+  const startMs = Math.max(afterMs, fromMs);
+  const firstMs = startMs < toMs ? after(startMs) : undefined;
+  return ((isWhole ? firstMs : after(firstMs)) ?? Number.POSITIVE_INFINITY) <= toMs ? firstMs : undefined;
+}
+
 /** Returns the first time after `wallMs` that no run has stood for. */
 function nextOfPattern(after: Pattern, position: SchedulePosition, wallMs: number): number | undefined {
-  for (const [dueMs, firedMs] of position.gaps?.toSorted(([a], [b]) => a - b) ?? []) {
-    const nextMs = wallMs < firedMs ? after(Math.max(wallMs, dueMs)) : undefined;
-    if ((after(nextMs) ?? Number.POSITIVE_INFINITY) <= firedMs) return nextMs;
+  for (const gap of position.gaps?.toSorted(([a], [b]) => a - b) ?? []) {
+    const nextMs = firstIn(after, gap, wallMs);
+    if (nextMs !== undefined) return nextMs;
   }
   return after(Math.max(wallMs, reachedOf(position)));
+}
+
+/** Keeps the new gaps that hold a time, and of the others the one around the store's time and the longest. */
+function keptGaps(after: Pattern, added: Gap[], others: readonly Gap[], storeMs: number): Gap[] | undefined {
+  const worth = ([fromMs, toMs]: Gap): number =>
+    fromMs <= storeMs && storeMs < toMs ? Number.MAX_SAFE_INTEGER : toMs - fromMs;
+  const gaps = [
+    ...added.filter((gap) => firstIn(after, gap) !== undefined),
+    ...others.toSorted((a, b) => worth(b) - worth(a)),
+  ];
+  return gaps.length > 0 ? gaps.slice(0, MAX_GAPS) : undefined;
 }
 
 /**
@@ -143,15 +164,20 @@ export function afterRun(
     return { nextRunMs: dueMs + (Math.floor((storeMs - dueMs) / everyMs) + 1) * everyMs };
   const after = patternOf(record);
   const reachedMs = reachedOf(record);
-  // The run uses up its gap as far as the clock has come.
-  const gaps = (record.gaps ?? []).map(([from, to]): Gap => [from < dueMs && dueMs < to ? dueMs : from, to]);
-  const from = Math.max(dueMs, reachedMs);
-  const nextMs = after(from);
-  if (nextMs !== undefined && nextMs <= wallMs) {
-    gaps.sort((a, b) => b[1] - b[0] - (a[1] - a[0])).splice(MAX_GAPS - 1);
-    gaps.push([from, wallMs]);
+  const [added, others]: [Gap[], Gap[]] = [[], []];
+  // The run cuts its own time and the present one out of the gaps, and out of all that was not reached yet.
+  const unreached: Gap = [reachedMs, Number.POSITIVE_INFINITY, true];
+  for (const gap of [...(record.gaps ?? []), unreached]) {
+    const [fromMs, toMs, isWhole = false] = gap;
+    const isCutAt = (ms: number): boolean => fromMs < ms && ms <= toMs;
+    const [hasDue, hasNow] = [isCutAt(dueMs), isCutAt(wallMs)];
+    if (hasDue) added.push([fromMs, dueMs - 1, true]);
+    if (hasDue || hasNow) added.push(hasNow ? [Math.max(fromMs, dueMs), wallMs] : [dueMs, toMs, isWhole]);
+    if (gap === unreached) continue;
+    if (hasNow) added.push([wallMs, toMs, isWhole]);
+    else if (!hasDue) others.push(gap);
   }
-  const position = { reachedMs: Math.max(reachedMs, wallMs), gaps: gaps.length > 0 ? gaps : undefined };
+  const position = { reachedMs: Math.max(reachedMs, wallMs), gaps: keptGaps(after, added, others, storeMs) };
   return { ...position, nextRunMs: nextOfPattern(after, position, wallMs) };
 }
 
@@ -160,7 +186,7 @@ export function afterRun(
  * @throws KvError INVALID_ARGUMENT
  */
 export function rewoundRunMs(record: ScheduleRecord, wallMs: number): number | undefined {
-  if (record.cron === undefined || !record.gaps?.some(([, firedMs]) => wallMs < firedMs)) return undefined;
+  if (record.cron === undefined || !record.gaps?.some(([, toMs]) => wallMs < toMs)) return undefined;
   const nextMs = nextOfPattern(patternOf(record), record, wallMs) ?? Number.POSITIVE_INFINITY;
   return nextMs < (record.nextRunMs ?? Number.POSITIVE_INFINITY) ? nextMs : undefined;
 }
@@ -169,14 +195,33 @@ export const isSameRule = (a: ScheduleRule, b: ScheduleRule): boolean =>
   a.everyMs === b.everyMs && a.cron === b.cron && (a.timeZone ?? 'UTC') === (b.timeZone ?? 'UTC');
 
 /**
- * Returns the next run under a new or changed rule. A run that is due stays, and a changed interval counts from
- * the start of the present one.
+ * Returns what a new or changed rule remembers. The times that a pattern passes over become a gap, because
+ * the wall clock may be ahead.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function positionUnder(
+  rule: ScheduleRule,
+  old: ScheduleRecord | undefined,
+  { storeMs, wallMs }: Clocks,
+): SchedulePosition {
+  const { lastRunMs, reachedMs, gaps } = old ?? {};
+  if (intervalOf(rule) !== undefined) return { lastRunMs, reachedMs, gaps };
+  // The last run of an interval has a time of the store clock, which stands for no date.
+  const fromMs = old?.cron === undefined ? (reachedMs ?? 0) : reachedOf(old);
+  const toMs = Math.max(fromMs, wallMs, lastRunMs ?? 0);
+  const kept = keptGaps(patternOf(rule), [[fromMs, toMs, true]], gaps ?? [], storeMs);
+  return { lastRunMs, reachedMs: toMs, gaps: kept };
+}
+
+/**
+ * Returns the next run under a new or changed rule. A run that is due stays, and a changed interval counts
+ * from the start of the present one.
  * @throws KvError INVALID_ARGUMENT
  */
 export function nextRunUnder(rule: ScheduleRule, old: ScheduleRecord | undefined, now: Clocks): number {
   const everyMs = intervalOf(rule);
   const nowMs = now[clockOf(rule)];
-  const position = old === undefined || clockOf(old) === 'storeMs' ? {} : old;
+  const position = positionUnder(rule, old, now);
   const firstMs = everyMs === undefined ? nextOfPattern(patternOf(rule), position, nowMs) : nowMs + everyMs;
   if (firstMs === undefined) throw invalidArgument(`cron ${JSON.stringify(rule.cron)} never fires`);
   if (old?.nextRunMs === undefined) return firstMs;
