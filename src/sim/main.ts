@@ -17,6 +17,7 @@ import {
   formatFaultPlan,
   parseFaultPlan,
 } from './faults/fault_plan.ts';
+import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { runMany, type SeedReport } from './run_many.ts';
 
@@ -30,6 +31,7 @@ const USAGE = `usage: npm run sim -- [OPTIONS]
   --twice              run each seed twice, and compare the traces
   --within SECONDS     start no new seed after this many seconds
   --kinds A,B          only these kinds of faults: KINDS
+  --parts A,B          only these parts of the workload, beside plain calls: PARTS
   --plan FILE.json     read the fault plan from a file instead of generating it
   --shrink             search for a smaller run that fails in the same way; its plan goes to shrunk-SEED.json
   --timeline FILE.txt  write the timeline as text
@@ -53,6 +55,7 @@ export interface SimArgs {
   readonly nodes: number | undefined;
   readonly plan: string | undefined;
   readonly kinds: readonly FaultKind[] | undefined;
+  readonly parts: readonly LoadPart[] | undefined;
   readonly shrink: boolean;
   /** Output file paths. */
   readonly timeline: string | undefined;
@@ -79,6 +82,7 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
         nodes: text,
         plan: text,
         kinds: text,
+        parts: text,
         shrink: flag,
         timeline: text,
         html: text,
@@ -118,7 +122,8 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
     ops: number('ops', 2_000, 1),
     nodes: values['nodes'] === undefined ? undefined : number('nodes', 3, 1),
     plan: stringOption('plan'),
-    kinds: stringOption('kinds')?.split(',').map(kindOf),
+    kinds: stringOption('kinds')?.split(',').map(oneOf('kinds', FAULT_KINDS)),
+    parts: stringOption('parts')?.split(',').map(oneOf('parts', LOAD_PARTS)),
     shrink: values['shrink'] === true,
     timeline: stringOption('timeline'),
     html: stringOption('html'),
@@ -126,11 +131,13 @@ export function parseSimArgs(args: readonly string[]): SimArgs {
   };
 }
 
-function kindOf(name: string): FaultKind {
-  const kind = FAULT_KINDS.find((known) => known === name);
-  if (kind === undefined)
-    throw new KvError('INVALID_ARGUMENT', `--kinds has ${name}, allowed: ${FAULT_KINDS.join(', ')}`);
-  return kind;
+function oneOf<T extends string>(option: string, allowed: readonly T[]): (name: string) => T {
+  return (name) => {
+    const found = allowed.find((known) => known === name);
+    if (found === undefined)
+      throw new KvError('INVALID_ARGUMENT', `--${option} has ${name}, allowed: ${allowed.join(', ')}`);
+    return found;
+  };
 }
 
 /** Runs one seed with the command-line options. With `--twice`, also fails if the two traces differ. */
@@ -145,6 +152,7 @@ export async function runOne(
     ops: simArgs.ops,
     nodes: simArgs.nodes,
     kinds: simArgs.kinds,
+    parts: simArgs.parts,
     faults,
     record,
   };
@@ -176,7 +184,8 @@ export function describeFailure(result: RunResult, simArgs: SimArgs): string {
 function replay({ seed, nodes }: RunResult, simArgs: SimArgs): string {
   const plan = simArgs.plan === undefined ? '' : ` --plan ${simArgs.plan}`;
   const kinds = simArgs.kinds === undefined ? '' : ` --kinds ${simArgs.kinds.join(',')}`;
-  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}`;
+  const parts = simArgs.parts === undefined ? '' : ` --parts ${simArgs.parts.join(',')}`;
+  return `npm run sim -- --seed ${seed} --ops ${simArgs.ops} --nodes ${nodes}${plan}${kinds}${parts}`;
 }
 
 function gitCommit(): string {
@@ -254,7 +263,11 @@ class Totals {
   #ops = 0;
   #events = 0;
   #simulatedMs = 0;
-  readonly #work = { applications: new Map<string, number>(), replicas: new Map<string, number>() };
+  readonly #work = {
+    applications: new Map<string, number>(),
+    replicas: new Map<string, number>(),
+    schedules: new Map<string, number>(),
+  };
   readonly #startMs = performance.now();
 
   add({ seed, ok, stats, text }: SeedReport): void {
@@ -262,7 +275,7 @@ class Totals {
     this.#ops += stats.ops;
     this.#events += stats.events;
     this.#simulatedMs += stats.simulatedMs;
-    for (const part of ['applications', 'replicas'] as const)
+    for (const part of ['applications', 'replicas', 'schedules'] as const)
       for (const [kind, count] of Object.entries(stats[part] ?? {}))
         this.#work[part].set(kind, (this.#work[part].get(kind) ?? 0) + count);
     if (!ok) {
@@ -289,7 +302,8 @@ class Totals {
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   try {
     const args = process.argv.slice(2);
-    if (args.includes('--help')) console.log(USAGE.replace('KINDS', FAULT_KINDS.join(', ')));
+    if (args.includes('--help'))
+      console.log(USAGE.replace('KINDS', FAULT_KINDS.join(', ')).replace('PARTS', LOAD_PARTS.join(', ')));
     else process.exitCode = await main(args);
   } catch (error) {
     if (!(error instanceof KvError)) throw error;

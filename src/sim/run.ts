@@ -17,6 +17,7 @@ import { drawFaultPlan } from './faults/draw_fault_plan.ts';
 import type { FaultKind, FaultPlan } from './faults/fault_plan.ts';
 import { Hazards } from './faults/hazards.ts';
 import { BROKER_KINDS } from './faults/network_faults.ts';
+import { withQueueFaults } from './faults/queue_faults.ts';
 import type { Violation } from './history/events/observations.ts';
 import type { Disturbance } from './history/guarantees/lease_check.ts';
 import { InvariantViolated } from './invariants/checks.ts';
@@ -26,6 +27,7 @@ import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
 import { ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
 import { SimReplica } from './load/replica_machine.ts';
+import { SCHEDULING_MS, Scheduling } from './load/scheduling.ts';
 import { Workload } from './load/workload.ts';
 import type { BrokerLimits } from './machines/message_broker.ts';
 import { mergeSettings } from './machines/sim_config.ts';
@@ -92,6 +94,8 @@ export interface RunStats {
   readonly applications?: Readonly<Record<string, number>> | undefined;
   /** The same for the part `replicas`. */
   readonly replicas?: Readonly<Record<string, number>> | undefined;
+  /** The same for the part `schedules`. */
+  readonly schedules?: Readonly<Record<string, number>> | undefined;
 }
 
 export interface RunResult {
@@ -142,6 +146,7 @@ class Run {
   readonly #world: World;
   readonly #hazards: Hazards;
   readonly #workload: Workload;
+  readonly #scheduling: Scheduling | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   #watchTargetRevision = 0;
@@ -160,7 +165,10 @@ class Run {
     const spreadMs = ops * pace.busyMs;
     // A run with explicit kinds targets those faults, so it skips idle periods.
     const lullMs = options.kinds === undefined ? ops * pace.lullMs : 0;
-    this.#plan =
+    const parts = new Set(
+      options.parts ?? (options.kinds === undefined ? drawParts(random.fork('parts')) : []),
+    );
+    const plan =
       options.faults ??
       drawFaultPlan({
         nodes: this.#nodes,
@@ -170,14 +178,15 @@ class Run {
         broker: broker !== undefined,
         ...(options.kinds === undefined ? {} : { kinds: options.kinds }),
       });
+    const scope = { nodes: this.#nodes, horizonMs: SCHEDULING_MS, kinds: options.kinds };
+    const addsFaults = parts.has('schedules') && options.faults === undefined;
+    this.#plan = addsFaults ? withQueueFaults(plan, random.fork('queue faults'), scope) : plan;
     const config = mergeSettings(drawConfig(random.fork('config')), options.config);
-    const parts = new Set(
-      options.parts ?? (options.kinds === undefined ? drawParts(random.fork('parts')) : []),
-    );
     const admin = parts.has('rights') ? ROOT_LOGIN : undefined;
     const world = new World({ seed, nodes: this.#nodes, config, broker, record: options.record, admin });
     this.#world = world;
     this.#hazards = new Hazards(world);
+    if (parts.has('schedules')) this.#scheduling = new Scheduling(world, random.fork('scheduling'), admin);
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
     this.#disturbances = new Disturbances(world, nowMs);
     this.#workload = new Workload({
@@ -205,7 +214,8 @@ class Run {
     try {
       const deadlineMs = ops * BUDGET_PER_CALL_MS + RECOVERY_BUDGET_MS;
       await this.#world.run(() => this.#script(), { maxEvents, deadlineMs });
-      if (this.#options.judged !== false) this.#violations = this.#checkHistory();
+      if (this.#options.judged !== false)
+        this.#violations = [...this.#checkHistory(), ...(this.#scheduling?.violations() ?? [])];
     } catch (error) {
       return this.#failureOf(error);
     }
@@ -223,6 +233,7 @@ class Run {
     await hazards.start(this.#plan);
     this.#disturbances.start(this.#plan);
     workload.start();
+    if (this.#scheduling !== undefined) await workload.started.then(() => this.#scheduling?.run());
     await workload.done;
     const endDisturbance = this.#disturbances.begin();
     await hazards.end({
@@ -231,7 +242,7 @@ class Run {
       probe: () => workload.probe(),
     });
     endDisturbance();
-    this.#watchTargetRevision = await workload.settle();
+    this.#watchTargetRevision = await workload.settle(() => this.#scheduling?.settle());
     // A run with explicit kinds targets those faults, so it skips the hash comparison.
     if (this.#options.kinds === undefined) await compareHashes(this.#world, hazards.checks.report);
   }
@@ -301,6 +312,7 @@ class Run {
       faults: this.#hazards.faults.counts,
       applications: recorder.applications?.counts(),
       replicas: this.#workload.replicaCounts(),
+      schedules: this.#scheduling?.counts(),
     };
     world.close();
     return {
@@ -337,6 +349,7 @@ const PART_CHANCES: { readonly [part in LoadPart]?: number } = {
   counters: 0.35,
   applications: 0.35,
   replicas: 0.35,
+  schedules: 0.15,
 };
 
 /** Usually picks one of the common values, otherwise a rare one. */

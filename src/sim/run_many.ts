@@ -15,7 +15,10 @@ import type { RunStats } from './run.ts';
 export interface SeedReport {
   readonly seed: number;
   readonly ok: boolean;
-  readonly stats: Pick<RunStats, 'ops' | 'events' | 'simulatedMs' | 'applications' | 'replicas'>;
+  readonly stats: Pick<
+    RunStats,
+    'ops' | 'events' | 'simulatedMs' | 'applications' | 'replicas' | 'schedules'
+  >;
   /** The failure report, or empty if the seed passed. */
   readonly text: string;
 }

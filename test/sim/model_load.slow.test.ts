@@ -20,7 +20,7 @@ const run: RunResult = await runSeed({
   ops: 800,
   // Locks and quotas have their own tests.
   parts: LOAD_PARTS.filter(
-    (part) => !['locks', 'quotas', 'counters', 'applications', 'replicas'].includes(part),
+    (part) => !['locks', 'quotas', 'counters', 'applications', 'replicas', 'schedules'].includes(part),
   ),
   kinds: ['crash', 'moveLeader'],
 });

@@ -25,7 +25,7 @@ import { QUEUE_OPTIONS, Workers } from './workers.ts';
 
 const DRAIN_TIMEOUT_MS = 120_000;
 /** A node may have restarted with limits that refuse every claim. The stored jobs then count as dead. */
-const LIMIT_CODES: readonly string[] = ['KEY_TOO_LARGE', 'TOO_MANY_OPERATIONS', 'TXN_TOO_DEEP'];
+export const LIMIT_CODES: readonly string[] = ['KEY_TOO_LARGE', 'TOO_MANY_OPERATIONS', 'TXN_TOO_DEEP'];
 
 /** One incarnation of an application's process. */
 export interface ApplicationClient {

@@ -30,6 +30,7 @@ export const LOAD_PARTS = [
   'counters',
   'applications',
   'replicas',
+  'schedules',
 ] as const;
 export type LoadPart = (typeof LOAD_PARTS)[number];
 

@@ -103,6 +103,8 @@ interface Client {
 
 export class Workload {
   readonly recorder: Recorder;
+  /** Resolves when the clients have started, which may have to wait for authentication. */
+  started = Promise.resolve();
   /** Resolves when every call has settled or its client has crashed. */
   readonly done: Promise<void>;
   readonly #options: WorkloadOptions;
@@ -151,7 +153,7 @@ export class Workload {
   start(): void {
     this.#running = this.#kinds.length;
     if (this.#permissions === undefined) this.#startClients();
-    else void this.#enableAuth(this.#permissions).then(() => this.#startClients());
+    else this.started = this.#enableAuth(this.#permissions).then(() => this.#startClients());
   }
 
   #startClients(): void {
@@ -217,10 +219,12 @@ export class Workload {
    * Waits for open watches to catch up, then scans all keys. Returns the revision that open watches must have
    * reached.
    * REQUIRES: all faults are healed and `done` has resolved.
+   * @param settleOthers Runs while alarms are still being cleared.
    */
-  async settle(): Promise<number> {
+  async settle(settleOthers?: () => Promise<void> | undefined): Promise<number> {
     // This comes first, because alarms are cleared only until the workload has stopped.
     await this.#applications?.settle(this.#applicationClient('auditor'));
+    await settleOthers?.();
     this.#stopped = true;
     const { nowMs, sleep } = this.#options;
     const { recorder } = this.#getProber();
@@ -500,6 +504,7 @@ const DEDICATED_PARTS: ReadonlySet<LoadPart> = new Set([
   'counters',
   'applications',
   'replicas',
+  'schedules',
 ]);
 const NO_PARTS: ReadonlySet<LoadPart> = new Set();
 

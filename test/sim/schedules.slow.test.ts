@@ -1,0 +1,34 @@
+/** The part `schedules` does real work under wrong clocks, passes its checkers, and is deterministic. */
+import * as assert from 'uvu/assert';
+import { type RunOptions, runSeed } from '../../src/sim/run.ts';
+import { test } from '../suite.ts';
+
+const OPTIONS: RunOptions = {
+  seed: 1,
+  ops: 60,
+  nodes: 3,
+  parts: ['schedules'],
+  kinds: ['clockJump', 'pause'],
+};
+const run = await runSeed(OPTIONS);
+
+test('passes with work for every checker when clocks step by hours', () => {
+  assert.is(run.failure, undefined);
+  assert.ok((run.stats.faults['clockJump'] ?? 0) >= 6);
+  const counts = run.stats.schedules ?? {};
+  assert.is(counts['final checks'], 1);
+  for (const kind of [
+    'schedule writes',
+    'scheduled runs',
+    'lost answers with jobs',
+    'dead letters',
+    'requested runs',
+  ])
+    assert.ok((counts[kind] ?? 0) >= 5, `${kind}: ${counts[kind]}`);
+});
+
+test('gives the same trace when a run with schedules is repeated', async () => {
+  assert.is((await runSeed(OPTIONS)).hash, run.hash);
+});
+
+test.run();
