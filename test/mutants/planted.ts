@@ -42,6 +42,12 @@ export const SEEDS = 100;
 /** Default number of client calls per run. */
 export const OPS = 600;
 
+const QUEUES_UNDER_WRONG_CLOCKS: RunSettings = {
+  kinds: ['clockJump', 'pause'],
+  parts: ['schedules'],
+  nodes: 3,
+};
+
 /**
  * Followers learn the leader's commit index late or never, so a new leader does not yet know which entries
  * are committed.
@@ -700,10 +706,46 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   {
     name: 'schedule-fires-on-each-leader',
     what: 'A run does not advance its schedule in the store: the next leader fires it again.',
-    file: 'due_moves.ts',
+    file: 'schedule_runs.ts',
     by: ['queue'],
     settings: { kinds: ['crash'], parts: ['applications'] },
-    edits: [{ find: 'isLeftOut ? [next] : [next, run]', replace: '[run]' }],
+    edits: [{ find: '[...next, when(', replace: '[when(' }],
+  },
+  {
+    name: 'schedule-change-drops-a-due-run',
+    what: 'A changed schedule counts from the change although a run is due: that run never happens.',
+    file: 'schedule_rule.ts',
+    by: ['schedule'],
+    settings: QUEUES_UNDER_WRONG_CLOCKS,
+    ops: 60,
+    edits: [{ find: 'if (leftMs <= 0) return nowMs + leftMs;', replace: 'if (leftMs <= 0) return firstMs;' }],
+  },
+  {
+    name: 'schedule-waits-for-a-wrong-clock',
+    what: 'A pattern keeps the next run that a clock which was ahead gave it: it is silent for hours.',
+    file: 'schedule_runs.ts',
+    by: ['schedule'],
+    settings: QUEUES_UNDER_WRONG_CLOCKS,
+    ops: 60,
+    edits: [{ find: 'rewoundRunMs(record, wallMs)', replace: 'undefined' }],
+  },
+  {
+    name: 'job-pays-for-a-lost-claim',
+    what: 'A claim that has run out keeps its attempt although its answer was lost: the job dies without a run.',
+    file: 'lost_claims.ts',
+    by: ['attempts'],
+    settings: QUEUES_UNDER_WRONG_CLOCKS,
+    ops: 60,
+    edits: [{ find: 'retries.has(nameOf(worker, sequence))', replace: 'false' }],
+  },
+  {
+    name: 'job-loses-its-next-run',
+    what: 'An acknowledgement ignores the job that was to follow under the same id: that run never happens.',
+    file: 'queue_store.ts',
+    by: ['next runs'],
+    settings: QUEUES_UNDER_WRONG_CLOCKS,
+    ops: 60,
+    edits: [{ find: 'next: bytes && nextJobOf(bytes)', replace: 'next: undefined' }],
   },
   {
     name: 'job-id-forgotten-early',
