@@ -65,6 +65,7 @@ export interface NodeParts {
   readonly forwarding: Forwarding;
   readonly diskReserve: DiskReserve;
   readonly checks: MemberChecks;
+  readonly queues: Pick<QueueService, 'activities'>;
 }
 
 export class KvorumNode {
@@ -242,6 +243,7 @@ export class KvorumNode {
       ...this.#checks.responders,
       upgrade: (query) => this.features.answer(query),
       queue: (query) => this.#queues.answer(query),
+      queueActivity: (query) => this.#queues.answerActivity(query),
     });
   }
 
@@ -258,6 +260,7 @@ export class KvorumNode {
       forwarding: this.#forwarding,
       diskReserve: this.#diskReserve,
       checks: this.#checks,
+      queues: this.#queues,
     };
   }
 

@@ -131,6 +131,7 @@ export const CALLS = {
       read: readWorkResponse,
     },
   },
+  queueActivity: { needs: 'keys', optionsAt: 1 },
   storeTime: {
     needs: 'nothing',
     optionsAt: 0,

@@ -52,6 +52,7 @@ import type {
   WatchBatch,
   WatchRequest,
 } from '../wire/messages/messages.ts';
+import type { Range } from '../wire/queue/job_keys.ts';
 import type { WorkRequest, WorkResponse } from '../wire/queue/work_codec.ts';
 import type { Caller } from './caller.ts';
 import type { Identity } from './identity.ts';
@@ -273,6 +274,15 @@ export interface SnapshotStream {
   withTrailer(): { readonly sizeBytes: number; readonly chunks: AsyncIterable<Uint8Array> };
 }
 
+/** The attempts of one queue since the present leader was elected. */
+export interface QueueReport {
+  /** The stored prefix of the queue's keys. */
+  readonly prefix: Uint8Array;
+  /** Estimates the attempts that have ended in the last 60 seconds. */
+  readonly lastMinute: { readonly done: number; readonly failed: number };
+  readonly newestFailure?: { readonly id: string; readonly error: string; readonly atMs: number } | undefined;
+}
+
 export interface Service {
   readonly auth: AuthService;
   /**
@@ -301,6 +311,11 @@ export interface Service {
    * @throws KvError UNSUPPORTED if the leader runs a release before 0.4.0
    */
   work(request: WorkRequest, options?: CallOptions): Promise<WorkResponse>;
+  /**
+   * Returns what the leader has seen of the queues whose keys all lie in a range of stored keys, which the
+   * caller must be allowed to read. Returns undefined if no leader answers, or its release lacks the call.
+   */
+  queueActivity(range: Range, options?: CallOptions): Promise<readonly QueueReport[] | undefined>;
   /** Returns the store's time, as far as this node knows it. */
   storeTime(options?: CallOptions): number;
   /** Like `storeTime`, with this node's wall clock. */

@@ -76,6 +76,11 @@ export abstract class FakeMaintenance {
     return { nowMs: this.storeTime(), applied: changes.map(() => false), jobs: [] };
   }
 
+  async queueActivity(): Promise<undefined> {
+    await this.recordCall('queueActivity');
+    return undefined;
+  }
+
   clocks(): { storeMs: number; wallMs: number } {
     return { storeMs: this.storeTime(), wallMs: this.storeTime() };
   }

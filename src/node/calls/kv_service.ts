@@ -80,7 +80,7 @@ interface KvServiceOptions {
   readonly watches: Watches;
   readonly maintenance: MaintenanceService;
   readonly logPages: LogPages;
-  readonly queues: Pick<Service, 'work'>;
+  readonly queues: Pick<Service, 'work' | 'queueActivity'>;
   readonly repair: Repair;
   readonly onRemoved: () => void;
 }
@@ -195,6 +195,10 @@ export class KvService implements LocalService {
 
   work(...call: Parameters<Service['work']>): ReturnType<Service['work']> {
     return this.#options.queues.work(...call);
+  }
+
+  queueActivity(...call: Parameters<Service['queueActivity']>): ReturnType<Service['queueActivity']> {
+    return this.#options.queues.queueActivity(...call);
   }
 
   storeTime(): number {

@@ -5,23 +5,29 @@
  *
  *     query := { "queue": base64(request) }          answer := 0 response          (work_codec.ts)
  *
+ * It also serves and forwards the call `queueActivity`:
+ *
+ *     query := { "queueActivity": { "start": base64, "end": base64 } }
+ *     answer := { "queueActivity": [QueueReport, with its prefix in base64] }
+ *
  * Invariants:
  * - The node that a client calls checks its rights, before the call and again before it returns jobs.
- * - No dispatcher and no forwarded call outlasts a change of leader.
+ * - No dispatcher and no forwarded call or activity outlasts a change of leader.
  */
 
 import * as z from 'zod';
 import { bufferOf } from '../../foundation/byte_views.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, shortened } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import type { PlainCommand } from '../../kv/model/command.ts';
-import type { CallOptions } from '../../service/service.ts';
+import type { CallOptions, QueueReport } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { checkKey } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
-import { QueueKeys } from '../../wire/queue/job_keys.ts';
+import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
 import {
   readWorkRequest,
   readWorkResponse,
@@ -31,10 +37,11 @@ import {
   writeWorkRequest,
   writeWorkResponse,
 } from '../../wire/queue/work_codec.ts';
-import { type AuthGate, authorizeWrite } from '../calls/auth/auth_gate.ts';
+import { type AuthGate, authorizeWrite, checkWithBarrierRetry } from '../calls/auth/auth_gate.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Watches } from '../calls/reads/watches.ts';
 import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
+import { askPeer } from '../peers/status_queries.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { QueueActivity } from './activity.ts';
@@ -47,8 +54,27 @@ const MAX_CALLS = 65_536;
 const MAX_ACTIVITIES = 1_024;
 /** A call waits this many election timeouts for a leader. Another node may know one. */
 const LEADER_WAIT_TIMEOUTS = 4;
+/** A page shows its other figures without the activity, so it does not wait long. */
+const ACTIVITY_TIMEOUT_MS = 1_000;
+const MAX_REPORTED_ERROR_LENGTH = 300;
 
 const querySchema = lazy(() => z.object({ queue: z.base64() }));
+const bytesSchema = () => z.base64().transform((text) => Buffer.from(text, 'base64'));
+const activityQuerySchema = lazy(() =>
+  z.object({ queueActivity: z.object({ start: bytesSchema(), end: bytesSchema() }) }),
+);
+const activityAnswerSchema = lazy(() =>
+  z.object({
+    queueActivity: z.array(
+      z.object({
+        prefix: bytesSchema(),
+        lastMinute: z.object({ done: z.number(), failed: z.number() }),
+        newestFailure: z.object({ id: z.string(), error: z.string(), atMs: z.number() }).optional(),
+      }),
+    ),
+  }),
+);
+const base64Of = (bytes: Uint8Array): string => bufferOf(bytes).toString('base64');
 
 interface QueueServiceOptions {
   readonly gate: AuthGate;
@@ -128,6 +154,52 @@ export class QueueService {
     return writer.finish();
   }
 
+  async queueActivity({ start, end }: Range, options?: CallOptions): Promise<QueueReport[] | undefined> {
+    const { gate, barrier, rpc } = this.#options;
+    const { raft, logger } = this.#replicator;
+    this.#replicator.checkOpen();
+    await checkWithBarrierRetry(barrier, () => gate.checkKeys(options?.identity, start, end));
+    if (raft.role === 'leader') return this.#reportsOf({ start, end });
+    if (raft.leader === 0) return undefined;
+    const query = { queueActivity: { start: base64Of(start), end: base64Of(end) } };
+    try {
+      return (await askPeer(rpc, raft.leader, query, activityAnswerSchema(), ACTIVITY_TIMEOUT_MS))
+        ?.queueActivity;
+    } catch (error) {
+      if (!(error instanceof KvError)) throw error;
+      logger.debug('the leader did not report the activity of the queues', { error });
+      return undefined;
+    }
+  }
+
+  /** Answers a query that a follower has authorized. */
+  async answerActivity(query: Uint8Array): Promise<Uint8Array> {
+    const { queueActivity: range } = parsePeerJson(activityQuerySchema(), query);
+    if (this.#replicator.raft.role !== 'leader')
+      throw new KvError('NOT_LEADER', 'this node is not the leader');
+    const reports = this.#reportsOf(range).map((report) => ({ ...report, prefix: base64Of(report.prefix) }));
+    return encodeJson({ queueActivity: reports });
+  }
+
+  /** Leaves out the queues that have nothing to report. */
+  #reportsOf({ start, end }: Range): QueueReport[] {
+    const nowMs = this.#replicator.storeClock.estimateMs();
+    const reports: QueueReport[] = [];
+    for (const [name, activity] of this.activities) {
+      const [lastMinute, failure] = [activity.lastMinute(nowMs), activity.newestFailure];
+      if (lastMinute.done === 0 && failure === undefined) continue;
+      const prefix = Buffer.from(name, 'latin1');
+      const { all } = new QueueKeys(prefix);
+      if (compareKeys(all.start, start) < 0 || compareKeys(all.end, end) > 0) continue;
+      const newestFailure = failure && {
+        ...failure,
+        error: shortened(failure.error, MAX_REPORTED_ERROR_LENGTH),
+      };
+      if (reports.push({ prefix, lastMinute, newestFailure }) === MAX_ACTIVITIES) break;
+    }
+    return reports;
+  }
+
   async #route(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
     this.#replicator.checkOpen();
     if (this.#calls >= MAX_CALLS && request.waitMs > 0)
@@ -155,7 +227,7 @@ export class QueueService {
     this.activities.delete(name);
     for (const oldest of this.activities.keys())
       if (this.activities.size < MAX_ACTIVITIES) break;
-      else this.activities.delete(oldest);
+      else if (!this.#dispatchers.has(oldest)) this.activities.delete(oldest);
     this.activities.set(name, activity);
     const store = new QueueStore(replicator, submitter, prefix, activity);
     const dispatcher = new Dispatcher(store, { replicator, watches, barrier, ended: this.#ended, warn });
@@ -168,7 +240,7 @@ export class QueueService {
     const { leader } = raft;
     const writer = new ByteWriter(256);
     writeWorkRequest(writer, request);
-    const query = encodeJson({ queue: bufferOf(writer.finish()).toString('base64') });
+    const query = encodeJson({ queue: base64Of(writer.finish()) });
     const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs());
     const answer = await new Promise<Uint8Array | undefined>((resolve, reject) => {
       this.#forwarded.add(reject);
@@ -200,6 +272,7 @@ export class QueueService {
   failAll(error: KvError): void {
     for (const dispatcher of this.#dispatchers.values()) dispatcher.close(error);
     this.#dispatchers.clear();
+    this.activities.clear();
     for (const reject of this.#forwarded) reject(error);
   }
 }

@@ -41,6 +41,7 @@ const AUDIT_LEVELS: ReadonlyMap<string, AuditLevel> = new Map(
     range: 'read',
     rangePage: 'read',
     watch: 'read',
+    queueActivity: 'read',
     'leases.timeToLive': 'read',
     'leases.list': 'read',
     'auth.status': 'read',

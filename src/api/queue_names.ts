@@ -1,0 +1,11 @@
+/** Converts between the name of a queue and the stored prefix of its keys. */
+import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
+import { storedKey, userKey } from '../kv/model/keyspace.ts';
+
+export const prefixOfQueue = (name: string): Uint8Array => storedKey(encodeTuple(['queue', name]));
+
+/** Returns undefined for a queue below the prefix of a view, which no route or command can name. */
+export function queueOfPrefix(prefix: Uint8Array): string | undefined {
+  const [first, name, ...rest] = decodeTuple(userKey(prefix)) ?? [];
+  return first === 'queue' && typeof name === 'string' && rest.length === 0 ? name : undefined;
+}

@@ -1,0 +1,74 @@
+/** Tests the call `queueActivity` on followers, without a leader, and with rights. */
+import * as assert from 'uvu/assert';
+import { prefixOfQueue } from '../../src/api/queue_names.ts';
+import { encodeTuple } from '../../src/client/requests/tuples.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { queue } from '../../src/layers/queue.ts';
+import { QueueKeys } from '../../src/wire/queue/job_keys.ts';
+import { rejects } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { useVirtualTime } from '../virtual_time.ts';
+import { until } from '../waiting.ts';
+import { type LabNode, withLab } from './cluster_lab.ts';
+
+useVirtualTime();
+
+const rangeOf = (name: string) => new QueueKeys(prefixOfQueue(name)).all;
+const activityAt = ({ node }: LabNode) => node.service.queueActivity(rangeOf('q'));
+
+async function failOnce({ store }: LabNode, name: string): Promise<void> {
+  const jobs = queue(store, name);
+  await jobs.enqueue(1, { id: 'j' });
+  await (await jobs.claim())!.fail('x'.repeat(1_000));
+}
+
+test("a follower returns the leader's activity, and nothing when the leader is old or gone", () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    const follower = lab.follower(leader);
+    for (const name of ['p', 'q', 'q2']) await failOnce(leader, name);
+    const [report, ...others] = (await activityAt(follower))!;
+    assert.equal([report!.lastMinute, report!.newestFailure?.id, others], [{ done: 0, failed: 1 }, 'j', []]);
+    assert.ok(report!.newestFailure!.error.length <= 300);
+
+    // Release 0.4.0 rejects a query that it does not know.
+    const answerActivity = () => Promise.reject(new KvError('PROTOCOL', 'unknown status query'));
+    Object.assign(leader.node.parts.queues, { answerActivity });
+    assert.is(await activityAt(follower), undefined);
+
+    for (const { id } of [...lab.nodes.values()]) if (id !== follower.id) lab.crash(id);
+    assert.is(await activityAt(follower), undefined);
+    await until(() => follower.node.service.status().leader === 0);
+    assert.is(await activityAt(follower), undefined);
+  }));
+
+test('a leader reports no error of its earlier term', () =>
+  withLab(3, async (lab) => {
+    const first = await lab.leader();
+    await failOnce(first, 'q');
+    assert.is((await activityAt(first))?.length, 1);
+    const second = lab.follower(first);
+    await first.node.service.moveLeader(second.id);
+    await second.node.service.moveLeader(first.id);
+    assert.equal(await activityAt(await lab.leader()), []);
+  }));
+
+test('reports the activity only to a user who may read the whole queue', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    await failOnce(leader, 'q');
+    const { auth } = leader.store;
+    for (const name of ['root', 'ann']) await auth.addUser(name, 'pw');
+    await auth.addRole('ann');
+    await auth.grant('ann', 'read', { prefix: encodeTuple(['queue', 'q']) });
+    await auth.grant('ann', 'write', { prefix: encodeTuple(['queue', 'p']) });
+    await auth.grant('ann', 'read', { prefix: encodeTuple(['queue', 'p', 'ready']) });
+    for (const name of ['root', 'ann']) await auth.grantRole(name, name);
+    await auth.enable();
+    const { service } = lab.follower(leader).node;
+    const { identity } = await service.auth.authenticate('ann', 'pw');
+    assert.is((await service.queueActivity(rangeOf('q'), { identity }))?.length, 1);
+    await rejects(service.queueActivity(rangeOf('p'), { identity }), 'PERMISSION_DENIED');
+  }));
+
+test.run();
