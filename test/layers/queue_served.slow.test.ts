@@ -79,8 +79,9 @@ served('adds, claims and ends jobs over REST', async (_, store, rest) => {
   assert.equal(await add('id=x/1&priority=-2', '\ufeff{"n":12345678901234567890}\r\n'), {
     id: 'x/1',
     added: true,
+    outcome: 'added',
   });
-  assert.equal(await add('id=x/1', '2'), { id: 'x/1', added: false });
+  assert.equal(await add('id=x/1', '2'), { id: 'x/1', added: false, outcome: 'kept' });
   const text = await (await waiting).text();
   assert.match(text, '"attempt":1,"payload":{"n":12345678901234567890}}');
   const change = (verb: string, fence: number, query = '', body?: object, status = 200) =>

@@ -304,6 +304,7 @@ export const MODULES: readonly Module[] = [
       // building.
       'src/client/increment.ts',
       'src/client/plain_view.ts',
+      'src/client/stored_value.ts',
       'src/client/requests/key_range.ts',
       'src/client/requests/known_options.ts',
       'src/client/locks/lease_keeper.ts',
@@ -322,6 +323,7 @@ export const MODULES: readonly Module[] = [
       'src/layers/queue.ts',
       'src/layers/queue/enqueue.ts',
       'src/layers/queue/link.ts',
+      'src/layers/queue/next_jobs.ts',
       'src/layers/queue/reads.ts',
     ],
     mayImportTypes: ['src/kv/', 'src/client/types/'],

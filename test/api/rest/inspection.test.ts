@@ -21,6 +21,10 @@ test.after.each(async () => {
   await server.stop();
 });
 
+/** queues.slow.test.ts covers the other fields. */
+const countsOf = ({ lagMs: _, overdueSchedules: __, activity: ___, ...counts }: Record<string, unknown>) =>
+  counts;
+
 async function pagesOf(path: string) {
   const pages = [await rest.json(path)];
   while (pages.at(-1).cursor !== undefined)
@@ -84,7 +88,7 @@ test('lists the queues with their counts when other keys lie between them', asyn
     listed.map((page) => page.map(({ name }: { name: string }) => name)),
     [names.slice(0, 2), names.slice(2)],
   );
-  assert.equal(listed[0][0], { name: 'a', ready: 1, delayed: 1, active: 0, dead: 0 });
+  assert.equal(countsOf(listed[0][0]), { name: 'a', ready: 1, delayed: 1, active: 0, dead: 0 });
   assert.equal(await rest.json('queues?cursor=____'), { queues: [] });
 });
 
@@ -143,9 +147,9 @@ test('lists, cancels, retries and pauses the jobs of the one queue that a user m
     rest.json(`queues${path}`, { method, headers: { authorization: `Bearer ${token}` } }, status);
 
   await ask('POST', '/q/pause');
-  assert.equal(await ask('GET', ''), {
-    queues: [{ name: 'q', ready: 0, delayed: 1, active: 1, dead: 1, paused: true }],
-  });
+  assert.equal((await ask('GET', '')).queues.map(countsOf), [
+    { name: 'q', ready: 0, delayed: 1, active: 1, dead: 1, paused: true },
+  ]);
   for (const state of ['dead', 'active', 'delayed'])
     assert.is((await ask('GET', `/q/jobs?state=${state}`)).jobs[0].id, state);
   assert.match((await ask('GET', '/q/jobs?state=dead')).jobs[0].stack, /^Error: refused\n/);

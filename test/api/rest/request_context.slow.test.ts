@@ -19,6 +19,7 @@ const QUERIES: readonly (readonly [operations: RegExp, query: string])[] = [
   [/^lock|campaign/, 'wait=0'],
   [/(ack|fail|extend|postpone)Job/, 'fence=1'],
   [/compact/, 'revision=1'],
+  [/setQueueRules/, 'concurrency=1'],
   [/listJobs/, 'state=ready'],
   [/deleteTree|Quota$|(grant|revoke)Keys/, 'prefix=q'],
 ];

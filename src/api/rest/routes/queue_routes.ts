@@ -5,16 +5,16 @@
  * Invariant: every read and write is a service call in the caller's name, so rights on keys apply.
  */
 import * as z from 'zod';
-import type { Store } from '../../../client/types/store_types.ts';
-import { bufferOf } from '../../../foundation/byte_views.ts';
-import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
-import { copyWithValue, type StoredRecord } from '../../../foundation/record.ts';
-import { userKey } from '../../../kv/model/keyspace.ts';
+import { encodeTuple } from '../../../client/requests/tuples.ts';
+import { invalidArgument, KvError } from '../../../foundation/errors.ts';
+import { compareKeys, earlierKey, laterKey } from '../../../foundation/record.ts';
+import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { Queue } from '../../../layers/queue.ts';
-import { jobKeyOf } from '../../../wire/queue/job_keys.ts';
-import { storeAs } from '../routing/caller_store.ts';
+import { QueueKeys, type Range } from '../../../wire/queue/job_keys.ts';
+import { prefixOfQueue, queueOfPrefix } from '../../queue_names.ts';
 import { component, count } from '../routing/components.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
+import { MAX_PAYLOAD_LENGTH, storeOf } from '../routing/queue_store.ts';
 import { jsonRoute, type Method, type Route, type RoutedRequest } from '../routing/route.ts';
 import { rightsOf } from './caller_route.ts';
 
@@ -23,17 +23,25 @@ type Request = Pick<RoutedRequest, 'api' | 'options'>;
 export const QUEUE = '/v1/queues/{queue}';
 const MAX_PAGE_ITEMS = 100;
 const DEFAULT_PAGE_ITEMS = 20;
-const MAX_PAYLOAD_LENGTH = 2_000;
-/** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */
-const PREVIEW_END_BYTES = 2 * MAX_PAYLOAD_LENGTH;
-/** The largest state is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */
-const MAX_STATE_BYTES = 40 * 1024;
 const PAGE_QUERY = {
   limit: pageLimit(MAX_PAGE_ITEMS).describe(`Default: ${DEFAULT_PAGE_ITEMS}.`),
   cursor: z.string().optional().describe('The cursor of the previous page.'),
 };
 
 const cursor = z.string().optional().describe('Present if more may follow.');
+const Activity = z.object({
+  lastMinute: z.object({ done: count, failed: count }).describe('Estimated attempts of the last 60 seconds.'),
+  newestFailure: z.object({ id: z.string(), error: z.string(), atMs: z.number() }).optional(),
+});
+export const Rules = component(
+  'QueueRules',
+  z.object({
+    visibilityMs: count.optional(),
+    maxAttempts: count.optional(),
+    backoffMs: count.optional(),
+    concurrency: count.optional(),
+  }),
+);
 const Counts = z.object({
   name: z.string(),
   ready: count,
@@ -41,11 +49,16 @@ const Counts = z.object({
   active: count,
   dead: count,
   paused: z.literal(true).optional(),
+  lagMs: z.number().describe('How long the oldest ready job or overdue run has waited.'),
+  overdueSchedules: count,
+  activity: Activity.optional().describe('What the present leader has seen. Absent if it does not answer.'),
 });
 const Job = z.object({
   id: z.string(),
   attempts: count,
-  payload: z.string().describe(`JSON text, shortened to ${MAX_PAYLOAD_LENGTH} characters.`),
+  payload: z
+    .string()
+    .describe(`The value as plain JSON text, shortened to ${MAX_PAYLOAD_LENGTH} characters.`),
 });
 const Failure = z.object({
   error: z.string(),
@@ -57,36 +70,9 @@ const state = z.enum(['ready', 'delayed', 'active', 'dead']);
 const Paused = component('Paused', z.object({ paused: z.boolean() }));
 export const JobMoved = component('JobMoved', z.object({ id: z.string() }));
 
-/** Returns a store that acts in the caller's name, and shows payloads shortened. */
-export function storeOf(call: Request): Promise<Store> {
-  // The queue reads payloads with `get`, and nothing else.
-  const shown = (record: StoredRecord): StoredRecord =>
-    jobKeyOf(record.key, '')?.section === 'value' ? withPreview(record) : checkedState(record);
-  return storeAs(call, { ofGet: shown, ofScan: checkedState });
-}
-
-async function queueOf(call: Request, name: string) {
+export async function queueOf(call: Request, name: string) {
   const { queue } = await import('../../../layers/queue.ts');
   return queue<string | undefined>(await storeOf(call), name);
-}
-
-/** Replaces a payload with its shortened text as a JSON string. Parsed, it could take 30 times its size. */
-function withPreview(record: StoredRecord): StoredRecord {
-  const bytes = bufferOf(record.value);
-  const text =
-    bytes.length <= 2 * PREVIEW_END_BYTES
-      ? bytes.toString()
-      : bytes.toString('utf8', 0, PREVIEW_END_BYTES) +
-        bytes.toString('utf8', bytes.length - PREVIEW_END_BYTES);
-  return copyWithValue(record, Buffer.from(JSON.stringify(shortened(text, MAX_PAYLOAD_LENGTH))));
-}
-
-/** @throws KvError INVALID_ARGUMENT if the value is too large to be a job's state */
-function checkedState(record: StoredRecord): StoredRecord {
-  if (record.value.length <= MAX_STATE_BYTES) return record;
-  throw invalidArgument(
-    `a key of the queue holds ${record.value.length} bytes instead of a job's state: the queue did not write it`,
-  );
 }
 
 const withText = <T extends { readonly payload: string | undefined }>(job: T) => ({
@@ -94,11 +80,45 @@ const withText = <T extends { readonly payload: string | undefined }>(job: T) =>
   payload: job.payload ?? 'null',
 });
 
-const countsOf = async (name: string, queue: Queue<string | undefined>): Promise<z.input<typeof Counts>> => ({
-  name,
-  ...(await queue.length()),
-  paused: (await queue.isPaused()) || undefined,
-});
+async function countsOf(call: Request, name: string, queue: Queue<unknown>): Promise<z.input<typeof Counts>> {
+  const { countOverdueSchedules } = await import('../../overdue_schedules.ts');
+  return {
+    name,
+    ...(await queue.length()),
+    paused: (await queue.isPaused()) || undefined,
+    lagMs: await queue.lagMs(),
+    overdueSchedules: await countOverdueSchedules(await storeOf(call), name),
+  };
+}
+
+const NO_ACTIVITY = { lastMinute: { done: 0, failed: 0 } };
+
+/** Returns the activity of the queues in ranges of stored keys, or undefined if no leader answers. */
+async function activitiesIn({ api, options }: Request, ranges: readonly Range[]) {
+  const activities = new Map<string, z.input<typeof Activity>>();
+  for (const range of ranges) {
+    const reports = await api.service.queueActivity(range, { ...options });
+    if (reports === undefined) return undefined;
+    for (const { prefix, ...activity } of reports.toSorted((a, b) => compareKeys(a.prefix, b.prefix))) {
+      const name = queueOfPrefix(prefix);
+      if (name !== undefined) activities.set(name, activity);
+    }
+  }
+  return activities;
+}
+
+/** Cuts ranges of stored keys to the queues between two cursors. */
+function between(ranges: readonly Range[], after: string | undefined, next: string | undefined): Range[] {
+  const all = storedKey(encodeTuple(['queue']));
+  const keyOf = (cursor: string): Uint8Array => storedKey(Buffer.from(cursor, 'base64url'));
+  const [from, to] = [laterKey(all, keyOf(after ?? '')), next === undefined ? prefixEnd(all)! : keyOf(next)];
+  return ranges
+    .map(({ start, end }) => ({ start: laterKey(start, from), end: earlierKey(end, to) }))
+    .filter(({ start, end }) => compareKeys(start, end) < 0);
+}
+
+const noJob = (id: string): KvError =>
+  new KvError('NOT_FOUND', `there is no job ${JSON.stringify(id)}; it may have run meanwhile`);
 
 const pauseRoute = (verb: 'pause' | 'resume', summary: string): Route =>
   jsonRoute({
@@ -140,28 +160,49 @@ export const QUEUE_ROUTES: readonly Route[] = [
     path: '/v1/queues',
     summary: 'Lists the queues that the caller may read, with their counts by state.',
     query: PAGE_QUERY,
-    answer: component('Queues', z.object({ queues: z.array(Counts), cursor })),
+    answer: component(
+      'Queues',
+      z.object({
+        queues: z.array(Counts),
+        emptyQueues: z
+          .array(z.object({ name: z.string(), activity: Activity }))
+          .optional()
+          .describe(
+            `Up to ${MAX_PAGE_ITEMS} more queues of this page, which hold nothing but ran jobs in the last minute.`,
+          ),
+        cursor,
+      }),
+    ),
     async handle(call) {
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
       const { queueNames } = await import('../../../layers/queue/reads.ts');
       const { readable } = await rightsOf(call.api.service, call.options);
       const within = readable.map(({ start, end }) => ({ start: userKey(start), end: userKey(end) }));
       const { names, cursor } = await queueNames(await storeOf(call), limit, after, within);
+      const activities = await activitiesIn(call, between(readable, after, cursor));
       const queues = [];
-      for (const name of names) queues.push(await countsOf(name, await queueOf(call, name)));
-      return { queues, cursor };
+      for (const name of names) {
+        const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
+        queues.push({ ...(await countsOf(call, name, await queueOf(call, name))), activity });
+      }
+      const empty = [...(activities ?? [])]
+        .filter(([name, { lastMinute }]) => lastMinute.done + lastMinute.failed > 0 && !names.includes(name))
+        .slice(0, MAX_PAGE_ITEMS)
+        .map(([name, activity]) => ({ name, activity }));
+      return { queues, emptyQueues: empty.length > 0 ? empty : undefined, cursor };
     },
   }),
   jsonRoute({
     operationId: 'getQueue',
     method: 'GET',
     path: QUEUE,
-    summary: 'Returns the counts of a queue, its next jobs, and a page of its dead jobs.',
+    summary: 'Returns the counts and stored rules of a queue, its next jobs, and a page of its dead jobs.',
     inPath: { queue: nameInPath },
     query: PAGE_QUERY,
     answer: component(
       'Queue',
       Counts.extend({
+        rules: Rules,
         waitingJobs: z.array(Job),
         deadJobs: z.array(Job.extend(Failure.shape)),
         cursor,
@@ -171,10 +212,13 @@ export const QUEUE_ROUTES: readonly Route[] = [
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
       const name = call.path.queue;
       const queue = await queueOf(call, name);
-      const counts = await countsOf(name, queue);
+      const counts = await countsOf(call, name, queue);
+      const activities = await activitiesIn(call, [new QueueKeys(prefixOfQueue(name)).all]);
+      const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
+      const rules = await queue.rules();
       const waitingJobs = (await queue.peek({ limit })).map(withText);
       const { entries, cursor } = await queue.deadLetters({ limit, cursor: after });
-      return { ...counts, waitingJobs, deadJobs: entries.map(withText), cursor };
+      return { ...counts, activity, rules, waitingJobs, deadJobs: entries.map(withText), cursor };
     },
   }),
   jsonRoute({
@@ -194,6 +238,8 @@ export const QUEUE_ROUTES: readonly Route[] = [
             priority: z.int(),
             runAtMs: count.optional(),
             claimedUntilMs: z.number().optional(),
+            maxAttempts: count.optional(),
+            backoffMs: count.optional(),
             ...Failure.partial().shape,
           }),
         ),
@@ -221,9 +267,26 @@ export const QUEUE_ROUTES: readonly Route[] = [
       const { job } = call.path;
       const queue = await queueOf(call, call.path.queue);
       if (await queue.cancel(job)) return { id: job };
-      if ((await queue.get(job)) === undefined)
-        throw new KvError('NOT_FOUND', `there is no job ${JSON.stringify(job)}; it may have run meanwhile`);
+      if ((await queue.get(job)) === undefined) throw noJob(job);
       throw invalidArgument(`the job ${JSON.stringify(job)} is running, and was not cancelled`);
+    },
+  }),
+  jsonRoute({
+    operationId: 'runJobNow',
+    method: 'POST',
+    path: `${QUEUE}/jobs/{job}/run`,
+    summary: 'Ends the delay or the backoff of a waiting job.',
+    inPath: { queue: nameInPath, job: nameInPath },
+    answer: JobMoved,
+    async handle(call) {
+      const { job } = call.path;
+      const queue = await queueOf(call, call.path.queue);
+      if (await queue.runNow(job)) return { id: job };
+      const state = (await queue.get(job))?.state;
+      if (state === undefined) throw noJob(job);
+      throw invalidArgument(
+        `the job ${JSON.stringify(job)} is ${state === 'dead' ? 'dead: retry it instead' : 'running'}`,
+      );
     },
   }),
   jsonRoute({
@@ -243,6 +306,16 @@ export const QUEUE_ROUTES: readonly Route[] = [
             timeZone: z.string().optional(),
             nextRunMs: count.optional(),
             lastRunMs: count.optional(),
+            overdueMs: z.number().optional().describe('For how long the next run has been due, if it is.'),
+            lastEnd: z
+              .object({
+                outcome: z.enum(['done', 'retrying', 'dead']),
+                runMs: count,
+                endedAtMs: count,
+                error: z.string().optional(),
+              })
+              .optional()
+              .describe('How the last attempt of any of its runs has ended.'),
           }),
         ),
       }),
@@ -250,13 +323,15 @@ export const QUEUE_ROUTES: readonly Route[] = [
     async handle(call) {
       const all = await (await queueOf(call, call.path.queue)).schedules();
       return {
-        schedules: all.map(({ name, everyMs, cron, timeZone, nextRunMs, lastRunMs }) => ({
+        schedules: all.map(({ name, everyMs, cron, timeZone, nextRunMs, lastRunMs, overdueMs, lastEnd }) => ({
           name,
           everyMs,
           cron,
           timeZone,
           nextRunMs,
           lastRunMs,
+          overdueMs,
+          lastEnd,
         })),
       };
     },

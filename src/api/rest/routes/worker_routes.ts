@@ -1,14 +1,15 @@
 /**
- * REST routes through which a program in any language adds jobs, claims them and reports their results.
+ * REST routes through which a program in any language adds jobs, claims them and reports their results,
+ * and the stored rules that bind it.
  *
- * Invariant: a payload passes through as text, so numbers keep all their digits.
+ * Invariant: a payload passes through as text, unless `plain` unwraps it, so numbers keep all their digits.
  */
 import * as z from 'zod';
+import { plainView } from '../../../client/plain_view.ts';
 import { checkValue } from '../../../client/requests/operations.ts';
-import { encodeTuple } from '../../../client/requests/tuples.ts';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
-import { storedKey } from '../../../kv/model/keyspace.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import {
   isOwnId,
   isValidId,
@@ -30,9 +31,12 @@ import {
   type WorkResponse,
 } from '../../../wire/queue/work_codec.ts';
 import { sendBody } from '../../http/body_writer.ts';
+import { prefixOfQueue } from '../../queue_names.ts';
+import { parseRunTime } from '../../run_time.ts';
 import { component, count, flag } from '../routing/components.ts';
 import { jsonBody, jsonDocument } from '../routing/json_body.ts';
 import { duration, nameInPath, pageLimit, wholeNumber } from '../routing/parameters.ts';
+import { storeOf } from '../routing/queue_store.ts';
 import {
   JSON_TYPE,
   jsonRoute,
@@ -42,7 +46,7 @@ import {
   route,
   type Shape,
 } from '../routing/route.ts';
-import { JobMoved, QUEUE, storeOf } from './queue_routes.ts';
+import { JobMoved, QUEUE, queueOf, Rules } from './queue_routes.ts';
 
 const span = (name: string, minMs: number, maxMs = MAX_DURATION_MS) =>
   duration(name, minMs)
@@ -51,7 +55,7 @@ const span = (name: string, minMs: number, maxMs = MAX_DURATION_MS) =>
 const positive = wholeNumber.refine((number) => number >= 1, 'at least 1');
 const ID_RULE = `1 to ${MAX_ID_LENGTH} characters, without control characters`;
 
-/** The options of a queue are not stored, so every call may give them. */
+/** Every call of a worker may give these. The stored rules override them. */
 const RULES = {
   visibility: span('visibility', 1).describe('How long a claim lasts. Default: 30s.'),
   maxAttempts: positive.optional().describe('Claims before a job becomes a dead letter. Default: 5.'),
@@ -82,7 +86,7 @@ function work(call: WorkerCall, changes: JobChange[], limit = 0, waitMs = 0): Pr
       isWaiting = false;
     };
   };
-  const prefix = storedKey(encodeTuple(['queue', call.path.queue]));
+  const prefix = prefixOfQueue(call.path.queue);
   return api.service.work(
     { ...singleCall(api.ports.random), isRetry: false, stops: false, prefix, limit, waitMs, rules, changes },
     { ...call.options, onLeaving },
@@ -93,7 +97,10 @@ function changeRoute<Query extends Shape>(
   verb: JobAction['type'],
   summary: string,
   extra: { readonly query: Query; readonly bytes?: string },
-  actionOf: (query: ParsedParams<Query> & ParsedParams<typeof RULES>, body: Uint8Array) => JobAction,
+  actionOf: (
+    query: ParsedParams<Query> & ParsedParams<typeof RULES>,
+    call: WorkerCall,
+  ) => MaybePromise<JobAction>,
 ): Route {
   return jsonRoute({
     operationId: `${verb}Job`,
@@ -107,7 +114,7 @@ function changeRoute<Query extends Shape>(
     answer: JobMoved,
     async handle(call) {
       const [id, { fence }] = [call.path.job, call.query];
-      const action = actionOf(call.query as Parameters<typeof actionOf>[0], call.request.body);
+      const action = await actionOf(call.query as Parameters<typeof actionOf>[0], call);
       if ((await work(call, [{ id, fence, action }])).applied[0]) return { id };
       const message = `job ${JSON.stringify(id)} has no claim with the fence ${fence}: it is finished, or was taken back`;
       throw new KvError('JOB_LOST', message, { details: { id, fence } });
@@ -138,6 +145,15 @@ export const WORKER_ROUTES: readonly Route[] = [
         .describe('A job with this id is added once.'),
       remember: span('remember', 0).describe('Keeps the id taken for this long, even if the job ends.'),
       delay: span('delay', 0).describe('The job cannot be claimed for this long.'),
+      runAt: z
+        .string()
+        .transform((text) => parseRunTime('runAt', text))
+        .optional()
+        .describe('The job cannot be claimed before this time: a date with its zone, or Unix milliseconds.'),
+      replace: flag.describe('Replaces a waiting or dead job with this id.'),
+      runAgain: flag.describe('If a job with this id is running, this one follows it.'),
+      maxAttempts: positive.optional().describe("Overrides the queue's rule for this job."),
+      backoff: span('backoff', 0).describe("Overrides the queue's rule for this job."),
       priority: z
         .string()
         .refine((text) => /^-?\d+$/.test(text) && Math.abs(Number(text)) <= MAX_PRIORITY, '-1000 to 1000')
@@ -148,10 +164,17 @@ export const WORKER_ROUTES: readonly Route[] = [
     bytes: 'The payload, as JSON',
     answer: component(
       'JobAdded',
-      z.object({ id: z.string(), added: z.boolean().describe('False if the id was taken.') }),
+      z.object({
+        id: z.string(),
+        added: z.boolean().describe('False if the id was taken.'),
+        outcome: z
+          .enum(['added', 'kept', 'replaced', 'next'])
+          .describe('`kept`: nothing has changed. `next`: the job follows a running one.'),
+      }),
     ),
     async handle(call) {
-      const { id, remember: rememberMs, delay: delayMs, priority } = call.query;
+      const { id, remember: rememberMs, delay: delayMs, backoff: backoffMs } = call.query;
+      const { priority, runAt, replace, runAgain, maxAttempts } = call.query;
       if (rememberMs !== undefined && id === undefined) throw invalidArgument('remember needs an id');
       checkValue(call.request.body, call.api.limits.maxValueBytes);
       const payload = Buffer.from(await jsonDocument(call.request.body, call.api, call.answer));
@@ -160,8 +183,10 @@ export const WORKER_ROUTES: readonly Route[] = [
         import('../../../layers/queue/enqueue.ts'),
       ]);
       const queue = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
-      const addition = additionOf(queue, payload, { id, rememberMs, delayMs, priority }, call.api.service);
-      return { id: addition.id, added: (await addJobs(queue, [addition])) === 'added' };
+      const options = { id, rememberMs, delayMs, priority, runAt, replace, runAgain, maxAttempts, backoffMs };
+      const addition = additionOf(queue, payload, options, call.api.service);
+      const outcome = await addJobs(queue, [addition]);
+      return { id: addition.id, added: outcome === 'added', outcome };
     },
   }),
   route({
@@ -175,18 +200,21 @@ export const WORKER_ROUTES: readonly Route[] = [
       ...RULES,
       limit: pageLimit(MAX_CALL_JOBS).describe('Default: 1.'),
       wait: span('wait', 0, MAX_WAIT_MS).describe('How long to wait for a job, up to 1m. Default: 0.'),
+      plain: flag.describe('A payload of richCodec() is returned as plain JSON, without its types.'),
     },
     responses: [{ status: 200, description: 'Done', content: { [JSON_TYPE]: ClaimedJobs } }],
     async handle(call) {
-      const { limit = 1, wait = 0 } = call.query;
+      const { limit = 1, wait = 0, plain } = call.query;
       const texts: string[] = [];
       const refusals: JobChange[] = [];
       for (const { id, fence, record, payload } of (await work(call, [], limit, Math.ceil(wait))).jobs) {
         const head = JSON.stringify({ id, fence, attempt: record.attempt }).slice(0, -1);
-        const text = tryDecodeUtf8(payload);
-        if (text !== undefined && parseRecord(payload) !== undefined)
+        const { bytes, damage } = plain ? plainView(payload) : { bytes: payload, damage: undefined };
+        const text = tryDecodeUtf8(bytes);
+        const failure = damage ? { error: shortened(damage.message, MAX_ERROR_LENGTH) } : NOT_JSON;
+        if (damage === undefined && text !== undefined && parseRecord(bytes) !== undefined)
           texts.push(`${head},"payload":${text}}`);
-        else refusals.push({ id, fence, action: { type: 'fail', failure: NOT_JSON, isFinal: true } });
+        else refusals.push({ id, fence, action: { type: 'fail', failure, isFinal: true } });
       }
       if (refusals.length > 0) await work(call, refusals);
       sendBody(
@@ -205,7 +233,7 @@ export const WORKER_ROUTES: readonly Route[] = [
       query: { dead: flag.describe('Makes the job a dead letter at once.') },
       bytes: 'Optional JSON with the strings `error` and `stack`',
     },
-    ({ dead }, body) => {
+    ({ dead }, { request: { body } }) => {
       const { error = 'no reason given', stack } = body.length === 0 ? {} : jsonBody(body, FailureBody);
       const failure = {
         error: shortened(error, MAX_ERROR_LENGTH),
@@ -214,14 +242,61 @@ export const WORKER_ROUTES: readonly Route[] = [
       return { type: 'fail', failure, isFinal: dead === true };
     },
   ),
-  changeRoute('extend', 'Makes a claim last `visibility` from now.', { query: {} }, ({ visibility }) => ({
-    type: 'extend',
-    ms: Math.ceil(visibility ?? DEFAULT_RULES.visibilityMs),
-  })),
+  changeRoute(
+    'extend',
+    'Makes a claim last `visibility` from now. The default is the stored visibility, if there is one.',
+    { query: {} },
+    async ({ visibility }, call) => {
+      const ms = visibility ?? (await (await queueOf(call, call.path.queue)).rules()).visibilityMs;
+      return { type: 'extend', ms: Math.ceil(ms ?? DEFAULT_RULES.visibilityMs) };
+    },
+  ),
   changeRoute(
     'postpone',
     'Gives a claimed job back without using an attempt.',
     { query: { delay: span('delay', 0).describe('The job cannot be claimed for this long. Default: 0.') } },
     ({ delay = 0 }) => ({ type: 'postpone', ms: Math.ceil(delay) }),
   ),
+  jsonRoute({
+    operationId: 'getQueueRules',
+    method: 'GET',
+    path: `${QUEUE}/rules`,
+    summary: 'Returns the stored rules of a queue.',
+    inPath: { queue: nameInPath },
+    answer: Rules,
+    handle: async (call) => (await queueOf(call, call.path.queue)).rules(),
+  }),
+  jsonRoute({
+    operationId: 'setQueueRules',
+    method: 'PUT',
+    isStrict: true,
+    path: `${QUEUE}/rules`,
+    summary: 'Stores rules that bind every worker, in place of those stored before.',
+    inPath: { queue: nameInPath },
+    query: RULES,
+    answer: Rules,
+    async handle(call) {
+      const { visibility: visibilityMs, maxAttempts, backoff: backoffMs, concurrency } = call.query;
+      const rules = { visibilityMs, maxAttempts, backoffMs, concurrency };
+      if (Object.values(rules).every((rule) => rule === undefined))
+        throw invalidArgument(
+          'give visibility, maxAttempts, backoff or concurrency; DELETE removes the rules',
+        );
+      await (await queueOf(call, call.path.queue)).setRules(rules);
+      return rules;
+    },
+  }),
+  jsonRoute({
+    operationId: 'removeQueueRules',
+    method: 'DELETE',
+    isStrict: true,
+    path: `${QUEUE}/rules`,
+    summary: 'Removes the stored rules of a queue.',
+    inPath: { queue: nameInPath },
+    answer: Rules,
+    async handle(call) {
+      await (await queueOf(call, call.path.queue)).setRules({});
+      return {};
+    },
+  }),
 ];
