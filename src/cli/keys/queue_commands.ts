@@ -1,25 +1,65 @@
-/** `kvorum queue`: inspects and manages the queues of `kvorum/queue`. */
+/**
+ * `kvorum queue`: inspects and manages the queues of `kvorum/queue`.
+ *
+ * Invariant: people see the value of a rich payload. Programs get its stored form in `payload`, which `add`
+ * stores unchanged, and its value in `plain`.
+ */
 import type { Command } from 'commander';
+import { countOverdueSchedules } from '../../api/overdue_schedules.ts';
+import { parseRunTime } from '../../api/run_time.ts';
+import { richCodec } from '../../client/rich_codec.ts';
+import { isWrapped, revived, split, wrapped } from '../../client/stored_value.ts';
 import { counted } from '../../foundation/counted.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { queueNames } from '../../layers/queue/reads.ts';
-import { type JobInfo, type JobState, type Queue, queue } from '../../layers/queue.ts';
+import { type JobInfo, type JobState, type Queue, type QueueRules, queue } from '../../layers/queue.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { isConfirmed, standardInput } from '../terminal/input.ts';
 import { EXIT_ABSENT, note, print, printJson, table } from '../terminal/output.ts';
+import { shell } from '../terminal/shell_line.ts';
 
 const NAMES_PER_PAGE = 100;
 const SHOWN_LENGTH = 60;
 
-interface AddFlags {
+const OUTCOME_NOTES = {
+  kept: 'the id is taken, so nothing was added',
+  replaced: 'replaced the job with this id',
+  next: 'the job follows the running one with this id',
+} as const;
+
+type RuleFlags = Partial<Readonly<Record<'visibility' | 'maxAttempts' | 'backoff' | 'concurrency', string>>>;
+interface AddFlags extends Pick<RuleFlags, 'maxAttempts' | 'backoff'> {
   readonly id?: string;
   readonly delay?: string;
+  readonly runAt?: string;
   readonly priority?: string;
+  readonly replace?: boolean;
+  readonly runAgain?: boolean;
 }
 
-const timeOf = (ms: number | undefined): string => (Number.isFinite(ms) ? new Date(ms!).toISOString() : '-');
+/** Has only the rules that are given. */
+function parseRules({ visibility, maxAttempts, backoff, concurrency }: RuleFlags): QueueRules {
+  return {
+    ...(visibility !== undefined && { visibilityMs: parseDurationMs('--visibility', visibility) }),
+    ...(maxAttempts !== undefined && { maxAttempts: positiveInteger('--max-attempts', maxAttempts) }),
+    ...(backoff !== undefined && { backoffMs: parseDurationMs('--backoff', backoff, 0) }),
+    ...(concurrency !== undefined && { concurrency: positiveInteger('--concurrency', concurrency) }),
+  };
+}
+
+function forPrograms(item: { readonly payload: unknown }): object {
+  const { json, types } = split(item.payload);
+  return types === undefined && !isWrapped(json)
+    ? item
+    : { ...item, payload: wrapped(item.payload), plain: json };
+}
+
+const waitText = (ms: number): string => formatDuration(Math.ceil(ms / 1_000) * 1_000);
+const errorText = (error: unknown): string =>
+  error === undefined ? '' : shortened(String(error), SHOWN_LENGTH);
+const timeOf = (ms: number | undefined): string => new Date(ms ?? Number.NaN).toJSON() ?? '-';
 
 function sinceOf(job: JobInfo<unknown>): number {
   return job.state === 'dead' ? job.failedAtMs : job.state === 'active' ? job.claimedUntilMs : job.runAtMs;
@@ -49,7 +89,7 @@ export function addQueueCommands(program: Command): void {
 
   parent
     .command('list')
-    .description('list queues with their counts, and the wait of the oldest ready job')
+    .description('list queues with their counts, and the wait of the oldest ready job or overdue run')
     .argument('[queue...]', 'by default, all')
     .action((given: string[]) =>
       withStore(globals(), async (store) => {
@@ -63,15 +103,18 @@ export function addQueueCommands(program: Command): void {
         for (const name of names) {
           const jobs = queue(store, name);
           const [length, lagMs, paused] = await Promise.all([jobs.length(), jobs.lagMs(), jobs.isPaused()]);
-          queues.push({ name, ...length, lagMs, paused });
+          const overdueSchedules = await countOverdueSchedules(store, name);
+          queues.push({ name, ...length, lagMs, paused, overdueSchedules });
         }
         if (globals().json) return printJson(queues);
         if (queues.length === 0) return note('no queues');
-        const rows = queues.map(({ name, ready, delayed, active, dead, lagMs, paused }) => [
+        const rows = queues.map(({ name, ready, delayed, active, dead, lagMs, paused, overdueSchedules }) => [
           name,
           ...[ready, delayed, active, dead].map(String),
-          ready === 0 ? '-' : formatDuration(Math.ceil(lagMs / 1_000) * 1_000),
-          paused ? 'paused' : '',
+          ready === 0 && lagMs === 0 ? '-' : waitText(lagMs),
+          [paused && 'paused', overdueSchedules > 0 && counted(overdueSchedules, 'overdue schedules')]
+            .filter(Boolean)
+            .join(', '),
         ]);
         print(table([['queue', 'ready', 'delayed', 'active', 'dead', 'oldest', ''], ...rows]));
       }),
@@ -89,7 +132,7 @@ export function addQueueCommands(program: Command): void {
           limit: positiveInteger('--limit', flags.limit),
           cursor: after,
         });
-        if (globals().json) return printJson({ jobs: page.entries, cursor: page.cursor });
+        if (globals().json) return printJson({ jobs: page.entries.map(forPrograms), cursor: page.cursor });
         if (page.entries.length === 0) return note(`no ${state} jobs`);
         const time = { ready: 'since', delayed: 'runs at', active: 'claimed until', dead: 'failed at' }[
           state
@@ -99,12 +142,11 @@ export function addQueueCommands(program: Command): void {
           String(job.attempts),
           String(job.priority),
           timeOf(sinceOf(job)),
-          shortened(JSON.stringify(job.payload) ?? '-', SHOWN_LENGTH),
-          job.state === 'dead' ? shortened(String(job.error), SHOWN_LENGTH) : '',
+          shortened(JSON.stringify(split(job.payload).json) ?? '-', SHOWN_LENGTH),
+          errorText(job.error),
         ]);
-        print(
-          table([['id', 'attempts', 'priority', time, 'payload', state === 'dead' ? 'error' : ''], ...rows]),
-        );
+        const hasErrors = page.entries.some(({ error }) => error !== undefined);
+        print(table([['id', 'attempts', 'priority', time, 'payload', hasErrors ? 'error' : ''], ...rows]));
         if (page.cursor !== undefined) note(`more follow: --cursor ${page.cursor}`);
       }),
     );
@@ -115,7 +157,9 @@ export function addQueueCommands(program: Command): void {
       withQueue(name, async (jobs) => {
         const job = await jobs.get(id);
         if (job === undefined) absent(`no job ${JSON.stringify(id)}`);
-        else printJson(job);
+        else if (globals().json || !(process.stdout.isTTY || shell.line !== undefined))
+          printJson(forPrograms(job));
+        else printJson({ ...job, payload: split(job.payload).json });
       }),
     );
 
@@ -123,20 +167,42 @@ export function addQueueCommands(program: Command): void {
     .argument('[payload]', 'JSON; by default, standard input')
     .option('--id <id>', 'add nothing while a job has this id')
     .option('--delay <duration>', 'hold the job back, such as 10m')
+    .option('--run-at <time>', 'hold the job back until a time, such as 2026-05-01T12:00Z')
+    .option('--replace', 'replace a waiting or dead job with this id')
+    .option('--run-again', 'if a job with this id is running, run this one after it')
+    .option('--max-attempts <count>', "attempts of this job; by default, the queue's")
+    .option('--backoff <duration>', "first retry delay of this job; by default, the queue's")
     .option('--priority <number>', 'from -1000 to 1000; higher runs first')
     .addHelpText('after', `\nExample:\n  kvorum queue add mails '{"to":"ann"}' --id welcome-ann`)
-    .action(async (name: string, text: string | undefined, { id, delay, priority = '0' }: AddFlags) => {
-      const payload = parsePayload(text ?? decodeTextFile(await standardInput()));
+    .action(async (name: string, text: string | undefined, flags: AddFlags) => {
+      const { delay, priority = '0', replace, runAgain } = flags;
+      const json = parsePayload(text ?? decodeTextFile(await standardInput()));
+      const [payload, codec] = isWrapped(json) ? [revived(json), richCodec()] : [json, undefined];
       const delayMs = delay === undefined ? 0 : parseDurationMs('--delay', delay, 0);
-      await withQueue(name, async (jobs) => {
-        const added = await jobs.enqueue(payload, {
-          id,
-          delayMs,
+      const runAt = flags.runAt === undefined ? undefined : parseRunTime('--run-at', flags.runAt);
+      const options = { id: flags.id, delayMs, runAt, replace, runAgain, ...parseRules(flags) };
+      await withStore(globals(), async (store) => {
+        const { id, outcome } = await queue(store, name, codec && { codec }).add(payload, {
+          ...options,
           priority: Number(priority.trim() || Number.NaN),
         });
-        report({ id: added }, added);
+        report({ id, added: outcome === 'added', outcome }, id);
+        if (outcome !== 'added' && !globals().json) note(OUTCOME_NOTES[outcome]);
       });
     });
+
+  command('run', 'end the delay or backoff of a waiting job')
+    .argument('<id>')
+    .action((name: string, id: string) =>
+      withQueue(name, async (jobs) => {
+        if (await jobs.runNow(id)) return report({ id }, 'ready');
+        const state = (await jobs.get(id))?.state;
+        if (state === undefined) return absent(`no job ${JSON.stringify(id)}`);
+        throw invalidArgument(
+          `job ${JSON.stringify(id)} is ${state === 'dead' ? 'dead: use "queue retry"' : 'running'}`,
+        );
+      }),
+    );
 
   command('cancel', 'delete a job that is not running')
     .argument('<id>')
@@ -183,17 +249,49 @@ export function addQueueCommands(program: Command): void {
       }),
     );
 
-  command('schedules', 'list the schedules').action((name: string) =>
+  command('rules', 'show or change the stored rules, which bind every worker')
+    .option('--visibility <duration>', 'how long a claim lasts')
+    .option('--max-attempts <count>', 'claims before a job becomes a dead letter')
+    .option('--backoff <duration>', 'first retry delay, which doubles')
+    .option('--concurrency <count>', 'claims at once among all workers')
+    .option('--reset', 'remove the rules that are not given')
+    .addHelpText('after', '\nExample:\n  kvorum queue rules mails --max-attempts 10 --concurrency 4')
+    .action((name: string, flags: RuleFlags & { readonly reset?: boolean }) => {
+      const given = parseRules(flags);
+      return withQueue(name, async (jobs) => {
+        const rules = { ...(!flags.reset && (await jobs.rules())), ...given };
+        if (flags.reset || Object.keys(given).length > 0) await jobs.setRules(rules);
+        if (globals().json) return printJson(rules);
+        const row = (rule: string, value: number | undefined, format: (value: number) => string) =>
+          value === undefined ? [] : [[rule, format(value)]];
+        const rows = [
+          ...row('visibility', rules.visibilityMs, formatDuration),
+          ...row('max-attempts', rules.maxAttempts, String),
+          ...row('backoff', rules.backoffMs, formatDuration),
+          ...row('concurrency', rules.concurrency, String),
+        ];
+        if (rows.length === 0) note('no stored rules');
+        else print(table([['rule', 'value'], ...rows]));
+      });
+    });
+
+  command('schedules', 'list the schedules, and how their last runs ended').action((name: string) =>
     withQueue(name, async (jobs) => {
       const schedules = await jobs.schedules();
-      if (globals().json) return printJson(schedules);
+      if (globals().json) return printJson(schedules.map(forPrograms));
       if (schedules.length === 0) return note('no schedules');
-      const rows = schedules.map(({ name, everyMs = 0, cron, timeZone = 'UTC', nextRunMs }) => [
-        name,
-        cron === undefined ? `every ${formatDuration(everyMs)}` : `${cron} (${timeZone})`,
-        timeOf(nextRunMs),
-      ]);
-      print(table([['name', 'rule', 'next run'], ...rows]));
+      const rows = schedules.map(
+        ({ name, everyMs = 0, cron, timeZone = 'UTC', nextRunMs, overdueMs, lastEnd }) => [
+          name,
+          cron === undefined ? `every ${formatDuration(everyMs)}` : `${cron} (${timeZone})`,
+          timeOf(nextRunMs),
+          overdueMs === undefined ? '-' : waitText(overdueMs),
+          lastEnd === undefined ? '-' : `${lastEnd.outcome} ${timeOf(lastEnd.endedAtMs)}`,
+          errorText(lastEnd?.error),
+        ],
+      );
+      const hasErrors = schedules.some(({ lastEnd }) => lastEnd?.error !== undefined);
+      print(table([['name', 'rule', 'next run', 'overdue', 'last end', hasErrors ? 'error' : ''], ...rows]));
     }),
   );
 
