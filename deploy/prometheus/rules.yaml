@@ -211,8 +211,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A job of the queue {{ $labels.queue }} in {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
-          description: The queue {{ $labels.queue }} has no workers, or too few for its jobs.
+          summary: A job or scheduled run of the queue {{ $labels.queue }} in {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
+          description: The queue {{ $labels.queue }} has no workers, or too few for its jobs. Its schedules fire only while a worker asks for jobs.
           runbook_url: docs/operations/alerts.md#kvorumqueuestalled
 
   - name: kvorum-backup

@@ -8,9 +8,13 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { stringify } from 'yaml';
+import { queue } from '../../src/layers/queue.ts';
+import { startTestServer } from '../api/conformance/one_server.ts';
+import { makeOverdue } from '../api/overdue_schedule.ts';
 import { requireBinaries } from '../binaries.ts';
 import { temporaryDirectory } from '../end_to_end/processes.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { PROMETHEUS_FOLDER } from './deploy_files.ts';
 
 const MINUTES = 60;
@@ -205,6 +209,35 @@ if (binaries !== undefined) {
       clusters.flatMap((cluster, at) => seriesOf(jobOf(at), cluster)),
       { [`${MINUTES - 1}m`]: firing },
     );
+  });
+
+  test("fires for a real node's queue when its only content is an overdue schedule", async () => {
+    const server = await startTestServer();
+    /** Returns the node's queue metrics as steady series, once they show this many overdue schedules. */
+    const scraped = async (job: string, overdue: number): Promise<object[]> => {
+      let text = '';
+      await until(async () => {
+        text = await (await fetch(`http://${server.tcp}/metrics`)).text();
+        return text.includes(`kvorum_queue_overdue_schedules{queue="billing"} ${overdue}\n`);
+      });
+      assert.is(text.match(/^kvorum_queue_jobs\{.*\} 0$/gm)?.length, 4);
+      return Array.from(text.matchAll(/^(kvorum_queue_\w+)\{(.*)\} (\S+)$/gm), ([, name, labels, value]) => ({
+        series: `${name}{job="${job}", instance="a", ${labels}}`,
+        values: steady(Number(value)),
+      }));
+    };
+    try {
+      const store = server.embedded();
+      await queue(store, 'billing').schedule('nightly', {}, { cron: '0 3 29 2 *' });
+      const onTime = await scraped('kvorum-on-time', 0);
+      await makeOverdue(store, 'billing', 'nightly', 11 * 60_000);
+      checkAlerts([...onTime, ...(await scraped('kvorum-late', 1))], {
+        '4m': [],
+        '6m': [{ labels: '{alertname="KvorumQueueStalled", job="kvorum-late"}', value: 1 }],
+      });
+    } finally {
+      await server.stop();
+    }
   });
 
   test('resolves the corruption and backup gap alerts after a while, even when the archiver moves', () => {

@@ -1,11 +1,14 @@
 /**
- * The depth of each queue and the wait of its oldest job, as the leader reports them.
+ * The depth, lag and attempts of each queue, as the leader reports them.
  *
  * Invariants:
  * - A scrape returns the figures of the last count, and starts the next. An unscraped node counts nothing.
  * - Counting takes at most a tenth of the time, and covers the first `MAX_QUEUES` queues by name.
+ * - Attempts are current, and cover as many of the queues that workers have called. A queue that its workers
+ *   keep empty has no keys, so the count does not find it.
  */
 
+import { queueOfPrefix } from '../../api/queue_names.ts';
 import { ServiceChannel } from '../../api/service_channel.ts';
 import { createStore } from '../../client/store.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
@@ -13,6 +16,7 @@ import type { Metrics } from '../../foundation/observability/metrics/registry.ts
 import type { Ports } from '../../foundation/ports.ts';
 import type { QueueLength } from '../../layers/queue/types.ts';
 import type { KvorumNode } from '../../node/node.ts';
+import type { QueueActivity } from '../../node/queues/activity.ts';
 
 const MAX_QUEUES = 100;
 const MAX_NAME_LENGTH = 100;
@@ -22,13 +26,15 @@ interface QueueFigures {
   readonly queue: string;
   readonly length: QueueLength;
   readonly lagMs: number;
+  readonly overdueSchedules: number;
   readonly isPaused: boolean;
 }
 
 async function countQueues(node: KvorumNode, ports: Ports): Promise<QueueFigures[]> {
-  const [{ queue }, { queueNames }] = await Promise.all([
+  const [{ queue }, { queueNames }, { countOverdueSchedules }] = await Promise.all([
     import('../../layers/queue.ts'),
     import('../../layers/queue/reads.ts'),
+    import('../../api/overdue_schedules.ts'),
   ]);
   const { limits } = node.parts.replication.config;
   const channel = new ServiceChannel(node.service);
@@ -38,9 +44,20 @@ async function countQueues(node: KvorumNode, ports: Ports): Promise<QueueFigures
     if (name.length > MAX_NAME_LENGTH) continue;
     const jobs = queue(store, name);
     const [length, lagMs, isPaused] = await Promise.all([jobs.length(), jobs.lagMs(), jobs.isPaused()]);
-    figures.push({ queue: name, length, lagMs, isPaused });
+    const overdueSchedules = await countOverdueSchedules(store, name);
+    figures.push({ queue: name, length, lagMs, overdueSchedules, isPaused });
   }
   return figures;
+}
+
+function activitiesOf(node: KvorumNode): { readonly queue: string; readonly activity: QueueActivity }[] {
+  return [...node.parts.queues.activities]
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .flatMap(([prefix, activity]) => {
+      const queue = queueOfPrefix(Buffer.from(prefix, 'latin1'));
+      return queue === undefined || queue.length > MAX_NAME_LENGTH ? [] : [{ queue, activity }];
+    })
+    .slice(0, MAX_QUEUES);
 }
 
 export function addQueueMetrics(metrics: Metrics, node: KvorumNode, ports: Ports, logger: Logger): void {
@@ -66,10 +83,29 @@ export function addQueueMetrics(metrics: Metrics, node: KvorumNode, ports: Ports
       Object.entries(length).map(([state, value]) => ({ labels: { queue, state }, value })),
     ),
   );
-  metrics.gauge('kvorum_queue_oldest_job_seconds', "How long a queue's oldest ready job has waited.", () =>
-    queues().map(({ queue, lagMs }) => ({ labels: { queue }, value: lagMs / 1_000 })),
+  metrics.gauge(
+    'kvorum_queue_oldest_job_seconds',
+    "How long a queue's oldest ready job or overdue run has waited.",
+    () => queues().map(({ queue, lagMs }) => ({ labels: { queue }, value: lagMs / 1_000 })),
   );
   metrics.gauge('kvorum_queue_paused', '1 while a queue is paused.', () =>
     queues().map(({ queue, isPaused }) => ({ labels: { queue }, value: Number(isPaused) })),
+  );
+  metrics.gauge('kvorum_queue_overdue_schedules', 'Schedules of a queue whose next run is due.', () =>
+    queues().map(({ queue, overdueSchedules }) => ({ labels: { queue }, value: overdueSchedules })),
+  );
+  const activities = metrics.perScrape(() => activitiesOf(node));
+  metrics.counter('kvorum_queue_attempts_total', 'Attempts that have ended, by result: done or failed.', () =>
+    activities().flatMap(({ queue, activity }) =>
+      Object.entries(activity.attempts).map(([result, value]) => ({ labels: { queue, result }, value })),
+    ),
+  );
+  metrics.histogram('kvorum_queue_wait_seconds', 'Time from when a job is ready until its claim.', () =>
+    activities().map(({ queue, activity }) => ({ labels: { queue }, value: activity.waits })),
+  );
+  metrics.histogram(
+    'kvorum_queue_run_seconds',
+    'Time from a claim until the attempt is done or failed.',
+    () => activities().map(({ queue, activity }) => ({ labels: { queue }, value: activity.runs })),
   );
 }
