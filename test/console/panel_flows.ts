@@ -8,6 +8,7 @@ import { richCodec } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { leaseText } from '../../src/wire/commands/lease_codec.ts';
+import { makeOverdue } from '../api/overdue_schedule.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
 import { eventually } from '../waiting.ts';
 import type { Flow } from './browser.ts';
@@ -194,6 +195,45 @@ export const PANEL_FLOWS: readonly Flow[] = [
       await hit('Resume');
       await confirm('Resume');
       assert.not.ok(await jobs.isPaused());
+    },
+  },
+  {
+    title: 'shows rates, errors, rules and overdue schedules, and runs a waiting job now',
+    async run({ page, go, see, check }, { store }) {
+      const { follow, hit, confirm } = keyboardOf(page);
+      const jobs = queue(store, 'billing', { codec: richCodec() });
+      await jobs.setRules({ visibilityMs: HOUR_MS, maxAttempts: 8, backoffMs: HOUR_MS, concurrency: 4 });
+      for (const name of ['audit', 'cleanup']) await jobs.schedule(name, {}, { everyMs: 24 * HOUR_MS });
+      await jobs.schedule('nightly', {}, { cron: '0 3 29 2 *', timeZone: 'Europe/Oslo' });
+      for (const name of ['audit', 'cleanup']) await makeOverdue(store, 'billing', name, 1_000);
+      await (await jobs.claim())!.ack();
+      await (await jobs.claim())!.fail(new Error('the archive is read-only'));
+      const charge = { customer: 'annika', due: new Date(0), cents: 1999n, tags: new Set(['eu']) };
+      await jobs.enqueue(charge, { id: 'charge-17', maxAttempts: 3 });
+      await (await jobs.claim())!.fail(new Error(`card declined ${MARKUP}`));
+      await makeOverdue(store, 'billing', 'nightly', 2.5 * HOUR_MS);
+      await queue(store, 'drained').enqueue(1);
+      await (await queue(store, 'drained').claim())!.ack();
+      await go('queues');
+      await page
+        .getByRole('row', { name: /^billing 0 2 0 0 2 h 30 min 1 schedule 1 2 card declined </ })
+        .waitFor();
+      await page.getByRole('row', { name: 'drained 0 0 0 0 – – 1 0 –' }).waitFor();
+      await check('queues incident');
+      await follow('billing');
+      await see('visibility 1 h, 8 attempts, backoff 1 h, concurrency 4');
+      await see('{"customer":"annika","due":"1970-01-01T00:00:00.000Z","cents":"1999","tags":["eu"]}');
+      await page.getByRole('row', { name: /annika.*card declined.* 1 of 3 / }).waitFor();
+      await see('overdue by 2 h 30 min');
+      assert.match(
+        (await page.locator('main tbody tr').allTextContents()).join('\n'),
+        /^nightly.*\ncleanup.*retrying the archive is read-only.*\naudit.*done.*\n.*cleanup@/,
+      );
+      await check('queue incident');
+      await hit('Run now charge-17');
+      await confirm('Run now');
+      await see('Ready 1');
+      assert.is((await jobs.get('charge-17'))?.state, 'ready');
     },
   },
   {

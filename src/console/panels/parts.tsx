@@ -164,9 +164,9 @@ export function usePages<Cursor>(label: string) {
 }
 
 /** Pages through rows that are already loaded. */
-export function useRows<Row>(label: string, all: readonly Row[] | undefined) {
+export function useRows<Row>(label: string, all: readonly Row[] | undefined, pageRows = PAGE_ROWS) {
   const { cursor = 0, pager, reset } = usePages<number>(label);
-  const end = cursor + PAGE_ROWS;
+  const end = cursor + pageRows;
   const isPastEnd = all !== undefined && cursor > 0 && cursor >= all.length;
   useEffect(() => void (isPastEnd && reset()), [isPastEnd]);
   return { rows: all?.slice(cursor, end), pager: all && pager(end < all.length ? end : undefined) };

@@ -1,4 +1,4 @@
-/** The view of the job queues: their counts, and the jobs and schedules of one. */
+/** The view of the job queues: their counts and rates, and the rules, schedules and jobs of one. */
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { counted, formatCount, formatRelative, formatSpan, formatTime } from '../format.ts';
 import { href, type ViewProps } from '../hooks.tsx';
@@ -6,6 +6,7 @@ import { rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Heading, Table } from '../ui/controls.tsx';
 import { formatJson } from '../value_formats.ts';
 import {
+  Figure,
   Finder,
   ItemHeading,
   nameText,
@@ -15,6 +16,7 @@ import {
   pathOf,
   type Question,
   Section,
+  UNKNOWN,
   useCurrent,
   usePages,
   useQuestion,
@@ -23,6 +25,8 @@ import {
 
 /** Counting a long queue takes a while. */
 const POLL_MS = 5_000;
+/** Few, so that the jobs below them stay in view. */
+const SCHEDULE_ROWS = 5;
 const STATES = [
   ['ready', 'Ready'],
   ['delayed', 'Delayed'],
@@ -31,20 +35,42 @@ const STATES = [
 ] as const;
 
 type State = (typeof STATES)[number][0];
-type Counts = { readonly name: string; readonly paused?: true } & Readonly<Record<State, number>>;
+interface Activity {
+  readonly lastMinute: Readonly<Record<'done' | 'failed', number>>;
+  readonly newestFailure?: { readonly id: string; readonly error: string; readonly atMs: number };
+}
+interface Counts extends Readonly<Record<State | 'lagMs' | 'overdueSchedules', number>> {
+  readonly name: string;
+  readonly paused?: true;
+  /** Absent if the leader does not report it. */
+  readonly activity?: Activity;
+}
+interface QueuePage {
+  readonly queues: readonly Counts[];
+  readonly emptyQueues?: readonly Pick<Counts, 'name' | 'activity'>[];
+  readonly cursor?: string;
+}
+type Rules = Partial<Readonly<Record<'visibilityMs' | 'maxAttempts' | 'backoffMs' | 'concurrency', number>>>;
 interface Job extends Partial<Readonly<Record<'runAtMs' | 'claimedUntilMs' | 'failedAtMs', number>>> {
   readonly id: string;
   readonly attempts: number;
+  readonly maxAttempts?: number;
   readonly priority: number;
   readonly payload: string;
   readonly error?: string;
   readonly stack?: string;
   readonly cause?: string;
 }
-interface Schedule extends Partial<Readonly<Record<'everyMs' | 'nextRunMs' | 'lastRunMs', number>>> {
+interface Schedule
+  extends Partial<Readonly<Record<'everyMs' | 'nextRunMs' | 'lastRunMs' | 'overdueMs', number>>> {
   readonly name: string;
   readonly cron?: string;
   readonly timeZone?: string;
+  readonly lastEnd?: {
+    readonly outcome: keyof typeof END_TONES;
+    readonly endedAtMs: number;
+    readonly error?: string;
+  };
 }
 
 /** The title of each state's time, and what it says without jobs. */
@@ -54,14 +80,34 @@ const TEXTS = {
   active: ['Claim ends', 'No job is running.'],
   dead: ['Failed', 'No job has used up its attempts.'],
 } as const;
+/** The method, the path around the job's id, and the effect. */
 const MOVES = {
-  Retry: ['POST', 'dead', 'A worker will run the job again, with no attempts used.'],
-  Delete: ['DELETE', 'dead', 'The job and its payload are removed for good.'],
-  Cancel: ['DELETE', 'jobs', 'The job and its payload are removed for good, and it does not run.'],
+  Retry: ['POST', 'dead', ['retry'], 'A worker will run the job again, with no attempts used.'],
+  'Run now': ['POST', 'jobs', ['run'], 'The job stops waiting, and the next free worker runs it.'],
+  Delete: ['DELETE', 'dead', [], 'The job and its payload are removed for good.'],
+  Cancel: ['DELETE', 'jobs', [], 'The job and its payload are removed for good, and it does not run.'],
 } as const;
+const VERBS = { ready: ['Cancel'], delayed: ['Run now', 'Cancel'], dead: ['Retry', 'Delete'] } as const;
+const END_TONES = { done: 'good', retrying: 'warn', dead: 'bad' } as const;
+const NO_JOBS = { ready: 0, delayed: 0, active: 0, dead: 0, lagMs: 0, overdueSchedules: 0 };
+
+const spanText = (ms: number): string => (ms < 1_000 ? `${ms} ms` : formatSpan(ms));
+const lagText = (ms: number): string => (ms > 0 ? formatSpan(ms) : UNKNOWN);
+const rateText = (activity: Activity | undefined, result: 'done' | 'failed'): string =>
+  activity ? formatCount(activity.lastMinute[result]) : UNKNOWN;
 
 const when = (ms: number | undefined) =>
   ms ? <span title={formatTime(ms)}>{formatRelative(ms)}</span> : '–';
+
+const NewestError = ({ activity }: { readonly activity: Activity | undefined }) =>
+  activity?.newestFailure ? (
+    <span class="dated">
+      <OneLine text={activity.newestFailure.error} />{' '}
+      <span class="muted">{when(activity.newestFailure.atMs)}</span>
+    </span>
+  ) : (
+    <span>{UNKNOWN}</span>
+  );
 
 const Details = ({ id, payload, error, stack = error, cause }: Job) => (
   <div class="stack">
@@ -75,10 +121,16 @@ function QueueList() {
   const { cursor, pager } = usePages<string>('queues');
   const query = { limit: PAGE_ROWS, cursor };
   const { data, error } = useCurrent(
-    (signal) => rest<{ queues: Counts[]; cursor?: string }>('GET', 'queues', { query, signal }),
+    (signal) => rest<QueuePage>('GET', 'queues', { query, signal }),
     [cursor],
     POLL_MS,
   );
+  // A busy queue keeps its row, whether or not it is empty at the moment.
+  const rows =
+    data &&
+    [...data.queues, ...(data.emptyQueues ?? []).map((queue) => ({ ...NO_JOBS, ...queue }))].sort((a, b) =>
+      a.name < b.name ? -1 : 1,
+    );
   const columns: Column<Counts>[] = [
     {
       title: 'Queue',
@@ -103,6 +155,16 @@ function QueueList() {
           ),
       }),
     ),
+    { title: 'Lag', kind: 'number', cell: ({ lagMs }) => lagText(lagMs) },
+    {
+      title: 'Overdue',
+      kind: 'number',
+      cell: ({ overdueSchedules: count }) =>
+        count > 0 ? <Badge tone="bad">{counted(count, 'schedule')}</Badge> : UNKNOWN,
+    },
+    { title: 'Done/min', kind: 'number', cell: ({ activity }) => rateText(activity, 'done') },
+    { title: 'Failed/min', kind: 'number', cell: ({ activity }) => rateText(activity, 'failed') },
+    { title: 'Newest error', kind: 'text', cell: ({ activity }) => <NewestError activity={activity} /> },
   ];
   return (
     <>
@@ -117,7 +179,7 @@ function QueueList() {
       <Table
         label="Queues"
         columns={columns}
-        rows={data?.queues}
+        rows={rows}
         id={({ name }) => name}
         empty={
           cursor
@@ -150,15 +212,14 @@ function Jobs({ name, state, changes, ask }: JobsProps) {
   );
   useEffect(() => void (data && reload()), [changes]);
   const button = (verb: keyof typeof MOVES, job: Job) => {
-    const [method, section, effect] = MOVES[verb];
+    const [method, section, end, effect] = MOVES[verb];
     const isDanger = method === 'DELETE';
     const question = {
-      title: `${verb} this job?`,
+      title: verb === 'Run now' ? 'Run this job now?' : `${verb} this job?`,
       action: verb === 'Cancel' ? 'Cancel job' : verb,
       isDanger,
       children: [<OneLine key="payload" text={job.payload} />, <p key="effect">{effect}</p>],
-      onSubmit: async () =>
-        rest(method, pathOf('queues', name, section, job.id, ...(isDanger ? [] : ['retry']))),
+      onSubmit: async () => rest(method, pathOf('queues', name, section, job.id, ...end)),
     };
     return (
       <Button
@@ -185,10 +246,10 @@ function Jobs({ name, state, changes, ask }: JobsProps) {
         </Button>
       ),
     },
-    state === 'dead' && {
-      title: 'Error',
+    data?.jobs.some(({ error }) => error !== undefined) === true && {
+      title: state === 'dead' ? 'Error' : 'Last error',
       kind: 'text',
-      cell: ({ error }) => <OneLine text={String(error)} />,
+      cell: ({ error }) => <OneLine text={String(error ?? '')} />,
     },
     {
       title: 'Job',
@@ -204,7 +265,11 @@ function Jobs({ name, state, changes, ask }: JobsProps) {
       kind: 'number',
       cell: ({ priority }) => priority,
     },
-    { title: 'Attempts', kind: 'number', cell: ({ attempts }) => attempts },
+    {
+      title: 'Attempts',
+      kind: 'number',
+      cell: ({ attempts, maxAttempts }) => (maxAttempts ? `${attempts} of ${maxAttempts}` : attempts),
+    },
     {
       title: TEXTS[state][0],
       kind: 'number',
@@ -213,8 +278,7 @@ function Jobs({ name, state, changes, ask }: JobsProps) {
     state !== 'active' && {
       title: 'Actions',
       kind: 'actions',
-      cell: (job) =>
-        state === 'dead' ? [button('Retry', job), button('Delete', job)] : button('Cancel', job),
+      cell: (job) => VERBS[state].map((verb) => button(verb, job)),
     },
   ];
   return (
@@ -239,23 +303,45 @@ function Schedules({ name }: { readonly name: string }) {
     [],
     POLL_MS,
   );
-  const { rows, pager } = useRows('schedules', data?.schedules);
+  const rank = ({ overdueMs, lastEnd }: Schedule): number =>
+    overdueMs ? 0 : lastEnd?.error === undefined ? 2 : 1;
+  const sorted = data && [...data.schedules].sort((a, b) => rank(a) - rank(b));
+  const { rows, pager } = useRows('schedules', sorted, SCHEDULE_ROWS);
   const columns: Column<Schedule>[] = [
-    { title: 'Schedule', kind: 'text', cell: ({ name }) => <OneLine text={nameText(name)} /> },
+    { title: 'Schedule', kind: 'brief', cell: ({ name }) => <OneLine text={nameText(name)} /> },
     {
       title: 'Rule',
-      kind: 'text',
+      kind: 'brief',
       cell: ({ cron, timeZone = 'UTC', everyMs = 0 }) =>
         cron ? (
-          <span>
+          <span title={`${cron} (${timeZone})`}>
             <code>{cron}</code> <span class="muted">({timeZone})</span>
           </span>
         ) : (
-          `every ${everyMs < 1_000 ? `${everyMs} ms` : formatSpan(everyMs)}`
+          <span>every {spanText(everyMs)}</span>
+        ),
+    },
+    {
+      title: 'Last result',
+      kind: 'text',
+      cell: ({ lastEnd }) =>
+        lastEnd ? (
+          <span class="dated">
+            <Badge tone={END_TONES[lastEnd.outcome]}>{lastEnd.outcome}</Badge>{' '}
+            {lastEnd.error !== undefined && <OneLine text={lastEnd.error} />}{' '}
+            <span class="muted">{when(lastEnd.endedAtMs)}</span>
+          </span>
+        ) : (
+          UNKNOWN
         ),
     },
     { title: 'Last run', kind: 'number', cell: ({ lastRunMs }) => when(lastRunMs) },
-    { title: 'Next run', kind: 'number', cell: ({ nextRunMs }) => when(nextRunMs) },
+    {
+      title: 'Next run',
+      kind: 'number',
+      cell: ({ nextRunMs, overdueMs }) =>
+        overdueMs ? <Badge tone="bad">overdue by {formatSpan(overdueMs)}</Badge> : when(nextRunMs),
+    },
   ];
   if (!rows?.length) return <ErrorLine error={error} />;
   return (
@@ -266,9 +352,32 @@ function Schedules({ name }: { readonly name: string }) {
   );
 }
 
+function rulesText({ visibilityMs, maxAttempts, backoffMs, concurrency }: Rules): string {
+  const parts = [
+    visibilityMs !== undefined && `visibility ${spanText(visibilityMs)}`,
+    maxAttempts !== undefined && counted(maxAttempts, 'attempt'),
+    backoffMs !== undefined && `backoff ${spanText(backoffMs)}`,
+    concurrency !== undefined && `concurrency ${formatCount(concurrency)}`,
+  ];
+  return parts.filter(Boolean).join(', ') || 'none, so each worker uses its own';
+}
+
+const Summary = ({ lagMs, activity, rules }: Counts & { readonly rules: Rules }) => (
+  <dl class="card summary">
+    <Figure label="Lag">{lagText(lagMs)}</Figure>
+    <Figure label="Done/min">{rateText(activity, 'done')}</Figure>
+    <Figure label="Failed/min">{rateText(activity, 'failed')}</Figure>
+    <Figure label="Stored rules">{rulesText(rules)}</Figure>
+    <Figure label="Newest error">
+      <NewestError activity={activity} />
+    </Figure>
+  </dl>
+);
+
 function OneQueue({ name }: { readonly name: string }) {
   const { data, error, reload } = useCurrent(
-    (signal) => rest<Counts>('GET', pathOf('queues', name), { query: { limit: 1 }, signal }),
+    (signal) =>
+      rest<Counts & { rules: Rules }>('GET', pathOf('queues', name), { query: { limit: 1 }, signal }),
     [],
     POLL_MS,
   );
@@ -321,20 +430,23 @@ function OneQueue({ name }: { readonly name: string }) {
       <Problem error={error}>You may not read the keys of this queue.</Problem>
       {data && (
         <>
-          <div class="states">
-            {STATES.map(([one, title]) => (
-              <Button
-                key={one}
-                class={one === 'dead' && data.dead > 0 ? 'alarming' : undefined}
-                aria-pressed={one === state}
-                onClick={() => setState(one)}
-              >
-                {title} <strong class="amount">{formatCount(data[one])}</strong>
-              </Button>
-            ))}
-          </div>
-          <Jobs key={state} {...{ name, state, changes, ask }} />
+          <Summary {...data} />
           <Schedules name={name} />
+          <Section title="Jobs">
+            <div class="states">
+              {STATES.map(([one, title]) => (
+                <Button
+                  key={one}
+                  class={one === 'dead' && data.dead > 0 ? 'alarming' : undefined}
+                  aria-pressed={one === state}
+                  onClick={() => setState(one)}
+                >
+                  {title} <strong class="amount">{formatCount(data[one])}</strong>
+                </Button>
+              ))}
+            </div>
+            <Jobs key={state} {...{ name, state, changes, ask }} />
+          </Section>
         </>
       )}
       {dialog}
