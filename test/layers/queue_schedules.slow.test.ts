@@ -154,15 +154,13 @@ test('shows an overdue run as lag, and remembers how the last run has ended', as
 
 /** Writes schedules as release 0.4.0 and an import do, without the keys that order them. */
 const putRaw = (store: Awaited<ReturnType<typeof open>>, count: number, record: object) =>
-  store
-    .withCodec(jsonCodec())
-    .batch(
-      Array.from({ length: count }, (_, at) => ({
-        type: 'put',
-        key: ['queue', 'jobs', 'schedule', `raw${at}`],
-        value: { ...record, payload: 'raw' },
-      })),
-    );
+  store.withCodec(jsonCodec()).batch(
+    Array.from({ length: count }, (_, at) => ({
+      type: 'put',
+      key: ['queue', 'jobs', 'schedule', `raw${at}`],
+      value: { ...record, payload: 'raw' },
+    })),
+  );
 
 test('reads only the due schedule to fire it', async () => {
   await using lab = await storeWithClock();
