@@ -19,7 +19,6 @@ export async function countOverdueSchedules(store: Store, queue: string): Promis
       ),
     ),
   );
-  if (counts.every((count) => count === 0)) return 0;
   const checked = await view.transaction((tx) => dueRuns(tx, now, MAX_CHECKED_KEYS));
   return counts.reduce((sum, count) => sum + Math.max(0, count - MAX_CHECKED_KEYS), checked.length);
 }

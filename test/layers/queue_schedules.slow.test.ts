@@ -162,6 +162,15 @@ const putRaw = (store: Awaited<ReturnType<typeof open>>, count: number, record: 
     })),
   );
 
+test('shows the lag of a schedule that no worker has seen since an earlier release wrote it', async () => {
+  await using lab = await storeWithClock();
+  await putRaw(lab.store, 2, { everyMs: HOUR, nextRunMs: Date.now() + HOUR });
+  assert.is(await lab.jobs.lagMs(), 0);
+  await lab.step(3 * HOUR);
+  assert.is(Math.round((await lab.jobs.lagMs()) / HOUR), 2);
+  assert.is((await lab.jobs.peek()).length, 2);
+});
+
 test('reads only the due schedule to fire it', async () => {
   await using lab = await storeWithClock();
   const { store, step, jobs } = lab;

@@ -15,13 +15,14 @@ import {
   partsOfPlace,
   partsOfText,
   placeOfParts,
+  type Range,
   readyPlaceOf,
   storeMsOf,
   timeText,
 } from '../../wire/queue/job_keys.ts';
 import { placeAfterTimeout } from '../../wire/queue/job_moves.ts';
 import { notesOf, rulesOf } from '../../wire/queue/job_notes.ts';
-import { duePartsOf, runIdOf, scheduleOf } from '../../wire/queue/schedule_rule.ts';
+import { clockOf, runIdOf, scheduleOf } from '../../wire/queue/schedule_rule.ts';
 import type { QueueLink } from './link.ts';
 import { boundsOf, KEYS, type Reader, rangesOf } from './reads.ts';
 import type { WaitingJob } from './types.ts';
@@ -32,6 +33,8 @@ const MAX_READ_CLAIMS = 10_000;
 const MAX_READ_RUNS = 1_000;
 /** An earlier release leaves a stale `due` key when it changes a schedule. */
 const MAX_STALE_RUNS = 16;
+/** It writes no `due` key either, and the leader adds them only once a worker calls. */
+const MAX_UNORDERED_SCHEDULES = 64;
 
 interface Candidate {
   readonly place: Place;
@@ -55,32 +58,30 @@ async function lapsedClaims(tx: Reader, now: Clocks) {
     .filter(({ record }) => Number(record.until) <= now.storeMs);
 }
 
-/** Returns the schedules that are due, the earliest of each clock first. */
-export async function dueRuns(
-  tx: Reader,
-  now: Clocks,
-  limit: number,
-): Promise<(Candidate & { name: string })[]> {
-  const runs: (Candidate & { name: string })[] = [];
-  for (const clock of ['storeMs', 'wallMs'] as const) {
-    const range = { start: KEYS.due(clock).start, end: KEYS.due(clock, timeText(now[clock] + 1)).start };
-    const { entries } = await tx.range({ ...boundsOf(range), limit, keysOnly: true });
-    const keys = entries.map(({ key }) => partsOfText(key));
-    const records = await tx.getMany(keys.map((parts) => ['schedule', parts.at(-1)!]));
-    for (const [at, parts] of keys.entries()) {
-      const [name, record] = [parts.at(-1)!, scheduleOf(records[at])];
-      if (record === undefined || duePartsOf(name, record)?.join() !== parts.join()) continue;
-      const { nextRunMs: dueMs = 0, priority = 0, payload } = record;
-      const place = {
-        id: runIdOf(name, dueMs),
-        section: 'ready',
-        atMs: storeMsOf(dueMs, clock, now),
-        priority,
-      } as const;
-      runs.push({ name, place, attempts: 0, payload });
-    }
-  }
-  return runs;
+/** Returns the names of the schedules that may be due, the earliest of each clock first. */
+async function dueNames(tx: Reader, now: Clocks, limit: number): Promise<Set<string>> {
+  const namesIn = async (range: Range, limit: number): Promise<string[]> =>
+    (await tx.range({ ...boundsOf(range), limit, keysOnly: true })).entries.map(
+      ({ key }) => partsOfText(key).at(-1)!,
+    );
+  if ((await namesIn(KEYS.range('due'), 1)).length === 0)
+    return new Set(await namesIn(KEYS.range('schedule'), MAX_UNORDERED_SCHEDULES));
+  const dueBy = (clock: keyof Clocks): Promise<string[]> =>
+    namesIn({ start: KEYS.due(clock).start, end: KEYS.due(clock, timeText(now[clock] + 1)).start }, limit);
+  return new Set([...(await dueBy('storeMs')), ...(await dueBy('wallMs'))]);
+}
+
+/** Returns the runs that are due, of up to `limit` schedules of each clock. */
+export async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<Candidate[]> {
+  const names = [...(await dueNames(tx, now, limit))];
+  const records = await tx.getMany(names.map((name) => ['schedule', name]));
+  return names.flatMap((name, at) => {
+    const record = scheduleOf(records[at]);
+    if (record?.nextRunMs === undefined || record.nextRunMs > now[clockOf(record)]) return [];
+    const { nextRunMs: dueMs, priority = 0, payload } = record;
+    const atMs = storeMsOf(dueMs, clockOf(record), now);
+    return [{ place: { id: runIdOf(name, dueMs), section: 'ready', atMs, priority }, attempts: 0, payload }];
+  });
 }
 
 /** Reads the first job of each priority, so the number of waiting jobs does not matter. */

@@ -36,7 +36,7 @@ export const KEYS = new QueueKeys(new Uint8Array(0));
 export const boundsOf = ({ start, end }: Range) => ({ gte: start, lt: end });
 const idOf = ({ key }: Entry): string => partsOfText(key).at(-1)!;
 
-/** In key order. While the clocks differ, the ranges of ready and delayed jobs overlap, and need `hasState`. */
+/** In key order. While the clocks differ, the ready and delayed ranges overlap, and need `hasState`. */
 export function rangesOf(state: JobState, { storeMs, wallMs }: Clocks): Range[] {
   if (state === 'ready')
     return [KEYS.range('delayed', '', timeText(Math.max(storeMs, wallMs) + 1)), KEYS.range('ready')];

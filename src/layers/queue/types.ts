@@ -186,7 +186,7 @@ export interface Queue<T> {
   /** Returns undefined if the job has been acknowledged, or never existed. */
   get(id: string): Promise<JobInfo<T> | undefined>;
   list(options: ListOptions): Promise<Page<JobInfo<T>>>;
-  /** Deletes a job and frees its id. Returns false if there is none, or it is running; then none follows it. */
+  /** Deletes a job and frees its id. Returns false if there is none, or it runs; then none follows it. */
   cancel(id: string): Promise<boolean>;
   /** Ends the delay or the backoff of a job. Returns false unless the job waits. */
   runNow(id: string): Promise<boolean>;

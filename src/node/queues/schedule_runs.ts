@@ -2,7 +2,7 @@
  * Fires the schedules of a queue in the order of their `due` keys, and keeps those keys right.
  *
  * Invariant: a `due` key is only a hint, because earlier releases and imports write a schedule without it. So
- * every schedule is checked once by each dispatcher, whenever it is written, and when the wall clock goes back.
+ * every schedule is checked once by each dispatcher, when it is written, and when the wall clock goes back.
  */
 import { keyAfter } from '../../foundation/record.ts';
 import {

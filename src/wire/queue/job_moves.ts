@@ -331,8 +331,8 @@ export class JobMoves {
 }
 
 /**
- * Returns where a job waits after its claim has run out, or undefined if it dies. One such claim is usual in a
- * deployment, so it raises no suspicion.
+ * Returns where a job waits after its claim has run out, or undefined if it dies. One such claim is usual in
+ * a deployment, so it raises no suspicion.
  */
 export function placeAfterTimeout(
   id: string,

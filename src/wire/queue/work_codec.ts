@@ -42,11 +42,11 @@ export interface WorkRequest {
   readonly worker: string;
   readonly sequence: number;
   /**
-   * The fences of the claims that the worker holds. It does not take those back, and the leader gives back any
-   * other claim of its earlier calls. Only a worker that makes one call at a time names them.
+   * The fences of the claims that the worker holds. It does not take those back, and the leader gives back
+   * any other claim of its earlier calls. Only a worker that makes one call at a time names them.
    */
   readonly held?: readonly number[] | undefined;
-  /** Stands in for `held` with release 0.4.0: the worker may hold the claims of its calls from this one on. */
+  /** Stands in for `held` with release 0.4.0: the worker may hold claims from this call on. */
   readonly heldFrom: number;
   /** The client repeats the call. The leader returns the jobs that an earlier attempt has claimed. */
   readonly isRetry: boolean;

@@ -141,6 +141,8 @@ for (const route of ROUTES)
       if (route.path.startsWith('/v1/queues')) continue;
       // It has no collection either. layers/collection_tools.slow.test.ts writes to one.
       if (name === 'keepIndexes') continue;
+      // Nor has it a rich value. cli/rich_values.slow.test.ts reads and writes one.
+      if (name === 'plain' || name === 'keepTypes') continue;
       if (name === 'wait') {
         assert.match(await observed(route, { wait: '0' }), /^TIMEOUT/);
         continue;
