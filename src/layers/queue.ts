@@ -8,6 +8,7 @@ import { isRich } from '../client/codecs.ts';
 import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/internals.ts';
 import type { KnownOptions } from '../client/requests/known_options.ts';
 import { invalidArgument } from '../foundation/errors.ts';
+import { isObject } from '../foundation/is_object.ts';
 import { isValidId } from '../wire/queue/job_keys.ts';
 import { DEFAULT_RULES, rulesOf, type StoredRules } from '../wire/queue/job_notes.ts';
 import * as admin from './queue/admin.ts';
@@ -100,8 +101,10 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
       const one = addition(payload, given);
       return { id: one.id, outcome: await addJobs(link, [one]) };
     },
-    async enqueueMany(jobs) {
+    async enqueueMany(jobs, ...more: unknown[]) {
       core.checkOpen();
+      if (isObject(more[0]) && Object.keys(more[0]).length > 0)
+        throw invalidArgument('enqueueMany has no second argument: give the options with each job');
       if (!Array.isArray(jobs) || !jobs.every((job) => Object(job).payload !== undefined))
         throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
       const additions = jobs.map((job) => {

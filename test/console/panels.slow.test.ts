@@ -135,6 +135,7 @@ test('shows every cell and button of a row when the screen is a phone', () =>
       for (const [route, text] of Object.entries({ leases: 'Revoke', 'queues?queue=q': 'refused' })) {
         await go(route);
         await see(text);
+        await page.locator('.scrolls:has(button)').first().waitFor();
         const overflow = `(({ scrollWidth, clientWidth }) => scrollWidth - clientWidth)(
           document.querySelector('.scrolls:has(button)'))`;
         assert.is(await page.evaluate(overflow), 0, route);

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { jsonCodec, open } from '../../src/index.ts';
 import { type Queue, queue } from '../../src/layers/queue.ts';
+import { QueueStore } from '../../src/node/queues/queue_store.ts';
 import { test } from '../suite.ts';
 import { drain, intercept } from './queue_lab.ts';
 
@@ -56,6 +57,17 @@ test('counts a changed interval from the start of the present one', async () => 
     counts.push((await drain(lab.jobs)).length);
   }
   assert.equal(counts, [0, 0, 1, 0, 0, 0, 1, 0, 1, 0, 0, 0]);
+});
+
+test('runs a schedule that two releases keep turning from a pattern into an interval', async () => {
+  await using lab = await storeWithClock();
+  const counts: number[] = [];
+  for (let hour = 0; hour < 12; hour++) {
+    await lab.jobs.schedule('sweep', '', hour % 2 === 0 ? { cron: '0 */4 * * *' } : { everyMs: 4 * HOUR });
+    await lab.step(HOUR + 1_000);
+    counts.push((await drain(lab.jobs)).length);
+  }
+  assert.equal(counts, [0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 1]);
 });
 
 test('does not repeat a run that fires while its schedule is being changed', async () => {
@@ -169,6 +181,24 @@ test('shows the lag of a schedule that no worker has seen since an earlier relea
   await lab.step(3 * HOUR);
   assert.is(Math.round((await lab.jobs.lagMs()) / HOUR), 2);
   assert.is((await lab.jobs.peek()).length, 2);
+});
+
+test('fires a schedule that an earlier release writes at the moment of its run', async () => {
+  await using lab = await storeWithClock();
+  const { store, step, jobs } = lab;
+  const [raw, key] = [store.withCodec(jsonCodec()), ['queue', 'jobs', 'schedule', 'bill']];
+  await jobs.schedule('bill', '', { everyMs: HOUR });
+  await step(HOUR + 1_000);
+  const { commit } = QueueStore.prototype;
+  QueueStore.prototype.commit = async function (batch, addsJobs) {
+    if (addsJobs && batch.moves.length > 0) {
+      QueueStore.prototype.commit = commit;
+      await raw.put(key, await raw.get(key));
+    }
+    return commit.call(this, batch, addsJobs);
+  };
+  assert.equal([...(await runs(jobs)), ...(await runs(jobs))], ['01:30']);
+  assert.is(QueueStore.prototype.commit, commit);
 });
 
 test('reads only the due schedule to fire it', async () => {

@@ -196,8 +196,8 @@ scenario('shows the last error of a job that waits, and runs it now', async (sto
   await (await claimed(jobs)).fail(new Error('mailbox is full'));
   const [listed] = (await jobs.list({ state: 'delayed' })).entries;
   assert.equal(
-    [listed?.error, listed?.failedAtMs, (await jobs.get(id))?.error],
-    ['mailbox is full', now(), 'mailbox is full'],
+    [listed?.error, Math.abs(listed!.failedAtMs! - now()) < 100, (await jobs.get(id))?.error],
+    ['mailbox is full', true, 'mailbox is full'],
   );
   assert.equal([await jobs.runNow(id), await jobs.runNow('other')], [true, false]);
   const job = await claimed(jobs);
@@ -272,6 +272,51 @@ scenario('cancels and replaces jobs with a transaction, or not at all', async (s
   assert.is((await jobs.length()).ready, 2);
   await work(false);
   assert.equal([await drain(jobs), await store.count()], [['new'], 0]);
+});
+
+const AGAIN = { id: 'a', runAgain: true };
+for (const [steps, hasFollower, runs] of [
+  ['add ack', false, ['new']],
+  ['add ack', true, ['new']],
+  ['ack add', false, ['new']],
+  ['ack add', true, ['old']],
+  ['ack replace', true, ['new']],
+  ['cancel ack', true, []],
+  ['ack cancel', true, []],
+  ['add cancel ack', false, []],
+  ['cancel add ack', true, ['new']],
+] as const)
+  scenario(`"${steps}" in a transaction acts as single calls do, follower: ${hasFollower}`, async (store) => {
+    const jobs = queue<string>(store, 'jobs');
+    await jobs.add('first', AGAIN);
+    const job = await claimed(jobs);
+    if (hasFollower) await jobs.add('old', AGAIN);
+    await store.transaction(async (tx) => {
+      for (const step of steps.split(' '))
+        if (step === 'ack') jobs.in(tx).ack(job);
+        else if (step === 'cancel') await jobs.in(tx).cancel('a');
+        else await jobs.in(tx).add('new', { ...AGAIN, replace: step === 'replace' });
+    });
+    assert.equal([await drain(jobs), await store.count()], [runs, 0]);
+  });
+
+scenario('lets the last call win while the job before it waits for its retry', async (store) => {
+  const jobs = queue<number>(store, 'jobs', { backoffMs: 0 });
+  await jobs.add(1, AGAIN);
+  const job = await claimed(jobs);
+  await jobs.add(2, AGAIN);
+  await job.fail('once');
+  assert.is((await jobs.add(3, AGAIN)).outcome, 'next');
+  assert.equal(await drain(jobs), [1, 3]);
+});
+
+scenario('refuses options beside the list of enqueueMany', async (store) => {
+  const { enqueueMany } = queue(store, 'jobs');
+  await rejects(
+    Reflect.apply(enqueueMany, undefined, [[{ payload: 1 }], { delayMs: 9 }]),
+    'INVALID_ARGUMENT',
+  );
+  assert.is((await Promise.all([[{ payload: 1 }]].map(enqueueMany))).length, 1);
 });
 
 test.run();

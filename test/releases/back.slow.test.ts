@@ -124,7 +124,9 @@ test("release 0.4.0 and this one read each other's rich values, indexes, marks, 
     const { store, users, jobs } = await openWith(reading, path);
     for (const found of [await users.findOne('pair', ['ANN', ann.born]), await users.findOne('lower', 'ann')])
       assert.equal([found?.id, found?.value], [['shop', 1], ann]);
-    assert.equal(await jobs.schedules(), schedules);
+    // Release 0.4.0 also returns the fields of a record that it does not know.
+    const known = (all: object[]) => all.map((one) => ({ ...one, reachedMs: 0, gaps: 0 }));
+    assert.equal(known(await jobs.schedules()), known(schedules));
     const job = await jobs.claim({ waitMs: 30_000 });
     assert.equal([job?.id, job?.payload], ['urgent', ann]);
     await store.close();

@@ -210,7 +210,9 @@ export function addQueueCommands(program: Command): void {
       withQueue(name, async (jobs) => {
         if (await jobs.cancel(id)) return report({ id }, 'cancelled');
         if ((await jobs.get(id)) === undefined) return absent(`no job ${JSON.stringify(id)}`);
-        throw invalidArgument(`job ${JSON.stringify(id)} is running, and was not cancelled`);
+        throw invalidArgument(
+          `job ${JSON.stringify(id)} is running, and was not cancelled; no job follows it now`,
+        );
       }),
     );
 

@@ -16,6 +16,7 @@ import {
   MAX_STACK_LENGTH,
   singleCall,
 } from '../../wire/queue/work_codec.ts';
+import { defer } from './enqueue.ts';
 import { type Change, LONG_POLL_MS, type QueueLink, type WorkResult } from './link.ts';
 import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './options.ts';
 import type { ClaimOptions, FailOptions, Job } from './types.ts';
@@ -185,12 +186,17 @@ export class Claim {
   joinTransaction(tx: TransactionInternals): void {
     const { id, queue } = this;
     const { moves, keys, time } = queue;
+    const written = hasOwnId(id) ? tx.writes.find(keys.key(['again', id])) : undefined;
     tx.write(moves.ack(this.#plain, time.now()));
     if (hasOwnId(id))
-      tx.beforeCommit(async () => {
+      defer(tx, async () => {
         const name = runOfId(id)?.name;
         const [again, schedule] = await Promise.all([
-          tx.stored(keys.key(['again', id])),
+          written === undefined
+            ? tx.stored(keys.key(['again', id]))
+            : written.type === 'put'
+              ? written
+              : undefined,
           name === undefined ? undefined : tx.read(keys.key(['schedule', name])),
         ]);
         if (again === undefined && schedule === undefined) return () => undefined;

@@ -27,7 +27,7 @@ export interface Addition {
   readonly asNext: (() => PutOp) | undefined;
 }
 
-/** The additions of each transaction that wait for its commit. */
+/** The writes of each transaction that wait for its commit. */
 const deferred = new WeakMap<TransactionInternals, Set<() => Promise<() => void>>>();
 
 /**
@@ -122,7 +122,10 @@ export async function addNow(queue: QueueLink, tx: Reader, addition: Addition): 
   }
   const entry = payload && readsState(addition) ? await locate(tx, id) : undefined;
   const state = entry && partsOfText(entry.key);
-  if (state?.[0] === 'active' && asNext !== undefined) {
+  // A job that waits for its retry keeps the one that follows it.
+  const isFollowed = async (): Promise<boolean> =>
+    !replaces && state?.[0] !== 'dead' && (await attempt.read(queue.keys.key(['again', id]))) !== undefined;
+  if (state !== undefined && asNext !== undefined && (state[0] === 'active' || (await isFollowed()))) {
     // The claim's end compares this key, and this transaction the claim.
     attempt.write([asNext()]);
     return 'next';
@@ -139,7 +142,7 @@ export function addInTransaction(queue: QueueLink, tx: TransactionInternals, add
   const needsTime = isTimed && !queue.time.isSynced;
   if (!hasOwnId && !needsTime) return tx.write(writes());
   const keys = hasOwnId ? queue.moves.isFree(id).map(({ key }) => key) : [];
-  const step = async (): Promise<() => void> => {
+  defer(tx, async () => {
     const [records] = await Promise.all([
       Promise.all(keys.map((key) => tx.stored(key))),
       needsTime && queue.time.sync(),
@@ -147,13 +150,17 @@ export function addInTransaction(queue: QueueLink, tx: TransactionInternals, add
     return () => {
       if (keys.every((key, at) => !tx.exists(key, records[at]))) tx.write(writes());
     };
-  };
+  });
+}
+
+/** Runs a step as `beforeCommit` does, or earlier if a call of a queue reads. */
+export function defer(tx: TransactionInternals, step: () => Promise<() => void>): void {
   const steps = deferred.get(tx) ?? new Set();
   deferred.set(tx, steps.add(step));
   tx.beforeCommit(async () => (steps.has(step) ? step() : () => undefined));
 }
 
-/** Lets a read of a transaction see the jobs that it has enqueued. */
+/** Lets a read of a transaction see the jobs that it has enqueued, and those that follow its acknowledgements. */
 export async function writeDeferred(tx: TransactionInternals): Promise<void> {
   const steps = [...(deferred.get(tx) ?? [])];
   deferred.get(tx)?.clear();

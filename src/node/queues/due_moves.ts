@@ -138,7 +138,7 @@ export class DueMoves {
         ? this.#takeBack(batch, now, takers)
         : section === 'delayed'
           ? this.#promote(batch, clock, boundMs, now)
-          : this.schedules.fire(batch, clock, boundMs, now));
+          : this.schedules.fire(batch, clock, boundMs, now, (dueMs) => lower(task, dueMs)));
       await this.#store.commit(batch, section === 'due');
       lower(task, nextMs);
       return nextMs;

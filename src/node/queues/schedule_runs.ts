@@ -103,8 +103,17 @@ export class ScheduleRuns {
     batch.add(name, when([moves.unchanged(parts, modRevision)], writes));
   }
 
-  /** Adds the runs that are due by one clock, and returns when the next one is. */
-  async fire(batch: Batch, clock: ClockName, fromMs: number, now: Clocks): Promise<number> {
+  /**
+   * Adds the runs that are due by one clock, and returns when the next one is.
+   * @param onMissed Gets the time of a run whose schedule was written meanwhile, and may still be due.
+   */
+  async fire(
+    batch: Batch,
+    clock: ClockName,
+    fromMs: number,
+    now: Clocks,
+    onMissed: (dueMs: number) => void,
+  ): Promise<number> {
     const store = this.#store;
     const { moves } = store;
     for await (const { parts } of store.entries(store.keys.due(clock, timeText(fromMs)))) {
@@ -116,7 +125,10 @@ export class ScheduleRuns {
       const writes = (isCurrent && (await this.#run(name, record!, dueMs, clock, now))) || [
         moves.remove(parts),
       ];
-      batch.add(name, when([moves.unchanged(['schedule', name], entry?.modRevision ?? 0)], writes));
+      const move = when([moves.unchanged(['schedule', name], entry?.modRevision ?? 0)], writes);
+      batch.add(name, move, (isDone) => {
+        if (!isDone) onMissed(dueMs);
+      });
     }
     return Number.POSITIVE_INFINITY;
   }

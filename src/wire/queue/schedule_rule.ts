@@ -227,8 +227,10 @@ export function nextRunUnder(rule: ScheduleRule, old: ScheduleRecord | undefined
   if (old?.nextRunMs === undefined) return firstMs;
   const leftMs = old.nextRunMs - now[clockOf(old)];
   if (leftMs <= 0) return nowMs + leftMs;
+  if (everyMs === undefined) return firstMs;
   const oldMs = intervalOf(old);
-  return everyMs === undefined || oldMs === undefined
-    ? firstMs
-    : Math.max(nowMs, old.nextRunMs - oldMs + everyMs);
+  if (oldMs !== undefined) return Math.max(nowMs, old.nextRunMs - oldMs + everyMs);
+  // A pattern's present interval began with its last run. Without one, its first run stays.
+  const restMs = old.lastRunMs === undefined ? leftMs : old.lastRunMs + everyMs - now.wallMs;
+  return Math.min(firstMs, nowMs + Math.max(0, restMs));
 }

@@ -58,6 +58,17 @@ test('REST shows the last error of a waiting job, and runs it now', async () => 
   await rest.post('queues/q/jobs/b/run', undefined, 404);
 });
 
+test('REST takes dead from the body of a failure, and retries only the job that is named', async () => {
+  for (const id of ['a', 'b']) {
+    await add(`id=${id}`);
+    const [{ fence }] = (await rest.post('queues/q/claims')).jobs;
+    await rest.post(`queues/q/jobs/${id}/fail?fence=${fence}`, { error: 'no', dead: true });
+  }
+  assert.equal(await rest.post('queues/q/retry?id=a'), { retried: 1 });
+  assert.equal(await rest.post('queues/q/retry?id=a'), { retried: 0 });
+  assert.is((await listed('dead')).length, 1);
+});
+
 test('REST reports what became of a job when its id is taken', async () => {
   const jobs = queue(store, 'q');
   assert.equal(await add('id=a&runAt=2100-01-01T01:00+01:00'), { id: 'a', added: true, outcome: 'added' });

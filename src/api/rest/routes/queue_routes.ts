@@ -268,7 +268,9 @@ export const QUEUE_ROUTES: readonly Route[] = [
       const queue = await queueOf(call, call.path.queue);
       if (await queue.cancel(job)) return { id: job };
       if ((await queue.get(job)) === undefined) throw noJob(job);
-      throw invalidArgument(`the job ${JSON.stringify(job)} is running, and was not cancelled`);
+      throw invalidArgument(
+        `the job ${JSON.stringify(job)} is running, and was not cancelled; no job follows it now`,
+      );
     },
   }),
   jsonRoute({
@@ -344,8 +346,12 @@ export const QUEUE_ROUTES: readonly Route[] = [
     path: `${QUEUE}/retry`,
     summary: 'Makes every dead job ready again, in batches.',
     inPath: { queue: nameInPath },
+    query: { id: z.string().optional().describe('Retries only this job.') },
     answer: component('Retried', z.object({ retried: count })),
-    handle: async (call) => ({ retried: await (await queueOf(call, call.path.queue)).retryAllDead() }),
+    async handle(call) {
+      const [queue, { id }] = [await queueOf(call, call.path.queue), call.query];
+      return { retried: id === undefined ? await queue.retryAllDead() : Number(await queue.retryDead(id)) };
+    },
   }),
   deadJobRoute('retryDead', 'POST', '/retry', 'Makes a dead job ready again, with no attempts used.'),
   deadJobRoute('deleteDead', 'DELETE', '', 'Deletes a dead job and its payload.'),

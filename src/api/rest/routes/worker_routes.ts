@@ -63,7 +63,11 @@ const RULES = {
   concurrency: pageLimit(MAX_CONCURRENCY).describe('Claims at once among all workers. Default: no limit.'),
 };
 const CLAIMED = { ...RULES, fence: positive.describe('The fence of the claim.').meta({ example: 42 }) };
-const FailureBody = z.object({ error: z.string().optional(), stack: z.string().optional() });
+const FailureBody = z.object({
+  error: z.string().optional(),
+  stack: z.string().optional(),
+  dead: z.unknown().optional(),
+});
 
 interface WorkerCall extends Omit<RoutedRequest, 'path'> {
   readonly path: { readonly queue: string };
@@ -231,10 +235,14 @@ export const WORKER_ROUTES: readonly Route[] = [
     'Schedules a retry of a claimed job, or makes it a dead letter.',
     {
       query: { dead: flag.describe('Makes the job a dead letter at once.') },
-      bytes: 'Optional JSON with the strings `error` and `stack`',
+      bytes: 'Optional JSON with the strings `error` and `stack`, and `dead`',
     },
-    ({ dead }, { request: { body } }) => {
-      const { error = 'no reason given', stack } = body.length === 0 ? {} : jsonBody(body, FailureBody);
+    (query, { request: { body } }) => {
+      const {
+        error = 'no reason given',
+        stack,
+        dead = query.dead,
+      } = body.length === 0 ? {} : jsonBody(body, FailureBody);
       const failure = {
         error: shortened(error, MAX_ERROR_LENGTH),
         stack: stack && shortened(stack, MAX_STACK_LENGTH),
