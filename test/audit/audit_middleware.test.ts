@@ -12,6 +12,7 @@ import {
   withRecordedWatches,
 } from '../../src/security/audit/audit_middleware.ts';
 import { bytesToAuditText, toAuditText } from '../../src/security/audit/audit_text.ts';
+import { MAX_LINE_BYTES } from '../../src/security/audit/chain.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { certificateUser } from '../../src/service/certificate_user.ts';
 import type { Identity } from '../../src/service/identity.ts';
@@ -304,6 +305,32 @@ test('writes the audit record after the response, but before any later call and 
   assert.equal(revisions(), [1, 2, 3, 4]);
   for (const run of later) run();
   assert.is(log.texts.length, 4);
+});
+
+test('says which jobs a worker has finished and how, within the length of a line', () => {
+  const { log, middleware } = setup();
+  const report = (changes: object[], applied: boolean[]) => {
+    middleware.end(call('work', { prefix: key('q'), changes }), 1, undefined, { applied, jobs: [] });
+    return log.last;
+  };
+  const failure = { error: SECRET };
+  const actions = [
+    { type: 'ack' },
+    { type: 'extend', ms: 1 },
+    { type: 'fail', failure, isFinal: false },
+    { type: 'fail', failure, isFinal: true },
+    { type: 'postpone', ms: 1 },
+  ];
+  const changes = actions.map((action, at) => ({ id: `"${at}`, action }));
+  assert.equal(report(changes, [true, true, false, true, true]).jobs, [
+    { id: '"0', how: 'ack' },
+    { id: '"2', how: 'fail', lost: true },
+    { id: '"3', how: 'dead' },
+    { id: '"4', how: 'postpone' },
+  ]);
+  assert.not.match(log.texts.join(), SECRET);
+  const { jobs, more } = report(Array(256).fill({ id: '"'.repeat(256), action: actions[0] }), []);
+  assert.ok(jobs.length > 16 && jobs.length + more === 256 && log.texts.at(-1)!.length < MAX_LINE_BYTES);
 });
 
 test.run();

@@ -129,11 +129,24 @@ served(
     const mails = queue(client, 'mails');
     await mails.enqueue(1, { delayMs: 1 });
     await (await claimed(mails)).ack();
-    const waiting = rejects(mails.claim({ waitMs: 9_000 }), 'PERMISSION_DENIED');
+    const waiting = rejects(mails.claim({ waitMs: 60_000 }), 'PERMISSION_DENIED');
     await sleep(200);
     await auth.deleteRole('mailers');
-    await queue(store, 'mails').enqueue('secret');
     await waiting;
+
+    // The job and the revocation are written together, so the leader may claim before it learns of that.
+    const jobs = queue(store, 'mails');
+    for (const isJobFirst of [true, false]) {
+      await auth.addRole('mailers');
+      await auth.grant('mailers', 'readwrite', { prefix: encodeTuple(['queue', 'mails']) });
+      await auth.grantRole('worker', 'mailers');
+      const denied = rejects(mails.claim({ waitMs: 9_000 }), 'PERMISSION_DENIED');
+      await sleep(200);
+      const writes = [() => jobs.enqueue('secret'), () => auth.deleteRole('mailers')];
+      await Promise.all([...(isJobFirst ? writes : writes.reverse()).map((write) => write()), denied]);
+      const { entries } = await jobs.list({ state: 'ready' });
+      assert.equal([entries.map(({ attempts }) => attempts), await jobs.clear()], [[0], 1]);
+    }
   },
 );
 

@@ -80,7 +80,7 @@ interface KvServiceOptions {
   readonly watches: Watches;
   readonly maintenance: MaintenanceService;
   readonly logPages: LogPages;
-  readonly queues: Pick<Service, 'work' | 'queueActivity'>;
+  readonly queues: Pick<Service, 'work' | 'queueActivity'> & { endForbidden(): void };
   readonly repair: Repair;
   readonly onRemoved: () => void;
 }
@@ -118,7 +118,10 @@ export class KvService implements LocalService {
     this.range = (request, call) => ranges.range(request, call);
     this.rangePage = (request, call) => readRangePage(reads, request, call);
     const authWatches = new AuthWatches(gate, barrier);
-    gate.auth.onChange = () => authWatches.endForbidden(options.watches.open);
+    gate.auth.onChange = () => {
+      authWatches.endForbidden(options.watches.open);
+      options.queues.endForbidden();
+    };
     if (jwt !== undefined) jwt.onKeysChanged = gate.auth.onChange;
     this.leases = new NodeLeaseService(replicator, { forwarding, gate, barrier });
     this.quotas = new NodeQuotaService({

@@ -11,7 +11,8 @@
  *     answer := { "queueActivity": [QueueReport, with its prefix in base64] }
  *
  * Invariants:
- * - The node that a client calls checks its rights, before the call and again before it returns jobs.
+ * - The node that a client calls checks its rights: before the call, at each change of rights while it waits,
+ *   and before it returns jobs. A job that it does not return goes back without using an attempt.
  * - No dispatcher and no forwarded call or activity outlasts a change of leader.
  */
 
@@ -22,6 +23,7 @@ import { lazy } from '../../foundation/lazy.ts';
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import type { PlainCommand } from '../../kv/model/command.ts';
+import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, QueueReport } from '../../service/service.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { checkKey } from '../../wire/commands/command_codec.ts';
@@ -31,6 +33,7 @@ import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
 import {
   readWorkRequest,
   readWorkResponse,
+  singleCall,
   stopOf,
   type WorkRequest,
   type WorkResponse,
@@ -48,9 +51,9 @@ import { QueueActivity } from './activity.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
 import { QueueStore } from './queue_store.ts';
 import { EndedCalls } from './turn.ts';
+import { WaitBudget } from './wait_budget.ts';
 
 const MAX_LINGERING = 1_024;
-const MAX_CALLS = 65_536;
 const MAX_ACTIVITIES = 1_024;
 /** A call waits this many election timeouts for a leader. Another node may know one. */
 const LEADER_WAIT_TIMEOUTS = 4;
@@ -76,6 +79,18 @@ const activityAnswerSchema = lazy(() =>
 );
 const base64Of = (bytes: Uint8Array): string => bufferOf(bytes).toString('base64');
 
+/** A worker needs the rights to read and write all keys of its queue. */
+function accessOf({ prefix }: WorkRequest): PlainCommand {
+  const { start: key, end } = new QueueKeys(prefix).all;
+  return { type: 'write', id: NO_WRITE_ID, operation: { type: 'delete', key, end, prevKv: true } };
+}
+
+interface WaitingCall {
+  readonly request: WorkRequest;
+  readonly identity: Identity | undefined;
+  isForbidden: boolean;
+}
+
 interface QueueServiceOptions {
   readonly gate: AuthGate;
   readonly submitter: CommandSubmitter;
@@ -94,7 +109,9 @@ export class QueueService {
   readonly #ended = new EndedCalls();
   /** Reject the forwarded calls. */
   readonly #forwarded = new Set<(error: KvError) => void>();
-  #calls = 0;
+  /** The calls of this node's clients. */
+  readonly #waiting = new Set<WaitingCall>();
+  readonly #budget = new WaitBudget();
 
   constructor(replicator: Replicator, options: QueueServiceOptions) {
     this.#replicator = replicator;
@@ -104,10 +121,11 @@ export class QueueService {
 
   async work(request: WorkRequest, options?: CallOptions): Promise<WorkResponse> {
     const replicator = this.#replicator;
-    const { gate } = this.#options;
+    const { gate, barrier } = this.#options;
+    const identity = options?.identity;
     checkKey(request.prefix, replicator.config.limits);
     const deadlineMs = replicator.deadline(options);
-    if (gate.auth.enabled) await this.#authorize(request, options);
+    if (gate.auth.enabled) await authorizeWrite(gate, barrier, accessOf(request), identity);
     while (replicator.raft.leader === 0) {
       const endMs = replicator.readyLoop.leaderSeenMs + LEADER_WAIT_TIMEOUTS * replicator.electionTimeoutMs;
       await replicator.waiters.until(
@@ -116,30 +134,58 @@ export class QueueService {
         noLeaderError,
       );
     }
-    const answer = this.#route(request, deadlineMs);
-    const stop = (): void =>
-      void this.#route(stopOf(request), replicator.deadline()).catch((error: unknown) =>
-        replicator.logger.debug('failed to end the wait of a worker that has left', { error }),
-      );
-    const unsubscribe = request.waitMs > 0 ? options?.onLeaving?.(stop) : undefined;
-    const response = await (unsubscribe === undefined ? answer : answer.finally(unsubscribe));
-    if (gate.auth.enabled && response.jobs.length > 0)
-      await this.#authorize(request, options).catch((error: unknown) => {
-        throw error instanceof KvError ? maybeApplied(error) : error;
-      });
-    return response;
+    const call: WaitingCall = { request, identity, isForbidden: false };
+    const answer = this.#route(request, deadlineMs, identity?.user);
+    const response = await (request.waitMs > 0 ? this.#whileWaiting(call, answer, options) : answer);
+    if (!gate.auth.enabled || (response.jobs.length === 0 && !call.isForbidden)) return response;
+    try {
+      await authorizeWrite(gate, barrier, accessOf(request), identity);
+      return response;
+    } catch (error) {
+      if (response.jobs.length === 0) throw error;
+      await this.#giveBack(request, response);
+      throw error instanceof KvError ? maybeApplied(error) : error;
+    }
   }
 
-  /** Requires the rights to read and write all keys of the queue. */
-  async #authorize({ prefix }: WorkRequest, options: CallOptions | undefined): Promise<void> {
-    const { gate, barrier } = this.#options;
-    const { start: key, end } = new QueueKeys(prefix).all;
-    const access: PlainCommand = {
-      type: 'write',
-      id: NO_WRITE_ID,
-      operation: { type: 'delete', key, end, prevKv: true },
-    };
-    await authorizeWrite(gate, barrier, access, options?.identity);
+  #whileWaiting(
+    call: WaitingCall,
+    answer: Promise<WorkResponse>,
+    options: CallOptions | undefined,
+  ): Promise<WorkResponse> {
+    const unsubscribe = options?.onLeaving?.(() => this.#stop(call.request));
+    this.#waiting.add(call);
+    return answer.finally(() => {
+      this.#waiting.delete(call);
+      unsubscribe?.();
+    });
+  }
+
+  /** Call it after every change of users, permissions or signing keys. */
+  endForbidden(): void {
+    for (const call of this.#waiting) {
+      if (call.isForbidden || this.#options.gate.mayAccess(call.identity, accessOf(call.request))) continue;
+      call.isForbidden = true;
+      this.#stop(call.request);
+    }
+  }
+
+  #stop(request: WorkRequest): void {
+    this.#route(stopOf(request), this.#replicator.deadline()).catch((error: unknown) =>
+      this.#replicator.logger.debug('failed to end the wait of a worker', { error }),
+    );
+  }
+
+  /** If this fails, the claims run out. */
+  async #giveBack(request: WorkRequest, { jobs }: WorkResponse): Promise<void> {
+    const { ports, deadline, logger } = this.#replicator;
+    const changes = jobs.map(
+      ({ id, fence }) => ({ id, fence, action: { type: 'postpone', ms: 0 } }) as const,
+    );
+    const call = { ...stopOf(request), ...singleCall(ports.random), stops: false, changes };
+    await this.#route(call, deadline()).catch((error: unknown) =>
+      logger.debug('failed to give back the jobs of a worker without rights', { error }),
+    );
   }
 
   /** Answers a call that a follower has authorized and forwarded. */
@@ -200,19 +246,21 @@ export class QueueService {
     return reports;
   }
 
-  async #route(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
+  /** @param user Without one, a waiting call counts towards the share of its queue. */
+  async #route(request: WorkRequest, deadlineMs: number, user?: string): Promise<WorkResponse> {
     this.#replicator.checkOpen();
-    if (this.#calls >= MAX_CALLS && request.waitMs > 0)
-      throw new KvError('OVERLOADED', `too many workers wait for jobs: the limit is ${MAX_CALLS}`);
+    const release =
+      request.waitMs > 0
+        ? this.#budget.take(user || bufferOf(request.prefix).toString('latin1'), request)
+        : undefined;
     const endMs = deadlineMs + request.waitMs;
-    this.#calls++;
     try {
       const isLeader = this.#replicator.raft.role === 'leader';
       return await (isLeader
         ? this.#dispatcherOf(request).serve(request, endMs)
         : this.#forward(request, endMs));
     } finally {
-      this.#calls--;
+      release?.();
     }
   }
 

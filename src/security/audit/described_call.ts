@@ -5,7 +5,7 @@
  * Invariants:
  * - Fields are selected explicitly, so values, passwords and tokens are never recorded.
  * - Operation names come from a fixed list.
- * - At most `MAX_LISTED` keys and ranges are listed. The rest are counted in `more`.
+ * - At most `MAX_LISTED` keys and ranges are listed, and the jobs that fit a line. `more` counts the rest.
  */
 import type { Command, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
@@ -17,6 +17,7 @@ import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 import { jsonBytes, textField } from './audit_text.ts';
+import { MAX_LINE_BYTES } from './chain.ts';
 
 /**
  * When a call is recorded:
@@ -271,7 +272,25 @@ function quotaFields(prefix: unknown, limits: unknown): string {
 const workFields = ({ prefix, changes }: WorkRequest, answer: unknown): string =>
   quotaFields(prefix, undefined) +
   numberField('changes', changes.length) +
-  numberField('claims', propertyOf(propertyOf(answer, 'jobs'), 'length'));
+  numberField('claims', propertyOf(propertyOf(answer, 'jobs'), 'length')) +
+  resultFields(changes, propertyOf(answer, 'applied'));
+
+/** Lists what a worker has reported for each job, except extensions. A job's error is the user's data. */
+function resultFields(changes: WorkRequest['changes'], applied: unknown): string {
+  const listed: string[] = [];
+  let [bytes, more] = [0, 0];
+  for (const [at, { id, action }] of changes.entries()) {
+    if (action.type === 'extend') continue;
+    const how = action.type === 'fail' && action.isFinal ? 'dead' : action.type;
+    const item = `{"how":"${how}"${textField('id', id)}${propertyOf(applied, at) === false ? ',"lost":true' : ''}}`;
+    bytes += Buffer.byteLength(item) + 1;
+    if (bytes <= MAX_LINE_BYTES / 2) listed.push(item);
+    else more++;
+  }
+  return listed.length === 0
+    ? ''
+    : `,"jobs":[${listed.join()}]${more === 0 ? '' : numberField('more', more)}`;
+}
 
 const MAX_LISTED = 16;
 
