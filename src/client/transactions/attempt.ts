@@ -234,7 +234,9 @@ export class Attempt implements ReadSource, TransactionInternals {
       const merged = this.#merged(page.records, covered, reverse);
       const records = merged.slice(0, limit);
       const isCut = merged.length > limit;
-      this.#readRanges.push(isCut ? upTo(rest, reverse, records.at(-1)) : covered);
+      const read = isCut ? upTo(rest, reverse, records.at(-1)) : covered;
+      // Nobody can change an empty range, and only root may compare one.
+      if (compareKeys(read.start, read.end) < 0) this.#readRanges.push(read);
       if (records.length > 0 || !page.more)
         return { revision: page.revision, records, more: isCut || page.more };
       // The transaction has deleted the whole page, and may have deleted many more.

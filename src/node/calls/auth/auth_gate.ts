@@ -7,7 +7,7 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
-import type { MaybePromise } from '../../../foundation/record.ts';
+import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable, UserPermissions } from '../../../kv/auth/auth.ts';
 import { checkCommandAccess, checkReadAccess } from '../../../kv/auth/auth_check.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
@@ -69,13 +69,13 @@ export class AuthGate {
   }
 
   /**
-   * Authorizes a read of [key, end), or of `key` if there is no `end`.
+   * Authorizes a read of [key, end), or of `key` if there is no `end`. An empty range holds nothing to deny.
    * @throws KvError PERMISSION_DENIED, or the errors of `userOf`
    */
   checkKeys(identity: Identity | undefined, key: Uint8Array, end: Uint8Array | undefined): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
-    if (user === '') return;
+    if (user === '' || (end !== undefined && compareKeys(key, end) >= 0)) return;
     throwIfRefused(checkReadAccess(this.auth.permissionsOf(user), { key, end }));
   }
 
