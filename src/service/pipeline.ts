@@ -34,6 +34,8 @@ export interface ServiceCall {
   readonly caller: Caller | undefined;
   /** The request id and trace context, if any. */
   readonly context?: RequestContext | undefined;
+  /** As in `CallOptions`. */
+  readonly paid?: object[] | undefined;
   /** The call's span, set by the tracing middleware. */
   span?: Span | undefined;
   /** The stage timings of a slow or traced write. Available in `end`, and only on the leader. */
@@ -131,6 +133,10 @@ class Call implements ServiceCall {
 
   get context(): RequestContext | undefined {
     return this.#options?.request;
+  }
+
+  get paid(): object[] | undefined {
+    return this.#options?.paid;
   }
 
   get stages(): WriteStages | undefined {

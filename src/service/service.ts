@@ -91,6 +91,8 @@ export interface CallOptions {
   readonly responseMemory?: ResponseMemory | undefined;
   /** The request id and trace context, if any. */
   readonly request?: RequestContext | undefined;
+  /** The rate limits that the request has paid. The calls that share the list are charged once. */
+  readonly paid?: object[] | undefined;
   /** Tells a waiting call that its client or listener leaves. Returns a function that unsubscribes. */
   readonly onLeaving?: ((listener: () => void) => () => void) | undefined;
   /** For a login: throws if failed logins have locked the caller out since the call began. */

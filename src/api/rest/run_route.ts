@@ -35,6 +35,7 @@ export async function runRoute(
     caller: callerOf(api.name ?? 'rest', head.remote),
     request: head.context,
     identity: api.identity,
+    paid: [],
   };
   const options: CallOptions =
     route.authenticates || api.identity ? base : await callOptionsOf(api.service, head, base);

@@ -50,10 +50,12 @@ export class CallerRateLimiter implements Middleware {
     const address = this.#addresses === undefined ? undefined : call.caller?.address;
     const network = address === undefined ? undefined : addressLimitKey(address);
     const nowMs = call.startedMs;
-    check(this.#users, user, nowMs);
-    check(this.#addresses, network, nowMs);
-    if (user !== undefined) this.#users?.buckets.take(user, nowMs);
-    if (network !== undefined) this.#addresses?.buckets.take(network, nowMs);
+    const { paid } = call;
+    const [users, addresses] = [unpaid(this.#users, paid), unpaid(this.#addresses, paid)];
+    check(users, user, nowMs);
+    check(addresses, network, nowMs);
+    take(users, user, nowMs, paid);
+    take(addresses, network, nowMs, paid);
   }
 }
 
@@ -65,6 +67,15 @@ interface Limit {
 
 const limitOf = (subject: string, perSecond: number): Limit | undefined =>
   perSecond === 0 ? undefined : { subject, perSecond, buckets: new TokenBuckets(perSecond, SECOND) };
+
+const unpaid = (limit: Limit | undefined, paid: readonly object[] | undefined): Limit | undefined =>
+  limit !== undefined && paid?.includes(limit) ? undefined : limit;
+
+function take(limit: Limit | undefined, name: string | undefined, nowMs: number, paid?: object[]): void {
+  if (limit === undefined || name === undefined) return;
+  limit.buckets.take(name, nowMs);
+  paid?.push(limit);
+}
 
 function check(limit: Limit | undefined, name: string | undefined, nowMs: number): void {
   if (limit === undefined || name === undefined) return;

@@ -9,14 +9,18 @@
  * - There is at most one bucket per quota.
  * - An unchanged quota keeps its bucket when other quotas change.
  * - Requests are not inspected if no quota has a rate limit.
+ * - A scan for one key without its value pays only the quotas that hold its whole range. Lists skip from
+ *   prefix to prefix in this way, and one team's rate must not stop them.
  * - A request that will be denied takes no token and learns nothing of a quota.
  */
 
 import { KvError } from '../../foundation/errors.ts';
+import { isObject } from '../../foundation/is_object.ts';
 import type { Clock } from '../../foundation/ports.ts';
+import { compareKeys } from '../../foundation/record.ts';
 import { TokenBucket } from '../../foundation/token_bucket.ts';
 import type { Operation, PlainCommand } from '../../kv/model/command.ts';
-import { USER_SPACE_END } from '../../kv/model/keyspace.ts';
+import { prefixEnd, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import { PrefixIndex } from '../../kv/prefix_index.ts';
 import { formatPrefix, type QuotaState } from '../../kv/quotas.ts';
 import type { Identity } from '../identity.ts';
@@ -34,6 +38,7 @@ export interface RateLimitedCall {
   /** The call's first argument. */
   readonly request: unknown;
   readonly identity?: Identity | undefined;
+  readonly paid?: object[] | undefined;
 }
 
 /** A write, or a read of `key` or of [key, end). */
@@ -62,9 +67,10 @@ export class QuotaRateLimiter {
     const access = accessOf(call);
     if (access === undefined) return;
     const matched = new Set<RateQuota>();
-    if (!('type' in access)) this.#matchKeys(access.key, access.end, matched);
+    if (!('type' in access)) this.#matchRead(access.key, access.end, isSeek(call), matched);
     else if (access.type === 'write') this.#matchOperation(access.operation, matched);
     else if (access.type === 'txn') this.#matchOperation(access, matched);
+    for (const quota of matched) if (call.paid?.includes(quota)) matched.delete(quota);
     if (matched.size === 0 || !this.#mayAccess(call.identity, access)) return;
     const nowMs = this.#clock.monotonicMs();
     for (const { prefix, bucket } of matched) {
@@ -74,6 +80,14 @@ export class QuotaRateLimiter {
       throw new KvError('RATE_LIMITED', message, { details: { retryAfterMs } });
     }
     for (const { bucket } of matched) bucket.tokens--;
+    call.paid?.push(...matched);
+  }
+
+  #matchRead(key: Uint8Array, end: Uint8Array | undefined, isSeek: boolean, matched: Set<RateQuota>): void {
+    this.#matchKeys(key, isSeek ? undefined : end, matched);
+    if (!isSeek || end === undefined) return;
+    for (const quota of matched)
+      if (compareKeys(end, prefixEnd(quota.prefix) ?? USER_SPACE_END) > 0) matched.delete(quota);
   }
 
   #rebuildBuckets(quotas: readonly QuotaState[]): void {
@@ -110,6 +124,9 @@ export class QuotaRateLimiter {
       for (let one = this.#buckets.longestMatch(key); one !== undefined; one = one.parent) matched.add(one);
   }
 }
+
+const isSeek = ({ operation, request }: RateLimitedCall): boolean =>
+  operation === 'scan' && isObject(request) && request['keysOnly'] === true && request['limit'] === 1;
 
 function accessOf(call: RateLimitedCall): Access | undefined {
   const { operation, request } = call;

@@ -186,7 +186,7 @@ test(
 );
 
 test(
-  'returns the part that it has read when the rate limit ends a listing',
+  'charges a listing once, however many scans it takes',
   withNode(
     async (rest, store) => {
       await putAll(
@@ -194,8 +194,7 @@ test(
         Array.from({ length: 1_000 }, (_, i) => `k${i}`),
       );
       const { items, nextBase64 } = await rest.json('tree?limit=1000');
-      assert.ok(items.length < 1_000);
-      assert.is(Buffer.from(nextBase64, 'base64url').toString(), `${items.at(-1).key}\0`);
+      assert.equal([items.length, nextBase64], [1_000, undefined]);
     },
     { rates: { addressRequestsPerSecond: 1 } },
   ),

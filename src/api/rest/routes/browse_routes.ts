@@ -124,7 +124,7 @@ async function walk(
       };
       const read = { level, minRevision, revision: 0, maxBytes: SCAN_BYTES } as const;
       const page = await (async () => service.scan({ ...request, ...read }, options))().catch((error) => {
-        // Starting again would exceed the caller's rate at the same place.
+        // Starting again would meet the same quota's rate at the same place.
         if (examined > 0 && hasCode(error, 'RATE_LIMITED')) return undefined;
         throw error;
       });
@@ -181,7 +181,8 @@ const TREE_ROUTE = jsonRoute({
     const delimiter = Buffer.from(call.query.delimiter ?? '/');
     const listing = await walk(call, call.query, {
       // Most of a page is wasted if it begins a large folder.
-      pageRecords: 32,
+      // A scan for one key is not charged to the quotas of the folders beyond it.
+      pageRecords: call.query.limit === 1 ? 1 : 32,
       keysOnly: true,
       itemOf({ key }) {
         const length = delimiter.length > 0 && folderLength(bufferOf(userKey(key)), from, delimiter);
