@@ -2,6 +2,9 @@
 import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import { storedKey, userKey } from '../kv/model/keyspace.ts';
 
+/** The characters that are shown of a payload. */
+export const MAX_PAYLOAD_LENGTH = 2_000;
+
 export const prefixOfQueue = (name: string): Uint8Array => storedKey(encodeTuple(['queue', name]));
 
 /** Returns undefined for a queue below the prefix of a view, which no route or command can name. */

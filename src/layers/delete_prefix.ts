@@ -56,7 +56,7 @@ async function deleteRecords(store: Store, prefix: AnyKey): Promise<DeletePrefix
       import('./collections/bulk.ts'),
       import('./collections/link.ts'),
       import('./collections/loader.ts'),
-      import('./collections/registry.ts'),
+      import('./collections/registered.ts'),
     ]);
     const link = new Link(core, keys);
     const registry = await link.value(keys.registry, {});

@@ -5,20 +5,22 @@
  * stores unchanged, and its value in `plain`.
  */
 import type { Command } from 'commander';
-import { countOverdueSchedules } from '../../api/overdue_schedules.ts';
+import { figuresOf, figuresOrProblemOf } from '../../api/queue_figures.ts';
 import { parseRunTime } from '../../api/run_time.ts';
 import { richCodec } from '../../client/rich_codec.ts';
 import { isWrapped, revived, split, wrapped } from '../../client/stored_value.ts';
+import type { Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
-import { invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
+import { hasCode, invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import { queueNames } from '../../layers/queue/reads.ts';
 import { type JobInfo, type JobState, type Queue, type QueueRules, queue } from '../../layers/queue.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
 import { isConfirmed, standardInput } from '../terminal/input.ts';
-import { EXIT_ABSENT, note, print, printJson, table } from '../terminal/output.ts';
+import { EXIT_ABSENT, EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
 import { shell } from '../terminal/shell_line.ts';
+import { readableRanges } from './readable_ranges.ts';
 
 const NAMES_PER_PAGE = 100;
 const SHOWN_LENGTH = 60;
@@ -78,6 +80,23 @@ function parsePayload(text: string): unknown {
   }
 }
 
+async function readableQueues(store: Store, options: GlobalOptions): Promise<string[]> {
+  const namesIn = async (within?: Parameters<typeof queueNames>[3]): Promise<string[]> => {
+    const names: string[] = [];
+    for (let after: string | undefined = ''; after !== undefined; ) {
+      const page = await queueNames(store, NAMES_PER_PAGE, after, within);
+      names.push(...page.names);
+      after = page.cursor;
+    }
+    return names;
+  };
+  return namesIn().catch(async (error: unknown) => {
+    const within = hasCode(error, 'PERMISSION_DENIED') && (await readableRanges(store, options));
+    if (!within) throw error;
+    return namesIn(within);
+  });
+}
+
 export function addQueueCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const parent = program.command('queue').description('inspect and manage job queues');
@@ -93,29 +112,24 @@ export function addQueueCommands(program: Command): void {
     .argument('[queue...]', 'by default, all')
     .action((given: string[]) =>
       withStore(globals(), async (store) => {
-        const names = [...given];
-        for (let after: string | undefined = ''; given.length === 0 && after !== undefined; ) {
-          const page = await queueNames(store, NAMES_PER_PAGE, after);
-          names.push(...page.names);
-          after = page.cursor;
-        }
         const queues = [];
-        for (const name of names) {
-          const jobs = queue(store, name);
-          const [length, lagMs, paused] = await Promise.all([jobs.length(), jobs.lagMs(), jobs.isPaused()]);
-          const overdueSchedules = await countOverdueSchedules(store, name);
-          queues.push({ name, ...length, lagMs, paused, overdueSchedules });
-        }
+        for (const name of given.length > 0 ? given : await readableQueues(store, globals()))
+          queues.push(await (given.length === 1 ? figuresOf : figuresOrProblemOf)(store, name));
+        if (queues.some((one) => 'problem' in one)) process.exitCode = EXIT_FAILED;
         if (globals().json) return printJson(queues);
         if (queues.length === 0) return note('no queues');
-        const rows = queues.map(({ name, ready, delayed, active, dead, lagMs, paused, overdueSchedules }) => [
-          name,
-          ...[ready, delayed, active, dead].map(String),
-          ready === 0 && lagMs === 0 ? '-' : waitText(lagMs),
-          [paused && 'paused', overdueSchedules > 0 && counted(overdueSchedules, 'overdue schedules')]
-            .filter(Boolean)
-            .join(', '),
-        ]);
+        const rows = queues.map((one) => {
+          if ('problem' in one) return [one.name, '-', '-', '-', '-', '-', `unreadable: ${one.problem}`];
+          const { name, ready, delayed, active, dead, lagMs, paused, overdueSchedules } = one;
+          return [
+            name,
+            ...[ready, delayed, active, dead].map(String),
+            ready === 0 && lagMs === 0 ? '-' : waitText(lagMs),
+            [paused && 'paused', overdueSchedules > 0 && counted(overdueSchedules, 'overdue schedules')]
+              .filter(Boolean)
+              .join(', '),
+          ];
+        });
         print(table([['queue', 'ready', 'delayed', 'active', 'dead', 'oldest', ''], ...rows]));
       }),
     );

@@ -4,6 +4,7 @@
  */
 import { useState } from 'preact/hooks';
 import { plainView } from '../../client/plain_view.ts';
+import { parseRegistry, type Registered } from '../../layers/collections/registered.ts';
 import {
   escapeKey,
   type Key,
@@ -32,7 +33,7 @@ import {
   useCurrent,
   usePages,
 } from '../panels/parts.tsx';
-import { rest, session } from '../rest.tsx';
+import { hasCode, rest, session } from '../rest.tsx';
 import { Badge, Button, type Column, ErrorLine, Field, Heading, Table } from '../ui/controls.tsx';
 import { beginsWithDate, fieldsOf, partsIn, type Question, spansOf, valueParts } from './records.ts';
 
@@ -50,12 +51,7 @@ interface Stored extends KeyName {
   readonly expiresAtMs?: number;
 }
 
-interface Index {
-  readonly name: string;
-  readonly unique: boolean;
-  readonly computed?: boolean;
-  readonly fields?: readonly string[];
-  readonly state: string;
+interface Index extends Registered {
   /** Some records lack their entries until a program repairs them. */
   readonly hasMarks: boolean;
 }
@@ -64,6 +60,11 @@ interface Index {
 interface Place {
   readonly view: Key;
   readonly part: Key;
+}
+
+interface Listed extends Place {
+  /** The count, or why there is none. */
+  readonly records: number | string;
 }
 
 const nameOf = (part: Key): string => escapeKey(part.slice(1, -1));
@@ -87,15 +88,19 @@ const readOne = async (key: Key, signal: AbortSignal): Promise<Stored | undefine
 /** Skips from collection to collection, among the keys that the user may read. */
 async function readCollections(view: Key, from: Key, signal: AbortSignal) {
   const prefix = `${view}${COLLECTION}\x02`;
-  const found: (Place & { readonly records: number })[] = [];
+  const found: Listed[] = [];
   for (let start = from; ; ) {
     const query = { prefixBase64: btoa(prefix), startBase64: btoa(start), delimiter: '', limit: 1 };
     const [item] = (await rest<Listing>('GET', 'tree', { query, signal })).items;
     if (item === undefined || found.length === PAGE_ROWS) return { found, next: item && start };
     const part = /^.*?\0(?!\xff)/s.exec(keyOf(item).slice(prefix.length - 1))?.[0];
     start = part === undefined ? `${keyOf(item)}\0` : `${view}${COLLECTION}${part}\xff`;
-    if (part !== undefined)
-      found.push({ view, part, records: await countOf(sectionOf({ view, part }, 'record'), signal) });
+    if (part === undefined) continue;
+    const records = await countOf(sectionOf({ view, part }, 'record'), signal).catch((error: unknown) => {
+      if (!hasCode(error, 'RATE_LIMITED')) throw error;
+      return 'at its rate limit';
+    });
+    found.push({ view, part, records });
   }
 }
 
@@ -103,7 +108,7 @@ function CollectionList({ view }: Pick<Place, 'view'>) {
   const { cursor = '', pager } = usePages<Key>('collections');
   const [mistake, setMistake] = useState<unknown>();
   const { data, error } = useCounted((signal) => readCollections(view, cursor, signal), [cursor]);
-  const columns: Column<Place & { readonly records: number }>[] = [
+  const columns: Column<Listed>[] = [
     {
       title: 'Collection',
       cell: (place) => (
@@ -112,7 +117,12 @@ function CollectionList({ view }: Pick<Place, 'view'>) {
         </a>
       ),
     },
-    { title: 'Records', kind: 'number', cell: ({ records }) => formatCount(records) },
+    {
+      title: 'Records',
+      kind: 'number',
+      cell: ({ records }) =>
+        typeof records === 'string' ? <Badge tone="warn">{records}</Badge> : formatCount(records),
+    },
   ];
   const open = (typed: string): void => {
     try {
@@ -141,7 +151,9 @@ function CollectionList({ view }: Pick<Place, 'view'>) {
 }
 
 async function readIndexes(place: Place, signal: AbortSignal): Promise<Index[]> {
-  const registry: Index[] = JSON.parse((await readOne(sectionOf(place, 'indexes'), signal))?.value ?? '[]');
+  const stored = await readOne(sectionOf(place, 'indexes'), signal);
+  const registry = parseRegistry(new TextEncoder().encode(stored?.value ?? '[]'));
+  if (registry === undefined) throw new Error('The key "indexes" of this collection is no list of indexes.');
   const live = registry.filter(({ state }) => state !== 'dropped');
   const flags = await Promise.all(live.map(({ name }) => readOne(sectionOf(place, 'pending', name), signal)));
   return live.map((index, at) => ({ ...index, hasMarks: flags[at] !== undefined }));

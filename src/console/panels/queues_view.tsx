@@ -27,6 +27,7 @@ import {
 const POLL_MS = 5_000;
 /** Few, so that the jobs below them stay in view. */
 const SCHEDULE_ROWS = 5;
+const MAX_SCHEDULES = 1_000;
 const STATES = [
   ['ready', 'Ready'],
   ['delayed', 'Delayed'],
@@ -48,7 +49,12 @@ interface Counts extends Readonly<Record<State | 'lagMs' | 'overdueSchedules', n
 interface QueuePage {
   readonly queues: readonly Counts[];
   readonly emptyQueues?: readonly Pick<Counts, 'name' | 'activity'>[];
+  readonly unreadableQueues?: readonly Unreadable[];
   readonly cursor?: string;
+}
+interface Unreadable {
+  readonly name: string;
+  readonly problem: string;
 }
 type Rules = Partial<Readonly<Record<'visibilityMs' | 'maxAttempts' | 'backoffMs' | 'concurrency', number>>>;
 interface Job extends Partial<Readonly<Record<'runAtMs' | 'claimedUntilMs' | 'failedAtMs', number>>> {
@@ -64,6 +70,7 @@ interface Job extends Partial<Readonly<Record<'runAtMs' | 'claimedUntilMs' | 'fa
 interface Schedule
   extends Partial<Readonly<Record<'everyMs' | 'nextRunMs' | 'lastRunMs' | 'overdueMs', number>>> {
   readonly name: string;
+  readonly damaged?: true;
   readonly cron?: string;
   readonly timeZone?: string;
   readonly lastEnd?: {
@@ -175,14 +182,22 @@ function QueueList() {
           onFind={(queue) => location.assign(href('queues', { queue }))}
         />
       </Heading>
-      <Problem error={error}>You may read only a part of a queue. Open another by its name.</Problem>
+      <ErrorLine error={error} />
+      {data?.unreadableQueues?.map(({ name, problem }) => (
+        <p key={name} class="card" role="status">
+          <a class="key" href={href('queues', { queue: name })}>
+            {nameText(name)}
+          </a>{' '}
+          <Badge tone="bad">unreadable</Badge> {problem}
+        </p>
+      ))}
       <Table
         label="Queues"
         columns={columns}
         rows={rows}
         id={({ name }) => name}
         empty={
-          cursor
+          cursor || data?.unreadableQueues
             ? 'No more queues.'
             : `No queue ${session.caller?.user ? 'that you may read ' : ''}has jobs. Programs add them with kvorum/queue.`
         }
@@ -299,7 +314,11 @@ function Jobs({ name, state, changes, ask }: JobsProps) {
 
 function Schedules({ name }: { readonly name: string }) {
   const { data, error } = useCurrent(
-    (signal) => rest<{ schedules: Schedule[] }>('GET', pathOf('queues', name, 'schedules'), { signal }),
+    (signal) =>
+      rest<{ schedules: Schedule[]; cursor?: string }>('GET', pathOf('queues', name, 'schedules'), {
+        query: { limit: MAX_SCHEDULES },
+        signal,
+      }),
     [],
     POLL_MS,
   );
@@ -312,8 +331,10 @@ function Schedules({ name }: { readonly name: string }) {
     {
       title: 'Rule',
       kind: 'brief',
-      cell: ({ cron, timeZone = 'UTC', everyMs = 0 }) =>
-        cron ? (
+      cell: ({ damaged, cron, timeZone = 'UTC', everyMs = 0 }) =>
+        damaged ? (
+          <Badge tone="bad">damaged</Badge>
+        ) : cron ? (
           <span title={`${cron} (${timeZone})`}>
             <code>{cron}</code> <span class="muted">({timeZone})</span>
           </span>
@@ -348,6 +369,7 @@ function Schedules({ name }: { readonly name: string }) {
     <Section title="Schedules">
       <Table label="Schedules" columns={columns} rows={rows} id={({ name }) => name} empty="" />
       {pager}
+      {data?.cursor && <p class="muted">These are the first {formatCount(MAX_SCHEDULES)} by name.</p>}
     </Section>
   );
 }

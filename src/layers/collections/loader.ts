@@ -16,11 +16,12 @@ import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { check } from './check.ts';
 import { below, bytesOf, type CollectionKey, type CollectionKeys, type RecordId } from './keys.ts';
 import { evenIfFull, Link, scanOf, type Tx } from './link.ts';
-import { type Indexes, isLive, parseRegistry, type Registered } from './registry.ts';
+import { parseRegistry, type Registered } from './registered.ts';
+import { type Indexes, isLive } from './registry.ts';
 import { type Change, type Facts, type Hint, ownerOf, type Plan } from './rules.ts';
 
 /** One key of the source. */
-export interface Item extends Pick<Change, 'ttlMs' | 'keepsTtl' | 'lease'> {
+export interface Item extends Pick<Change, 'ttlMs' | 'keepsTtl' | 'lease' | 'onEntries'> {
   readonly place: CollectionKey;
   /** In its stored form. */
   readonly key: Uint8Array;
@@ -161,7 +162,7 @@ export class Loader {
     withoutMarks: boolean,
   ): Promise<() => Outcome[]> {
     const { link } = target;
-    const changes = items.map(({ place, value: bytes, ttlMs, keepsTtl, lease }): Change => {
+    const changes = items.map(({ place, value: bytes, ttlMs, keepsTtl, lease, onEntries }): Change => {
       const { id } = place as { readonly id: RecordId };
       return {
         id,
@@ -170,6 +171,7 @@ export class Loader {
         keepsTtl,
         lease,
         withoutMarks,
+        onEntries,
         hintOf: (name) => target.hintOf(id, name),
       };
     });

@@ -10,21 +10,9 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
 import { byFields, type Computable, type Declaration, type Definition } from './indexes.ts';
 import type { CollectionKeys } from './keys.ts';
-
-/** An index as it is stored. */
-export interface Registered {
-  readonly name: string;
-  readonly unique: boolean;
-  /** True for a function, false for the field that the index is named after, and absent with `fields`. */
-  readonly computed?: boolean | undefined;
-  readonly fields?: readonly string[] | undefined;
-  /** The programs that have the function heed marks, which those of release 0.3.0 do not. */
-  readonly marks?: true | undefined;
-  readonly state: 'filling' | 'ready' | 'dropping' | 'dropped';
-}
+import { parseRegistry, type Registered } from './registered.ts';
 
 /** A filling or ready index, as this program sees it. */
 export interface LiveIndex extends Definition {
@@ -68,19 +56,6 @@ export function withChanged(all: readonly Registered[], changed: Registered): Re
   const next = [...all.filter(({ name }) => name !== changed.name), changed];
   const forgotten = next.filter(({ state }) => state === 'dropped').slice(0, -MAX_DROPPED);
   return next.filter((one) => !forgotten.includes(one));
-}
-
-const isText = (value: unknown): boolean => typeof value === 'string' && value.isWellFormed();
-function isRegistered(value: unknown): value is Registered {
-  const { name, unique, state, fields = [''] } = Object(value);
-  const hasFields = Array.isArray(fields) && fields.length > 0 && fields.every(isText);
-  return isText(name) && typeof unique === 'boolean' && isText(state) && hasFields;
-}
-
-/** Returns undefined for bytes that no collection has written. */
-export function parseRegistry(bytes: Uint8Array): readonly Registered[] | undefined {
-  const all = parseRecord(bytes);
-  return Array.isArray(all) && all.every(isRegistered) ? all : undefined;
 }
 
 export class Registry {
@@ -138,7 +113,8 @@ export class Registry {
     const isObstacle = ({ name, isReady, isDeclared, needsEntries, computable }: LiveIndex): boolean =>
       !isDeclared &&
       ((needsEntries && computable === undefined) || (isReady && this.declared.get(name)?.unique === true));
-    const obstacle = all.find(({ name }) => name === live.find(isObstacle)?.name);
+    const blocking = live.find(isObstacle);
+    const obstacle = blocking && all.find(({ name }) => name === blocking.name);
     return { all, live, isIncomplete: ![...this.declared.values()].every(isComplete), obstacle };
   }
 

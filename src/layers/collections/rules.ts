@@ -62,6 +62,8 @@ export interface Change {
   /** Sees the present record, and throws to refuse the change. */
   readonly check?: ((old: StoredRecord | undefined) => void) | undefined;
   readonly hintOf?: ((index: string) => Hint | undefined) | undefined;
+  /** Sees the old and the new entries of each index, and throws to refuse the change. */
+  readonly onEntries?: ((index: string, keys: readonly string[]) => void) | undefined;
   /** Writes no mark, because a full store accepts only deletes. Stale entries may then remain. */
   readonly withoutMarks?: boolean | undefined;
 }
@@ -208,6 +210,7 @@ export class Plan {
       entries = entriesOf(computable, id, change.stored?.value);
     });
     const old = mark === undefined ? had : new Map([...had, ...this.#markedEntries(computable, id, mark)]);
+    change.onEntries?.(index.name, [...old.keys(), ...entries.keys()]);
     if (!this.#remove(id, old, entries)) {
       if (!change.withoutMarks) this.#mark(index, id, SWEEP_MARK);
     } else if (mark !== undefined && !needsSweep(mark)) this.delete(index.pending + id.encoded);

@@ -35,12 +35,16 @@ const MAX_READ_RUNS = 1_000;
 const MAX_STALE_RUNS = 16;
 /** It writes no `due` key either, and the leader adds them only once a worker calls. */
 const MAX_UNORDERED_SCHEDULES = 64;
+/** So many schedules are parsed at once. */
+const SCHEDULES_PER_READ = 64;
+/** More than there are priorities, so only keys that no queue wrote reach it. */
+const MAX_BANDS = 5_000;
 
 interface Candidate {
   readonly place: Place;
   readonly attempts: number;
-  /** Of a run, which is no job yet. */
-  readonly payload?: unknown;
+  /** Holds the payload of a run, which is no job yet. */
+  readonly schedule?: string;
 }
 
 async function* delayedJobs(tx: Reader, now: Clocks): AsyncGenerator<Candidate> {
@@ -74,14 +78,23 @@ async function dueNames(tx: Reader, now: Clocks, limit: number): Promise<Set<str
 /** Returns the runs that are due, of up to `limit` schedules of each clock. */
 export async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<Candidate[]> {
   const names = [...(await dueNames(tx, now, limit))];
-  const records = await tx.getMany(names.map((name) => ['schedule', name]));
-  return names.flatMap((name, at) => {
-    const record = scheduleOf(records[at]);
-    if (record?.nextRunMs === undefined || record.nextRunMs > now[clockOf(record)]) return [];
-    const { nextRunMs: dueMs, priority = 0, payload } = record;
-    const atMs = storeMsOf(dueMs, clockOf(record), now);
-    return [{ place: { id: runIdOf(name, dueMs), section: 'ready', atMs, priority }, attempts: 0, payload }];
-  });
+  const runs: Candidate[] = [];
+  while (names.length > 0) {
+    const some = names.splice(0, SCHEDULES_PER_READ);
+    const records = await tx.getMany(some.map((name) => ['schedule', name]));
+    for (const [at, schedule] of some.entries()) {
+      const record = scheduleOf(records[at]);
+      if (record?.nextRunMs === undefined || record.nextRunMs > now[clockOf(record)]) continue;
+      const { nextRunMs: dueMs, priority = 0 } = record;
+      const atMs = storeMsOf(dueMs, clockOf(record), now);
+      runs.push({
+        place: { id: runIdOf(schedule, dueMs), section: 'ready', atMs, priority },
+        attempts: 0,
+        schedule,
+      });
+    }
+  }
+  return runs;
 }
 
 /** Reads the first job of each priority, so the number of waiting jobs does not matter. */
@@ -98,12 +111,12 @@ export async function lagOf(queue: QueueLink): Promise<number> {
       note(readyPlaceOf(placeOfParts(partsOfText(key)), now).atMs);
     for (const { record } of await lapsedClaims(tx, now)) note(Number(record.until));
     for (const { place } of await dueRuns(tx, now, MAX_STALE_RUNS)) note(place.atMs);
-    for (let from = ''; ; ) {
+    for (let from = '', bands = 0; ; bands++) {
       const [entry] = (await tx.range({ ...boundsOf(KEYS.range('ready', from)), limit: 1, keysOnly: true }))
         .entries;
       const parts = entry && partsOfText(entry.key);
       const order = parts?.[1];
-      if (order === undefined) return now.storeMs - oldestMs;
+      if (order === undefined || bands === MAX_BANDS) return now.storeMs - oldestMs;
       note(placeOfParts(parts!).atMs);
       from = orderAfterBand(order) > order ? orderAfterBand(order) : `${order}\x01`;
     }
@@ -131,10 +144,14 @@ export async function peek(queue: QueueLink, limit: number): Promise<WaitingJob<
       .map((job) => ({ job, key: KEYS.key(partsOfPlace(job.place)) }))
       .sort((a, b) => Buffer.compare(a.key, b.key))
       .slice(0, limit);
-    const payloads = await tx.getMany(next.map(({ job }) => ['value', job.place.id]));
-    return next.map(({ job: { place, attempts, payload } }, at) => ({
+    const values = await tx.getMany(
+      next.map(({ job: { place, schedule } }) =>
+        schedule === undefined ? ['value', place.id] : ['schedule', schedule],
+      ),
+    );
+    return next.map(({ job: { place, attempts, schedule } }, at) => ({
       id: place.id,
-      payload: payload === undefined ? payloads[at] : revived(payload),
+      payload: schedule === undefined ? values[at] : revived(scheduleOf(values[at])?.payload),
       attempts,
     }));
   });

@@ -54,7 +54,7 @@ export async function lengthOf(queue: QueueLink): Promise<QueueLength> {
   const now = await queue.time.sync();
   // The store of a reader thread has no `range`, so it scans the keys. Otherwise the node counts them.
   if (core.channel.call === undefined) return view.transaction((tx) => countStates(tx, now, {}));
-  const { revision } = await view.range({ prefix: ['paused'] });
+  const { revision } = await view.range({ prefix: ['paused'], limit: 1, keysOnly: true });
   return countStates(view, now, { revision });
 }
 
@@ -85,6 +85,12 @@ async function countStates(
 /** No part of a tuple begins with 0xff. */
 const afterAll = (...parts: string[]): Buffer => Buffer.concat([encodeTuple(parts), Buffer.of(0xff)]);
 
+/** Unlike a range, this scan is not charged to the quotas of the queues that it might reach. */
+async function firstKeyIn(store: Store, gte: Uint8Array, lt: Uint8Array) {
+  for await (const entry of store.scan({ gte, lt, limit: 1, keysOnly: true })) return entry;
+  return undefined;
+}
+
 /**
  * Skips from queue to queue, so the number of jobs does not matter. A cursor is a key.
  * @param within Sorted ranges of keys to search. An empty end is beyond all keys.
@@ -102,7 +108,7 @@ export async function queueNames(
     const lt = end.length > 0 ? earlierKey(end, afterQueues) : afterQueues;
     from = laterKey(from, start);
     while (Buffer.compare(from, lt) < 0) {
-      const [entry] = (await store.range({ gte: from, lt, limit: 1, keysOnly: true })).entries;
+      const entry = await firstKeyIn(store, from, lt);
       if (entry === undefined) break;
       if (steps++ === limit) return { names, cursor: Buffer.from(from).toString('base64url') };
       const name = decodeTuple(entry.key)?.[1];

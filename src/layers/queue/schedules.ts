@@ -6,8 +6,9 @@
  */
 import { transactionInternalsOf } from '../../client/internals.ts';
 import { revived } from '../../client/rich_codec.ts';
+import type { Page } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
-import { isValidId, parseRecord, partsOfText } from '../../wire/queue/job_keys.ts';
+import { type Clocks, isValidId, parseRecord, partsOfText } from '../../wire/queue/job_keys.ts';
 import {
   clockOf,
   duePartsOf,
@@ -83,16 +84,37 @@ export async function schedules({ view, time }: QueueLink): Promise<Schedule<unk
   const all: Schedule<unknown>[] = [];
   for await (const { key, value } of view.scan({ prefix: ['schedule'] })) {
     const name = partsOfText(key).at(-1)!;
-    const { reachedMs: _, gaps: __, ...record } = scheduleOf(value) ?? { payload: undefined };
-    const overdueMs = now[clockOf(record)] - (record.nextRunMs ?? Number.POSITIVE_INFINITY);
-    const fields = {
-      name,
-      ...record,
-      lastEnd: runEndOf(ends.get(name)),
-      overdueMs: overdueMs > 0 ? overdueMs : undefined,
-    };
-    const known = Object.fromEntries(Object.entries(fields).filter(([, field]) => field !== undefined));
-    all.push({ ...known, name, payload: revived(record.payload) });
+    all.push(shownSchedule(name, value, ends.get(name), now));
   }
   return all;
+}
+
+export async function schedulePage(
+  { view, time }: QueueLink,
+  paging: { readonly limit: number; readonly cursor: string | undefined },
+): Promise<Page<Schedule<unknown>>> {
+  const now = await time.sync();
+  return view.transaction(async (tx) => {
+    const { entries, cursor } = await tx.page({ prefix: ['schedule'], ...paging });
+    const names = entries.map(({ key }) => partsOfText(key).at(-1)!);
+    const ends = await tx.getMany(names.map((name) => ['ran', name]));
+    return {
+      entries: names.map((name, at) => shownSchedule(name, entries[at]!.value, ends[at], now)),
+      cursor,
+    };
+  });
+}
+
+/** A value that no queue has written has no payload. */
+function shownSchedule(name: string, value: unknown, end: unknown, now: Clocks): Schedule<unknown> {
+  const { reachedMs: _, gaps: __, ...record } = scheduleOf(value) ?? { payload: undefined };
+  const overdueMs = now[clockOf(record)] - (record.nextRunMs ?? Number.POSITIVE_INFINITY);
+  const fields = {
+    name,
+    ...record,
+    lastEnd: runEndOf(end),
+    overdueMs: overdueMs > 0 ? overdueMs : undefined,
+  };
+  const known = Object.fromEntries(Object.entries(fields).filter(([, field]) => field !== undefined));
+  return { ...known, name, payload: revived(record.payload) };
 }

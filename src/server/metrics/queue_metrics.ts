@@ -8,13 +8,13 @@
  *   keep empty has no keys, so the count does not find it.
  */
 
+import type { QueueFigures, UnreadableQueue } from '../../api/queue_figures.ts';
 import { queueOfPrefix } from '../../api/queue_names.ts';
 import { ServiceChannel } from '../../api/service_channel.ts';
 import { createStore } from '../../client/store.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Metrics } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { QueueLength } from '../../layers/queue/types.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { QueueActivity } from '../../node/queues/activity.ts';
 
@@ -22,31 +22,22 @@ const MAX_QUEUES = 100;
 const MAX_NAME_LENGTH = 100;
 const PAUSE_FACTOR = 9;
 
-interface QueueFigures {
-  readonly queue: string;
-  readonly length: QueueLength;
-  readonly lagMs: number;
-  readonly overdueSchedules: number;
-  readonly isPaused: boolean;
-}
+const STATES = ['ready', 'delayed', 'active', 'dead'] as const;
 
-async function countQueues(node: KvorumNode, ports: Ports): Promise<QueueFigures[]> {
-  const [{ queue }, { queueNames }, { countOverdueSchedules }] = await Promise.all([
-    import('../../layers/queue.ts'),
+type Counted = QueueFigures | UnreadableQueue;
+
+async function countQueues(node: KvorumNode, ports: Ports): Promise<Counted[]> {
+  const [{ queueNames }, { figuresOrProblemOf }, { queueView }] = await Promise.all([
     import('../../layers/queue/reads.ts'),
-    import('../../api/overdue_schedules.ts'),
+    import('../../api/queue_figures.ts'),
+    import('../../api/queue_view.ts'),
   ]);
   const { limits } = node.parts.replication.config;
-  const channel = new ServiceChannel(node.service);
+  const channel = queueView(new ServiceChannel(node.service), ports);
   const store = createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
-  const figures: QueueFigures[] = [];
-  for (const name of (await queueNames(store, MAX_QUEUES)).names) {
-    if (name.length > MAX_NAME_LENGTH) continue;
-    const jobs = queue(store, name);
-    const [length, lagMs, isPaused] = await Promise.all([jobs.length(), jobs.lagMs(), jobs.isPaused()]);
-    const overdueSchedules = await countOverdueSchedules(store, name);
-    figures.push({ queue: name, length, lagMs, overdueSchedules, isPaused });
-  }
+  const figures: Counted[] = [];
+  for (const name of (await queueNames(store, MAX_QUEUES)).names)
+    if (name.length <= MAX_NAME_LENGTH) figures.push(await figuresOrProblemOf(store, name));
   return figures;
 }
 
@@ -62,7 +53,7 @@ function activitiesOf(node: KvorumNode): { readonly queue: string; readonly acti
 
 export function addQueueMetrics(metrics: Metrics, node: KvorumNode, ports: Ports, logger: Logger): void {
   const { clock } = ports;
-  let figures: readonly QueueFigures[] = [];
+  let figures: readonly Counted[] = [];
   let nextCountMs = 0;
   const count = async (): Promise<void> => {
     const startMs = clock.monotonicMs();
@@ -73,26 +64,30 @@ export function addQueueMetrics(metrics: Metrics, node: KvorumNode, ports: Ports
     });
     nextCountMs = clock.monotonicMs() + PAUSE_FACTOR * (clock.monotonicMs() - startMs);
   };
-  const queues = metrics.perScrape(() => {
+  const counted = metrics.perScrape(() => {
     if (node.parts.replication.raft.role !== 'leader') figures = [];
     else if (clock.monotonicMs() >= nextCountMs) void count();
     return figures;
   });
+  const queues = (): QueueFigures[] => counted().flatMap((one) => ('problem' in one ? [] : one));
+  metrics.gauge('kvorum_queue_unreadable', '1 while damaged keys keep a queue from being counted.', () =>
+    counted().map((one) => ({ labels: { queue: one.name }, value: Number('problem' in one) })),
+  );
   metrics.gauge('kvorum_queue_jobs', 'Jobs of a queue, by state.', () =>
-    queues().flatMap(({ queue, length }) =>
-      Object.entries(length).map(([state, value]) => ({ labels: { queue, state }, value })),
+    queues().flatMap((one) =>
+      STATES.map((state) => ({ labels: { queue: one.name, state }, value: one[state] })),
     ),
   );
   metrics.gauge(
     'kvorum_queue_oldest_job_seconds',
     "How long a queue's oldest ready job or overdue run has waited.",
-    () => queues().map(({ queue, lagMs }) => ({ labels: { queue }, value: lagMs / 1_000 })),
+    () => queues().map(({ name: queue, lagMs }) => ({ labels: { queue }, value: lagMs / 1_000 })),
   );
   metrics.gauge('kvorum_queue_paused', '1 while a queue is paused.', () =>
-    queues().map(({ queue, isPaused }) => ({ labels: { queue }, value: Number(isPaused) })),
+    queues().map(({ name: queue, paused }) => ({ labels: { queue }, value: Number(paused) })),
   );
   metrics.gauge('kvorum_queue_overdue_schedules', 'Schedules of a queue whose next run is due.', () =>
-    queues().map(({ queue, overdueSchedules }) => ({ labels: { queue }, value: overdueSchedules })),
+    queues().map(({ name: queue, overdueSchedules }) => ({ labels: { queue }, value: overdueSchedules })),
   );
   const activities = metrics.perScrape(() => activitiesOf(node));
   metrics.counter('kvorum_queue_attempts_total', 'Attempts that have ended, by result: done or failed.', () =>

@@ -5,6 +5,7 @@
 import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
 import { edited, plainBytes } from '../../../client/plain_view.ts';
+import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, messageOf } from '../../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
@@ -13,6 +14,7 @@ import { collectionKeyOf } from '../../../layers/collections/keys.ts';
 import type { Item } from '../../../layers/collections/loader.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import { PLAIN_SELECTION } from '../../../wire/commands/selection_codec.ts';
+import type { GetResponse } from '../../../wire/messages/messages.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
 import { byteLengthOf, type JsonText, jsonText } from '../../http/packed_text.ts';
@@ -37,6 +39,7 @@ import {
   preconditionFailed,
   type WriteCondition,
 } from '../routing/entity_tag.ts';
+import { parsedBytesOf, withHeapShare } from '../routing/heap_share.ts';
 import {
   duration,
   KEY_IN_QUERY,
@@ -80,6 +83,10 @@ const PAGE_QUERY = {
   keysOnly: flag,
   cursor: z.string().optional().describe('The cursor returned with the previous page.'),
 };
+
+const WITHOUT_RULES = 'write the value from a program, or give the node a larger heap';
+/** What an entry of an index takes beside its key, until it is written. */
+const ENTRY_HEAP_BYTES = 300;
 
 const RULES_QUERY = {
   keepIndexes: flag.describe("A key of a collection is written through the collection's rules, or refused."),
@@ -155,7 +162,10 @@ async function withKeptTypes(
     { key, ...readOptionsOf({ level: undefined, revision: undefined, at: undefined }) },
     options,
   );
-  const { bytes, losses } = edited(record?.value, request.body);
+  const { bytes, losses } = await withHeapShare(WITHOUT_RULES, async (hold) => {
+    hold('values', parsedBytesOf(request.body) + (record === undefined ? 0 : parsedBytesOf(record.value)));
+    return edited(record?.value, request.body);
+  });
   if (losses.length > 0) throw invalidArgument(`keepTypes refuses an edit in which ${losses[0]}`);
   return bytes;
 }
@@ -401,13 +411,35 @@ async function writeRecord(
   const holds = (revision = 0): boolean =>
     (match === undefined || matches(match, revision)) && !matches(none, revision);
   const { writeOne } = await import('../../../layers/collections/loader.ts');
-  const { core } = internalsOf(await storeAs(call));
-  const { revision, old, isAccepted } = await writeOne(core, {
-    place,
-    key,
-    value,
-    ...life,
-    accepts: (now) => holds(now?.modRevision),
+  const { wrapChannel } = await import('../../../client/channel_wrappers.ts');
+  const { revision, old, isAccepted } = await withHeapShare(WITHOUT_RULES, async (hold) => {
+    if (value !== undefined) hold('body', parsedBytesOf(value));
+    const held = (response: GetResponse): GetResponse => {
+      const { record } = response;
+      if (record !== undefined)
+        hold(`key ${bufferOf(record.key).toString('latin1')}`, parsedBytesOf(record.value));
+      return response;
+    };
+    const store = await storeAs(call, (channel) =>
+      wrapChannel(channel, {
+        get(...read) {
+          const response = channel.get(...read);
+          return response instanceof Promise ? response.then(held) : held(response);
+        },
+      }),
+    );
+    return writeOne(internalsOf(store).core, {
+      place,
+      key,
+      value,
+      ...life,
+      accepts: (now) => holds(now?.modRevision),
+      onEntries: (index, keys) =>
+        hold(
+          `index ${index}`,
+          keys.reduce((sum, one) => sum + 2 * one.length + ENTRY_HEAP_BYTES, 0),
+        ),
+    });
   });
   if (!isAccepted) throw preconditionFailed(old);
   if (value === undefined && old === undefined) throw keyNotFound(revision);

@@ -9,12 +9,13 @@ import { encodeTuple } from '../../../client/requests/tuples.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { compareKeys, earlierKey, laterKey } from '../../../foundation/record.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
-import type { Queue } from '../../../layers/queue.ts';
 import { QueueKeys, type Range } from '../../../wire/queue/job_keys.ts';
-import { prefixOfQueue, queueOfPrefix } from '../../queue_names.ts';
+import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
+import { MAX_PAYLOAD_LENGTH, prefixOfQueue, queueOfPrefix } from '../../queue_names.ts';
 import { component, count } from '../routing/components.ts';
+import { withHeapShare } from '../routing/heap_share.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
-import { MAX_PAYLOAD_LENGTH, storeOf } from '../routing/queue_store.ts';
+import { storeOf } from '../routing/queue_store.ts';
 import { jsonRoute, type Method, type Route, type RoutedRequest } from '../routing/route.ts';
 import { rightsOf } from './caller_route.ts';
 
@@ -23,6 +24,9 @@ type Request = Pick<RoutedRequest, 'api' | 'options'>;
 export const QUEUE = '/v1/queues/{queue}';
 const MAX_PAGE_ITEMS = 100;
 const DEFAULT_PAGE_ITEMS = 20;
+const MAX_PAGE_SCHEDULES = 1_000;
+/** A listed schedule is held as an object, as text and as bytes. */
+const HEAP_BYTES_PER_CHARACTER = 6;
 const PAGE_QUERY = {
   limit: pageLimit(MAX_PAGE_ITEMS).describe(`Default: ${DEFAULT_PAGE_ITEMS}.`),
   cursor: z.string().optional().describe('The cursor of the previous page.'),
@@ -79,17 +83,6 @@ const withText = <T extends { readonly payload: string | undefined }>(job: T) =>
   ...job,
   payload: job.payload ?? 'null',
 });
-
-async function countsOf(call: Request, name: string, queue: Queue<unknown>): Promise<z.input<typeof Counts>> {
-  const { countOverdueSchedules } = await import('../../overdue_schedules.ts');
-  return {
-    name,
-    ...(await queue.length()),
-    paused: (await queue.isPaused()) || undefined,
-    lagMs: await queue.lagMs(),
-    overdueSchedules: await countOverdueSchedules(await storeOf(call), name),
-  };
-}
 
 const NO_ACTIVITY = { lastMinute: { done: 0, failed: 0 } };
 
@@ -170,26 +163,42 @@ export const QUEUE_ROUTES: readonly Route[] = [
           .describe(
             `Up to ${MAX_PAGE_ITEMS} more queues of this page, which hold nothing but ran jobs in the last minute.`,
           ),
+        unreadableQueues: z
+          .array(z.object({ name: z.string(), code: z.string(), problem: z.string() }))
+          .optional()
+          .describe(
+            'The queues of this page that are damaged, at their rate limit, or only partly readable.',
+          ),
         cursor,
       }),
     ),
     async handle(call) {
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
+      const { figuresOrProblemOf } = await import('../../queue_figures.ts');
       const { queueNames } = await import('../../../layers/queue/reads.ts');
       const { readable } = await rightsOf(call.api.service, call.options);
       const within = readable.map(({ start, end }) => ({ start: userKey(start), end: userKey(end) }));
-      const { names, cursor } = await queueNames(await storeOf(call), limit, after, within);
+      const store = await storeOf(call);
+      const { names, cursor } = await queueNames(store, limit, after, within);
       const activities = await activitiesIn(call, between(readable, after, cursor));
       const queues = [];
+      const unreadable = [];
       for (const name of names) {
         const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
-        queues.push({ ...(await countsOf(call, name, await queueOf(call, name))), activity });
+        const figures = await figuresOrProblemOf(store, name);
+        if ('problem' in figures) unreadable.push(figures);
+        else queues.push({ ...figures, paused: figures.paused || undefined, activity });
       }
       const empty = [...(activities ?? [])]
         .filter(([name, { lastMinute }]) => lastMinute.done + lastMinute.failed > 0 && !names.includes(name))
         .slice(0, MAX_PAGE_ITEMS)
         .map(([name, activity]) => ({ name, activity }));
-      return { queues, emptyQueues: empty.length > 0 ? empty : undefined, cursor };
+      return {
+        queues,
+        emptyQueues: empty.length > 0 ? empty : undefined,
+        unreadableQueues: unreadable.length > 0 ? unreadable : undefined,
+        cursor,
+      };
     },
   }),
   jsonRoute({
@@ -212,7 +221,9 @@ export const QUEUE_ROUTES: readonly Route[] = [
       const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
       const name = call.path.queue;
       const queue = await queueOf(call, name);
-      const counts = await countsOf(call, name, queue);
+      const { figuresOf } = await import('../../queue_figures.ts');
+      const figures = await figuresOf(await storeOf(call), name);
+      const counts = { ...figures, paused: figures.paused || undefined };
       const activities = await activitiesIn(call, [new QueueKeys(prefixOfQueue(name)).all]);
       const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
       const rules = await queue.rules();
@@ -295,12 +306,14 @@ export const QUEUE_ROUTES: readonly Route[] = [
     path: `${QUEUE}/schedules`,
     summary: 'Lists the schedules of a queue, without their payloads.',
     inPath: { queue: nameInPath },
+    query: { ...PAGE_QUERY, limit: pageLimit(MAX_PAGE_SCHEDULES).describe('Default: all.') },
     answer: component(
       'Schedules',
       z.object({
         schedules: z.array(
           z.object({
             name: z.string(),
+            damaged: z.literal(true).optional().describe('The key holds no schedule.'),
             everyMs: count.optional(),
             cron: z.string().optional(),
             timeZone: z.string().optional(),
@@ -318,23 +331,35 @@ export const QUEUE_ROUTES: readonly Route[] = [
               .describe('How the last attempt of any of its runs has ended.'),
           }),
         ),
+        cursor,
       }),
     ),
-    async handle(call) {
-      const all = await (await queueOf(call, call.path.queue)).schedules();
-      return {
-        schedules: all.map(({ name, everyMs, cron, timeZone, nextRunMs, lastRunMs, overdueMs, lastEnd }) => ({
-          name,
-          everyMs,
-          cron,
-          timeZone,
-          nextRunMs,
-          lastRunMs,
-          overdueMs,
-          lastEnd,
-        })),
-      };
-    },
+    handle: (call) =>
+      withHeapShare('read the schedules in pages, with limit and cursor', async (hold) => {
+        const [{ QueueLink }, { schedulePage }] = await Promise.all([
+          import('../../../layers/queue/link.ts'),
+          import('../../../layers/queue/schedules.ts'),
+        ]);
+        const link = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
+        const { limit = Number.POSITIVE_INFINITY } = call.query;
+        const schedules = [];
+        let [{ cursor }, characters] = [call.query, 0];
+        do {
+          const page = await schedulePage(link, {
+            limit: Math.min(MAX_PAGE_ITEMS, limit - schedules.length),
+            cursor,
+          });
+          const shown = page.entries.map(({ payload, priority: _, ...fields }) => ({
+            ...fields,
+            damaged: payload === undefined || undefined,
+          }));
+          characters += JSON.stringify(shown).length;
+          hold('list', HEAP_BYTES_PER_CHARACTER * characters);
+          schedules.push(...shown);
+          cursor = page.cursor;
+        } while (cursor !== undefined && schedules.length < limit);
+        return { schedules, cursor };
+      }),
   }),
   pauseRoute('pause', 'Stops the claims of all workers.'),
   pauseRoute('resume', 'Lets workers claim again.'),

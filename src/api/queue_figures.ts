@@ -1,0 +1,65 @@
+/**
+ * What lists show of a queue: REST's, the command line's and the metrics.
+ *
+ * Invariant: a failure that the keys, the quota or the rights of one queue cause is that queue's alone.
+ */
+import type { Store } from '../client/types/store_types.ts';
+import { type ErrorCode, hasCode } from '../foundation/errors.ts';
+import { QueueLink } from '../layers/queue/link.ts';
+import { dueRuns } from '../layers/queue/next_jobs.ts';
+import { boundsOf, KEYS } from '../layers/queue/reads.ts';
+import { queue } from '../layers/queue.ts';
+import { timeText } from '../wire/queue/job_keys.ts';
+import { DEFAULT_RULES } from '../wire/queue/job_notes.ts';
+
+/** An earlier release leaves stale `due` keys. This many of each clock are checked, and the rest trusted. */
+const MAX_CHECKED_KEYS = 16;
+
+const OWN_FAILURES: readonly ErrorCode[] = [
+  'INVALID_ARGUMENT',
+  'KEY_TOO_LARGE',
+  'PERMISSION_DENIED',
+  'RATE_LIMITED',
+  'REQUEST_TOO_LARGE',
+  'UNSUPPORTED',
+];
+
+export type QueueFigures = Awaited<ReturnType<typeof figuresOf>>;
+export interface UnreadableQueue {
+  readonly name: string;
+  readonly code: ErrorCode;
+  readonly problem: string;
+}
+
+export async function figuresOf(store: Store, name: string) {
+  const jobs = queue(store, name);
+  return {
+    name,
+    ...(await jobs.length()),
+    lagMs: await jobs.lagMs(),
+    paused: await jobs.isPaused(),
+    overdueSchedules: await countOverdueSchedules(store, name),
+  };
+}
+
+/** @throws KvError for a failure that the other queues would have too */
+export const figuresOrProblemOf = (store: Store, name: string): Promise<QueueFigures | UnreadableQueue> =>
+  figuresOf(store, name).catch((error: unknown) => {
+    if (!hasCode(error, ...OWN_FAILURES)) throw error;
+    return { name, code: error.code, problem: error.message };
+  });
+
+/** Idle schedules do not raise the cost. */
+async function countOverdueSchedules(store: Store, name: string): Promise<number> {
+  const { view, time } = new QueueLink(store, name, DEFAULT_RULES);
+  const now = await time.sync();
+  const counts = await Promise.all(
+    (['storeMs', 'wallMs'] as const).map((clock) =>
+      view.count(
+        boundsOf({ start: KEYS.due(clock).start, end: KEYS.due(clock, timeText(now[clock] + 1)).start }),
+      ),
+    ),
+  );
+  const checked = await view.transaction((tx) => dueRuns(tx, now, MAX_CHECKED_KEYS));
+  return counts.reduce((sum, count) => sum + Math.max(0, count - MAX_CHECKED_KEYS), checked.length);
+}

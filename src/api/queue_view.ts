@@ -1,0 +1,106 @@
+/**
+ * A channel for the queue's own code inside a node, which must not parse whatever users have stored. Every
+ * payload is a string: the shortened text of its value. A record larger than any of its kind is null.
+ *
+ * Invariants:
+ * - No route writes back a payload or a schedule that it has read through this channel.
+ * - A long series of reads leaves turns to other work.
+ */
+import { wrapChannel } from '../client/channel_wrappers.ts';
+import { plainView } from '../client/plain_view.ts';
+import { decodeTuple } from '../client/requests/tuples.ts';
+import { wrapped } from '../client/stored_value.ts';
+import type { Channel } from '../client/types/channel.ts';
+import { bufferOf } from '../foundation/byte_views.ts';
+import { invalidArgument, shortened } from '../foundation/errors.ts';
+import type { Ports } from '../foundation/ports.ts';
+import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
+import { TurnShare } from '../foundation/turn_share.ts';
+import { userKey } from '../kv/model/keyspace.ts';
+import { countJsonParts, spanOfField } from '../wire/bytes/json_outline.ts';
+import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
+import { MAX_PAYLOAD_LENGTH } from './queue_names.ts';
+
+/** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */
+const PREVIEW_END_BYTES = 2 * MAX_PAYLOAD_LENGTH;
+/** The largest state is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */
+const MAX_STATE_BYTES = 40 * 1024;
+/** For the records without an error's text, which are read by the thousand. */
+const MAX_BRIEF_BYTES = 4 * 1024;
+const BRIEF_SECTIONS: readonly unknown[] = ['active', 'delayed', 'ready', 'schedule'];
+const MAX_STATE_PARTS = 100;
+const NULL = Buffer.from('null');
+const WRAPPER_START = JSON.stringify(wrapped(0n)).replace(/(?<="json":).*/, '');
+const TYPES_START = ',"meta":{"values":';
+const TYPES_END = ',"v":1}}';
+
+export function queueView(channel: Channel, ports: Ports): Channel {
+  const share = new TurnShare(ports);
+  const read = <T>(call: () => MaybePromise<T>, changes: (response: T) => Partial<T>): MaybePromise<T> => {
+    const change = (response: T): T => ({ ...response, ...changes(response) });
+    // A synchronous response is changed at once, so that concurrent reads do not all retain large values.
+    return share.run(() => {
+      const response = call();
+      return response instanceof Promise ? response.then(change) : change(response);
+    }) as MaybePromise<T>;
+  };
+  return wrapChannel(channel, {
+    get: (...call) =>
+      read(
+        () => channel.get(...call),
+        ({ record }) => ({ record: record && shown(record) }),
+      ),
+    scan: (request, options) =>
+      read(
+        () => channel.scan(request, options),
+        ({ records }) => (request.keysOnly ? {} : { records: records.map(shown) }),
+      ),
+  });
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+function shown(record: StoredRecord): StoredRecord {
+  const { key, value } = record;
+  const section = decodeTuple(userKey(key))?.[2];
+  if (section === 'value' || section === 'again') return copyWithValue(record, previewJson(value));
+  if (section === 'schedule') return copyWithValue(record, shownSchedule(value));
+  if (value.length > MAX_STATE_BYTES && section !== 'ran')
+    throw invalidArgument(
+      `a key of the queue holds ${value.length} bytes instead of a job's state: the queue did not write it`,
+    );
+  return fits(value, section) ? record : copyWithValue(record, NULL);
+}
+
+const fits = (state: Uint8Array, section: unknown): boolean =>
+  state.length <= (BRIEF_SECTIONS.includes(section) ? MAX_BRIEF_BYTES : MAX_STATE_BYTES) &&
+  // A list of lapsed claims grows with the attempts.
+  (section === 'lapsed' || countJsonParts(state) <= MAX_STATE_PARTS);
+
+function shownSchedule(value: Uint8Array): Uint8Array {
+  // The leader adds its times to a schedule.
+  const span = value.length <= MAX_SCHEDULE_BYTES + MAX_STATE_BYTES && spanOfField(value, 'payload');
+  if (!span) return NULL;
+  const [head, tail] = [value.subarray(0, span[0]), value.subarray(span[1])];
+  if (!fits(Buffer.concat([head, tail]), 'schedule')) return NULL;
+  return Buffer.concat([head, previewJson(value.subarray(...span)), tail]);
+}
+
+const previewJson = (payload: Uint8Array): Buffer => Buffer.from(JSON.stringify(previewOf(payload)));
+
+function previewOf(payload: Uint8Array): string {
+  const isSmall = payload.length <= 2 * PREVIEW_END_BYTES;
+  const bytes = isSmall ? bufferOf(plainView(payload).bytes) : unwrapped(bufferOf(payload));
+  const text =
+    bytes.length <= 2 * PREVIEW_END_BYTES
+      ? bytes.toString()
+      : bytes.toString('utf8', 0, PREVIEW_END_BYTES) +
+        bytes.toString('utf8', bytes.length - PREVIEW_END_BYTES);
+  return shortened(text, MAX_PAYLOAD_LENGTH);
+}
+
+/** Cuts the value out of a wrapper that `wrapped` has made, without parsing it. */
+function unwrapped(bytes: Buffer): Buffer {
+  if (bytes.toString('latin1', 0, WRAPPER_START.length) !== WRAPPER_START) return bytes;
+  const hasTypes = bytes.toString('latin1', bytes.length - TYPES_END.length) === TYPES_END;
+  return bytes.subarray(WRAPPER_START.length, hasTypes ? bytes.lastIndexOf(TYPES_START) : -1);
+}
