@@ -34,7 +34,7 @@ export interface ServiceCall {
   readonly caller: Caller | undefined;
   /** The request id and trace context, if any. */
   readonly context?: RequestContext | undefined;
-  /** As in `CallOptions`. */
+  /** The rate limits that earlier calls of the same request have paid. Only those limits may change it. */
   readonly paid?: object[] | undefined;
   /** The call's span, set by the tracing middleware. */
   span?: Span | undefined;
