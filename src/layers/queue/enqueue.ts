@@ -160,7 +160,7 @@ export function defer(tx: TransactionInternals, step: () => Promise<() => void>)
   tx.beforeCommit(async () => (steps.has(step) ? step() : () => undefined));
 }
 
-/** Lets a read of a transaction see the jobs that it has enqueued, and those that follow its acknowledgements. */
+/** Lets a read of a transaction see the jobs that it has enqueued, and those that follow its acks. */
 export async function writeDeferred(tx: TransactionInternals): Promise<void> {
   const steps = [...(deferred.get(tx) ?? [])];
   deferred.get(tx)?.clear();
