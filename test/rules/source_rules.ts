@@ -113,6 +113,7 @@ const NOT_SIMULATED = [
   'src/sim/run_many.ts',
   'src/storage/disk/directory_lock.ts',
   'src/storage/disk/node_disk.ts',
+  'src/storage/disk/node_retries.ts',
   'src/storage/process_memory.ts',
   'src/transfer/files/text_input.ts',
   'src/storage/rocksdb/',

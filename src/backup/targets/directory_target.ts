@@ -12,6 +12,7 @@ import { type FileHandle, link, mkdir, open, readdir, rename, rm, rmdir, stat } 
 import { dirname, join } from 'node:path';
 import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
+import { retryWhileHeld } from '../../storage/disk/node_retries.ts';
 import { damagedObject, LEASES, PARTS } from '../archive/archive_format.ts';
 import {
   type ArchiveObject,
@@ -80,7 +81,7 @@ export class DirectoryTarget implements ArchiveTarget {
     for (const name of (await readdir(path).catch(ignoreNotFound)) ?? []) {
       const file = join(path, name);
       const found = await stat(file).catch(ignoreNotFound);
-      if (found !== undefined && found.mtimeMs < cutoffMs) await rm(file, { force: true });
+      if (found !== undefined && found.mtimeMs < cutoffMs) await removeFile(file);
     }
   }
 
@@ -129,7 +130,7 @@ export class DirectoryTarget implements ArchiveTarget {
   }
 
   put(name: string, bytes: Uint8Array): Promise<void> {
-    return this.#write(name, bytes, rename);
+    return this.#write(name, bytes, (from, to) => retryWhileHeld(() => rename(from, to)));
   }
 
   async putIfAbsent(name: string, bytes: Uint8Array): Promise<boolean> {
@@ -142,10 +143,10 @@ export class DirectoryTarget implements ArchiveTarget {
 
   async delete(name: string): Promise<void> {
     await this.#run(name, async (path) => {
-      await rm(path, { force: true });
+      await removeFile(path);
       if (!name.startsWith(PARTS)) return;
       // Each snapshot has a folder, which goes with its last part.
-      await rmdir(dirname(path)).catch((error) => {
+      await retryWhileHeld(() => rmdir(dirname(path))).catch((error) => {
         if (!['ENOTEMPTY', 'EEXIST'].includes(codeOf(error))) ignoreNotFound(error);
       });
     });
@@ -182,7 +183,7 @@ export class DirectoryTarget implements ArchiveTarget {
         await publish(tempPath, path);
         await syncDirectory(dirname(path));
       } finally {
-        await rm(tempPath, { force: true });
+        await removeFile(tempPath);
       }
     });
   }
@@ -203,6 +204,10 @@ export class DirectoryTarget implements ArchiveTarget {
       throw new KvError(CODE_BY_ERRNO[found] ?? 'UNAVAILABLE', `${path}: ${messageOf(cause)}`, options);
     }
   }
+}
+
+function removeFile(path: string): Promise<void> {
+  return retryWhileHeld(() => rm(path, { force: true }));
 }
 
 function codeOf(error: unknown): string {

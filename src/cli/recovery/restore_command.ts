@@ -22,6 +22,7 @@ import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { retryWhileHeld } from '../../storage/disk/node_retries.ts';
 import { sharesPast } from '../../wire/messages/lineage.ts';
 import { openArchive } from '../backup/target_flags.ts';
 import { type ConfigFlag, configOption, offlineConfig } from '../config/setting_options.ts';
@@ -319,13 +320,14 @@ async function openPastKeys(
   }
   const { openAtPointInTime, scanPrefix } = await import('../../node/offline/past_store.ts');
   const directory = await mkdtemp(join(tmpdir(), 'kvorum-restore-'));
-  const removeDirectory = (): Promise<void> => rm(directory, { recursive: true, force: true });
+  const removeDirectory = (): Promise<void> =>
+    retryWhileHeld(() => rm(directory, { recursive: true, force: true }));
   try {
     const config = await offlineConfig(flags);
     const treeOptions = { disk: new NodeDisk(), path: join(directory, 'tree'), ports: realPorts() };
     const running = await withAdmin(globals, (admin) => admin.history());
     const { result } = await withRestoreSource(flags, moment, globals.json === true, async (source) => {
-      await rm(treeOptions.path, { recursive: true, force: true });
+      await retryWhileHeld(() => rm(treeOptions.path, { recursive: true, force: true }));
       return { archived: source.parent, past: await openAtPointInTime({ ...treeOptions, config }, source) };
     });
     const { archived, past } = result;

@@ -14,6 +14,7 @@ import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { shellQuote } from '../../foundation/private_file.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
+import { retryWhileHeld } from '../../storage/disk/node_retries.ts';
 import { collectionRows } from '../../transfer/files/collection_rows.ts';
 import { exportText } from '../../transfer/files/export_text.ts';
 import { FORMATS, type Format, formatOfName } from '../../transfer/formats.ts';
@@ -129,7 +130,7 @@ async function replaceFile(file: string, pieces: Pieces): Promise<void> {
       await handle.close();
     }
     inheritAccess(draft, target, 0o666);
-    await rename(draft, target);
+    await retryWhileHeld(() => rename(path, target));
     await new NodeDisk().syncDirectory(dirname(target));
   } catch (error) {
     if (draft !== undefined) await rm(draft, { force: true });

@@ -21,6 +21,7 @@ import {
   OwnLockError,
   writeFullySync,
 } from './disk.ts';
+import { HeldFileRetries } from './held_files.ts';
 import {
   DirectoryNode,
   FileNode,
@@ -44,6 +45,11 @@ interface DiskObserver {
   operation?(operation: DiskOperation, path: string): void;
   /** `sizeBytes` is the current size of the file. */
   read?(path: string, wantedBytes: number, sizeBytes: number): void;
+}
+
+interface HeldFiles {
+  readonly refusals: number;
+  readonly wait: (ms: number) => Promise<void>;
 }
 
 export class MemoryDisk implements Disk, FileHost {
@@ -74,6 +80,7 @@ export class MemoryDisk implements Disk, FileHost {
   #failSyncs = 0;
   #syncError: DiskErrorCode = 'IO';
   #failReads = 0;
+  #held: HeldFiles | undefined;
   readonly #locks = new Set<string>();
 
   constructor(options: MemoryDiskOptions = {}) {
@@ -103,6 +110,14 @@ export class MemoryDisk implements Disk, FileHost {
   failSync(n: number, code: DiskErrorCode = 'IO'): void {
     this.#failSyncs = n;
     this.#syncError = code;
+  }
+
+  /**
+   * Refuses every rename and removal `refusals` times, as a virus scanner would. The disk tries again as the
+   * real one does, and pauses with `wait`. Persists across crashes and in forks.
+   */
+  holdFiles(refusals: number, wait: HeldFiles['wait']): void {
+    this.#held = { refusals, wait };
   }
 
   /** Makes the nth next read or `readFile` fail with IO. */
@@ -191,6 +206,7 @@ export class MemoryDisk implements Disk, FileHost {
     copy.shortWriteBytes = this.shortWriteBytes;
     copy.copyOnWrite = this.copyOnWrite;
     copy.#leftForFilesBytes = this.#leftForFilesBytes;
+    copy.#held = this.#held;
     copy.#root = this.#root.fork(new Map());
     return copy;
   }
@@ -305,6 +321,29 @@ export class MemoryDisk implements Disk, FileHost {
       throw new DiskError('IO', path, `${path}: the simulated disk crashed during the operation`);
   }
 
+  /** Waits like `#pause`, and then for the refusals of `holdFiles`. */
+  #pauseToUnlink(operation: 'rename' | 'remove', path: string): Promise<void> {
+    const paused = this.#pause(operation, path);
+    const held = this.#held;
+    return held === undefined ? paused : paused.then(() => this.#awaitRelease(held, path));
+  }
+
+  async #awaitRelease({ refusals, wait }: HeldFiles, path: string): Promise<void> {
+    const { generation } = this;
+    const retries = new HeldFileRetries();
+    for (let refused = 0; refused < refusals; refused++) {
+      let pauseMs: number;
+      try {
+        pauseMs = retries.pauseAfterMs({ code: 'EPERM' });
+      } catch (error) {
+        throw new DiskError('PERMISSION', path, `${path}: held by another program (injected)`, error);
+      }
+      await wait(pauseMs);
+      if (generation !== this.generation)
+        throw new DiskError('IO', path, `${path}: the simulated disk crashed during the operation`);
+    }
+  }
+
   async open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile> {
     await this.#pause(mode === 'read' ? 'read' : 'create', path);
     this.checkUp(path);
@@ -358,7 +397,7 @@ export class MemoryDisk implements Disk, FileHost {
   }
 
   async rename(from: string, to: string): Promise<void> {
-    await this.#pause('rename', from);
+    await this.#pauseToUnlink('rename', from);
     this.begin('rename', from);
     const [fromParent, fromName] = parentOf(from);
     const [toParent, toName] = parentOf(to);
@@ -388,7 +427,7 @@ export class MemoryDisk implements Disk, FileHost {
   }
 
   async remove(path: string): Promise<void> {
-    await this.#pause('remove', path);
+    await this.#pauseToUnlink('remove', path);
     this.begin('remove', path);
     this.#file(path);
     const [parent, name] = parentOf(path);
@@ -396,7 +435,7 @@ export class MemoryDisk implements Disk, FileHost {
   }
 
   async removeTree(path: string): Promise<void> {
-    await this.#pause('remove', path);
+    await this.#pauseToUnlink('remove', path);
     this.begin('remove', path);
     if (this.#node(path) === undefined) return;
     const [parent, name] = parentOf(path);

@@ -28,6 +28,7 @@ import {
   writeFully,
   writeFullySync,
 } from './disk.ts';
+import { retryWhileHeld } from './node_retries.ts';
 
 const CODES: ReadonlyMap<string, DiskErrorCode> = new Map([
   ['ENOENT', 'NOT_FOUND'],
@@ -230,9 +231,13 @@ export class NodeDisk implements Disk {
     return guard;
   }
 
-  async #unlink(paths: readonly string[], run: () => Promise<void>): Promise<void> {
-    for (const path of paths) this.#checkGuard(path)?.forget(path);
-    await runFsCall(paths[0]!, run);
+  #unlink(paths: readonly string[], run: () => Promise<void>): Promise<void> {
+    // The directory may be lost between two attempts.
+    const attempt = (): Promise<void> => {
+      for (const path of paths) this.#checkGuard(path)?.forget(path);
+      return run();
+    };
+    return runFsCall(paths[0]!, () => retryWhileHeld(attempt));
   }
 
   async open(path: string, mode: 'read' | 'create' | 'open'): Promise<DiskFile> {

@@ -3,6 +3,7 @@
  * vote must never regress, and an uncorrupted log must always open.
  */
 
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import type { Entry, HardState } from '../../../src/raft/types.ts';
@@ -122,19 +123,21 @@ async function runUntilCrash(disk: MemoryDisk, witness: DurabilityOracle, seed: 
   await settle();
 }
 
-async function countOperations(): Promise<number> {
+async function countOperations(refusals = 0): Promise<number> {
   const disk = new MemoryDisk();
+  if (refusals > 0) disk.holdFiles(refusals, () => nextTurn());
   await workload(disk, new DurabilityOracle(), 1);
   return disk.operations;
 }
 
-async function crashAtEveryOperation(rule: LossRule): Promise<void> {
-  const total = await countOperations();
+async function crashAtEveryOperation(rule: LossRule, refusals = 0): Promise<void> {
+  const total = await countOperations(refusals);
   assert.ok(total > 100);
   for (let at = 1; at <= total; at++) {
     const context = `${rule}, crash at operation ${at} of ${total}`;
     const random = seeded(at);
     const disk = new MemoryDisk();
+    if (refusals > 0) disk.holdFiles(refusals, () => nextTurn());
     const witness = new DurabilityOracle();
     disk.crashAt(at);
     await runUntilCrash(disk, witness, 1);
@@ -302,5 +305,8 @@ test('syncs the name of the first log file before acknowledging any append', asy
   assert.ok(await disk.exists(LOG_PATH));
   assert.is((await openLog(disk)).hardState.term, 1);
 });
+
+test('recovers from a crash at every operation when renames and removals are refused at first', () =>
+  crashAtEveryOperation(LOSS_RULES.at(-1)!, 2));
 
 test.run();

@@ -5,6 +5,7 @@
  * that operation and works with any loss rule. For I/O failures, which the tree must survive, the workload
  * runs again for each operation.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { DiskError } from '../../../src/storage/disk/disk.ts';
@@ -63,6 +64,7 @@ export async function recordCrashPoints(
   workload: Workload,
 ): Promise<CrashPoint[]> {
   const disk = await freshDisk();
+  disk.holdFiles(2, () => nextTurn());
   const cuts: CrashPoint[] = [];
   let progress = NO_PROGRESS;
   disk.observer = {
