@@ -282,10 +282,13 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
 
   /** A key outside the prefix may well exist, so "missing" would be a wrong answer. */
   #checkKey(key: K, id: string | undefined): asserts id is string {
-    // In a tuple, 0xff escapes a zero byte, so the prefix's last part has not ended.
-    if (id?.startsWith(this.#prefixId) && (this.#hasTextKeys || id[this.#prefixId.length] !== '\xff')) return;
+    const prefixId = this.#prefixId;
+    // A tuple is not below itself. 0xff escapes a zero byte, so the prefix's last part has not ended.
+    if (id?.startsWith(prefixId) && (this.#hasTextKeys || (id[prefixId.length] ?? '\xff') !== '\xff')) return;
     const show = (one: unknown): string => (isTuple(one) ? tupleText(one) : JSON.stringify(String(one)));
     const problem = `the key ${show(key)} is not below the mirror's prefix ${show(this.#prefix)}`;
+    if (id === prefixId)
+      throw invalidArgument(`${problem}: read it from the store, or mirror a shorter prefix`);
     throw invalidArgument(`${problem}: pass the whole key, as a string or a tuple like the prefix`);
   }
 

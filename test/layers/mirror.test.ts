@@ -71,6 +71,16 @@ test('takes tuples below a view, and drops a key when it expires', () =>
     await until(() => !copy.has(['f', 9]));
   }));
 
+test('rejects the tuple that is its prefix instead of calling it missing', () =>
+  withNodes(1, async (store) => {
+    await store.put(['config'], 'defaults');
+    await store.put('text', 'inside');
+    const copy = await mirror(store, ['config']);
+    assert.match(failureOfSync(() => copy.get(['config'])).message, 'read it from the store');
+    await rejects(() => copy.has(['config']), 'INVALID_ARGUMENT');
+    assert.is((await mirror(store, 'text')).has('text'), true);
+  }));
+
 test('rejects a tuple whose part only begins like the last part of the prefix', () =>
   withNodes(1, async (store) => {
     await store.put(['f\0g', 1], 'outside');
