@@ -72,6 +72,7 @@ test('reports corruption when a table file ends inside a block or its index is i
       rawLength: (block: number) => table.index.rawLength(block),
       largestRevision: (block: number) => table.index.largestRevision(block),
       separator: (block: number) => table.index.separator(block),
+      continuesKey: (block: number) => table.index.continuesKey(block),
       ...change,
     };
     const runs = [[{ info: { ...info!, fileBytes }, open: () => ({ file: table.file, index }) }]];

@@ -158,6 +158,21 @@ export class IndexView {
     return this.#section.subarray(start, start + this.#word(block, INDEX_ENTRY.keyLength));
   }
 
+  /**
+   * Whether a block has the separator of the one before it, and so holds only older versions of that key.
+   * REQUIRES: block > 0.
+   */
+  continuesKey(block: number): boolean {
+    const length = this.#word(block, INDEX_ENTRY.keyLength);
+    if (length !== this.#word(block - 1, INDEX_ENTRY.keyLength)) return false;
+    const section = this.#section;
+    const start = this.keysAt + this.#word(block, INDEX_ENTRY.keyOffset);
+    // Separators are contiguous, and neighbours mostly differ at their end.
+    for (let at = start + length - 1; at >= start; at--)
+      if (section[at] !== section[at - length]) return false;
+    return true;
+  }
+
   offset(block: number): number {
     return this.#word(block, INDEX_ENTRY.offset);
   }

@@ -3,7 +3,7 @@
  *
  * Each block is validated before WebAssembly sees it. It must lie within the file, be read completely, and
  * match the checksums in its trailer and in the index. Blocks and tables with no records in the requested
- * revision range are skipped.
+ * revision range are skipped, and so are blocks with only overwritten versions if just the newest are wanted.
  *
  * Invariants:
  * - Windows start small and grow to a maximum, so short pages read little and long scans use large reads.
@@ -37,6 +37,7 @@ interface BlockIndex {
   largestRevision(block: number): number;
   /** Returns a key >= every key of the block. The result may be a view. */
   separator(block: number): Uint8Array;
+  continuesKey(block: number): boolean;
 }
 
 export interface ReadableTable {
@@ -265,7 +266,7 @@ export class MergeInput {
 
   /** Selects the next consecutive blocks that fit the window. Returns false at the end of the table. */
   #chooseBlocks(index: BlockIndex): boolean {
-    const { reverse, smallestRevision } = this.#bounds;
+    const { reverse, smallestRevision, isNewestOnly } = this.#bounds;
     const step = reverse ? -1 : 1;
     const endBlock = this.#lastBlock + step;
     let block = this.#block;
@@ -276,7 +277,9 @@ export class MergeInput {
     const first = block;
     let bytes = this.#checkedLength(index, block);
     for (block += step; block !== endBlock && Math.abs(block - first) < WINDOW_BLOCKS; block += step) {
-      if (index.largestRevision(block) < smallestRevision) break;
+      // Every block of a window is decoded, so a window ends where the merge can seek.
+      if (isNewestOnly ? this.#isUnwanted(index, block) : index.largestRevision(block) < smallestRevision)
+        break;
       const before = reverse ? block : block - 1;
       if (index.offset(before) + index.length(before) !== index.offset(before + 1)) break;
       const length = this.#checkedLength(index, block);
@@ -298,13 +301,13 @@ export class MergeInput {
     const { smallestRevision, largestRevision, isNewestOnly, seek } = this.#bounds;
     if (index.largestRevision(block) < smallestRevision) return true;
     if (isNewestOnly === true)
-      return block > 0 && index.largestRevision(block - 1) <= largestRevision && continuesKey(index, block);
+      return block > 0 && index.largestRevision(block - 1) <= largestRevision && index.continuesKey(block);
     if (block === 0 || block + 1 === index.count) return false;
     // If one key fills this block and the next, all versions here are newer than those there.
     const older = index.largestRevision(block + 1);
     const isBeforeSeek = seek !== undefined && older >= seek.revision;
     if (older < largestRevision && !isBeforeSeek) return false;
-    if (!continuesKey(index, block) || !continuesKey(index, block + 1)) return false;
+    if (!index.continuesKey(block) || !index.continuesKey(block + 1)) return false;
     return older >= largestRevision || compareKeys(index.separator(block), seek!.key) === 0;
   }
 
@@ -381,11 +384,6 @@ export class MergeInput {
     const offset = table.index.offset(block);
     return table.damage?.(offset, problem) ?? corruptFile(table.file.path, offset, problem);
   }
-}
-
-/** A block with the separator of the one before it holds only older versions of that key. */
-function continuesKey(index: BlockIndex, block: number): boolean {
-  return compareKeys(index.separator(block - 1), index.separator(block)) === 0;
 }
 
 /** Returns the first block whose separator is >= `key`, or `count` if there is none. */
