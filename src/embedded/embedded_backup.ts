@@ -11,9 +11,11 @@ import { statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { sep } from 'node:path';
 import { ServiceChannel } from '../api/service_channel.ts';
+import type { ArchiveTarget } from '../backup/archive/archive_target.ts';
 import { readEncryptionKey } from '../backup/archive/sealed_object.ts';
 import { ARCHIVER_DEFAULTS, Archiver, archiveIdOf } from '../backup/archiver/archiver.ts';
 import type { LogSource } from '../backup/archiver/log_source.ts';
+import { DirectoryTarget } from '../backup/targets/directory_target.ts';
 import { openTarget } from '../backup/targets/open_target.ts';
 import { ANY, KnownOptions, type ValueRule } from '../client/requests/known_options.ts';
 import { FLAG, wholeFrom } from '../client/requests/option_names.ts';
@@ -27,6 +29,7 @@ import type { BackupOptions, OpenSettings } from './open_options.ts';
 
 const STALL_MS = 30_000;
 const POLL_MS = 10;
+const PREPARE_RETRY_MS = 1_000;
 const TRUSTED = { identity: INTERNAL_IDENTITY };
 
 const TEXT: ValueRule = { allowed: 'a string', accepts: (value) => typeof value === 'string' };
@@ -49,7 +52,7 @@ export interface EmbeddedBackup {
   stop(): Promise<void>;
 }
 
-/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, or the error of creating the backup's directory */
+/** @throws KvError INVALID_ARGUMENT, CONFIG_INVALID */
 export async function prepareBackup(given: BackupOptions, settings: OpenSettings): Promise<EmbeddedBackup> {
   const options = BACKUP_OPTIONS.check(given, settings.options.strict);
   const { to, encryptKeyFile, keepMs = ARCHIVER_DEFAULTS.keepMs } = options;
@@ -68,12 +71,15 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
     throw new KvError('INVALID_ARGUMENT', 'an in-memory store cannot have a backup');
   const ports = unrefPorts();
   const key = encryptKeyFile === undefined ? undefined : readEncryptionKey(encryptKeyFile);
-  const { displayName } = await openTarget(to, { ports, env: process.env });
+  const target = await openTarget(to, { ports, env: process.env });
+  const { displayName } = target;
   if (`${displayName}${sep}`.startsWith(`${settings.path}${sep}`))
     throw new KvError('INVALID_ARGUMENT', `backup.to is ${to}, allowed: a place outside the data directory`);
-  const target = await openTarget(to, { ports, env: process.env, create: true });
   const logger = settings.options.logger ?? withWarningsAsErrors(settings.logger);
   const stopping = new AbortController();
+  let unusable = await prepareTarget(target);
+  if (unusable !== undefined)
+    logger.warn(`the backup location is unusable, so nothing is archived yet: ${unusable.message}`);
   /** Returns when `isDone` holds, or when `position` has not changed for `STALL_MS`. */
   const whileProgressing = async (isDone: () => boolean, position: () => number): Promise<void> => {
     let last = { position: position(), atMs: ports.clock.monotonicMs() };
@@ -103,7 +109,15 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
         lock: async () => ({ signal: new AbortController().signal, release: async () => undefined }),
         holder: `${hostname()}:${process.pid}`,
       });
-      const running = archiver.run(stopping.signal).catch((error: unknown) => {
+      const run = async (): Promise<void> => {
+        while (unusable !== undefined) {
+          await sleep(ports, PREPARE_RETRY_MS, stopping.signal);
+          if (stopping.signal.aborted) return target.close();
+          unusable = await prepareTarget(target);
+        }
+        await archiver.run(stopping.signal);
+      };
+      const running = run().catch((error: unknown) => {
         logger.error(`the backup to ${displayName} has stopped`, { error });
       });
       finish = async () => {
@@ -117,7 +131,8 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
         const { appliedIndex } = applier;
         const hasSnapshot = (): boolean => !!archiver.progress?.snapshotIndex;
         const isFetched = (): boolean => source.nextIndex > appliedIndex && hasSnapshot();
-        const isWorking = (): boolean => ['starting', 'archiving'].includes(archiver.state);
+        const isWorking = (): boolean =>
+          unusable === undefined && ['starting', 'archiving'].includes(archiver.state);
         await whileProgressing(
           () => isFetched() || !isWorking() || archiver.problem !== '',
           // A snapshot takes as long as the store is large. A request of it that stalls becomes a `problem`.
@@ -131,6 +146,20 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
     },
     stop: () => finish(),
   };
+}
+
+/**
+ * Creates a backup's directory. Returns the failure if it may pass, as that of a disk that is not mounted.
+ * @throws KvError INVALID_ARGUMENT
+ */
+async function prepareTarget(target: ArchiveTarget): Promise<KvError | undefined> {
+  try {
+    if (target instanceof DirectoryTarget) await target.prepare();
+    return undefined;
+  } catch (error) {
+    if (error instanceof KvError && error.code !== 'INVALID_ARGUMENT') return error;
+    throw error;
+  }
 }
 
 /** The default logger drops warnings, but a backup must not fail in silence. */

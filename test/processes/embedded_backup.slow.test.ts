@@ -1,6 +1,6 @@
 /** Tests the continuous backup of an embedded store by restoring it. */
 import { once } from 'node:events';
-import { existsSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { ArchiveLease } from '../../src/backup/archive/archive_lease.ts';
 import { DirectoryTarget } from '../../src/backup/targets/directory_target.ts';
@@ -234,6 +234,22 @@ test('warns when the backup cannot be continued', async () => {
   writeFileSync(encryptKeyFile, 'cd'.repeat(32));
   const { stderr } = await (await participant('put', { path, backup: { to, encryptKeyFile } })).ended;
   assert.match(stderr, /the backup to .* has stopped/);
+});
+
+test('opens with a warning when the backup location is unusable, and archives once it is usable', async () => {
+  const { path, to: obstacle } = places();
+  const to = `${obstacle}/inside`;
+  writeFileSync(obstacle, 'a file');
+  const logger = new RecordedLogger();
+  await (await open({ path, logger, backup: { to } })).close();
+  assert.match(logger.messagesAt('warn').join(), 'the backup location is unusable');
+  assert.match(logger.messagesAt('error').join(), 'before its last writes are in the backup');
+  const store = await open({ path, logger, codec: stringCodec, backup: { to } });
+  await store.put('colour', 'blue');
+  rmSync(obstacle);
+  await until(() => logger.messagesAt('info').includes('archiving'), 'the archiver', LIMIT_MS);
+  await store.close();
+  assert.is(await restored(to, 'colour'), 'blue');
 });
 
 test('refuses wrong backup options before it creates anything', async () => {
