@@ -1,6 +1,6 @@
 /** Tracks a node's health, including whether its disk accepts writes, and builds its status. */
 
-import type { KvError } from '../foundation/errors.ts';
+import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { Config } from '../foundation/settings/config.ts';
@@ -97,6 +97,14 @@ export class Health {
     else if (this.state === 'NO_SPACE') this.hasSpace(0);
   }
 
+  /** Returns the error for a write that lacks space. Its message is `onFullDisk` unless memory is short. */
+  spaceError(onFullDisk: string): KvError {
+    const cause = this.#storage.engine.memoryShortage;
+    if (cause === undefined) return new KvError('NO_SPACE', onFullDisk);
+    const message = `the memory for tables is exhausted, so writes are rejected: ${cause.message}`;
+    return new KvError('NO_SPACE', message, { cause });
+  }
+
   #updateSpaceState(hasFreeSpace: boolean): void {
     const { logger } = this.#options;
     if (hasFreeSpace !== (this.state === 'NO_SPACE') || this.state === 'CORRUPT') return;
@@ -104,7 +112,9 @@ export class Health {
     if (hasFreeSpace) logger.info('disk space is available again: accepting writes');
     else
       logger.error(
-        'the disk is full: writes are rejected until space is freed; deletes are accepted while reserved space remains',
+        this.spaceError(
+          'the disk is full: writes are rejected until space is freed; deletes are accepted while reserved space remains',
+        ).message,
       );
   }
 

@@ -1,5 +1,6 @@
 /** Tests proposal metrics: each failure counts once, and a settled proposal no longer counts as pending. */
 import * as assert from 'uvu/assert';
+import { KvError } from '../../src/foundation/errors.ts';
 import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
@@ -19,7 +20,11 @@ test('counts proposals as pending until they are committed, rejected or timed ou
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     raft: { propose: () => ({ ok: true, term: 1, index: index++ }) },
-    health: { hasSpace: () => true, isStalled: () => false },
+    health: {
+      hasSpace: () => true,
+      isStalled: () => false,
+      spaceError: (message) => new KvError('NO_SPACE', message),
+    },
     clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, realPorts().clock)),
   });

@@ -4,6 +4,7 @@
  */
 
 import * as assert from 'uvu/assert';
+import { KvError } from '../../src/foundation/errors.ts';
 import { BoundedWarnings, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
@@ -293,7 +294,11 @@ test('applies a log entry once the records it needs have been read from disk', a
     maxPendingBytes: MIB,
     limits,
     raft: { propose: () => ({ ok: false, reason: 'notLeader' }) },
-    health: { hasSpace: () => true, isStalled: () => false },
+    health: {
+      hasSpace: () => true,
+      isStalled: () => false,
+      spaceError: (message) => new KvError('NO_SPACE', message),
+    },
     clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, ports.clock)),
   });

@@ -29,7 +29,11 @@ function proposals(log: { term: number; index: number }): Proposals {
     maxPendingBytes: 1_000,
     limits: parseConfig({}).limits,
     raft: { propose: () => ({ ok: true, term: log.term, index: log.index++ }) },
-    health: { hasSpace: () => true, isStalled: () => false },
+    health: {
+      hasSpace: () => true,
+      isStalled: () => false,
+      spaceError: (message) => new KvError('NO_SPACE', message),
+    },
     clock: { monotonicMs: () => 0, wallMs: () => 0 },
     slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, testPorts.clock)),
   });

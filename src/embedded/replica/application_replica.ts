@@ -241,8 +241,9 @@ export class ApplicationReplica {
 
   #behindError(needsReadIndex: boolean): KvError {
     const { maxStaleMs, path } = this.#options;
-    const cause = this.copy.engine.noSpace
-      ? new KvError('NO_SPACE', `not enough disk space for the replica in ${path}`)
+    const { noSpace, memoryShortage } = this.copy.engine;
+    const cause = noSpace
+      ? new KvError('NO_SPACE', memoryShortage?.message ?? `not enough disk space for the replica in ${path}`)
       : this.#follower.error;
     const why = cause === undefined ? '' : ` (${cause.code}: ${cause.message})`;
     const staleMs = Math.round(maxStaleMs - this.#freshForMs());

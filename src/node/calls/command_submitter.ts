@@ -21,7 +21,6 @@ import { checkClientCommand, decodeCommand, encodeCommand } from '../../wire/com
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import type { ClusterSpace } from '../background/cluster_space.ts';
 import type { ExpiryBacklog } from '../background/expiry.ts';
-import { assertCannotGrowStore } from '../directory/disk_reserve.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { FEATURES, usesAtomicWrites } from '../upgrade/features.ts';
 import type { AuthGate } from './auth/auth_gate.ts';
@@ -255,8 +254,7 @@ export class CommandSubmitter {
       );
     const copy = new Uint8Array(bytes);
     const timeoutError = (): KvError =>
-      new KvError(
-        'NO_SPACE',
+      this.#replicator.health.spaceError(
         'the disk is full, and the write timed out while the store was freeing space; try again',
       );
     this.#awaitingSpaceBytes += copy.length;
@@ -279,7 +277,10 @@ export class CommandSubmitter {
     const { bytes, decoded, call, deadlineMs } = submission;
     checkOpen();
     if (raft.role !== 'leader') return forwarding.write(bytes, this.#fixDeadline(submission), call);
-    if (this.#options.space.isFull) assertCannotGrowStore(decoded);
+    if (this.#options.space.isFull && !cannotGrowStore(decoded))
+      throw this.#replicator.health.spaceError(
+        'the disk is full: only reads, deletes and compaction are accepted until space is freed',
+      );
     if (decoded.type !== 'write' || decoded.id.session !== 0) this.#eviction.makeRoomFor(decoded);
     let reading: Promise<void> | undefined;
     if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)

@@ -19,9 +19,6 @@
  * - An error on the file costs only the reserve and never fails the store.
  * - After a crash at any point, the store accepts writes if there is space.
  */
-import { KvError } from '../../foundation/errors.ts';
-import { cannotGrowStore } from '../../kv/alarms.ts';
-import type { Command } from '../../kv/model/command.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import type { SpaceGate } from '../../storage/engine/write_throttle.ts';
 
@@ -302,18 +299,6 @@ async function resize(disk: Disk, path: string, bytes: number): Promise<void> {
   } finally {
     await file.close();
   }
-}
-
-/**
- * Checks a command while the disk is full.
- * @throws KvError NO_SPACE if the command could grow the store
- */
-export function assertCannotGrowStore(command: Command): void {
-  if (cannotGrowStore(command)) return;
-  throw new KvError(
-    'NO_SPACE',
-    'the disk is full: only reads, deletes and compaction are accepted until space is freed',
-  );
 }
 
 /** Returns the size of the reserve file, or undefined if it does not exist. */

@@ -252,7 +252,10 @@ export class OfflineStore {
     const full = new Promise<never>((_resolve, reject) => {
       timer = ports.timers.every(SPACE_CHECK_MS, () => {
         if (this.#engine.noSpace)
-          reject(new KvError('NO_SPACE', `${path}: not enough disk space for the new data directory`));
+          reject(
+            this.#engine.memoryShortage ??
+              new KvError('NO_SPACE', `${path}: not enough disk space for the new data directory`),
+          );
       });
     });
     // On a full disk, `work` rejects only when the engine closes. Avoid an unhandled rejection.

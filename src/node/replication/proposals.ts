@@ -63,7 +63,7 @@ interface ProposalsOptions {
   /** Encoded into each entry that contains a command which depends on these limits. */
   readonly limits: StateMachineLimits;
   readonly raft: Pick<RaftCore, 'propose'>;
-  readonly health: Pick<Health, 'hasSpace' | 'isStalled'>;
+  readonly health: Pick<Health, 'hasSpace' | 'isStalled' | 'spaceError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
 }
@@ -223,7 +223,7 @@ export class Proposals {
     if (!health.hasSpace(entry.length)) {
       this.#rejectAll(
         waiters,
-        new KvError('NO_SPACE', 'the disk is full: writes are rejected until space is freed; reads continue'),
+        health.spaceError('the disk is full: writes are rejected until space is freed; reads continue'),
       );
       return to;
     }

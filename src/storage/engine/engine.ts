@@ -147,6 +147,10 @@ export class StorageEngine implements Engine {
     return this.#queue.noSpace;
   }
 
+  get memoryShortage(): KvError | undefined {
+    return this.#queue.memoryShortage;
+  }
+
   caughtUp(): Promise<void> {
     if (this.spaceGate.held !== undefined) return this.spaceGate.held;
     if (this.#queue.behind) return this.#queue.until(() => !this.#queue.behind);

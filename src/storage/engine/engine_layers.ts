@@ -304,7 +304,8 @@ export class FlushQueue {
   #running: Promise<void> | undefined;
   readonly #retry: InterruptibleSleep;
   #suspended = false;
-  #noSpace = false;
+  /** Why the last flush is being retried. */
+  #shortage: unknown;
   #behind = false;
   #failure: Error | undefined;
   #waiters: Waiter[] = [];
@@ -320,13 +321,18 @@ export class FlushQueue {
   }
 
   get noSpace(): boolean {
-    return this.#noSpace;
+    return this.#shortage !== undefined;
+  }
+
+  get memoryShortage(): KvError | undefined {
+    const error = this.#shortage;
+    return error instanceof KvError && error.code === 'UNAVAILABLE' ? error : undefined;
   }
 
   /** Starts flushing unless it is already running. Call this after freezing a memtable. */
   start(): void {
     const idle = this.#options.layers.awaitingFlush.length === 0;
-    if (idle) this.#noSpace = false;
+    if (idle) this.#shortage = undefined;
     this.#update();
     if (idle || this.#running !== undefined || this.#suspended || this.#failure !== undefined) return;
     this.#running = this.#run();
@@ -378,7 +384,7 @@ export class FlushQueue {
         continue;
       }
       layer.flushed = true;
-      this.#noSpace = false;
+      this.#shortage = undefined;
       const elapsedMs = clock.monotonicMs() - startedMs;
       this.flushSeconds.observe(elapsedMs / 1_000);
       this.#options.onFlushed(layer, elapsedMs);
@@ -392,7 +398,7 @@ export class FlushQueue {
   async #handleFlushError(error: unknown): Promise<boolean> {
     if (this.#failure !== undefined) return false;
     if (isNoSpace(error)) {
-      this.#noSpace = true;
+      this.#shortage = error;
       this.#update();
       if (!this.#suspended) await this.#retry.start(RETRY_MS);
       return true;

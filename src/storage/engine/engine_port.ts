@@ -134,8 +134,10 @@ export interface Engine extends KvEngine {
    * delay.
    */
   readonly behind: boolean;
-  /** True while flushes are being retried because the disk is full. */
+  /** True while flushes are being retried because the disk is full, or for a `memoryShortage`. */
   readonly noSpace: boolean;
+  /** The error of the flush, if `noSpace` is due to a lack of memory for tables. */
+  readonly memoryShortage: Error | undefined;
   /** Resolves when the caller should check `behind` again. Rejects if flushing fails permanently. */
   caughtUp(): Promise<void>;
   /**
