@@ -10,6 +10,7 @@
  *
  * Invariants:
  * - A token that is expired or not signed with this secret is rejected.
+ * - A token that outlasts the node's TTL is rejected, because the node would not have issued it.
  * - The MAC comparison is constant-time.
  * - A token is cached only after its signature was verified with the current secret.
  * - Only the `MAX_TOKENS` most recently used tokens are cached.
@@ -54,6 +55,8 @@ function macOf(secret: Uint8Array, claims: Uint8Array): Buffer {
 const MAX_TOKENS = 10_000;
 /** A token is extended once this fraction of its TTL has elapsed, rather than on every call. */
 const RENEWAL_FRACTION = 1 / 16;
+/** How far the clock of the node that issued a token may be ahead. */
+const MAX_CLOCK_SKEW_MS = 60_000;
 
 /**
  * Resolves tokens to identities, with a sliding expiry. Using a token extends it on that node, so an active
@@ -81,6 +84,8 @@ export class SlidingTokenCache {
       return cached;
     const identity = cached ?? readToken(secret, token, nowMs);
     if (identity === undefined || identity.expiresAtMs <= nowMs) return undefined;
+    if (cached === undefined && identity.expiresAtMs > nowMs + this.#ttlMs + MAX_CLOCK_SKEW_MS)
+      return undefined;
     const extended = { ...identity, expiresAtMs: Math.max(identity.expiresAtMs, nowMs + this.#ttlMs) };
     this.#identities.delete(token);
     this.#identities.set(token, extended);

@@ -6,6 +6,7 @@ import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import { KvorumNode } from '../../src/node/node.ts';
 import { type RestoreOptions, restoreDirectory } from '../../src/node/offline/restore.ts';
+import { signToken } from '../../src/security/tokens.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { sizeWithTrailer, withTrailer } from '../../src/storage/snapshot/portable_file.ts';
 import { encodeCommand, encodePut } from '../../src/wire/commands/command_codec.ts';
@@ -166,6 +167,38 @@ test('forms one cluster from three members restored from the same snapshot', asy
     assert.is(members.filter(({ hash }) => hash !== undefined).length, 3);
   } finally {
     for (const node of nodes) await node.stop();
+  }
+});
+
+test('gives all restored members one new token secret when the snapshot has one', async () => {
+  const lab = await ClusterLab.start(1);
+  const nodes: KvorumNode[] = [];
+  try {
+    const { service } = (await lab.leader()).node;
+    await service.auth.change({ type: 'userAdd', user: 'root', password: 'secret' });
+    await service.auth.change({ type: 'userGrantRole', user: 'root', role: 'root' });
+    await service.auth.change({ type: 'enable' });
+    const { identity } = await service.auth.authenticate('root', 'secret');
+    const snapshot = await concatChunks((await service.snapshot({ identity })).chunks);
+    const network = new MemoryNetwork({ ports });
+    for (const { id } of MEMBERS) {
+      const disk = await diskWith('/backup', snapshot);
+      await restoreDirectory(restoreOptions(disk, { nodeId: id, members: MEMBERS }));
+      nodes.push(await startOn(disk, '/new', network));
+    }
+    await nodes[0]!.whenLed(10_000);
+    const restored = await nodes[0]!.service.auth.authenticate('root', 'secret');
+    const signedWithOld = signToken(
+      (await lab.leader()).node.parts.replication.stateMachine.auth.secret,
+      restored.identity,
+    );
+    for (const { service: one } of nodes) {
+      assert.is((await one.auth.identify(restored.token))?.user, 'root');
+      assert.is(await codeOf(() => one.auth.identify(signedWithOld)), 'UNAUTHENTICATED');
+    }
+  } finally {
+    for (const node of nodes) await node.stop();
+    await lab.stop();
   }
 });
 

@@ -36,4 +36,10 @@ test('invalidates cached tokens when the secret changes, and evicts idle ones wh
   assert.ok(tokens.identify(secret, tokenOf('9999', TTL_MS), TTL_MS + 1));
 });
 
+test('refuses a token that outlasts the TTL by more than clocks may differ', () => {
+  const tokens = new SlidingTokenCache(TTL_MS);
+  assert.ok(tokens.identify(secret, tokenOf('ann', TTL_MS + 60_000), 0));
+  assert.is(tokens.identify(secret, tokenOf('ann', TTL_MS + 60_001), 0), undefined);
+});
+
 test.run();

@@ -490,6 +490,11 @@ const auth = {
     () =>
       z.string().superRefine((value, context) => addIssueOnError(context, () => parseTokenSetting(value))),
   ),
+  acceptSimpleTokens: choice(
+    ['no', 'yes'],
+    'no',
+    'Whether a node whose `token` is `jwt` accepts simple tokens too. Set it only while you change from one kind to the other, because anyone with a backup can sign a simple token.',
+  ),
   jwks: secret(
     'credentials',
     optionalText(

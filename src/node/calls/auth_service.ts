@@ -6,6 +6,7 @@
  * - A change is authorized before its password is hashed.
  * - Reads of users and roles are linearizable.
  * - A token is issued only for the user generation whose password was verified, or to renew such a token.
+ * - A node that is set to JWTs accepts no simple token by default, because any backup can sign one.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -34,6 +35,8 @@ interface AuthServiceOptions {
   readonly random: Random;
   readonly limits: ClientCommandLimits;
   readonly tokenTtlMs: number;
+  /** Whether simple tokens are accepted even if the node is set to JWTs. */
+  readonly acceptSimpleTokens: boolean;
   /** Undefined if the node uses simple tokens instead of JWTs. */
   readonly jwt: JwtTokens | undefined;
   /** Read barrier: resolves when this node has applied everything that the cluster had committed. */
@@ -43,13 +46,15 @@ interface AuthServiceOptions {
 
 export class NodeAuthService implements AuthService {
   readonly #options: AuthServiceOptions;
-  readonly #tokens: SlidingTokenCache;
+  /** Undefined if the node accepts no simple tokens. */
+  readonly #tokens: SlidingTokenCache | undefined;
   readonly #jwtIdentities: JwtIdentities | undefined;
 
   constructor(options: AuthServiceOptions) {
     this.#options = options;
-    this.#tokens = new SlidingTokenCache(options.tokenTtlMs);
     const { jwt, gate, clock } = options;
+    if (jwt === undefined || jwt.issues === 'simple' || options.acceptSimpleTokens)
+      this.#tokens = new SlidingTokenCache(options.tokenTtlMs);
     if (jwt === undefined) return;
     this.#jwtIdentities = new JwtIdentities({
       jwt,
@@ -106,7 +111,7 @@ export class NodeAuthService implements AuthService {
     const { gate, clock } = this.#options;
     if (!gate.auth.enabled) return undefined;
     if (this.#jwtIdentities !== undefined && isJwt(token)) return this.#jwtIdentities.identify(token);
-    const identity = this.#tokens.identify(gate.auth.secret, token, clock.wallMs());
+    const identity = this.#tokens?.identify(gate.auth.secret, token, clock.wallMs());
     if (identity === undefined)
       throw new KvError('UNAUTHENTICATED', 'invalid auth token: authenticate again');
     gate.userOf(identity);

@@ -144,6 +144,7 @@ export class KvService implements LocalService {
       features,
       limits: config.limits,
       tokenTtlMs: config.node.tokenTtlMs,
+      acceptSimpleTokens: config.auth.acceptSimpleTokens === 'yes',
       barrier,
       submitter,
     });

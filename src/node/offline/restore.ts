@@ -4,7 +4,7 @@
  *
  * No node starts from the directory until it is complete (new_directory.ts). The caller supplies the members.
  * Sessions and alarms are dropped; users, leases and quotas are kept. A lease that has expired in the
- * meantime is revoked when the cluster starts.
+ * meantime is revoked when the cluster starts. The token secret is replaced (restored_auth.ts).
  *
  * Invariants:
  * - The revision never goes backwards for a client that saw writes newer than the snapshot. It is raised by
@@ -17,6 +17,7 @@ import { createHash } from 'node:crypto';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
+import { SECRET_BYTES } from '../../kv/model/auth_types.ts';
 import type { ImportStep } from '../../kv/model/import_types.ts';
 import type { KvState } from '../../kv/state_machine.ts';
 import type { Member } from '../../raft/types.ts';
@@ -37,6 +38,7 @@ import { buildDirectoryAtomically, createLogAt } from './new_directory.ts';
 import { OfflineStore } from './offline_store.ts';
 import { EMPTY_CONFIGURATION, openAtPointInTime, type PointInTimeSource } from './past_store.ts';
 import { bumpBeyond, withRaisedRevision } from './raised_revision.ts';
+import { withNewTokenSecret } from './restored_auth.ts';
 
 export interface NewDirectoryOptions {
   readonly disk: Disk;
@@ -96,8 +98,8 @@ async function buildDataDirectory(
   const { disk, ports, config, nodeId, members, bumpRevision } = options;
   const { index, term, state } = reader.applied;
   const saved = decodeNodeState(state).kv;
-  const kv = withRaisedRevision(saved, bumpRevision);
   const parent = parentAt(undefined, { index, term, revision: saved.revision });
+  const kv = withNewTokenSecret(withRaisedRevision(saved, bumpRevision), () => secretSeed(options, parent));
   const seed = clusterIdSeed(options, parent);
   const identity = restoredIdentity(nodeId, members, config.storage.tree, seed);
   const { configuration, clusterId } = identity;
@@ -128,6 +130,12 @@ function clusterIdSeed(
   return createHash('sha256')
     .update(JSON.stringify([members, clusterId, index, term, revision, bumpRevision]))
     .digest();
+}
+
+/** A single node draws a seed that its public cluster id does not reveal. Several members must agree. */
+function secretSeed(options: NewDirectoryOptions, parent: LineageParent): Uint8Array {
+  const { members, ports } = options;
+  return members.length === 1 ? ports.random.bytes(SECRET_BYTES) : clusterIdSeed(options, parent);
 }
 
 export interface PointInTimeRestoreResult {
@@ -217,7 +225,9 @@ async function finishDirectory(
   const { disk, ports, config, nodeId, members } = options;
   const identity = restoredIdentity(nodeId, members, config.storage.tree, clusterIdSeed(options, parent));
   const level = await store.level();
-  const { index, term, revision } = await store.finish(identity.configuration, parent.term, change);
+  const { index, term, revision } = await store.finish(identity.configuration, parent.term, (state) =>
+    withNewTokenSecret(change(state), () => secretSeed(options, parent)),
+  );
   await createLogAt({ disk, path: `${path}/log`, ports, config: config.storage }, index, term);
   await markNewLog(disk, `${path}/log`, level);
   await recordRelease(disk, path, false);
