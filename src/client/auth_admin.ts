@@ -17,8 +17,14 @@ import type { CallByName, ChannelOptions } from './types/channel.ts';
 
 const PERMISSIONS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 const NO_OPTIONS: ChannelOptions = {};
-/** The error text returned by releases that predate admin actions. */
-const ACTIONS_UNSUPPORTED_TEXT = 'the key is none of a user';
+
+/** A feature, and the error text with which releases that predate it reject the request. */
+interface LaterFeature {
+  readonly what: string;
+  readonly errorText: string;
+}
+const ADMIN_ACTIONS: LaterFeature = { what: 'admin actions', errorText: 'the key is none of a user' };
+const ROTATION: LaterFeature = { what: 'replacing the token secret', errorText: 'auth change kind 12' };
 
 /**
  * With authentication enabled, every call needs the `users` action, except `status` and reading the caller's
@@ -42,6 +48,10 @@ export class AuthAdmin implements StoreAuth {
   }
   disable(options: ChannelOptions = NO_OPTIONS): Promise<void> {
     return this.#change({ type: 'disable' }, options);
+  }
+  /** @throws KvError AUTH_NOT_ENABLED, UNSUPPORTED (a node runs an older release) */
+  rotate(options: ChannelOptions = NO_OPTIONS): Promise<void> {
+    return this.#changeIfKnown({ type: 'rotate' }, options, ROTATION);
   }
   status(options: ChannelOptions = NO_OPTIONS): Promise<AuthStatus> {
     return this.#call('auth.status', [], options);
@@ -131,12 +141,16 @@ export class AuthAdmin implements StoreAuth {
    */
   async grantAction(role: string, action: AdminAction, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     const grant = actionGrant(parseAction(action));
-    await this.#changeAction({ type: 'roleGrant', role: checkName(role), grant }, options);
+    await this.#changeIfKnown({ type: 'roleGrant', role: checkName(role), grant }, options, ADMIN_ACTIONS);
   }
   /** @throws KvError ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED, INVALID_ARGUMENT, UNSUPPORTED */
   async revokeAction(role: string, action: AdminAction, options: ChannelOptions = NO_OPTIONS): Promise<void> {
     const key = actionKey(parseAction(action));
-    await this.#changeAction({ type: 'roleRevoke', role: checkName(role), key, end: undefined }, options);
+    await this.#changeIfKnown(
+      { type: 'roleRevoke', role: checkName(role), key, end: undefined },
+      options,
+      ADMIN_ACTIONS,
+    );
   }
   /** @throws KvError ROLE_NOT_FOUND */
   async role(name: string, options: ChannelOptions = NO_OPTIONS): Promise<RoleInfo> {
@@ -159,14 +173,13 @@ export class AuthAdmin implements StoreAuth {
     return this.#call('auth.change', [request], options);
   }
 
-  /** Older nodes reject an action as an invalid key. Translates that error to UNSUPPORTED. */
-  async #changeAction(request: AuthRequest, options: ChannelOptions): Promise<void> {
+  /** Older nodes reject the request as invalid. Translates that error to UNSUPPORTED. */
+  async #changeIfKnown(request: AuthRequest, options: ChannelOptions, feature: LaterFeature): Promise<void> {
     try {
       await this.#change(request, options);
     } catch (error) {
-      if (!(error instanceof KvError) || !error.message.includes(ACTIONS_UNSUPPORTED_TEXT)) throw error;
-      const message =
-        'this node or the leader runs a release that does not support admin actions: upgrade all nodes first';
+      if (!(error instanceof KvError) || !error.message.includes(feature.errorText)) throw error;
+      const message = `this node or the leader runs a release that does not support ${feature.what}: upgrade all nodes first`;
       throw new KvError('UNSUPPORTED', message, { cause: error });
     }
   }

@@ -44,6 +44,27 @@ const SETTINGS: Readonly<Record<string, Setting>> = {
   },
   'docs/reference/rest.md': ONE_NODE,
   'docs/security/authentication.md': { skip: 'security.slow.test.ts walks it' },
+  'docs/security/stolen.md': {
+    before: [
+      `kvorum certs init --host 127.0.0.1; kvorum certs client ann; kvorum certs client bob
+export KVORUM_CERTS_DIR=certs
+KVORUM_AUTH_TOKEN=simple kvorum serve --data ./one --client-cert-auth optional
+kvorum auth enable --add-root; kvorum user add ann --password-stdin; kvorum user add bob --password-stdin
+rest() { curl -s --cacert certs/ca.pem "https://HOST:PORT/v1/$@"; }
+status() { rest "$@" -o /dev/null -w '%{http_code}' || true; }
+token=$(rest login -X POST -u bob:secret | jq -er .token)
+certificate='--cert certs/client-ann.pem --key certs/client-ann-key.pem'
+[ "$(status users/ann $certificate)" = 200 ]`,
+      '[ "$(status users/ann -u ann:secret)" = 200 ]',
+      '[ "$(status users/bob -H "Authorization: Bearer $token")" = 200 ]',
+    ],
+    after: `[ "$(status users/bob -H "Authorization: Bearer $token")" = 401 ]
+[ "$(status users/ann -u "ann:$(cat new-password)")" = 200 ]
+[ "$(status users/ann -u ann:secret)" = 401 ]
+for _ in $(seq 100); do [ "$(status users/ann $certificate)" = 200 ] || break; sleep 0.1; done
+[ "$(status users/ann $certificate)" != 200 ]
+kvorum audit show one/audit | grep authRotate`,
+  },
   'docs/operations/disaster_recovery.md': { skip: 'disasters.slow.test.ts walks it' },
   'docs/operations/coming_from_etcd.md': { skip: 'moving/kubernetes.slow.test.ts walks it' },
   'docs/operations/growing.md': { skip: 'growing.slow.test.ts walks it' },

@@ -156,6 +156,23 @@ test('raises the auth revision only when users or permissions actually change', 
   assert.is(store.machine.revision, 1, 'the revision of keys is another one');
 });
 
+test('replaces the secret and all generations alike when nodes hold their users in another order', () => {
+  const [store, loaded] = [AuthStore.enabled(), AuthStore.enabled()];
+  for (const one of [store, loaded]) one.change({ type: 'userAdd', user: 'abe', passwordHash: HASH });
+  const before = store.machine.auth.capture()!;
+  loaded.machine.auth.restore(before);
+  assert.equal(store.change({ type: 'rotate', secret: bytes('short') }), ['INVALID_ARGUMENT']);
+  const secret = new Uint8Array(32).fill(8);
+  for (const one of [store, loaded]) assert.equal(one.change({ type: 'rotate', secret }), ['done']);
+  const after = store.machine.auth.capture()!;
+  assert.equal(after, loaded.machine.auth.capture());
+  assert.equal([after.enabled, after.secret], [true, secret]);
+  assert.equal(
+    after.users,
+    before.users.map((user, at) => ({ ...user, generation: before.lastGeneration + 1 + at })),
+  );
+});
+
 test('treats a deleted and re-added user as a different user', () => {
   const store = AuthStore.enabled(grant('readwrite', 'a'));
   const { auth } = store.machine;

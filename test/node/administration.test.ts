@@ -137,6 +137,7 @@ test('stops a user administrator from gaining root or an admin permission they l
   const refused: AuthChange[] = [
     { type: 'enable', secret: new Uint8Array(32) },
     { type: 'disable' },
+    { type: 'rotate', secret: new Uint8Array(32) },
     { type: 'userDelete', user: 'admin' },
     changePassword('root'),
     changePassword('admin'),

@@ -1,7 +1,7 @@
 /** Tests increments and `keepTtl` on whole nodes: one write each, in call order, only after an upgrade. */
 import * as assert from 'uvu/assert';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
-import { SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { MARKED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { text } from '../bytes.ts';
 import { codeOf, failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -130,7 +130,7 @@ test('keeps a single node downgradable after increments, but not after a call th
     assert.is(await node.store.increment('n'), 1);
     assert.is(await levelOf(node), 0);
     assert.is(await node.store.increment('n', { ttlMs: 5_000, keepTtl: true }), 2);
-    assert.is(await levelOf(node), SUPPORTED_LEVEL);
+    assert.is(await levelOf(node), MARKED_LEVEL);
   }));
 
 test('lets a key expire when its TTL ends between the read and the commit of an update', () =>

@@ -176,6 +176,33 @@ test("keeps a watch running when its token expires or other users' permissions c
   }
 });
 
+test('ends tokens on every node, but no login by certificate, when the secret is rotated', async () => {
+  const lab = await ClusterLab.start(3);
+  try {
+    await lab.leader();
+    const services = [1, 2, 3].map((id) => lab.node(id).node.service);
+    const [one, two] = [services[0]!, services[1]!];
+    assert.is(await codeOf(() => one.auth.change({ type: 'rotate' })), 'AUTH_NOT_ENABLED');
+    await applyAuthChanges(one, ...ENABLE_AUTH_REQUESTS);
+    const { token, identity } = await one.auth.authenticate('ann', 'pa');
+    const byCertificate = one.auth.identifyCertificate('ann');
+    const { secret } = lab.node(1).node.parts.replication.stateMachine.auth;
+    assert.is(await codeOf(() => one.auth.change({ type: 'rotate' }, { identity })), 'PERMISSION_DENIED');
+    await two.auth.change({ type: 'rotate' }, await two.auth.authenticate('root', 'secret'));
+    const next = await one.auth.authenticate('ann', 'pa');
+    for (const service of services) {
+      assert.ok((await service.auth.status()).enabled);
+      for (const ended of [token, signToken(secret, next.identity)])
+        assert.is(await codeOf(() => service.auth.identify(ended)), 'UNAUTHENTICATED');
+      assert.is(await codeOf(() => writeAs(service, identity, put('a', ''))), 'UNAUTHENTICATED');
+      assert.is((await service.auth.identify(next.token))?.user, 'ann');
+    }
+    assert.is(await codeOf(() => writeAs(one, byCertificate, put('a', ''))), 'fine');
+  } finally {
+    await lab.stop();
+  }
+});
+
 test('requires a new login when the password changed, the user was recreated or the token expired', async () => {
   const lab = await ClusterLab.start(1, { node: { tokenTtlMs: 60_000 } });
   try {

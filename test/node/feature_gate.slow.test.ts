@@ -4,7 +4,7 @@
  */
 import * as assert from 'uvu/assert';
 import type { KvorumNode } from '../../src/node/node.ts';
-import { FEATURES, levelSetBy, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { FEATURES, levelSetBy, MARKED_LEVEL, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { INTERNAL_IDENTITY } from '../../src/service/identity.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeJson } from '../../src/wire/peer_codec.ts';
@@ -55,7 +55,7 @@ test('enables new features in a new cluster on first use and writes nothing earl
     assert.is((await node.features.status()).waitingFor, '');
     await grant(node);
     const { level, knownLevel, heldBack, members } = await node.features.status();
-    assert.equal([level, knownLevel, heldBack], [SUPPORTED_LEVEL, SUPPORTED_LEVEL, []]);
+    assert.equal([level, knownLevel, heldBack], [MARKED_LEVEL, SUPPORTED_LEVEL, []]);
     assert.equal(
       members.map(({ id, release }) => [id, release]),
       [1, 2, 3].map((id) => [id, 'test']),

@@ -105,5 +105,21 @@ for (const token of ['simple', JWT])
       });
     }));
 
+for (const token of ['simple', JWT])
+  test(`ends ${token.split(',')[0]} tokens on a rotation, while a client with a password goes on`, () =>
+    withServer(temporaryDirectory(), { auth: { token } }, async (server) => {
+      const before = await secure(server);
+      await using store = await connect({ endpoints: [server.clientAddress], ...ROOT });
+      const { revision } = await store.put('a', '1');
+      const events = store.watch({ key: 'a', fromRevision: revision })[Symbol.asyncIterator]();
+      await events.next();
+      assert.is(await accepts(server, before), true);
+      await store.auth.rotate();
+      assert.is(await accepts(server, before), false);
+      await store.put('a', '2');
+      assert.not((await events.next()).done);
+      await events.return?.();
+    }));
+
 test.after(killAll);
 test.run();

@@ -142,6 +142,29 @@ test('increment works against a node of release 0.2.0, which rejects new operati
   assert.is(await store.increment('n'), 6);
 });
 
+test('release 0.4.0 refuses a store when its token secret has been rotated', async () => {
+  const path = temporaryDirectory();
+  {
+    await using store = await open({ path });
+    await store.auth.addUser('root', undefined);
+    await store.auth.grantRole('root', 'root');
+    await store.auth.enable();
+    await store.auth.rotate();
+  }
+  const earlier = await importLibrary(unpackProgram('0.4.0').index);
+  assert.is(await codeOf(earlier.open({ path })), 'UNSUPPORTED_VERSION');
+  assert.is(await storedLevel(path), 4);
+});
+
+test('a rotation fails with UNSUPPORTED against a node of release 0.4.0, which goes on serving', async () => {
+  const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
+  const { main } = unpackProgram('0.4.0');
+  const node = await serve({ data: join(temporaryDirectory(), 'data'), clientPort, peerPort, main });
+  await using store = await connect({ endpoints: [node.endpoint] });
+  assert.is(await codeOf(store.auth.rotate()), 'UNSUPPORTED');
+  assert.is(await store.increment('n'), 1);
+});
+
 test.after(killAll);
 
 test.run();

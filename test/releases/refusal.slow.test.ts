@@ -19,7 +19,7 @@ import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import { recoverDirectory } from '../../src/node/offline/recover.ts';
 import { restoreDirectory, restoreImported, restoreToPointInTime } from '../../src/node/offline/restore.ts';
 import { salvage } from '../../src/node/offline/salvage.ts';
-import { levelCommand, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { levelCommand, MARKED_LEVEL, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
 import { levelMarkName } from '../../src/storage/log/segments/format.ts';
 import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
@@ -34,14 +34,14 @@ import { FIXTURES_DIR, KEPT_RELEASES, levelOf, unpackProgram } from './kept_prog
 import { filesOfDisk, STORES } from './kinds.ts';
 
 const EARLIER = await Promise.all(
-  KEPT_RELEASES.filter((release) => levelOf(release) < SUPPORTED_LEVEL).map(async (release) => {
+  KEPT_RELEASES.filter((release) => levelOf(release) < MARKED_LEVEL).map(async (release) => {
     const { main, index } = unpackProgram(release);
     const library: { open: typeof open } = await import(pathToFileURL(index).href);
     return { release, main, open: library.open };
   }),
 );
-assert.ok(EARLIER.length >= 3, 'releases 0.1.0 to 0.3.0 are below the supported level');
-const MARK = `log/${levelMarkName(SUPPORTED_LEVEL).name}`;
+assert.ok(EARLIER.length >= 3, 'releases 0.1.0 to 0.3.0 are below the marked level');
+const MARK = `log/${levelMarkName(MARKED_LEVEL).name}`;
 const offline = { disk: new NodeDisk(), ports: realPorts(), config: parseConfig(LAB_CONFIG) };
 const ALONE = { nodeId: 1, members: [{ id: 1, peerAddress: 'a:1', clientAddress: 'a:2' }], bumpRevision: 0 };
 const QUIET = { onLogSalvaged: () => undefined, onKeyRestarted: () => undefined };
@@ -173,7 +173,8 @@ test('earlier releases refuse or open a store according to its level when a rais
         outcomes.add('raised');
         return assertRefused(killed);
       }
-      outcomes.add(readdirSync(join(killed, 'log')).includes(MARK.slice(4)) ? 'only marked' : 'untouched');
+      const { name } = levelMarkName(SUPPORTED_LEVEL);
+      outcomes.add(readdirSync(join(killed, 'log')).includes(name) ? 'only marked' : 'untouched');
       // A start of this release takes back the mark of a failed raise.
       await lab.stopNode(1);
       await (await EARLIER.at(-1)!.open({ path: await directoryOf(lab, 1) })).close();

@@ -23,7 +23,7 @@ import { applyMutation, authChange, authState, mutation, plain, safeInteger } fr
 
 const text = fc.string({ unit: 'grapheme', maxLength: 20 });
 const request: fc.Arbitrary<AuthRequest> = fc.oneof(
-  fc.constant({ type: 'enable' as const }),
+  fc.constantFrom({ type: 'enable' as const }, { type: 'rotate' as const }),
   fc
     .record({
       type: fc.constantFrom('userAdd' as const, 'userChangePassword' as const),
@@ -33,7 +33,7 @@ const request: fc.Arbitrary<AuthRequest> = fc.oneof(
     .map((one): AuthRequest => ({ ...one })),
   authChange.map(
     (one): AuthRequest =>
-      one.type === 'enable' || one.type === 'userAdd' || one.type === 'userChangePassword'
+      'secret' in one || one.type === 'userAdd' || one.type === 'userChangePassword'
         ? { type: 'enable' }
         : one,
   ),
@@ -90,7 +90,7 @@ for (const [name, { values, write, read }] of CODEC_CASES) {
 
 test('rejects a node-internal auth command when a client sends it', () => {
   const writer = new ByteWriter(64);
-  writer.u8(12);
+  writer.u8(13);
   assert.throws(
     () => readAuthRequest(new ByteReader(writer.copy())),
     (error: unknown) => error instanceof KvError,

@@ -148,7 +148,7 @@ const grant: fc.Arbitrary<Grant> = fc.record({
 });
 const userAndRole = { user: name, role: name };
 export const authChange: fc.Arbitrary<AuthChange> = fc.oneof(
-  fc.record({ type: fc.constant('enable' as const), secret }),
+  fc.record({ type: fc.constantFrom('enable', 'rotate'), secret }),
   fc.constant({ type: 'disable' as const }),
   fc.record({ type: fc.constantFrom('userAdd', 'userChangePassword'), user: name, passwordHash: hash }),
   fc.record({ type: fc.constant('userDelete' as const), user: name }),

@@ -53,7 +53,7 @@ export function addAuthCommands(program: Command): void {
       reportSuccess(success);
     });
 
-  const auth = program.command('auth').description('enable or disable authentication');
+  const auth = program.command('auth').description('enable or disable authentication, or end all tokens');
   auth
     .command('enable')
     .description('enable authentication')
@@ -70,6 +70,10 @@ export function addAuthCommands(program: Command): void {
     .command('disable')
     .description('disable authentication')
     .action(() => change((auth) => auth.disable(), 'authentication is disabled'));
+  auth
+    .command('rotate')
+    .description('replace the token secret, and end every token that a node has issued')
+    .action(() => change((auth) => auth.rotate(), 'replaced the token secret; clients must log in again'));
   auth
     .command('status')
     .description('show whether authentication is enabled')

@@ -300,6 +300,7 @@ const GRANT_KEYS = new KnownOptions<Merged<GrantKeys> & KeySelection>(
 export const AUTH_CALLS: Readonly<Record<keyof StoreAuth, Signature>> = {
   enable: [LAST],
   disable: [LAST],
+  rotate: [LAST],
   status: [LAST],
   users: [LAST],
   roles: [LAST],

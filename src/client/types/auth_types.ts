@@ -49,6 +49,11 @@ export interface StoreAuth {
    */
   enable(options?: CallOptions): Promise<void>;
   disable(options?: CallOptions): Promise<void>;
+  /**
+   * Replaces the token secret and ends every token that a node has issued. Needs the root role.
+   * @throws KvError AUTH_NOT_ENABLED, UNSUPPORTED (the cluster's upgrade is not finished)
+   */
+  rotate(options?: CallOptions): Promise<void>;
   status(options?: CallOptions): Promise<AuthStatus>;
   /**
    * Adds a user. If `password` is undefined, password login is disabled for that user.

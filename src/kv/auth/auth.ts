@@ -156,6 +156,8 @@ export class AuthTable {
         if (!this.isEnabled) return 'idle';
         this.isEnabled = false;
         return 'changed';
+      case 'rotate':
+        return this.rotate(change.secret);
       case 'userAdd':
         return this.userAdd(change, limits);
       case 'userDelete':
@@ -183,10 +185,18 @@ export class AuthTable {
     if (root === undefined) return refusal('ROOT_USER_NOT_FOUND', 'the user root does not exist');
     if (!root.roles.includes(ROOT))
       return refusal('ROOT_ROLE_NOT_GRANTED', 'the user root does not have the role root');
-    if (secret.length !== SECRET_BYTES)
-      return refusal('INVALID_ARGUMENT', 'the token signing secret has the wrong length');
+    if (secret.length !== SECRET_BYTES) return WRONG_SECRET;
     this.isEnabled = true;
     this.signingSecret = new Uint8Array(secret);
+    return 'changed';
+  }
+
+  private rotate(secret: Uint8Array): Outcome {
+    if (secret.length !== SECRET_BYTES) return WRONG_SECRET;
+    this.signingSecret = new Uint8Array(secret);
+    // By name, because the order of the map differs on a node that has loaded a snapshot.
+    for (const name of this.userNames())
+      this.users.set(name, { ...(this.users.get(name) as UserState), generation: ++this.lastGeneration });
     return 'changed';
   }
 
@@ -316,6 +326,7 @@ export class AuthTable {
 function refusal(code: Refusal['code'], message: string): Refusal {
   return { code, message };
 }
+const WRONG_SECRET = refusal('INVALID_ARGUMENT', 'the token signing secret has the wrong length');
 const userNotFound = (name: string): Refusal =>
   refusal('USER_NOT_FOUND', `there is no user ${truncateName(name)}`);
 const roleNotFound = (name: string): Refusal =>

@@ -30,7 +30,7 @@ export interface UserState {
   readonly name: string;
   /** Undefined if the user cannot authenticate with a password. */
   readonly passwordHash: Uint8Array | undefined;
-  /** Unique across users and replaced on each password change, which invalidates tokens issued earlier. */
+  /** Unique across users. A password change or a rotation replaces it, which invalidates earlier tokens. */
   readonly generation: number;
   /** Sorted by name. */
   readonly roles: readonly string[];
@@ -65,6 +65,8 @@ export interface AuthState {
 export type AuthChange =
   | { readonly type: 'enable'; readonly secret: Uint8Array }
   | { readonly type: 'disable' }
+  /** Replaces the secret and every user's generation, which ends all tokens that nodes have issued. */
+  | { readonly type: 'rotate'; readonly secret: Uint8Array }
   | { readonly type: 'userAdd'; readonly user: string; readonly passwordHash: Uint8Array | undefined }
   | { readonly type: 'userDelete'; readonly user: string }
   | {

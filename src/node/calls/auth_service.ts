@@ -126,7 +126,14 @@ export class NodeAuthService implements AuthService {
       throw new KvError('UNAUTHENTICATED', 'the client certificate names a user who does not exist', {
         details: { reason: 'unknownCertificateUser' },
       });
-    return { user: commonName, generation: user.generation, expiresAtMs: 0 };
+    return {
+      user: commonName,
+      // A certificate outlives a rotation and a password change, and so do the watches opened with it.
+      get generation() {
+        return (auth.user(commonName) ?? user).generation;
+      },
+      expiresAtMs: 0,
+    };
   }
 
   isEnforced(): boolean {
@@ -148,6 +155,10 @@ export class NodeAuthService implements AuthService {
     const action = change.type === 'roleGrant' ? actionOf(change.grant) : undefined;
     if (action !== undefined)
       await this.#options.features.require(action === 'replica' ? 'replicaAction' : 'actionRights');
+    if (change.type === 'rotate') {
+      if (!this.#options.gate.auth.enabled) throw notEnabled();
+      await this.#options.features.require('tokenRotation');
+    }
     await this.#write(change, options);
   }
 
@@ -201,7 +212,8 @@ export class NodeAuthService implements AuthService {
 
   async #toAuthChange(request: AuthRequest): Promise<AuthChange> {
     const { passwords, random } = this.#options;
-    if (request.type === 'enable') return { type: 'enable', secret: random.bytes(SECRET_BYTES) };
+    if (request.type === 'enable' || request.type === 'rotate')
+      return { type: request.type, secret: random.bytes(SECRET_BYTES) };
     if (request.type !== 'userAdd' && request.type !== 'userChangePassword') return request;
     const { type, user, password } = request;
     const hashed =

@@ -25,6 +25,7 @@ import {
   type Feature,
   featureSpec,
   levelCommand,
+  MARKED_LEVEL,
   readLevel,
   SUPPORTED_LEVEL,
 } from '../upgrade/features.ts';
@@ -247,7 +248,8 @@ export class FeatureGate {
         'UNSUPPORTED',
         `${firstUse} requires a finished cluster upgrade: ${FINISH_HINT}, after which older releases cannot join the cluster`,
       );
-    const target = members.every((member) => givesUpEarlierReleases(member, level)) ? SUPPORTED_LEVEL : level;
+    const mayMark = members.every((member) => givesUpEarlierReleases(member, level));
+    const target = mayMark ? Math.max(level, MARKED_LEVEL) : level;
     await storage.levelMark.raise(target);
     const result = await readyLoop.propose(
       this.#replicator.encodeAsCluster(levelCommand(target)),
@@ -286,13 +288,13 @@ export class FeatureGate {
 }
 
 /**
- * Returns whether a member that needs `level` may go to `SUPPORTED_LEVEL` at once, where every earlier
+ * Returns whether a member that needs `level` may go to `MARKED_LEVEL` at once, where every earlier
  * release refuses its directory (level_mark.ts). It may not if an earlier release with that level created
  * it, because the member can still return to that release.
  */
 function givesUpEarlierReleases({ releaseInfo }: MemberRelease, level: number): boolean {
-  if (releaseInfo === undefined || releaseInfo.level < SUPPORTED_LEVEL) return false;
-  return releaseInfo.firstLevel < level || releaseInfo.firstLevel >= SUPPORTED_LEVEL;
+  if (releaseInfo === undefined || releaseInfo.level < MARKED_LEVEL) return false;
+  return releaseInfo.firstLevel < level || releaseInfo.firstLevel >= MARKED_LEVEL;
 }
 
 /**

@@ -33,7 +33,7 @@ import { beginLineage, parentAt } from '../directory/lineage_record.ts';
 import { openStorage } from '../directory/node_storage.ts';
 import { chooseTree } from '../directory/tree_choice.ts';
 import { decodeNodeState, encodeNodeState } from '../node_state.ts';
-import { levelCommand, refuseNewerLevel, SUPPORTED_LEVEL } from '../upgrade/features.ts';
+import { levelCommand, MARKED_LEVEL, refuseNewerLevel } from '../upgrade/features.ts';
 import { buildDirectoryAtomically, createLogAt } from './new_directory.ts';
 import { OfflineStore } from './offline_store.ts';
 import { EMPTY_CONFIGURATION, openAtPointInTime, type PointInTimeSource } from './past_store.ts';
@@ -200,7 +200,7 @@ export async function restoreImported(
     const store = await OfflineStore.open({ disk, path, ports, config, configuration: EMPTY_CONFIGURATION });
     try {
       const term = 1;
-      await store.execute(levelCommand(SUPPORTED_LEVEL), term);
+      await store.execute(levelCommand(MARKED_LEVEL), term);
       for await (const step of steps) await store.execute({ type: 'import', ...step }, term);
       const clusterId = createHash('sha256').update('etcd').update(digest).digest('hex').slice(0, 16);
       const parent = { clusterId, index: store.index, term, mark: '', revision: store.revision };

@@ -18,7 +18,7 @@ import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 
 /** The highest feature level that this release supports. */
-export const SUPPORTED_LEVEL = 3;
+export const SUPPORTED_LEVEL = 4;
 
 interface FeatureSpec {
   /** The first level that supports the feature. */
@@ -50,7 +50,11 @@ export const FEATURES = {
   },
   levelMark: { since: 3, what: 'refusal of the data directory by earlier releases', isStored: true },
   exemptTxns: { since: 3, what: 'working off a queue at its quota or on a full disk', isStored: true },
+  tokenRotation: { since: 4, what: 'replacing the token secret', isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
+
+/** The lowest level at which every release that lacks the level refuses the directory (level_mark.ts). */
+export const MARKED_LEVEL = FEATURES.levelMark.since;
 
 export type Feature = keyof typeof FEATURES;
 

@@ -212,9 +212,14 @@ function addTxnKeys(txn: TxnBody, result: unknown, keys: AffectedKeys, readKeys:
   for (const { key, end } of txn.compares) readKeys.add(key, end);
 }
 
+const AUTH_OPERATIONS: Partial<Record<AuthRequest['type'], string>> = {
+  enable: 'authEnable',
+  disable: 'authDisable',
+  rotate: 'authRotate',
+};
+
 function describeAuthChange(change: AuthRequest): CallDescription {
-  const operation =
-    change.type === 'enable' ? 'authEnable' : change.type === 'disable' ? 'authDisable' : change.type;
+  const operation = AUTH_OPERATIONS[change.type] ?? change.type;
   let fields = '';
   if ('user' in change) fields += textField('name', change.user);
   if (change.type === 'userAdd' || change.type === 'userChangePassword')

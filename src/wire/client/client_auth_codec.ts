@@ -5,7 +5,7 @@
  *     authenticate  := timeoutMs:varint (0 user:string password:string | 1 token:string)
  *     authenticated := token:string expiresAtMs:varint
  *     authChange    := timeoutMs:varint request
- *     request       := subKind:u8(1 enable)
+ *     request       := subKind:u8(1 enable, 12 rotate)
  *                    | subKind:u8(3 userAdd, 5 userChangePassword) user:string (0 | 1 password:string)
  *                    | change                                       (auth_codec.ts: all other changes)
  *     authStatus    := enabled:u8 authRevision:varint
@@ -23,6 +23,7 @@ import type { AuthRequest, AuthStatus, RoleInfo, UserInfo } from '../messages/me
 const ENABLE = 1;
 const USER_ADD = 3;
 const USER_CHANGE_PASSWORD = 5;
+const ROTATE = 12;
 const WITH_PASSWORD = 0;
 const WITH_TOKEN = 1;
 const MIN_GRANT_BYTES = 3;
@@ -46,6 +47,9 @@ export function writeAuthRequest(writer: ByteWriter, request: AuthRequest): void
     case 'enable':
       writer.u8(ENABLE);
       return;
+    case 'rotate':
+      writer.u8(ROTATE);
+      return;
     case 'userAdd':
     case 'userChangePassword':
       writer.u8(request.type === 'userAdd' ? USER_ADD : USER_CHANGE_PASSWORD).string(request.user);
@@ -62,6 +66,7 @@ export function readAuthRequest(reader: ByteReader): AuthRequest {
   const from = reader.offset;
   const kind = reader.u8();
   if (kind === ENABLE) return { type: 'enable' };
+  if (kind === ROTATE) return { type: 'rotate' };
   if (kind === USER_ADD || kind === USER_CHANGE_PASSWORD) {
     const user = reader.string();
     const password = reader.bool() ? reader.string() : undefined;
@@ -69,7 +74,7 @@ export function readAuthRequest(reader: ByteReader): AuthRequest {
   }
   reader.offset = from;
   const change = readAuthChange(reader);
-  if (change.type === 'enable' || change.type === 'userAdd' || change.type === 'userChangePassword')
+  if ('secret' in change || change.type === 'userAdd' || change.type === 'userChangePassword')
     throw malformed(`auth change kind ${kind} is not allowed in this request`);
   return change;
 }

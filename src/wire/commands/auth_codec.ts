@@ -9,6 +9,7 @@
  *       6 userGrantRole       user:string role:string      7 userRevokeRole      user:string role:string
  *       8 roleAdd             role:string                  9 roleDelete          role:string
  *       10 roleGrant          role:string grant           11 roleRevoke          role:string keys
+ *       12 rotate             secret:32 bytes
  *     hash      := byteString                              empty: no password
  *     keys      := 0 key:byteString | 1 key:byteString end:byteString
  *     grant     := kind:u8(0 read, 1 write, 2 readwrite) keys
@@ -49,6 +50,7 @@ const CHANGES = [
   'roleDelete',
   'roleGrant',
   'roleRevoke',
+  'rotate',
 ] as const satisfies readonly AuthChange['type'][];
 const KINDS: readonly PermissionKind[] = ['read', 'write', 'readwrite'];
 const MIN_USER_BYTES = 5;
@@ -61,6 +63,7 @@ export function writeAuthChange(writer: ByteWriter, change: AuthChange): void {
   writer.u8(CHANGES.indexOf(change.type) + 1);
   switch (change.type) {
     case 'enable':
+    case 'rotate':
       writer.byteString(change.secret);
       return;
     case 'disable':
@@ -99,6 +102,7 @@ export function readAuthChange(reader: ByteReader): AuthChange {
   const type = CHANGES[number - 1];
   switch (type) {
     case 'enable':
+    case 'rotate':
       return { type, secret: reader.byteString() };
     case 'disable':
       return { type };

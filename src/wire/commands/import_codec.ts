@@ -120,6 +120,7 @@ export function decodeImportSection(body: Uint8Array): ImportState {
 function readAccountChange(reader: ByteReader): AuthChange {
   const change = readAuthChange(reader);
   if (change.type === 'enable') throw malformed('imported accounts cannot enable authentication');
+  if (change.type === 'rotate') throw malformed('imported accounts cannot replace the token secret');
   return change;
 }
 

@@ -187,9 +187,10 @@ type WithPassword<Type extends 'userAdd' | 'userChangePassword'> = {
  */
 export type AuthRequest =
   | { readonly type: 'enable' }
+  | { readonly type: 'rotate' }
   | WithPassword<'userAdd'>
   | WithPassword<'userChangePassword'>
-  | Exclude<AuthChange, { readonly type: 'enable' | 'userAdd' | 'userChangePassword' }>;
+  | Exclude<AuthChange, { readonly type: 'enable' | 'rotate' | 'userAdd' | 'userChangePassword' }>;
 
 export interface AuthStatus {
   readonly enabled: boolean;

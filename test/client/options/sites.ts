@@ -273,7 +273,7 @@ export const SITES: readonly Site[] = [
   ),
   site('StoreLeases.timeToLive', ({ leases }, ...rest) => leases.timeToLive(LEASE, ...rest)),
   site('StoreLeases.list', ({ leases }, ...rest) => leases.list(...rest)),
-  ...(['enable', 'disable', 'status', 'users', 'roles'] as const).map((method) =>
+  ...(['enable', 'disable', 'rotate', 'status', 'users', 'roles'] as const).map((method) =>
     site(`StoreAuth.${method}`, ({ auth }, ...rest) => auth[method](...rest)),
   ),
   ...(['user', 'deleteUser', 'role', 'addRole', 'deleteRole'] as const).map((method) =>

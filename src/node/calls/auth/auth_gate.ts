@@ -242,6 +242,8 @@ export function refuseEscalation(
     case 'enable':
     case 'disable':
       return rootRequired('enable or disable authentication');
+    case 'rotate':
+      return rootRequired('replace the token secret');
     case 'userAdd':
       return undefined;
     case 'userDelete':
