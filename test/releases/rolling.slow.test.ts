@@ -9,7 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
 import * as assert from 'uvu/assert';
 import type { connect } from '../../src/index.ts';
-import { FEATURES, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
+import { FEATURES, MARKED_LEVEL, SUPPORTED_LEVEL } from '../../src/node/upgrade/features.ts';
 import { Workload } from '../chaos/clients.ts';
 import { historyLines, transactionLines } from '../chaos/history_file.ts';
 import { checkHistories, checkRound, HISTORY_FILES } from '../chaos/judge.ts';
@@ -113,7 +113,7 @@ async function upgradeFrom(release: string): Promise<void> {
   const listen = ['--listen', third!.endpoint, '--peer-listen', `127.0.0.1:${third!.peerPort}`];
   const restart = await kvorum(['serve', '--data', third!.data, ...listen], { main });
   assert.is(restart.status, 1, restart.stderr);
-  assert.match(restart.stderr, 'newer log format');
+  assert.match(restart.stderr, level < MARKED_LEVEL ? 'newer log format' : 'a newer release wrote it');
   const stranger = await cluster.place();
   stranger.node = await serve({ ...stranger, args: ['--join', first.endpoint], main });
   const { command } = stranger.node;
