@@ -77,6 +77,8 @@ for (const end of ['close', 'kill'] as const)
     await one.put('leased', 'yes', { lease: lease.id });
     const lock = await one.lock('lock');
     const waiter = other.lock('lock');
+    // If an assertion fails, closing the store rejects it, which must not hide that failure.
+    void Promise.allSettled([waiter]);
     const seen: string[] = [];
     const watch = other.watch({ prefix: 'n/' });
     const watching = (async () => {
