@@ -6,14 +6,9 @@
 import type { Store } from '../client/types/store_types.ts';
 import { type ErrorCode, hasCode } from '../foundation/errors.ts';
 import { QueueLink } from '../layers/queue/link.ts';
-import { dueRuns } from '../layers/queue/next_jobs.ts';
-import { boundsOf, KEYS } from '../layers/queue/reads.ts';
+import { countOverdueSchedules } from '../layers/queue/next_jobs.ts';
 import { queue } from '../layers/queue.ts';
-import { timeText } from '../wire/queue/job_keys.ts';
 import { DEFAULT_RULES } from '../wire/queue/job_notes.ts';
-
-/** An earlier release leaves stale `due` keys. This many of each clock are checked, and the rest trusted. */
-const MAX_CHECKED_KEYS = 16;
 
 const OWN_FAILURES: readonly ErrorCode[] = [
   'INVALID_ARGUMENT',
@@ -38,7 +33,7 @@ export async function figuresOf(store: Store, name: string) {
     ...(await jobs.length()),
     lagMs: await jobs.lagMs(),
     paused: await jobs.isPaused(),
-    overdueSchedules: await countOverdueSchedules(store, name),
+    overdueSchedules: await countOverdueSchedules(new QueueLink(store, name, DEFAULT_RULES)),
   };
 }
 
@@ -48,18 +43,3 @@ export const figuresOrProblemOf = (store: Store, name: string): Promise<QueueFig
     if (!hasCode(error, ...OWN_FAILURES)) throw error;
     return { name, code: error.code, problem: error.message };
   });
-
-/** Idle schedules do not raise the cost. */
-async function countOverdueSchedules(store: Store, name: string): Promise<number> {
-  const { view, time } = new QueueLink(store, name, DEFAULT_RULES);
-  const now = await time.sync();
-  const counts = await Promise.all(
-    (['storeMs', 'wallMs'] as const).map((clock) =>
-      view.count(
-        boundsOf({ start: KEYS.due(clock).start, end: KEYS.due(clock, timeText(now[clock] + 1)).start }),
-      ),
-    ),
-  );
-  const checked = await view.transaction((tx) => dueRuns(tx, now, MAX_CHECKED_KEYS));
-  return counts.reduce((sum, count) => sum + Math.max(0, count - MAX_CHECKED_KEYS), checked.length);
-}

@@ -7,9 +7,8 @@
  * - A long series of reads leaves turns to other work.
  */
 import { wrapChannel } from '../client/channel_wrappers.ts';
-import { plainView } from '../client/plain_view.ts';
+import { plainView, WRAPPER_START } from '../client/plain_view.ts';
 import { decodeTuple } from '../client/requests/tuples.ts';
-import { wrapped } from '../client/stored_value.ts';
 import type { Channel } from '../client/types/channel.ts';
 import { bufferOf } from '../foundation/byte_views.ts';
 import { invalidArgument, shortened } from '../foundation/errors.ts';
@@ -30,7 +29,6 @@ const MAX_BRIEF_BYTES = 4 * 1024;
 const BRIEF_SECTIONS: readonly unknown[] = ['active', 'delayed', 'ready', 'schedule'];
 const MAX_STATE_PARTS = 100;
 const NULL = Buffer.from('null');
-const WRAPPER_START = JSON.stringify(wrapped(0n)).replace(/(?<="json":).*/, '');
 const TYPES_START = ',"meta":{"values":';
 const TYPES_END = ',"v":1}}';
 

@@ -13,7 +13,8 @@ import { isPlain, isWrapped, MARK, pathText, revived, richTypeOf, split, wrapped
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const bytesOf = (text: string) => new TextEncoder().encode(text) as Uint8Array<ArrayBuffer>;
 const MARK_BYTES = bytesOf(MARK);
-const WRAPPER_START = JSON.stringify(wrapped(0n)).replace(/(?<="json":).*/, '');
+/** What `wrapped` writes before the value. */
+export const WRAPPER_START = JSON.stringify(wrapped(0n)).replace(/(?<="json":).*/, '');
 const OPENERS = bytesOf('{ \t\r\n');
 const TEXT_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.e+-]*/gi;
 /** Bounds the work for an edited item, which is compared with this many old ones. */

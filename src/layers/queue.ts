@@ -10,16 +10,16 @@ import type { KnownOptions } from '../client/requests/known_options.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import { isObject } from '../foundation/is_object.ts';
 import { isValidId } from '../wire/queue/job_keys.ts';
-import { DEFAULT_RULES, rulesOf, type StoredRules } from '../wire/queue/job_notes.ts';
+import { DEFAULT_RULES, rulesOf } from '../wire/queue/job_notes.ts';
 import * as admin from './queue/admin.ts';
 import { Claim, claimOne } from './queue/claim.ts';
 import { addInTransaction, additionOf, addJobs, addNow } from './queue/enqueue.ts';
 import { QueueLink } from './queue/link.ts';
 import { lagOf, peek } from './queue/next_jobs.ts';
-import { OPTIONS, shown } from './queue/options.ts';
+import { OPTIONS, shown, wholeRulesOf } from './queue/options.ts';
 import * as reads from './queue/reads.ts';
 import { schedule, schedules, unschedule } from './queue/schedules.ts';
-import type { EnqueueOptions, Queue, QueueOptions, QueueRules } from './queue/types.ts';
+import type { EnqueueOptions, Queue, QueueOptions } from './queue/types.ts';
 import { WorkLoop } from './queue/worker.ts';
 
 export type { RunEnd } from '../wire/queue/schedule_rule.ts';
@@ -51,15 +51,6 @@ export type {
   WaitingJob,
   WorkOptions,
 } from './queue/types.ts';
-
-/** REQUIRES: each rule is valid. */
-const wholeRulesOf = ({ visibilityMs, maxAttempts, backoffMs, concurrency }: QueueRules): StoredRules =>
-  rulesOf({
-    visibilityMs: visibilityMs && Math.ceil(visibilityMs),
-    maxAttempts: maxAttempts && Math.min(Number(maxAttempts), Number.MAX_SAFE_INTEGER),
-    backoffMs: backoffMs && Math.ceil(backoffMs),
-    concurrency,
-  });
 
 /**
  * Returns the named queue, whose keys lie below `['queue', name]`. Payloads are stored as JSON by default.

@@ -18,7 +18,6 @@ import {
   openSync,
   readSync,
   renameSync,
-  rmSync,
   writeFileSync,
 } from 'node:fs';
 import { DAY_MS } from '../../foundation/durations.ts';
@@ -29,7 +28,7 @@ import { namesOf } from '../../security/certificates/names.ts';
 import { pemBlocks, pemOf } from '../../security/certificates/pem.ts';
 import { CRL_PEM_LABEL, readRevocationList } from '../../security/certificates/revocation_list.ts';
 import { OID } from '../../security/certificates/x509.ts';
-import { retryWhileHeldSync } from '../../storage/disk/node_retries.ts';
+import { removeWhenFreeSync } from '../../storage/disk/node_retries.ts';
 import { fileToReplace, inheritAccess, newDraftOf } from '../terminal/replaced_file.ts';
 import { onSignals } from '../terminal/signals.ts';
 
@@ -73,7 +72,7 @@ export function writeFiles(files: readonly NewFile[], mayReplace: boolean): void
     const put = mayReplace ? renameSync : renameNoReplace;
     for (const { path, draft } of tempFiles) withFileErrors(`write ${path}`, () => put(draft, path));
   } finally {
-    for (const { draft } of tempFiles) retryWhileHeldSync(() => rmSync(draft, { force: true }));
+    for (const { draft } of tempFiles) removeWhenFreeSync(draft);
     restoreSignals();
   }
 }

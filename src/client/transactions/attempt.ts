@@ -340,14 +340,12 @@ export class Attempt implements ReadSource, TransactionInternals {
     if (this.writes.size === 0) return true;
     core.checkOpen();
     const compares = [...this.#distinctReads().values()];
-    for (const { start, end } of mergedRanges(this.#readRanges)) {
-      if (compareKeys(start, end) < 0)
-        compares.push({
-          ...revisionCompare(start, this.snapshot.at!.revision),
-          end,
-          target: 'unchangedSince',
-        });
-    }
+    for (const { start, end } of mergedRanges(this.#readRanges))
+      compares.push({
+        ...revisionCompare(start, this.snapshot.at!.revision),
+        end,
+        target: 'unchangedSince',
+      });
     const success = this.writes.operations();
     checkCount(Math.max(compares.length, success.length), core.limits);
     if (this.#guards !== undefined) return this.#commitGuarded(this.#guards, compares, success);

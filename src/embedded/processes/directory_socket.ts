@@ -9,13 +9,13 @@
  * - Neither the socket nor a connection keeps a process alive.
  */
 
-import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import { unrefPorts } from '../../foundation/real_ports.ts';
 import type { Listen, ListenEvents } from '../../foundation/streams/byte_stream.ts';
-import { retryWhileHeldSync } from '../../storage/disk/node_retries.ts';
+import { removeWhenFreeSync } from '../../storage/disk/node_retries.ts';
 import { namedPipe } from './named_pipe.ts';
 import { type BoundSocket, SOCKET_FILE } from './socket_kind.ts';
 import { unixSocket } from './unix_socket.ts';
@@ -53,7 +53,7 @@ export class DirectorySocket {
     try {
       const bound = await kind.bind(socket.#server, path, () => {
         if (holder === 'server') writeFileSync(join(path, SERVER_MARK), '', { mode: 0o600 });
-        else retryWhileHeldSync(() => rmSync(join(path, SERVER_MARK), { force: true }));
+        else removeWhenFreeSync(join(path, SERVER_MARK));
       });
       const { clock, timers } = unrefPorts();
       socket.#bound = bound;
@@ -89,8 +89,7 @@ export class DirectorySocket {
   /** Does nothing if the directory was replaced, and the socket there is another holder's. */
   remove(): void {
     this.#heartbeat?.cancel();
-    if (this.#bound?.remove())
-      retryWhileHeldSync(() => rmSync(join(this.#path, SERVER_MARK), { force: true }));
+    if (this.#bound?.remove()) removeWhenFreeSync(join(this.#path, SERVER_MARK));
     this.#bound = undefined;
   }
 

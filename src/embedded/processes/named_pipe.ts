@@ -13,7 +13,7 @@ import * as fs from 'node:fs';
 import { connect, type Server, Socket } from 'node:net';
 import { join } from 'node:path';
 import { errnoOf, OPEN_UNSHARED } from '../../storage/disk/directory_lock.ts';
-import { retryWhileHeldSync } from '../../storage/disk/node_retries.ts';
+import { removeWhenFreeSync } from '../../storage/disk/node_retries.ts';
 import { type BoundSocket, listenAt, type SocketKind } from './socket_kind.ts';
 
 const FILE_PREFIX = 'shared.pipe-';
@@ -46,7 +46,7 @@ function isHeld(file: string): boolean {
 }
 
 async function bind(server: Server, path: string, prepare: () => void): Promise<BoundSocket> {
-  for (const stale of filesIn(path)) retryWhileHeldSync(() => fs.rmSync(join(path, stale), { force: true }));
+  for (const stale of filesIn(path)) removeWhenFreeSync(join(path, stale));
   const file = `${FILE_PREFIX}${randomBytes(16).toString('hex')}`;
   await listenAt(server, pipeOf(file));
   prepare();
@@ -57,7 +57,7 @@ async function bind(server: Server, path: string, prepare: () => void): Promise<
     // Windows lets nobody replace a directory with an open file in it.
     remove() {
       fs.closeSync(fd);
-      retryWhileHeldSync(() => fs.rmSync(join(path, file), { force: true }));
+      removeWhenFreeSync(join(path, file));
       return true;
     },
   };

@@ -1,4 +1,5 @@
 /** Makes an error of a call on many records say where that call has stopped. */
+import { counted } from '../../foundation/counted.ts';
 import { isError, KvError } from '../../foundation/errors.ts';
 import { detailOf } from './indexes.ts';
 import type { RecordId } from './keys.ts';
@@ -8,7 +9,7 @@ const EARLIER_NOTE = / \([\w ]+ has stopped(?: at the record .*| after \d+ recor
 /** @param done The number of records that the call has handled, if it reports that. */
 export function stoppedAt(cause: unknown, call: string, id: RecordId | undefined, done?: number): unknown {
   const place = id === undefined ? '' : ` at the record ${id.json}`;
-  const note = `${call} has stopped${place}${done === undefined ? '' : ` after ${done} record${done === 1 ? '' : 's'}`}`;
+  const note = `${call} has stopped${place}${done === undefined ? '' : ` after ${counted(done, 'records')}`}`;
   if (cause instanceof KvError) {
     const { code, maybeApplied, issues } = cause;
     const details = {

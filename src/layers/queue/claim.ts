@@ -7,7 +7,7 @@ import { compareKeys } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { type ActiveRecord, type Failure, NOT_JSON } from '../../wire/queue/job_keys.ts';
-import { type HeldClaim, hasOwnId, type JobAction, when } from '../../wire/queue/job_moves.ts';
+import { GIVE_BACK, type HeldClaim, hasOwnId, type JobAction, when } from '../../wire/queue/job_moves.ts';
 import { nextJobOf } from '../../wire/queue/job_notes.ts';
 import { runOfId } from '../../wire/queue/schedule_rule.ts';
 import {
@@ -24,7 +24,6 @@ import type { ClaimOptions, FailOptions, Job } from './types.ts';
 const MAX_CAUSES = 5;
 /** How often a node of an earlier release is asked again. */
 export const UPGRADE_POLL_MS = 1_000;
-export const GIVE_BACK: JobAction = { type: 'postpone', ms: 0 };
 /** An answer is trusted for this long, however short its claim is, so that even such a job can begin. */
 const MIN_TRUSTED_MS = 250;
 /** Registered, because each CommonJS entry point holds its own copy of this file. */
@@ -122,9 +121,12 @@ export class Claim {
     if (action.type === 'extend') this.extended(action.ms, { sentAtMs: startMs });
   }
 
-  async #send(action: JobAction): Promise<boolean> {
+  #send(action: JobAction): Promise<boolean> {
+    return action.type === 'ack' ? this.#ack() : this.#sendToLeader(action);
+  }
+
+  async #sendToLeader(action: JobAction): Promise<boolean> {
     const { queue } = this;
-    if (action.type === 'ack') return this.#ack();
     const call = {
       ...singleCall(queue.core.ports.random),
       limit: 0,
@@ -148,16 +150,8 @@ export class Claim {
       (await queue.commitOne(when(compares, moves.ack(this.#plain, time.now()))))
     )
       return true;
-    if (!hasOwnId(id)) return false;
     // The job may be a run, or have a next one. The leader knows, and may write that to a full store.
-    const call = {
-      ...singleCall(queue.core.ports.random),
-      limit: 0,
-      waitMs: 0,
-      changes: [this.change({ type: 'ack' })],
-    };
-    const { applied, wasRepeated } = await queue.exchange(call);
-    return applied[0] === true || wasRepeated;
+    return hasOwnId(id) && this.#sendToLeader({ type: 'ack' });
   }
 
   #ends(outcome: Promise<boolean>): void {

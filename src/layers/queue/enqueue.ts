@@ -10,6 +10,7 @@ import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
 import { hasOwnId, when } from '../../wire/queue/job_moves.ts';
 import { jobRulesOf } from '../../wire/queue/job_notes.ts';
 import type { QueueLink } from './link.ts';
+import { wholeRulesOf } from './options.ts';
 import { locate, type Reader } from './reads.ts';
 import type { AddOutcome, EnqueueOptions } from './types.ts';
 
@@ -54,10 +55,9 @@ export function additionOf(
     );
   if (runAgain && !hasOwnId(options.id!))
     throw invalidArgument('runAgain needs an id of your own, not one that the queue has generated');
-  const rules = jobRulesOf({
-    maxAttempts: options.maxAttempts && Math.min(Number(options.maxAttempts), Number.MAX_SAFE_INTEGER),
-    backoffMs: options.backoffMs && Math.ceil(options.backoffMs),
-  });
+  const { maxAttempts, backoffMs } = options;
+  const hasRules = maxAttempts !== undefined || backoffMs !== undefined;
+  const rules = hasRules ? jobRulesOf(wholeRulesOf({ maxAttempts, backoffMs })) : undefined;
   const [last, ms] = [lastIds.get(producer), queue.time.nowMs()];
   const next = last && last.ms >= ms ? { ms: last.ms, sequence: last.sequence + 1 } : { ms, sequence: 0 };
   lastIds.set(producer, next);

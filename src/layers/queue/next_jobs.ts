@@ -62,6 +62,13 @@ async function lapsedClaims(tx: Reader, now: Clocks) {
     .filter(({ record }) => Number(record.until) <= now.storeMs);
 }
 
+/** The `due` keys that each clock has reached. */
+const dueRanges = (now: Clocks): Range[] =>
+  (['storeMs', 'wallMs'] as const).map((clock) => ({
+    start: KEYS.due(clock).start,
+    end: KEYS.due(clock, timeText(now[clock] + 1)).start,
+  }));
+
 /** Returns the names of the schedules that may be due, the earliest of each clock first. */
 async function dueNames(tx: Reader, now: Clocks, limit: number): Promise<Set<string>> {
   const namesIn = async (range: Range, limit: number): Promise<string[]> =>
@@ -70,13 +77,13 @@ async function dueNames(tx: Reader, now: Clocks, limit: number): Promise<Set<str
     );
   if ((await namesIn(KEYS.range('due'), 1)).length === 0)
     return new Set(await namesIn(KEYS.range('schedule'), MAX_UNORDERED_SCHEDULES));
-  const dueBy = (clock: keyof Clocks): Promise<string[]> =>
-    namesIn({ start: KEYS.due(clock).start, end: KEYS.due(clock, timeText(now[clock] + 1)).start }, limit);
-  return new Set([...(await dueBy('storeMs')), ...(await dueBy('wallMs'))]);
+  const names: string[] = [];
+  for (const range of dueRanges(now)) names.push(...(await namesIn(range, limit)));
+  return new Set(names);
 }
 
 /** Returns the runs that are due, of up to `limit` schedules of each clock. */
-export async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<Candidate[]> {
+async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<Candidate[]> {
   const names = [...(await dueNames(tx, now, limit))];
   const runs: Candidate[] = [];
   while (names.length > 0) {
@@ -95,6 +102,14 @@ export async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<C
     }
   }
   return runs;
+}
+
+/** Checks the first `due` keys of each clock and trusts the rest, so idle schedules cost nothing. */
+export async function countOverdueSchedules({ view, time }: QueueLink): Promise<number> {
+  const now = await time.sync();
+  const counts = await Promise.all(dueRanges(now).map((range) => view.count(boundsOf(range))));
+  const checked = await view.transaction((tx) => dueRuns(tx, now, MAX_STALE_RUNS));
+  return counts.reduce((sum, count) => sum + Math.max(0, count - MAX_STALE_RUNS), checked.length);
 }
 
 /** Reads the first job of each priority, so the number of waiting jobs does not matter. */

@@ -10,6 +10,7 @@ import {
   MAX_ID_LENGTH,
   MAX_PRIORITY,
 } from '../../wire/queue/job_keys.ts';
+import { rulesOf, type StoredRules } from '../../wire/queue/job_notes.ts';
 import type {
   ClaimOptions,
   ClearOptions,
@@ -69,6 +70,20 @@ const RULES = {
   backoffMs: duration(0),
   concurrency: whole(1, MAX_CONCURRENCY),
 };
+
+/** REQUIRES: each rule is valid. */
+export const wholeRulesOf = ({
+  visibilityMs,
+  maxAttempts,
+  backoffMs,
+  concurrency,
+}: QueueRules): StoredRules =>
+  rulesOf({
+    visibilityMs: visibilityMs && Math.ceil(visibilityMs),
+    maxAttempts: maxAttempts && Math.min(Number(maxAttempts), Number.MAX_SAFE_INTEGER),
+    backoffMs: backoffMs && Math.ceil(backoffMs),
+    concurrency,
+  });
 
 export const OPTIONS = {
   queue: new KnownOptions<QueueOptions>('queue', { ...RULES, codec: LAYER_CODEC }),

@@ -30,6 +30,7 @@ import { checkKey } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
 import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
+import { GIVE_BACK } from '../../wire/queue/job_moves.ts';
 import {
   readWorkRequest,
   readWorkResponse,
@@ -179,9 +180,7 @@ export class QueueService {
   /** If this fails, the claims run out. */
   async #giveBack(request: WorkRequest, { jobs }: WorkResponse): Promise<void> {
     const { ports, deadline, logger } = this.#replicator;
-    const changes = jobs.map(
-      ({ id, fence }) => ({ id, fence, action: { type: 'postpone', ms: 0 } }) as const,
-    );
+    const changes = jobs.map(({ id, fence }) => ({ id, fence, action: GIVE_BACK }));
     const call = { ...stopOf(request), ...singleCall(ports.random), stops: false, changes };
     await this.#route(call, deadline()).catch((error: unknown) =>
       logger.debug('failed to give back the jobs of a worker without rights', { error }),

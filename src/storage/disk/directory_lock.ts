@@ -24,7 +24,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { messageOf } from '../../foundation/errors.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
 import { DiskError, OwnLockError } from './disk.ts';
-import { retryWhileHeldSync } from './node_retries.ts';
+import { removeWhenFreeSync } from './node_retries.ts';
 
 /**
  * A killed process looks dead before its last thread exits and releases its files. An immediate restart
@@ -151,7 +151,7 @@ async function acquireAll(
       if (fd === undefined || !isSameFile(lockFile, fd)) return;
       // Windows cannot remove an open file.
       if (process.platform === 'win32') close();
-      retryWhileHeldSync(() => fs.rmSync(lockFile, { force: true }));
+      removeWhenFreeSync(lockFile);
     });
     writeHolder(fd, { ...thisProcess(), lock });
   }
@@ -295,8 +295,7 @@ const TEMPORARY_FILE_PATTERN = /^LOCK\.(?:[0-9a-f]{12}|(?:\d+|stale)\.[0-9a-f-]{
 
 function removeLeftovers(path: string): void {
   for (const name of fs.readdirSync(path)) {
-    if (TEMPORARY_FILE_PATTERN.test(name))
-      retryWhileHeldSync(() => fs.rmSync(join(path, name), { recursive: true, force: true }));
+    if (TEMPORARY_FILE_PATTERN.test(name)) removeWhenFreeSync(join(path, name), { recursive: true });
   }
 }
 

@@ -1,4 +1,5 @@
 /** Repeats a rename or a removal of node:fs while another program holds the file (held_files.ts). */
+import { rmSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { HeldFileRetries } from './held_files.ts';
 
@@ -12,11 +13,11 @@ export async function retryWhileHeld(change: () => Promise<void>): Promise<void>
   }
 }
 
-/** Blocks the thread while it waits, so it is only for opening and closing. */
-export function retryWhileHeldSync(change: () => void): void {
+/** Removes a path if it exists. Blocks the thread while it waits, so it is only for opening and closing. */
+export function removeWhenFreeSync(path: string, { recursive = false } = {}): void {
   for (const retries = new HeldFileRetries(); ; ) {
     try {
-      change();
+      rmSync(path, { recursive, force: true });
       return;
     } catch (error) {
       const pauseMs = retries.pauseAfterMs(error);

@@ -9,7 +9,7 @@ function endOfString(bytes: Uint8Array, start: number): number {
   return at;
 }
 
-/** Counts the objects, lists, names and items, of which parsing allocates each. */
+/** Counts the objects, arrays, field names and items. A parser allocates memory for each of them. */
 export function countJsonParts(bytes: Uint8Array): number {
   let parts = 0;
   for (let at = 0; at < bytes.length; at++) {

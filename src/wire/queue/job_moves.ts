@@ -48,6 +48,8 @@ export type JobAction =
   | { readonly type: 'extend' | 'postpone'; readonly ms: number }
   | { readonly type: 'fail'; readonly failure: Failure; readonly isFinal: boolean };
 
+export const GIVE_BACK: JobAction = { type: 'postpone', ms: 0 };
+
 export interface JobChange {
   readonly id: string;
   readonly fence: number;
@@ -232,7 +234,7 @@ export class JobMoves {
     return [...writes, ...(isPlain ? [this.remove(['value', id])] : this.erase(id))];
   }
 
-  /** Returns the writes of a change. They need `isHeld`. */
+  /** Returns the writes of an action. The caller must guard them with `isHeld`. */
   act(claim: HeldClaim, action: JobAction, now: Clocks): Write[] {
     const { id, record, rules, notes } = claim;
     const nowMs = now.storeMs;
