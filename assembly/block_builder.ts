@@ -25,9 +25,17 @@
 //            +96 u32 firstKey         address of the open block's first key in `out`
 //            +100 u32 firstKeyLength
 //            +104 u32 cutWanted       nonzero: end the table before the next distinct key
+//            +108 u32 refusedBytes     key and value of the record that was TOO_LARGE
 //            +112 f64 dataBytes       keys and values of the open block
 //            +120 f64 lastRevision    of the last record added
 //            +128 restart offsets     u32 x MAX_RESTARTS
+//            +384 u32 handles          the u64 handles among the records (handle.ts); `hashCapacity` fit
+//            +388 u32 handleCount
+//            +392 u32 values           the builder of the value table; 0: no value is separated
+//            +396 u32 minValueBytes    values of this size or more go there
+//            +400 f64 valueFile        the file number of that table
+//            +408 u64 handle           nonzero: the record's value is added, but not yet this handle
+//            +448 descriptor           of the record with that handle
 //            +512 last key            MAX_ENTRY_KEY bytes
 //
 //   list     +0 u32 start  +4 u32 payloadLength  +8 u32 firstKey  +12 u32 firstKeyLength
@@ -37,12 +45,15 @@
 // Invariants:
 // - A non-empty block is closed before its payload would exceed the target.
 // - TRAILER bytes are reserved after each payload.
-// - On FULL, the caller takes the blocks, hashes and keys, calls `drained`, and retries the same record.
+// - On FULL, the caller takes the blocks, hashes, handles and keys, calls `drained`, and retries the same
+//   record.
+// - A value is in its builder before its handle is in the other.
 
 import { BLOOM_SEED } from './bloom';
 import { compareBytes } from './compare';
 import {
   copyShort,
+  DESCRIPTOR_BYTES,
   entryBytes,
   flagsOf,
   keyLengthOf,
@@ -53,6 +64,7 @@ import {
   valueLengthOf,
   writeEntry,
 } from './entry';
+import { HANDLE_BYTES, handleOf, isSeparated, makeHandle, SEPARATED } from './handle';
 import { hashBytes } from './hash';
 
 export const ADDED: u32 = 0;
@@ -65,6 +77,8 @@ export const TOO_LARGE: u32 = 2;
  * next one with this record.
  */
 export const CUT: u32 = 3;
+/** Is added to a status that concerns the builder of the value table. */
+const OF_VALUES: u32 = 16;
 
 export const BUILDER_BYTES: u32 = 512 + MAX_ENTRY_KEY + 64;
 export const LIST_BYTES: u32 = 64;
@@ -74,6 +88,9 @@ export const MAX_BLOCK_ENTRIES: u32 = 1024;
 /** Limit on the sum of the full key lengths in a block. It bounds the decoder's key buffer. */
 export const MAX_BLOCK_KEY_BYTES: u32 = 16384;
 const RESTARTS: u32 = 128;
+const HANDLES: u32 = 384;
+const HANDLE: u32 = 408;
+const HANDLE_RECORD: u32 = 448;
 const LAST_KEY: u32 = 512;
 const TOMBSTONE: u32 = 1;
 const SLACK: u32 = 16;
@@ -90,8 +107,10 @@ export function initBuilder(
   hashCapacity: u32,
   keys: u32,
   keysBytes: u32,
+  handles: u32,
 ): void {
-  memory.fill(builder, 0, RESTARTS);
+  memory.fill(builder, 0, LAST_KEY);
+  store<u32>(builder, handles, HANDLES);
   store<u32>(builder, target);
   store<u32>(builder, out, 4);
   store<u32>(builder, out + outBytes, 8);
@@ -113,6 +132,7 @@ export function drained(builder: u32): void {
   store<u32>(builder, load<u32>(builder, 4), 48);
   store<u32>(builder, 0, 20);
   store<u32>(builder, 0, 32);
+  store<u32>(builder, 0, 388);
   store<u32>(builder, load<u32>(builder, 36), 44);
 }
 
@@ -168,6 +188,26 @@ function openBlock(builder: u32): void {
 
 /** Adds the record that `descriptor` describes. Returns ADDED, or a status that says why it was not added. */
 export function addEntry(builder: u32, descriptor: u32): u32 {
+  const values = load<u32>(builder, 392);
+  const length = valueLengthOf(descriptor);
+  if (values == 0 || length < load<u32>(builder, 396) || isSeparated(descriptor))
+    return addToBlock(builder, descriptor);
+  if (load<u64>(builder, HANDLE) == 0) {
+    const status = addToBlock(values, descriptor);
+    if (status != ADDED) return status + OF_VALUES;
+    store<u64>(builder, makeHandle(load<f64>(builder, 400), length), HANDLE);
+  }
+  const record = builder + HANDLE_RECORD;
+  for (let at: u32 = 0; at < DESCRIPTOR_BYTES; at += 16) v128.store(record + at, v128.load(descriptor + at));
+  store<u32>(record, builder + HANDLE, 8);
+  store<u32>(record, HANDLE_BYTES, 12);
+  store<u32>(record, flagsOf(descriptor) | SEPARATED, 60);
+  const status = addToBlock(builder, record);
+  if (status == ADDED) store<u64>(builder, 0, HANDLE);
+  return status;
+}
+
+function addToBlock(builder: u32, descriptor: u32): u32 {
   const key = keyOf(descriptor);
   const keyLength = keyLengthOf(descriptor);
   const lastKeyLength = load<u32>(builder, 76);
@@ -214,10 +254,12 @@ export function addEntry(builder: u32, descriptor: u32): u32 {
     if (
       free < (most > target ? most : target) ||
       load<u32>(builder, 20) == load<u32>(builder, 16) ||
-      load<u32>(builder, 32) + MAX_BLOCK_ENTRIES > load<u32>(builder, 28) ||
+      max(load<u32>(builder, 32), load<u32>(builder, 388)) + MAX_BLOCK_ENTRIES > load<u32>(builder, 28) ||
       load<u32>(builder, 40) - load<u32>(builder, 44) < MAX_ENTRY_KEY + SLACK
-    )
+    ) {
+      store<u32>(builder, keyLength + valueLengthOf(descriptor), 108);
       return empty ? TOO_LARGE : FULL;
+    }
     openBlock(builder);
   }
   append(builder, descriptor, shared, restart, isNew || lastKeyLength == 0);
@@ -249,6 +291,11 @@ function append(builder: u32, descriptor: u32, shared: u32, restart: bool, isNew
   if (revision > load<f64>(builder, 80)) store<f64>(builder, revision, 80);
   if (revision < load<f64>(builder, 88)) store<f64>(builder, revision, 88);
   store<f64>(builder, load<f64>(builder, 112) + ((keyLength + valueLengthOf(descriptor)) as f64), 112);
+  if (isSeparated(descriptor)) {
+    const handleCount = load<u32>(builder, 388);
+    store<u64>(load<u32>(builder, HANDLES) + (handleCount << 3), handleOf(descriptor));
+    store<u32>(builder, handleCount + 1, 388);
+  }
   if (!isNew) return;
   const hashCount = load<u32>(builder, 32);
   store<u64>(load<u32>(builder, 24) + (hashCount << 3), hashBytes(key, keyLength, BLOOM_SEED));

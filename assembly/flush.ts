@@ -17,7 +17,7 @@ import { addHashToBloom } from './bloom';
 import { describeVersion, valueLengthOf } from './memtable';
 import { nextNode, nodeKeyLength, nodeVersions } from './skiplist';
 
-/** The byte budget is spent; call `flushStep` again. The lower status codes are those of `addEntry`. */
+/** The byte budget is spent; call `flushStep` again. The other status codes are those of `addEntry`. */
 export const PAUSED: u32 = 4;
 /** Every record was added; the last block may be open. */
 export const FLUSHED: u32 = 5;

@@ -28,7 +28,7 @@
 
 import { decodeEntries, findRestart, restartAt, restartCount } from './block_reader';
 import { compareBytes } from './compare';
-import { copyShort, DESCRIPTOR_BYTES, keyLengthOf, keyOf, modRevisionOf } from './entry';
+import { compareDescriptors, copyShort, DESCRIPTOR_BYTES, keyLengthOf, keyOf, modRevisionOf } from './entry';
 import { lz4Decompress } from './lz4';
 
 export const INPUT_BYTES: u32 = 64;
@@ -41,8 +41,8 @@ const FLAG_MASK: u32 = (1 << RESUME_SHIFT) - 1;
 const PART_RESTARTS: u32 = 3;
 
 /**
- * Status codes of the consumers. NEED_WINDOW, DAMAGED and DISORDERED also carry the input's rank: code | rank
- * << 8.
+ * Status codes of the consumers. NEED_WINDOW, DAMAGED, DISORDERED and NO_VALUE also carry the input's rank:
+ * code | rank << 8.
  */
 export const DONE: u32 = 0;
 export const NEED_WINDOW: u32 = 1;
@@ -56,8 +56,8 @@ export const OUT_FULL: u32 = 4;
 export const MORE: u32 = 5;
 /** The record does not fit even in the empty output region. */
 export const TOO_LARGE: u32 = 6;
-/** Compaction: a table split was requested, and the next record has a new key. */
-export const CUT: u32 = 7;
+/** Compaction: the value table lacks the value that the input's current record refers to. */
+export const NO_VALUE: u32 = 7;
 /** Compaction: the call has spent its byte budget. */
 export const PAUSE: u32 = 8;
 
@@ -324,11 +324,17 @@ export function firstInput(): u32 {
 }
 
 /**
- * Returns the next record, or 0 at the end.
- * REQUIRES: `prepareInputs` returned DONE.
+ * Returns the record with the next record's key and revision in an input of `minRank` or more, or 0.
+ * REQUIRES: `prepareInputs` returned DONE, and there is a next record.
  */
-export function nextRecord(): u32 {
-  return orderCount == 0 ? 0 : currentOf(load<u32>(order));
+export function equalRecord(minRank: u32): u32 {
+  const first = currentOf(load<u32>(order));
+  for (let at: u32 = 1; at < orderCount; at++) {
+    const input = load<u32>(order + (at << 2));
+    if (compareDescriptors(first, currentOf(input)) != 0) break;
+    if (rankOf(input) >= minRank) return currentOf(input);
+  }
+  return 0;
 }
 
 /** Advances the first input to the record `next` and re-sorts it within `order`. */

@@ -20,8 +20,9 @@ export function beginMerge(
   startMerge(table, count, orderArea, lastKeyArea, reverse, seek, seekLength, seekRevision, stop, stopLength);
 }
 
-export { nextRecord, takeDecodedBytes } from './merge';
+export { takeDecodedBytes } from './merge';
 export {
+  collectedBytes,
   collectedCount,
   collectedEnd,
   collectedTaken,
@@ -32,4 +33,4 @@ export {
   collectVersions,
   neededBytes,
 } from './merge_collect';
-export { mergedBytes, mergeInto, setRangesBelow } from './merge_compact';
+export { mergedBytes, mergeInto, mergeRefusal, setRangesBelow, setValueInputs } from './merge_compact';

@@ -2,7 +2,7 @@
 // snapshots.
 //
 // The output is a list of descriptors (entry.ts) and a region that holds each record's key followed by its
-// value.
+// value. A separated value stays a handle (handle.ts), and counts against the limit with its own length.
 //
 // Invariants:
 // - Calls append to the current page until `collectedTaken` is called. Limits apply per page.
@@ -21,6 +21,7 @@ import {
   valueLengthOf,
   valueOf,
 } from './entry';
+import { handleOf, isSeparated, lengthOfHandle, SEPARATED } from './handle';
 import {
   advance,
   advanceKey,
@@ -98,6 +99,11 @@ export function collectedCount(): u32 {
   return count;
 }
 
+/** Returns the size of the current page's keys and values, the separated ones included. */
+export function collectedBytes(): f64 {
+  return bytes;
+}
+
 /** Returns the end address of the current page's keys and values. */
 export function collectedEnd(): u32 {
   return top;
@@ -143,6 +149,7 @@ function stageRecord(descriptor: u32, keysOnly: bool): u32 {
   store<u32>(to, top);
   store<u32>(to, top + keyLength, 8);
   store<u32>(to, valueLength, 12);
+  if (keysOnly) store<u32>(to, flagsOf(descriptor) & ~SEPARATED, 60);
   copyShort(top, keyOf(descriptor), keyLength);
   if (valueLength != 0) memory.copy(top + keyLength, valueOf(descriptor), valueLength);
   return DONE;
@@ -153,7 +160,7 @@ function commitRecord(): void {
   const placed = list + count * DESCRIPTOR_BYTES;
   const length = keyLengthOf(placed) + valueLengthOf(placed);
   top += length;
-  bytes += length as f64;
+  bytes += (isSeparated(placed) ? keyLengthOf(placed) + lengthOfHandle(handleOf(placed)) : length) as f64;
   count++;
 }
 

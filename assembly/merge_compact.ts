@@ -5,24 +5,29 @@
 //
 // The ranges are the key ranges in the levels below the output. They are inclusive, sorted and disjoint.
 //
-// Invariant: a tombstone at or below the compact revision is dropped only if its key is in none of the
-// ranges.
+// The value tables that the merge collects are its last inputs. Their records are never kept for their own
+// sake: one replaces a kept record whose handle refers to it, and so moves to the output.
+//
+// Invariants:
+// - A tombstone at or below the compact revision is dropped only if its key is in none of the ranges.
+// - No handle in the output refers to a collected table.
 
-import { ADDED, addEntry, CUT as BUILDER_CUT, TOO_LARGE as BUILDER_TOO_LARGE } from './block_builder';
+import { ADDED, addEntry } from './block_builder';
 import { compareBytes } from './compare';
 import { flagsOf, keyLengthOf, keyOf, valueLengthOf } from './entry';
+import { fileOfHandle, findFile, handleOf, isSeparated, lengthOfHandle } from './handle';
 import {
   advance,
-  CUT,
   currentOf,
   DISORDERED,
   DONE,
+  equalRecord,
   firstInput,
+  NO_VALUE,
   OUT_FULL,
   PAUSE,
   prepareInputs,
   rankOf,
-  TOO_LARGE,
 } from './merge';
 import { DROPPED, decideRetention, KEPT_LAST, markProcessed, TOMBSTONE } from './merge_collect';
 
@@ -33,6 +38,32 @@ const RECORD_COST: u32 = 32;
 let ranges: u32 = 0;
 let rangesEnd: u32 = 0;
 let merged: u32 = 0;
+let refusal: u32 = 0;
+let valueFiles: u32 = 0;
+let valueFileCount: u32 = 0;
+let firstValueRank: u32 = 0;
+
+/** Declares that the inputs from `firstRank` on are the value tables with these ascending f64 numbers. */
+export function setValueInputs(firstRank: u32, fileNumbers: u32, count: u32): void {
+  firstValueRank = firstRank;
+  valueFiles = fileNumbers;
+  valueFileCount = count;
+}
+
+/** After OUT_FULL, returns the status with which the builder refused the record. */
+export function mergeRefusal(): u32 {
+  return refusal;
+}
+
+/** Returns the record itself, or the one with its value if that must move. Returns 0 if that is missing. */
+function withMovedValue(descriptor: u32): u32 {
+  if (!isSeparated(descriptor)) return descriptor;
+  const handle = handleOf(descriptor);
+  if (handle == 0) return 0;
+  if (findFile(valueFiles, valueFileCount, 8, fileOfHandle(handle)) < 0) return descriptor;
+  const whole = equalRecord(firstValueRank);
+  return whole != 0 && !isSeparated(whole) && valueLengthOf(whole) == lengthOfHandle(handle) ? whole : 0;
+}
 
 /** Sets the key ranges of the levels below the output. Tombstones in these ranges are kept. */
 export function setRangesBelow(list: u32, count: u32): void {
@@ -58,8 +89,8 @@ function mayExistBelow(descriptor: u32): bool {
 }
 
 /**
- * Merges into a builder until it stops accepting records (OUT_FULL, TOO_LARGE, CUT), `bytesLimit` bytes are
- * processed (PAUSE), or an input needs its next window.
+ * Merges into a builder until it stops accepting records (OUT_FULL), `bytesLimit` bytes are processed
+ * (PAUSE), or an input needs its next window.
  */
 export function mergeInto(builder: u32, compactRevision: f64, bytesLimit: u32): u32 {
   merged = 0;
@@ -68,16 +99,23 @@ export function mergeInto(builder: u32, compactRevision: f64, bytesLimit: u32): 
     if (status != DONE) return status;
     const input = firstInput();
     if (input == 0) return DONE;
-    const descriptor = currentOf(input);
+    let descriptor = currentOf(input);
+    if (rankOf(input) >= firstValueRank) {
+      // Passing a value costs a read, but no write.
+      merged += (valueLengthOf(descriptor) >> 2) + RECORD_COST;
+      advance(input);
+      continue;
+    }
     const retention = decideRetention(descriptor, compactRevision);
     if (retention == DISORDERED) return DISORDERED | (rankOf(input) << 8);
     const dropped =
       retention == DROPPED ||
       (retention == KEPT_LAST && (flagsOf(descriptor) & TOMBSTONE) != 0 && !mayExistBelow(descriptor));
     if (!dropped) {
-      const added = addEntry(builder, descriptor);
-      if (added != ADDED)
-        return added == BUILDER_CUT ? CUT : added == BUILDER_TOO_LARGE ? TOO_LARGE : OUT_FULL;
+      descriptor = withMovedValue(descriptor);
+      if (descriptor == 0) return NO_VALUE | (rankOf(input) << 8);
+      refusal = addEntry(builder, descriptor);
+      if (refusal != ADDED) return OUT_FULL;
     }
     markProcessed(descriptor, retention);
     merged += keyLengthOf(descriptor) + valueLengthOf(descriptor) + RECORD_COST;

@@ -1,9 +1,10 @@
 // Point reads of immutable tables. A lookup descends the levels, checks key bounds, revisions, bloom filters
-// and block indexes, and searches cached blocks.
+// and block indexes, and searches cached blocks. If it finds a handle, it goes on in that value table.
 //
-//   version  +0 u32 levelCount  +4 u32 number  +8 {u32 first, u32 count} x levelCount
-//            `first` points to the level's table slots
+//   version  +0 u32 levelCount  +4 u32 number  +8 {u32 first, u32 count} x (levelCount + 1)
+//            `first` points to the level's table slots; the last pair is that of the value tables
 //   slot     16 B: +0 u32 table  +4 u32 largestKey  +8 u32 largestKeyLength  +12 u32 0
+//            of a value table, in the order of their numbers: +0 u32 table  +8 f64 fileNumber
 //   table    +0 u32 filter (its first block)  +4 u32 filterBlocks
 //            +8 u32 smallestKey  +12 u32 smallestKeyLength  +16 u32 largestKey  +20 u32 largestKeyLength
 //            +24 u32 entries  +28 u32 entryCount  +32 u32 keys  +36 u32 prefixes  +40 u32 skip
@@ -16,6 +17,7 @@
 //   scratch  +0 descriptor of the record found (entry.ts)
 //            +64 u32 version  +68 u32 level  +72 u32 position  +76 u32 table  +80 u32 entry
 //            +84 u32 keyLength  +88 f64 revision  +96 u64 hash  +104 f64 cacheHits
+//            in a value table: level is IN_VALUES, position the value's length, revision the record's
 //            +4096 search key  +73728 key buffer
 //
 // Invariants:
@@ -28,7 +30,15 @@
 import { ABSENT, FOUND, MALFORMED, PAST_BLOCK_END, seekInBlock } from './block_reader';
 import { BLOOM_SEED, bloomMayContainHash } from './bloom';
 import { compareBytes } from './compare';
-import { MAX_ENTRY_HEADER, MAX_ENTRY_KEY, MAX_ENTRY_VALUE, sharedPrefix } from './entry';
+import {
+  MAX_ENTRY_HEADER,
+  MAX_ENTRY_KEY,
+  MAX_ENTRY_VALUE,
+  modRevisionOf,
+  sharedPrefix,
+  valueLengthOf,
+} from './entry';
+import { fileOfHandle, findFile, handleOf, isSeparated, lengthOfHandle } from './handle';
 import { hashBytes } from './hash';
 
 /**
@@ -40,6 +50,7 @@ const RECORD_FOUND: u32 = 1;
 const NEED_BLOCK: u32 = 2;
 const DAMAGED: u32 = 3;
 
+const IN_VALUES: u32 = u32.MAX_VALUE;
 const KEY: u32 = 4096;
 const KEY_BUFFER: u32 = 73728;
 export const TABLE_SLOT_BYTES: u32 = 16;
@@ -144,11 +155,9 @@ function searchFrom(scratch: u32, table: u32, entry: u32, frame: u32): u32 {
   const end = load<u32>(table, 24) + load<u32>(table, 28) * ENTRY_BYTES;
   while (true) {
     if (frame == 0) frame = cachedFrame(scratch, entry);
-    if (frame == 0) {
-      store<u32>(scratch, table, 76);
-      store<u32>(scratch, entry, 80);
-      return NEED_BLOCK;
-    }
+    store<u32>(scratch, table, 76);
+    store<u32>(scratch, entry, 80);
+    if (frame == 0) return NEED_BLOCK;
     const status = seekInBlock(
       frame,
       load<u32>(entry, 28),
@@ -160,11 +169,7 @@ function searchFrom(scratch: u32, table: u32, entry: u32, frame: u32): u32 {
     );
     if (status == FOUND) return RECORD_FOUND;
     if (status == ABSENT) return MISSING;
-    if (status == MALFORMED) {
-      store<u32>(scratch, table, 76);
-      store<u32>(scratch, entry, 80);
-      return DAMAGED;
-    }
+    if (status == MALFORMED) return DAMAGED;
     assert(status == PAST_BLOCK_END, 'a search of a block gave an unknown answer');
     if (!isSeparator(table, entry, key, keyLength)) return MISSING;
     entry += ENTRY_BYTES;
@@ -249,6 +254,53 @@ function walk(scratch: u32, version: u32, level: u32, position: u32): u32 {
   return MISSING;
 }
 
+/** Accepts from a value table only the very version that a handle stands for. */
+function checkValue(scratch: u32, status: u32): u32 {
+  if (status == NEED_BLOCK) return NEED_BLOCK;
+  if (status != RECORD_FOUND || isSeparated(scratch)) return DAMAGED;
+  const isVersion = modRevisionOf(scratch) == load<f64>(scratch, 88);
+  return isVersion && valueLengthOf(scratch) == load<u32>(scratch, 72) ? RECORD_FOUND : DAMAGED;
+}
+
+/**
+ * Finds the version of the key in the scratch area in a value table. Returns RECORD_FOUND, NEED_BLOCK or
+ * DAMAGED. After NEED_BLOCK, the caller may call `resume`, or this function with that entry and its payload.
+ * Otherwise `entry` and `frame` are 0.
+ */
+export function findValue(
+  scratch: u32,
+  table: u32,
+  keyLength: u32,
+  revision: f64,
+  length: u32,
+  entry: u32,
+  frame: u32,
+): u32 {
+  store<u32>(scratch, IN_VALUES, 68);
+  store<u32>(scratch, length, 72);
+  store<u32>(scratch, keyLength, 84);
+  store<f64>(scratch, revision, 88);
+  if (entry != 0) return checkValue(scratch, searchFrom(scratch, table, entry, frame));
+  // Names the damage if the index has no block for the key.
+  store<u32>(scratch, table, 76);
+  store<u32>(scratch, load<u32>(table, 24), 80);
+  return checkValue(scratch, searchTable(scratch, table, scratch + KEY, keyLength, revision));
+}
+
+/** Passes on the status of a search in the levels, unless it has found a handle. */
+function followHandle(scratch: u32, status: u32): u32 {
+  if (status != RECORD_FOUND || !isSeparated(scratch)) return status;
+  const handle = handleOf(scratch);
+  const version = load<u32>(scratch, 64);
+  const place = version + 8 + (load<u32>(version) << 3);
+  const first = load<u32>(place);
+  const at = findFile(first + 8, load<u32>(place, 4), TABLE_SLOT_BYTES, fileOfHandle(handle));
+  if (at < 0) return DAMAGED;
+  const table = load<u32>(first + (at as u32) * TABLE_SLOT_BYTES);
+  const keyLength = load<u32>(scratch, 84);
+  return findValue(scratch, table, keyLength, modRevisionOf(scratch), lengthOfHandle(handle), 0, 0);
+}
+
 /**
  * Finds the newest record at or below `revision` for the key in the scratch area. Returns RECORD_FOUND (the
  * descriptor is filled in), MISSING, DAMAGED (corrupt block) or NEED_BLOCK.
@@ -262,7 +314,7 @@ export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64
   store<u32>(scratch, keyLength, 84);
   store<f64>(scratch, revision, 88);
   store<u64>(scratch, hashBytes(scratch + KEY, keyLength, BLOOM_SEED), 96);
-  return walk(scratch, version, 0, 0);
+  return followHandle(scratch, walk(scratch, version, 0, 0));
 }
 
 /**
@@ -270,13 +322,17 @@ export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64
  * REQUIRES: the lookup state and the key are in the scratch area.
  */
 export function resume(scratch: u32, frame: u32): u32 {
-  const status = searchFrom(scratch, load<u32>(scratch, 76), load<u32>(scratch, 80), frame);
-  if (status != MISSING) return status;
+  let status = searchFrom(scratch, load<u32>(scratch, 76), load<u32>(scratch, 80), frame);
   const level = load<u32>(scratch, 68);
-  const version = load<u32>(scratch, 64);
-  return level == 0
-    ? walk(scratch, version, 0, load<u32>(scratch, 72) + 1)
-    : walk(scratch, version, level + 1, 0);
+  if (level == IN_VALUES) return checkValue(scratch, status);
+  if (status == MISSING) {
+    const version = load<u32>(scratch, 64);
+    status =
+      level == 0
+        ? walk(scratch, version, 0, load<u32>(scratch, 72) + 1)
+        : walk(scratch, version, level + 1, 0);
+  }
+  return followHandle(scratch, status);
 }
 
 /** Returns 0 only if no table of the version contains the key in the scratch area. Reads no blocks. */

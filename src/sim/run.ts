@@ -406,6 +406,7 @@ function drawConfig(random: SeededRandom): ConfigInput {
       compression: pickWeighted(random, ['none'], ['lz4']),
       logRetainBytes: pickWeighted(random, [32 * KIB], [0, MIB]),
       maxFrozenMemtables: pickWeighted(random, [2, 3], [1]),
+      minSeparatedBytes: pickWeighted(random.fork('separation'), [4, 512], [1, 64]),
     },
     raft: {
       maxAppendBytes: pickWeighted(random, [64 * KIB], [4 * KIB, MIB]),

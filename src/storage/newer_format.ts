@@ -20,8 +20,10 @@ const MAX_VERSION_JUMP = 100;
 /** Returns true if a newer release wrote the file. Any other unknown version is corruption. */
 export function isNewer({ found, known, checksumMatches }: FormatVersion): boolean {
   if (found <= known) return false;
+  if (checksumMatches(found)) return true;
+  for (let version = 1; version <= known; version++) if (checksumMatches(version)) return false;
   // A newer format may compute its checksum differently.
-  return checksumMatches(found) || (found <= known + MAX_VERSION_JUMP && !checksumMatches(known));
+  return found <= known + MAX_VERSION_JUMP;
 }
 
 /** Builds the UNSUPPORTED_VERSION error. `offset` is the position of the version field. */

@@ -42,13 +42,14 @@ export async function openTree(
  * trigger times the memtable size.
  */
 function tablesSettings(config: StorageConfig): TablesTreeSettings {
-  const { blockSizeBytes, tableSizeBytes, blockCacheBytes, compression } = config;
+  const { blockSizeBytes, tableSizeBytes, blockCacheBytes, compression, minSeparatedBytes } = config;
   return {
     ...DEFAULT_SETTINGS,
     blockSizeBytes,
     tableSizeBytes,
     ...(blockCacheBytes === undefined ? automaticCache(processMemory()) : { blockCacheBytes }),
     compression,
+    minSeparatedBytes,
     compactionRateBytes: config.compactionRateBytes ?? DEFAULT_SETTINGS.compactionRateBytes,
     levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * config.memtableSizeBytes,
   };

@@ -51,6 +51,8 @@ export interface TreeStats {
   readonly sizeBytes: number;
   /** Estimated part of `sizeBytes` used by the newest versions. */
   readonly liveBytes?: number;
+  /** The part of `sizeBytes` that holds no version any more, and is freed once that is worthwhile. */
+  readonly garbageBytes?: number;
   /** Size of the largest file. Compaction may need to write this much before it frees any space. */
   readonly largestFileBytes?: number;
   /** Disk space that running compactions use temporarily and release when they finish. */
@@ -87,6 +89,10 @@ export interface Tree {
   readonly synchronous?: boolean;
   /** The uncompressed size of the largest block, if it is known. */
   readonly largestBlockBytes?: number;
+  /** True if a `keysOnly` scan may leave stored values unread. */
+  readonly hasSeparatedValues?: boolean;
+  /** From now on, stores large values apart from their keys. Releases before 0.5.0 cannot read that. */
+  separateValues?(): void;
   /** Access for reader threads. Present only if the implementation supports them. */
   readonly forReaders?: ReaderTree;
   /** The applied state that the tree would recover after a restart. Undefined if nothing is durable yet. */

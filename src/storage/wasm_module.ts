@@ -70,6 +70,15 @@ const FLUSH_NAMES: readonly (keyof FlushExports)[] = [
 interface LookupExports {
   lookup(scratch: number, version: number, keyLength: number, revision: number): number;
   resume(scratch: number, frame: number): number;
+  findValue(
+    scratch: number,
+    table: number,
+    keyLength: number,
+    revision: number,
+    length: number,
+    entry: number,
+    frame: number,
+  ): number;
   mayHold(scratch: number, version: number, keyLength: number): number;
   seekIndex(scratch: number, table: number, keyLength: number): number;
   prepareIndex(table: number, keysLength: number, dataEnd: number): number;
@@ -88,6 +97,7 @@ interface LookupExports {
 const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
   'lookup',
   'resume',
+  'findValue',
   'mayHold',
   'seekIndex',
   'prepareIndex',
@@ -114,6 +124,7 @@ interface MergeExports {
   collectedTaken(): void;
   collectedCount(): number;
   collectedEnd(): number;
+  collectedBytes(): number;
   neededBytes(): number;
   collectNewest(
     revision: number,
@@ -133,9 +144,10 @@ interface MergeExports {
   collectRetained(compactRevision: number, limit: number, maxBytes: number): number;
   mergeInto(builder: number, compactRevision: number, bytesLimit: number): number;
   mergedBytes(): number;
-  nextRecord(): number;
+  mergeRefusal(): number;
   takeDecodedBytes(): number;
   setRangesBelow(list: number, count: number): void;
+  setValueInputs(firstRank: number, fileNumbers: number, count: number): void;
 }
 
 const MERGE_NAMES: readonly (keyof MergeExports)[] = [
@@ -144,6 +156,7 @@ const MERGE_NAMES: readonly (keyof MergeExports)[] = [
   'collectedTaken',
   'collectedCount',
   'collectedEnd',
+  'collectedBytes',
   'neededBytes',
   'collectNewest',
   'collectNewestReverse',
@@ -151,9 +164,10 @@ const MERGE_NAMES: readonly (keyof MergeExports)[] = [
   'collectRetained',
   'mergeInto',
   'mergedBytes',
-  'nextRecord',
+  'mergeRefusal',
   'takeDecodedBytes',
   'setRangesBelow',
+  'setValueInputs',
 ];
 
 /**
@@ -217,6 +231,7 @@ export interface WasmExports extends FlushExports, LookupExports, MergeExports {
     hashCapacity: number,
     keys: number,
     keysBytes: number,
+    handles: number,
   ): void;
   addEntry(builder: number, descriptor: number): number;
   finishBlock(builder: number): void;

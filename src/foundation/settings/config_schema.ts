@@ -158,6 +158,12 @@ const storage = {
     'Tables: block size, the unit of reading and caching. Larger blocks need less index memory.',
   ),
   tableSizeBytes: number(MIB, GIB, 64 * MIB, 'Tables: target file size.'),
+  minSeparatedBytes: number(
+    1,
+    GIB,
+    512,
+    'Tables: values of this size or more are stored apart from their keys, so that compactions do not copy them. `16MiB` keeps all values with their keys. An upgraded store needs feature level 4 for it.',
+  ),
   blockCacheBytes: optionalNumber(
     0,
     1536 * MIB,

@@ -18,6 +18,7 @@ import {
   recentRevision,
 } from '../../kv/compaction.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
+import type { TreeStats } from '../../storage/tree.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { KeyExpiry, LeaseExpiry } from './expiry.ts';
@@ -110,12 +111,14 @@ export class LeaderDuties {
     const { engine, stateMachine, clock, storeClock, history, isLowOnSpace, lowestPin } = this.#options;
     if (keepsAllHistory(history)) return 0;
     if (!engine.history.begun) {
-      const { sizeBytes, recordCount, liveBytes = sizeBytes } = engine.stats().tree;
+      const { tree } = engine.stats();
+      const sizeBytes = versionBytes(tree);
+      const { recordCount, liveBytes = sizeBytes } = tree;
       const { compactRevision, revision } = stateMachine;
       engine.history.begin(
         compactRevision,
         revision,
-        sizeBytes - liveBytes,
+        Math.max(0, sizeBytes - liveBytes),
         sizeBytes / Math.max(1, recordCount),
       );
     }
@@ -184,5 +187,10 @@ export function oldestRevisionWithinLimit(
 
 function liveBytes(engine: Engine, historyBytes: number): number {
   const { tree, memtableBytes } = engine.stats();
-  return Math.max(0, tree.sizeBytes + memtableBytes - historyBytes);
+  return Math.max(0, versionBytes(tree) + memtableBytes - historyBytes);
+}
+
+/** Returns the disk space of all versions, old and new. */
+function versionBytes({ sizeBytes, garbageBytes = 0 }: TreeStats): number {
+  return sizeBytes - garbageBytes;
 }

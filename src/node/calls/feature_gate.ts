@@ -7,6 +7,9 @@
  * created by a release that supports the level, the first use raises it automatically. Until then nothing is
  * written, so a downgrade remains possible.
  *
+ * Separated values concern only a node's own directory, and no call is their first use. A node begins with
+ * them when their level is active, or at once if a release with that level created its directory.
+ *
  * Invariants:
  * - The active level never decreases.
  * - Only the leader raises it, and only to a level that the leader itself supports.
@@ -62,6 +65,7 @@ export class FeatureGate {
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
   #refusedUntilMs = 0;
+  #separatesValues = false;
   /** Peers whose release has been queried since they connected. */
   readonly #queriedPeers = new Set<NodeId>();
 
@@ -74,6 +78,8 @@ export class FeatureGate {
       firstLevel: replicator.storage.firstLevel,
     };
     this.#releases = new MemberReleases({ own: this.#own, raft: replicator.raft, rpc });
+    const isNew = this.#own.firstLevel >= FEATURES.separatedValues.since;
+    if (isNew && replicator.config.upgrade.finish !== 'manual') this.#separateValues();
   }
 
   /** Returns true if this node has seen that the feature may be used. False only means: ask. */
@@ -131,6 +137,10 @@ export class FeatureGate {
   async status(): Promise<UpgradeStatus> {
     const level = await this.#activeLevel();
     const members = await this.#releases.queryAll();
+    const isAutomatic = this.#isAutomatic(members, SUPPORTED_LEVEL);
+    const waiting = Object.values(FEATURES).filter((feature) =>
+      feature === FEATURES.separatedValues ? !this.#separatesValues : !isAutomatic,
+    );
     return {
       level,
       knownLevel: SUPPORTED_LEVEL,
@@ -141,9 +151,7 @@ export class FeatureGate {
         release: releaseInfo?.release ?? '',
         level: releaseInfo?.level ?? 0,
       })),
-      heldBack: this.#isAutomatic(members, SUPPORTED_LEVEL)
-        ? []
-        : Object.values(FEATURES).flatMap(({ since, what }) => (since > level ? [what] : [])),
+      heldBack: waiting.flatMap(({ since, what }) => (since > level ? [what] : [])),
       waitingFor: level >= SUPPORTED_LEVEL ? '' : this.#waitingFor(members),
     };
   }
@@ -170,7 +178,12 @@ export class FeatureGate {
    * periodically.
    */
   run(): void {
-    const { raft, logger } = this.#replicator;
+    const { raft, logger, storage } = this.#replicator;
+    // The mark is raised before the level.
+    if (!this.#separatesValues && storage.levelMark.level >= FEATURES.separatedValues.since)
+      this.#activeLevel().catch((error: unknown) =>
+        logger.debug('failed to read the feature level', { error }),
+      );
     for (const { id } of raft.status().configuration.members) {
       if (id === raft.id || this.#queriedPeers.has(id)) continue;
       this.#queriedPeers.add(id);
@@ -197,7 +210,13 @@ export class FeatureGate {
     const { engine, stateMachine, pendingInstall } = this.#replicator;
     for (let wait = pendingInstall(); wait !== undefined; wait = pendingInstall()) await wait;
     this.#level = Math.max(this.#level, await readLevel(engine, stateMachine.revision));
+    if (!this.#separatesValues && this.isKnownActive('separatedValues')) this.#separateValues();
     return this.#level;
+  }
+
+  #separateValues(): void {
+    this.#separatesValues = true;
+    this.#replicator.storage.engine.separateValues();
   }
 
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {

@@ -362,6 +362,7 @@ const STORAGE: readonly SettingChoices[] = [
   ['blockCacheBytes', [0, 1024 * KIB]],
   ['logRetainBytes', [0, 1024 * KIB]],
   ['maxFrozenMemtables', [1, 4]],
+  ['minSeparatedBytes', [2, 1024 * KIB]],
 ];
 const RAFT: readonly SettingChoices[] = [
   ['tickMs', [15, 30]],

@@ -312,6 +312,10 @@ export class StorageEngine implements Engine {
     }
   }
 
+  separateValues(): void {
+    this.#tree.separateValues?.();
+  }
+
   releaseIdleMemory(): void {
     this.#prefetch.forgetChecked();
     this.#idleMemory.release(this.#clock.monotonicMs());

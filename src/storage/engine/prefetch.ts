@@ -244,7 +244,8 @@ export class Prefetch {
     const { endsAt, isReadTwice, firstPageKeys = FIRST_PAGE_KEYS } = range;
     const meter: ReadMeter | undefined =
       once && isReadTwice ? { charge: (keys, bytes) => once.charge(2 * keys, 2 * bytes) } : once;
-    const keysOnly = range.keysOnly || endsAt === undefined;
+    // Values that lie with their keys are verified and charged without being copied.
+    const keysOnly = range.keysOnly || (endsAt === undefined && this.#tree.hasSeparatedValues !== true);
     let left = range.limit;
     const request = scanOf(range, Math.min(left, firstPageKeys), keysOnly, false, meter);
     const source = yielding(this.#engine, this.#timers, () => Math.min(left, PAGE.limit));

@@ -26,9 +26,21 @@ import {
   pickCompaction,
   pickGarbage,
 } from './compaction/compaction_picker.ts';
-import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
-import { bytesOfTables, type PlacedTable, totalFileBytes } from './format/levels.ts';
-import type { FileNumbers, JobRunner, MergeControl } from './jobs/job_runner.ts';
+import {
+  type Collection,
+  type CollectionState,
+  pickCollection,
+  planCollection,
+} from './compaction/value_collection.ts';
+import { isValueTable, parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
+import {
+  bytesOfTables,
+  type PlacedTable,
+  placeTables,
+  totalFileBytes,
+  valueGarbageBytes,
+} from './format/levels.ts';
+import { type FileNumbers, fileNumbersFor, type JobRunner, type MergeControl } from './jobs/job_runner.ts';
 import type { TableStore } from './table_store.ts';
 
 const RETRY_MS = 5_000;
@@ -38,6 +50,8 @@ const HEADROOM_FLUSHES = 3;
 const URGENT_SPACE_FACTOR = 4;
 /** Compressed inputs stay compressed unless the free space is this many times their plain size. */
 const GROWTH_HEADROOM = 4;
+/** A merge separates values only if the free space is this many times its output, because that repeats keys. */
+const SEPARATION_HEADROOM = 3;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
 const L0_SLOWDOWN_FACTOR = 2;
 const L0_STALL_FACTOR = 5;
@@ -55,13 +69,19 @@ interface CompactorOptions {
   readonly runner: JobRunner;
   readonly ports: Ports;
   readonly pickerOptions: CompactionOptions;
-  readonly tables: TableOptions;
+  readonly tables: () => TableOptions;
   /** Compaction rate limit when there is no backlog. */
   readonly idleBytesPerSecond: number;
   /** File numbers of damaged tables. `onDamage` adds to this set. */
   readonly damaged: ReadonlySet<number>;
   /** Called when a merge finds damage in an input table. */
   readonly onDamage: (fileNumber: number, error: KvError) => void;
+}
+
+/** A merge that fits the free space, with what it does to values. */
+interface PlannedMerge extends Merge {
+  readonly collection: Collection;
+  readonly separates: boolean;
 }
 
 export class Compactor {
@@ -87,6 +107,8 @@ export class Compactor {
   #subtractsGarbage = true;
   /** Estimated output size of merges whose inputs are not deleted yet. */
   #temporaryBytes = 0;
+  /** Whether the garbage in value tables is large beside the free space. */
+  #isShortOfSpace = false;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
@@ -156,7 +178,10 @@ export class Compactor {
     await new Promise<void>((resolve) => this.#options.ports.timers.afterIo(resolve));
     const { store, pickerOptions, damaged } = this.#options;
     while (this.#pauseCount === 0 && store.failure === undefined) {
-      const next = pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged);
+      if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;
+      const next =
+        pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged) ??
+        pickCollection(this.#collectionState());
       this.#blocked = next === undefined && damaged.size > 0;
       if (next === undefined) this.#subtractsGarbage = true;
       if (next === undefined || !(await this.#compact(next))) break;
@@ -167,11 +192,29 @@ export class Compactor {
     this.#running = undefined;
   }
 
+  /** Returns false if the compaction loop should stop for now. */
+  async #measureSpace(): Promise<boolean> {
+    const { disk, store, pickerOptions } = this.#options;
+    try {
+      const freeBytes = await disk.spaceLeftBytes(store.directory);
+      const workingBytes = 2 * URGENT_SPACE_FACTOR * pickerOptions.tableSizeBytes;
+      this.#isShortOfSpace = freeBytes < Math.max(workingBytes, valueGarbageBytes(store.levels));
+      return this.#pauseCount === 0;
+    } catch (error) {
+      return this.#handleFailure(error, []);
+    }
+  }
+
+  #collectionState(): CollectionState {
+    const { store, pickerOptions: options, damaged } = this.#options;
+    return { levels: store.levels, options, damaged, isShortOfSpace: this.#isShortOfSpace };
+  }
+
   /** Runs one compaction. Returns false if the compaction loop should stop for now. */
   async #compact(compaction: Compaction): Promise<boolean> {
     const control = { cancelled: false };
     this.#control = control;
-    let fitting: Compaction | undefined = compaction;
+    let fitting: Move | PlannedMerge | undefined;
     try {
       fitting = await this.#fitToFreeSpace(compaction);
       if (fitting === undefined) return this.#scheduleRetry();
@@ -180,7 +223,9 @@ export class Compactor {
       this.compactions++;
       return true;
     } catch (error) {
-      return this.#handleFailure(error, fitting ?? compaction);
+      const merge = fitting?.kind === 'merge' ? fitting : undefined;
+      const inputs = merge?.inputs.flat().map(({ info }) => info) ?? [];
+      return this.#handleFailure(error, [...inputs, ...(merge?.collection.tables ?? [])]);
     } finally {
       this.#control = undefined;
     }
@@ -194,21 +239,24 @@ export class Compactor {
     this.tablesMoved += tables.length;
   }
 
-  async #merge(merge: Merge, control: { cancelled: boolean }): Promise<void> {
-    const { disk, store, runner, tables } = this.#options;
+  async #merge(merge: PlannedMerge, control: { cancelled: boolean }): Promise<void> {
+    const { disk, store, runner } = this.#options;
+    const tables = this.#options.tables();
+    const { tables: collected, movedBytes } = merge.collection;
     const { compactRevision } = store;
     const inputs = merge.inputs.flat();
-    const inputBytes = bytesOfTables(inputs);
+    const inputBytes = bytesOfTables(inputs) + movedBytes;
     const { cutBefore, tableSizeBytes } = merge;
     const cuts = cutBefore?.length ?? 0;
     // The inputs may be compressed and the output not.
-    const plainBytes = inputs.reduce((sum, { info }) => sum + Math.max(info.fileBytes, info.dataBytes), 0);
-    const records = inputs.reduce((sum, { info }) => sum + info.recordCount, 0);
-    const numbers = store.reserve(16 + 4 * Math.ceil((plainBytes + 64 * records) / tableSizeBytes) + cuts);
-    const mayGrow = tables.compression === 'none' && plainBytes > inputBytes;
+    const read = [...inputs.map(({ info }) => info), ...collected];
+    const plainBytes = read.reduce((sum, info) => sum + Math.max(info.fileBytes, info.dataBytes), 0);
+    const records = read.reduce((sum, info) => sum + info.recordCount, 0);
+    const numbers = store.reserve(fileNumbersFor(plainBytes, records, tableSizeBytes) + 2 * cuts);
+    const mayGrow = tables.compression === 'none' && plainBytes > totalFileBytes(read);
     const isTight = mayGrow && (await disk.spaceLeftBytes(store.directory)) < GROWTH_HEADROOM * plainBytes;
     const compression = isTight ? 'lz4' : tables.compression;
-    const temporarySpace = new TemporarySpace(inputBytes, this.#outputBytes(merge), (bytes) => {
+    const temporarySpace = new TemporarySpace(inputBytes, this.#outputBytes(merge) + movedBytes, (bytes) => {
       this.#temporaryBytes += bytes;
     });
     try {
@@ -216,12 +264,14 @@ export class Compactor {
         {
           directory: store.directory,
           inputs: merge.inputs.map((run) => run.map((table) => table.info)),
+          collected,
           compactRevision,
           below: merge.below,
           options: {
             ...tables,
             compression,
             tableSizeBytes,
+            minSeparatedBytes: merge.separates ? tables.minSeparatedBytes : undefined,
             ...(cutBefore === undefined ? {} : { cutBefore }),
           },
           numbers,
@@ -247,11 +297,12 @@ export class Compactor {
     outputs: readonly TableInfo[],
     cleanedRevision: number,
   ): Promise<void> {
-    checkOutputs(inputs, outputs, cleanedRevision);
     const flushSequence = Math.max(...inputs.map((table) => table.flushSequence));
-    const added = outputs.map((info) => ({ info, flushSequence, cleanedRevision }));
+    const added = placeTables(outputs, flushSequence, cleanedRevision);
+    checkOutputs(inputs, added, cleanedRevision);
+    const values = outputs.filter(isValueTable);
     await this.#options.store.commit({
-      levels: (levels) => levels.withChange({ removed: inputs, added, level: merge.level }),
+      levels: (levels) => levels.withChange({ removed: inputs, added, values, level: merge.level }),
       added: outputs,
     });
   }
@@ -285,30 +336,39 @@ export class Compactor {
    * Returns the compaction, or a part of it, that fits the free space together with a flush. Otherwise
    * returns a garbage-removing compaction that fits, if there is one.
    */
-  async #fitToFreeSpace(compaction: Compaction): Promise<Compaction | undefined> {
+  async #fitToFreeSpace(compaction: Compaction): Promise<Move | PlannedMerge | undefined> {
     if (compaction.kind === 'move') return compaction;
-    const { disk, store, tables, pickerOptions, damaged } = this.#options;
+    const { disk, store, pickerOptions, damaged } = this.#options;
+    const { tableSizeBytes } = pickerOptions;
     const freeBytes = await disk.spaceLeftBytes(store.directory);
-    if (
-      freeBytes <
-      URGENT_SPACE_FACTOR * Math.max(tables.tableSizeBytes, bytesOfTables(compaction.inputs.flat()))
-    )
+    if (freeBytes < URGENT_SPACE_FACTOR * Math.max(tableSizeBytes, bytesOfTables(compaction.inputs.flat())))
       this.#limiter.setRate(Number.POSITIVE_INFINITY);
     const { levels, compactRevision } = store;
     // Assume that a small store has small flushes.
-    const flushBytes = Math.min(tables.tableSizeBytes, bytesOfTables(levels.all()));
+    const flushBytes = Math.min(tableSizeBytes, totalFileBytes(levels.files()));
     // Writes continue during the merge, so use up the flush headroom only as a last resort.
     for (const flushes of [HEADROOM_FLUSHES, 1]) {
       const availableBytes = freeBytes - flushes * flushBytes;
-      const fits = (merge: Merge): boolean => this.#outputBytes(merge) <= availableBytes;
-      const fitting = fitToFreeSpace(levels, compaction, pickerOptions, fits);
+      const fitting =
+        this.#plan(compaction, availableBytes) ??
+        this.#plan(pickGarbage(levels, compactRevision, pickerOptions, damaged), availableBytes) ??
+        this.#plan(pickCollection(this.#collectionState()), availableBytes);
       if (fitting !== undefined) return fitting;
-      const garbage = pickGarbage(levels, compactRevision, pickerOptions, damaged);
-      const smaller =
-        garbage === undefined ? undefined : fitToFreeSpace(levels, garbage, pickerOptions, fits);
-      if (smaller !== undefined) return smaller;
     }
     return undefined;
+  }
+
+  /** Returns the merge or a part of it, with as many collected value tables as fit beside it. */
+  #plan(wanted: Merge | undefined, availableBytes: number): Move | PlannedMerge | undefined {
+    const { store, pickerOptions } = this.#options;
+    const fits = (merge: Merge): boolean => this.#outputBytes(merge) <= availableBytes;
+    const merge = wanted && fitToFreeSpace(store.levels, wanted, pickerOptions, fits);
+    if (merge?.kind !== 'merge') return merge;
+    const outputBytes = this.#outputBytes(merge);
+    const collection = planCollection(merge, this.#collectionState(), availableBytes - outputBytes);
+    if (merge.reason === 'values' && collection.tables.length === 0) return undefined;
+    const separates = availableBytes >= SEPARATION_HEADROOM * (outputBytes + collection.movedBytes);
+    return { ...merge, collection, separates };
   }
 
   /** Estimates the output size of a merge. Returns the worst case after a merge has run out of space. */
@@ -339,8 +399,8 @@ export class Compactor {
     return false;
   }
 
-  /** Handles a failed compaction. Returns whether to pick another one immediately. */
-  #handleFailure(error: unknown, compaction: Compaction): boolean {
+  /** Handles a compaction that failed on `inputs`. Returns whether to pick another one immediately. */
+  #handleFailure(error: unknown, inputs: readonly TableInfo[]): boolean {
     const { store } = this.#options;
     if (error instanceof KvError) {
       if (error.code === 'CANCELLED') return false;
@@ -348,7 +408,7 @@ export class Compactor {
       if (error.code === 'UNAVAILABLE' || error.code === 'NO_SPACE') return this.#scheduleRetry();
     }
     if (error instanceof DiskError && error.code === 'NO_SPACE') this.#subtractsGarbage = false;
-    const damaged = compaction.kind === 'merge' ? damagedInput(error, compaction) : undefined;
+    const damaged = damagedInput(error, inputs);
     if (damaged !== undefined) {
       this.#options.onDamage(damaged.fileNumber, damaged.error);
       return true;
@@ -407,13 +467,16 @@ function clampedFraction(value: number, low: number, high: number): number {
 }
 
 /** Returns the input table that `error` reports as corrupt or unreadable, if any. */
-function damagedInput(error: unknown, merge: Merge): { fileNumber: number; error: KvError } | undefined {
+function damagedInput(
+  error: unknown,
+  inputs: readonly TableInfo[],
+): { fileNumber: number; error: KvError } | undefined {
   const damage = asDamage(error);
   const path = String(damage?.details['file'] ?? '');
   const parsed = parseTableName(path.slice(path.lastIndexOf('/') + 1));
-  const input = merge.inputs.flat().find((table) => table.info.fileNumber === parsed?.fileNumber);
+  const input = inputs.find((info) => info.fileNumber === parsed?.fileNumber);
   if (damage === undefined || input === undefined || parsed?.finished !== true) return undefined;
-  return { fileNumber: input.info.fileNumber, error: damage };
+  return { fileNumber: input.fileNumber, error: damage };
 }
 
 function asDamage(error: unknown): KvError | undefined {
@@ -429,11 +492,11 @@ function asDamage(error: unknown): KvError | undefined {
 /** Checks record counts, so that a merge that lost or added records is not committed. */
 function checkOutputs(
   inputs: readonly PlacedTable[],
-  outputs: readonly TableInfo[],
+  outputs: readonly PlacedTable[],
   compactRevision: number,
 ): void {
   const before = inputs.reduce((sum, table) => sum + table.info.recordCount, 0);
-  const after = outputs.reduce((sum, info) => sum + info.recordCount, 0);
+  const after = outputs.reduce((sum, table) => sum + table.info.recordCount, 0);
   const isValid = compactRevision === 0 ? after === before : after <= before;
   if (!isValid)
     throw new KvError('INTERNAL', `record count mismatch in compaction: ${before} records in, ${after} out`);

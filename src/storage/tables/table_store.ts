@@ -3,8 +3,8 @@
  *
  * A job first writes, syncs and renames its new tables. `commit` then syncs their directory, opens them,
  * replaces the manifest and finally publishes the new levels. A crash leaves the old or the new state, and
- * possibly unreferenced files, which the next open deletes. Replaced tables are deleted once their last
- * reader finishes.
+ * possibly unreferenced files, which the next open deletes. Replaced tables, and value tables that no
+ * table refers to any more, are deleted once their last reader finishes.
  *
  * Invariants:
  * - Changes are serialized.
@@ -46,7 +46,7 @@ interface TableStoreOptions {
 interface StoreChange {
   /** Computes the new levels from those current at commit time. */
   readonly levels: (levels: Levels) => Levels;
-  /** New tables, whose files are finished but whose directory is not synced. */
+  /** New tables and value tables, whose files are finished but whose directory is not synced. */
   readonly added: readonly TableInfo[];
   /** Unchanged when undefined. */
   readonly applied?: AppliedState;
@@ -110,12 +110,8 @@ export class TableStore {
       cacheMayGrow: options.cacheMayGrow,
     });
     try {
-      await openAll(
-        set,
-        directory,
-        manifest.levels.all().map((table) => table.info),
-      );
-      set.publish(manifest.levels.fileNumbers());
+      await openAll(set, directory, manifest.levels.files());
+      publish(set, manifest.levels);
     } catch (error) {
       await set.close();
       throw error;
@@ -218,7 +214,7 @@ export class TableStore {
     this.#liveFiles = fileNumbersOf(levels);
     for (const fileNumber of before)
       if (!this.#liveFiles.has(fileNumber)) this.#obsoleteFiles.add(fileNumber);
-    this.set.publish(levels.fileNumbers());
+    publish(this.set, levels);
     this.onPublished();
   }
 
@@ -357,7 +353,11 @@ function fatalError(what: string, cause: unknown): KvError {
 }
 
 function fileNumbersOf(levels: Levels): Set<number> {
-  return new Set(levels.fileNumbers().flat());
+  return new Set(levels.files().map((info) => info.fileNumber));
+}
+
+function publish(set: TableSet, levels: Levels): void {
+  set.publish(levels.fileNumbers(), [...levels.values.keys()]);
 }
 
 function copyApplied(applied: AppliedState): AppliedState {

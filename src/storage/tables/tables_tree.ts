@@ -3,7 +3,7 @@
  * background (docs/internals/decisions/0009_leveled_compaction.md).
  *
  *     MANIFEST    the list of tables and the applied state that they cover (manifest.ts)
- *     tables/     the table files (docs/internals/formats/table.md)
+ *     tables/     the tables and value tables (docs/internals/formats/table.md)
  *
  * Invariants:
  * - A flush is atomic, and durable once it resolves: it syncs the tables and their directory, then replaces
@@ -32,17 +32,25 @@ import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
 import { Compactor } from './compactor.ts';
-import { parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
+import { isValueTable, parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
 import {
   bytesOfTables,
   LEVEL_COUNT,
   Levels,
   overlaps,
-  type PlacedTable,
+  placeTables,
   spanOf,
   totalFileBytes,
+  valueGarbageBytes,
+  weightOfTables,
 } from './format/levels.ts';
-import { type FileNumbers, fileNumberAllocator, InlineRunner, type JobRunner } from './jobs/job_runner.ts';
+import {
+  type FileNumbers,
+  fileNumberAllocator,
+  fileNumbersFor,
+  InlineRunner,
+  type JobRunner,
+} from './jobs/job_runner.ts';
 import { ReaderTables } from './lookup/reader_tables.ts';
 import type { TableSetStats } from './lookup/table_set.ts';
 import { RunPins } from './merge/open_scan.ts';
@@ -63,6 +71,8 @@ export interface TablesTreeSettings {
   /** Polled while the cache grows. The cache keeps its size while this returns false. */
   readonly cacheMayGrow?: (() => boolean) | undefined;
   readonly compression: 'none' | 'lz4';
+  /** After `separateValues`, values of this size or more go to value tables. */
+  readonly minSeparatedBytes: number;
   /** Compaction rate limit in bytes per second when there is no backlog. */
   readonly compactionRateBytes: number;
   /** Base for the level size targets: about the size of `l0Trigger` flushes. */
@@ -76,6 +86,7 @@ export const DEFAULT_SETTINGS: TablesTreeSettings = {
   tableSizeBytes: 64 * MIB,
   blockCacheBytes: 128 * MIB,
   compression: 'none',
+  minSeparatedBytes: 512,
   compactionRateBytes: 128 * MIB,
   levelBaseBytes: 256 * MIB,
   growth: 10,
@@ -103,7 +114,8 @@ export class TablesTree implements Tree {
   readonly #scanner: TableScanner;
   readonly #runs: RunPins;
   readonly #damages = new DamageList();
-  readonly #tableOptions: TableOptions;
+  readonly #minSeparatedBytes: number;
+  #tableOptions: TableOptions;
   readonly #pickerOptions: CompactionOptions;
   /** Serializes flushes and installs. */
   readonly #writeLock = new SerialLock();
@@ -120,6 +132,7 @@ export class TablesTree implements Tree {
     this.forReaders = new ReaderTables(store.set, store.directory, ports.timers);
     this.#runner = options.runner ?? InlineRunner.timeSliced(disk, ports);
     this.#tableOptions = { blockSizeBytes, bitsPerKey: BITS_PER_KEY, compression, tableSizeBytes };
+    this.#minSeparatedBytes = settings.minSeparatedBytes;
     this.#pickerOptions = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
     this.#runs = new RunPins(store.set);
     this.#scanner = new TableScanner({ tables: this.#runs, ports });
@@ -129,7 +142,7 @@ export class TablesTree implements Tree {
       runner: this.#runner,
       ports,
       pickerOptions: this.#pickerOptions,
-      tables: this.#tableOptions,
+      tables: () => this.#tableOptions,
       idleBytesPerSecond: settings.compactionRateBytes,
       damaged: this.#damages.fileNumbers,
       onDamage: (_, error) => this.#reportDamage(error),
@@ -175,6 +188,14 @@ export class TablesTree implements Tree {
 
   get largestBlockBytes(): number {
     return this.#store.set.largestBlockBytes;
+  }
+
+  get hasSeparatedValues(): boolean {
+    return this.#store.levels.values.size > 0;
+  }
+
+  separateValues(): void {
+    this.#tableOptions = { ...this.#tableOptions, minSeparatedBytes: this.#minSeparatedBytes };
   }
 
   get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined> {
@@ -232,9 +253,7 @@ export class TablesTree implements Tree {
     return this.#writeLock.run(async () => {
       this.#assertUsable();
       const { tableSizeBytes } = this.#tableOptions;
-      const numbers = this.#store.reserve(
-        16 + 4 * Math.ceil((run.dataBytes + 64 * run.recordCount) / tableSizeBytes),
-      );
+      const numbers = this.#store.reserve(fileNumbersFor(run.dataBytes, run.recordCount, tableSizeBytes));
       const compactRevision = run.source?.compactRevision ?? 0;
       await this.#writeOrDiscard(numbers, async () => {
         const added = run.recordCount === 0 ? [] : await this.#writeRun(run, numbers);
@@ -276,7 +295,12 @@ export class TablesTree implements Tree {
       release();
     };
     try {
-      snapshot = new TablesSnapshot({ pinned: { runs, release: unpin }, applied, compactRevision });
+      snapshot = new TablesSnapshot({
+        pinned: { runs, release: unpin },
+        applied,
+        compactRevision,
+        readValues: (records) => this.#runs.readValues(records, { isSync: false, caches: false }),
+      });
     } catch (error) {
       release();
       throw error;
@@ -303,14 +327,10 @@ export class TablesTree implements Tree {
 
   stats(): TreeStats {
     const { levels } = this.#store;
-    let recordCount = 0;
-    let sizeBytes = 0;
-    let largestFileBytes = 0;
-    for (const { info } of levels.all()) {
-      recordCount += info.recordCount;
-      sizeBytes += info.fileBytes;
-      if (info.fileBytes > largestFileBytes) largestFileBytes = info.fileBytes;
-    }
+    const files = levels.files();
+    const recordCount = levels.all().reduce((sum, { info }) => sum + info.recordCount, 0);
+    const sizeBytes = totalFileBytes(files);
+    const largestFileBytes = files.reduce((most, info) => Math.max(most, info.fileBytes), 0);
     const liveBytes = liveBytesOf(levels);
     const { compactionTempBytes, running: isCompacting } = this.#compactor;
     const metrics = treeMetrics(this.tableStats());
@@ -319,6 +339,7 @@ export class TablesTree implements Tree {
       recordCount,
       sizeBytes,
       liveBytes,
+      garbageBytes: valueGarbageBytes(levels),
       largestFileBytes,
       compactionTempBytes,
       isCompacting,
@@ -407,11 +428,12 @@ export class TablesTree implements Tree {
   /** Builds levels that contain only `tables`, all in the bottom level for their size. */
   #levelsForInstall(tables: readonly TableInfo[]): Levels {
     const flushSequence = this.#store.levels.flushSequence + 1;
-    const level = lastLevelFor(totalFileBytes(tables), this.#pickerOptions);
-    const placed: PlacedTable[] = tables.map((info) => ({ info, flushSequence, cleanedRevision: 0 }));
+    const placed = placeTables(tables, flushSequence, 0);
+    const level = lastLevelFor(weightOfTables(placed), this.#pickerOptions);
     return Levels.of(
       Array.from({ length: LEVEL_COUNT }, (_, at) => (at === level ? placed : [])),
       flushSequence,
+      tables.filter(isValueTable),
     );
   }
 
@@ -456,7 +478,8 @@ class StreamFailure extends Error {
 interface DamagedTable {
   readonly file: string;
   readonly fileNumber: number;
-  readonly level: number;
+  /** Undefined for a value table. */
+  readonly level: number | undefined;
   readonly offset: number;
   readonly problem: string;
   /** Only reads of keys from `smallestKey` to `largestKey`, inclusive, may fail. */
@@ -504,7 +527,7 @@ class DamageList {
   /** Removes the entries of tables that are no longer in `levels`. */
   keepOnly(levels: Levels): void {
     if (this.#tables.size === 0) return;
-    const present = new Set(levels.fileNumbers().flat());
+    const present = new Set(levels.files().map((info) => info.fileNumber));
     for (const fileNumber of [...this.#tables.keys()]) {
       if (present.has(fileNumber)) continue;
       this.#tables.delete(fileNumber);
@@ -513,16 +536,13 @@ class DamageList {
   }
 
   list(levels: Levels): DamagedTable[] {
-    const list: DamagedTable[] = [];
-    levels.levels.forEach((tables, level) => {
-      for (const { info } of tables) {
-        const damage = this.#tables.get(info.fileNumber);
-        if (damage === undefined) continue;
-        const { fileNumber, smallestKey, largestKey } = info;
-        list.push({ ...damage, fileNumber, level, smallestKey, largestKey });
-      }
+    if (this.#tables.size === 0) return [];
+    return levels.files().flatMap(({ fileNumber, smallestKey, largestKey }) => {
+      const damage = this.#tables.get(fileNumber);
+      if (damage === undefined) return [];
+      const level = levels.fileNumbers().findIndex((numbers) => numbers.includes(fileNumber));
+      return { ...damage, fileNumber, level: level < 0 ? undefined : level, smallestKey, largestKey };
     });
-    return list;
   }
 }
 
@@ -549,6 +569,7 @@ interface LevelStats {
 
 interface TablesTreeStats {
   readonly levels: readonly LevelStats[];
+  readonly values: { readonly tables: number; readonly sizeBytes: number; readonly garbageBytes: number };
   /** Flushes in level 0 that were not compacted yet. */
   readonly runs: number;
   /** Counted since the tree was opened, like all counters here. */
@@ -576,13 +597,17 @@ interface TablesTreeStats {
  * keys.
  */
 function liveBytesOf(levels: Levels): number {
+  // The disk space that a byte of a separated value takes, with its key and after compression.
+  const values = levels.valueTables();
+  const valueBytes = values.reduce((sum, info) => sum + info.valueBytes!, 0);
+  const valueFactor = totalFileBytes(values) / Math.max(1, valueBytes);
   let bytes = 0;
   levels.levels.forEach((tables, level) => {
     for (const [at, { info }] of tables.entries()) {
       if (levels.overlapsDeeperLevel(level, info)) continue;
       if (level === 0 && tables.slice(at + 1).some((older) => overlaps(older.info, info))) continue;
       const live = Math.max(0, info.keyCount - info.tombstoneCount);
-      bytes += (info.fileBytes * live) / info.recordCount;
+      bytes += ((info.fileBytes + valueFactor * (info.referencedBytes ?? 0)) * live) / info.recordCount;
     }
   });
   return bytes;
@@ -596,7 +621,7 @@ function treeStats(
 ): TablesTreeStats {
   const { levels } = store;
   const bytesWritten = bytesFlushed + compactor.bytesWritten;
-  const sizeBytes = bytesOfTables(levels.all());
+  const sizeBytes = totalFileBytes(levels.files());
   const live = liveBytesOf(levels);
   return {
     levels: levels.levels.map((tables, level) => ({
@@ -605,6 +630,11 @@ function treeStats(
       sizeBytes: bytesOfTables(tables),
       recordCount: tables.reduce((sum, { info }) => sum + info.recordCount, 0),
     })),
+    values: {
+      tables: levels.values.size,
+      sizeBytes: totalFileBytes(levels.valueTables()),
+      garbageBytes: Math.round(valueGarbageBytes(levels)),
+    },
     runs: levels.runCount(),
     bytesFlushed,
     bytesCompacted: compactor.bytesWritten,
@@ -635,6 +665,9 @@ function treeMetrics(stats: TablesTreeStats): Record<string, number> {
     pending_compaction_bytes: stats.pendingCompactionBytes,
     pressure: stats.pressure,
     damaged_tables: stats.damagedTables,
+    value_tables: stats.values.tables,
+    value_bytes: stats.values.sizeBytes,
+    value_garbage_bytes: stats.values.garbageBytes,
     open_tables: cache.openTables,
     table_meta_bytes: cache.metaBytes,
     block_cache_bytes: cache.cacheBytes,

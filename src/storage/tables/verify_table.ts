@@ -35,9 +35,10 @@ import {
   type TableInfo,
   type TableProperties,
 } from './format/format.ts';
+import { addReference, FLAG_SEPARATED, HANDLE_BYTES } from './format/handle.ts';
 import { decodeIndex, type IndexView } from './format/index_section.ts';
 import { decodedOrThrow } from './format/table_file.ts';
-import type { Pace } from './writer/table_writer.ts';
+import type { Pace } from './writer/table_output.ts';
 
 export interface TableDamage {
   readonly file: string;
@@ -142,6 +143,21 @@ class TableVerifier {
     const checker = new BlockChecker(index, filter, this.#options.build ?? 'release');
     const complete = await this.#verifyBlocks(file, index, checker, totals);
     if (complete && properties) this.#compareTotals(totals, properties, propertiesOffset);
+    if (complete) this.#compareReferences(checker.references, propertiesOffset);
+  }
+
+  /** A value table is deleted when the manifest counts no reference to it, so the counts must be exact. */
+  #compareReferences(found: ReadonlyMap<number, number>, offset: number): void {
+    if (this.#info === undefined) return;
+    const { references } = this.#info;
+    for (const fileNumber of new Set([...found.keys(), ...(references?.keys() ?? [])])) {
+      const [bytes, listed] = [found.get(fileNumber) ?? 0, references?.get(fileNumber) ?? 0];
+      if (bytes !== listed)
+        this.report(
+          offset,
+          `it refers to ${bytes} bytes in value table ${fileNumber}, the manifest says ${listed}`,
+        );
+    }
   }
 
   /** Reads a byte range. On failure, records a finding and returns undefined. */
@@ -397,6 +413,8 @@ function align(value: number): number {
 class BlockChecker {
   /** Buffer into which the caller reads the file. */
   readonly window: Uint8Array;
+  /** The bytes that the checked blocks' handles refer to, by value table. */
+  readonly references = new Map<number, number>();
   readonly #wasm: WasmExports;
   readonly #u8: Uint8Array;
   readonly #u32: Uint32Array;
@@ -494,6 +512,12 @@ class BlockChecker {
     const problem = this.#u32[words]!;
     if (problem !== 0) return { problem: `${ENTRY_PROBLEMS[problem]} (entry ${this.#u32[words + 1]})` };
     const last = this.#descriptors + (entries - 1) * DESCRIPTOR_BYTES;
+    for (let at = this.#descriptors; at <= last; at += DESCRIPTOR_BYTES) {
+      if ((this.#u32[(at + DESCRIPTOR.flags) >>> 2]! & FLAG_SEPARATED) === 0) continue;
+      if (this.#u32[(at + DESCRIPTOR.valueLength) >>> 2] !== HANDLE_BYTES)
+        return { problem: 'malformed handle' };
+      addReference(this.references, this.#u8, this.#u32[(at + DESCRIPTOR.value) >>> 2]!);
+    }
     const summary = {
       entries,
       distinctKeys: this.#u32[words + 2]!,

@@ -50,9 +50,9 @@ export async function verifyTree(
   const damages: TreeFinding[] = [];
   const notes: TreeFinding[] = [];
   const manifest = await readManifestOrReport(disk, path, tableNames, damages);
-  const tables = manifest?.levels.all() ?? [];
+  const tables = manifest?.levels.files() ?? [];
   const referenced = new Set<number>();
-  for (const [done, { info }] of tables.entries()) {
+  for (const [done, info] of tables.entries()) {
     progress(done, tables.length);
     referenced.add(info.fileNumber);
     damages.push(...(await verifyTable(disk, tablePath(directory, info.fileNumber), info, options)));

@@ -1,10 +1,10 @@
 /** Lists the tree implementations available on this machine. */
 import { loadOrSkip } from '../rocksdb_lab.ts';
-import { TABLES_TREE } from './tables_subject.ts';
+import { SEPARATING_TREE, TABLES_TREE } from './tables_subject.ts';
 import { rocksDbSubject, type TreeSubject } from './tree_subject.ts';
 
 /** The trees that do all I/O through the Disk port, so that tests can inject crashes and corruption. */
-export const DISK_PORT_SUBJECTS: readonly TreeSubject[] = [TABLES_TREE];
+export const DISK_PORT_SUBJECTS: readonly TreeSubject[] = [TABLES_TREE, SEPARATING_TREE];
 
 /** Returns the available trees. If KVORUM_TREE_ONLY is set, returns only those whose name contains it. */
 export async function availableSubjects(): Promise<TreeSubject[]> {

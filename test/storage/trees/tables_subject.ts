@@ -40,6 +40,7 @@ export const TABLES_TREE: TreeSubject = {
   randomOptions: randomSettings,
   async open(disk, path, ports, options) {
     const tree = await TablesTree.open({ disk, path, ports, settings: options });
+    if ('minSeparatedBytes' in options) tree.separateValues();
     return { tree, settled: () => tree.settled() };
   },
   check: async (disk, path) => [...(await verifyTree(disk, path)).damages],
@@ -48,7 +49,7 @@ export const TABLES_TREE: TreeSubject = {
   isMissed: () => true,
   async strays(disk, path) {
     const manifest = await readManifest(disk, path);
-    const named = new Set(manifest?.levels.all().map(({ info }) => info.fileNumber));
+    const named = new Set(manifest?.levels.files().map((info) => info.fileNumber));
     const tables = await namesIn(disk, `${path}/${TABLES_DIRECTORY}`);
     return [
       ...(await namesIn(disk, path)).filter((name) => name !== MANIFEST_NAME && name !== TABLES_DIRECTORY),
@@ -58,4 +59,15 @@ export const TABLES_TREE: TreeSubject = {
       }),
     ];
   },
+};
+
+/** The workloads have values on both sides of each threshold but the smallest. */
+export const SEPARATING_TREE: TreeSubject = {
+  ...TABLES_TREE,
+  name: 'separating tree',
+  smallOptions: { ...TABLES_TREE.smallOptions, minSeparatedBytes: 12 },
+  randomOptions: (random) => ({
+    ...randomSettings(random),
+    minSeparatedBytes: pick(random, [1, 4, 30, 512]),
+  }),
 };

@@ -9,6 +9,9 @@
  * levelBaseBytes)^(1/k) <= growth. Expected write amplification is 1 + k * (1 + m) for random overwrites, and
  * 1 for a sequential load. Space amplification is up to 1 + 1/m, plus level 0.
  *
+ * Sizes that concern the data count a table with its separated values (`weightOf`), so the tree has the same
+ * shape with and without them. Sizes that concern the work of a merge count its files.
+ *
  * Below level 0, the picker chooses the table with the lowest overlap ratio (kMinOverlappingRatio, the
  * cheapest in RocksDB's measurements). A table without overlap moves down without a rewrite, unless it would
  * overlap too much of the grandparent level.
@@ -31,6 +34,8 @@ import {
   type Levels,
   type PlacedTable,
   spanOf,
+  weightOf,
+  weightOfTables,
 } from '../format/levels.ts';
 
 export interface CompactionOptions {
@@ -52,7 +57,7 @@ export interface Move {
 
 export interface Merge {
   readonly kind: 'merge';
-  readonly reason: 'runs' | 'size' | 'garbage' | 'fragments' | 'split';
+  readonly reason: 'runs' | 'size' | 'garbage' | 'fragments' | 'split' | 'values';
   /** Sorted runs, newest first. */
   readonly inputs: readonly (readonly PlacedTable[])[];
   /** The output level. */
@@ -83,7 +88,7 @@ const MIN_PARTIAL_GARBAGE_RATIO = 0.5;
 /** Returns each level's target size. It is Infinity for level 0 and from the last used level down. */
 export function levelTargets(levels: Levels, options: CompactionOptions): number[] {
   const { levelBaseBytes } = options;
-  const total = bytesOfTables(levels.all());
+  const total = weightOfTables(levels.all());
   const last = Math.max(lastLevelFor(total, options), levels.deepest());
   const step = Math.max(1, (total / levelBaseBytes) ** (1 / last));
   return levels.levels.map((_, level) =>
@@ -95,14 +100,14 @@ export function levelTargets(levels: Levels, options: CompactionOptions): number
 export function levelScores(levels: Levels, options: CompactionOptions): number[] {
   const targets = levelTargets(levels, options);
   return levels.levels.map((tables, level) =>
-    level === 0 ? levels.runCount() / options.l0Trigger : bytesOfTables(tables) / targets[level]!,
+    level === 0 ? levels.runCount() / options.l0Trigger : weightOfTables(tables) / targets[level]!,
   );
 }
 
 /** Estimates the bytes to rewrite until every level is within its target. */
 export function pendingCompactionBytes(levels: Levels, options: CompactionOptions): number {
   const targets = levelTargets(levels, options);
-  const sizes = levels.levels.map(bytesOfTables);
+  const sizes = levels.levels.map(weightOfTables);
   let carried = levels.runCount() >= options.l0Trigger ? sizes[0]! : 0;
   let pending = carried > 0 ? carried + sizes[1]! : 0;
   for (let level = 1; level < DEEPEST_LEVEL; level++) {
@@ -110,7 +115,8 @@ export function pendingCompactionBytes(levels: Levels, options: CompactionOption
     pending += excess * (1 + sizes[level + 1]! / Math.max(1, sizes[level]!));
     carried = excess;
   }
-  return pending;
+  // A merge leaves separated values where they are.
+  return pending * (bytesOfTables(levels.all()) / Math.max(1, weightOfTables(levels.all())));
 }
 
 /** Returns the deepest level that a tree of this size uses. */
@@ -144,7 +150,7 @@ export function pickGarbage(
  * Plans a merge of sorted runs (newest first) into `level`.
  * REQUIRES: the inputs satisfy the invariants at the top of this file.
  */
-function planMerge(
+export function planMerge(
   levels: Levels,
   inputs: readonly (readonly PlacedTable[])[],
   level: number,
@@ -259,7 +265,7 @@ class Picker {
   }
 
   #garbageRatio(merge: Merge, level: number): number {
-    return this.#reclaimableBytes(merge, level) / bytesOfTables(merge.inputs.flat());
+    return this.#reclaimableBytes(merge, level) / weightOfTables(merge.inputs.flat());
   }
 
   #mergeGroup(group: OverlapGroup, reason: Merge['reason']): Merge {
@@ -276,13 +282,13 @@ class Picker {
     const tables = this.#levels.level(level).filter((table) => this.#isUndamaged([table]));
     const target = levelTargets(this.#levels, this.#options)[level]!;
     const moving: PlacedTable[] = [];
-    let excess = bytesOfTables(this.#levels.level(level)) - target;
+    let excess = weightOfTables(this.#levels.level(level)) - target;
     for (const table of tables) {
       if (excess <= 0) break;
       if (this.#levels.overlapping(level + 1, table.info).length > 0 || !this.#mayMove(table, level + 1))
         continue;
       moving.push(table);
-      excess -= table.info.fileBytes;
+      excess -= weightOf(table.info);
     }
     if (moving.length > 0) return { kind: 'move', tables: moving, from: level, level: level + 1 };
     const best = this.#leastOverlapping(level, tables);
@@ -296,7 +302,7 @@ class Picker {
     let bestRatio = Number.POSITIVE_INFINITY;
     for (const table of tables) {
       const lower = this.#levels.overlapping(level + 1, table.info);
-      const ratio = bytesOfTables(lower) / table.info.fileBytes;
+      const ratio = bytesOfTables(lower) / weightOf(table.info);
       if (ratio >= bestRatio || !this.#isUndamaged(lower)) continue;
       best = { upper: [table], lower };
       bestRatio = ratio;
@@ -361,11 +367,12 @@ class Picker {
   #reclaimableBytes(merge: Merge, level: number): number {
     const lower = merge.level > level ? (merge.inputs.at(-1) ?? []) : [];
     const records = lower.reduce((sum, { info }) => sum + info.recordCount, 0);
-    const hiddenBytes = records === 0 ? 0 : bytesOfTables(lower) / records;
+    const hiddenBytes = records === 0 ? 0 : weightOfTables(lower) / records;
     return merge.inputs.flat().reduce((sum, table) => {
       const isLower = lower.includes(table);
       const isBottom = !this.#levels.overlapsDeeperLevel(isLower ? merge.level : level, table.info);
-      return sum + garbageBytes(table, this.#compactRevision, isBottom, isLower ? 0 : hiddenBytes);
+      const hidden = isLower ? 0 : hiddenBytes;
+      return sum + garbageBytes(table, this.#compactRevision, isBottom, hidden, weightOf(table.info));
     }, 0);
   }
 
@@ -513,20 +520,19 @@ export function garbageShare(table: PlacedTable, compactRevision: number, isBott
   return Math.min(1, count / table.info.recordCount);
 }
 
-/** Estimates the removable bytes. Each tombstone also frees a version of `hiddenBytes` in a deeper level. */
+/**
+ * Estimates the removable part of the table's `sizeBytes`. Each tombstone also frees a version of
+ * `hiddenBytes` in a deeper level.
+ */
 export function garbageBytes(
   table: PlacedTable,
   compactRevision: number,
   isBottom: boolean,
   hiddenBytes: number,
+  sizeBytes = table.info.fileBytes,
 ): number {
-  const { info } = table;
-  const recordBytes = info.fileBytes / info.recordCount;
   return (
-    Math.min(
-      info.fileBytes,
-      garbageShare(table, compactRevision, isBottom) * info.recordCount * recordBytes,
-    ) +
+    garbageShare(table, compactRevision, isBottom) * sizeBytes +
     hiddenBytes * tombstoneCount(table, compactRevision, isBottom)
   );
 }

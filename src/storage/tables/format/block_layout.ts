@@ -32,6 +32,11 @@ export const BUILDER = {
   /** Start of the open block, or 0 if no block is open. */
   blockStart: 52,
   cutWanted: 104,
+  refusedBytes: 108,
+  handleCount: 388,
+  values: 392,
+  minValueBytes: 396,
+  valueFile: 400,
 } as const;
 
 /** One finished block in a builder's list. */
@@ -80,6 +85,8 @@ export const TOO_LARGE = 2;
  * and add the record again.
  */
 export const CUT = 3;
+/** Is added to a code that concerns the builder of the value table. */
+export const OF_VALUES = 16;
 export const PAUSED = 4;
 export const FLUSHED = 5;
 
@@ -112,5 +119,5 @@ export const MERGE_STATUS = {
   outFull: 4,
   more: 5,
   tooLarge: 6,
-  cut: 7,
+  noValue: 7,
 } as const;

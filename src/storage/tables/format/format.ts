@@ -12,7 +12,7 @@
  *                   smallestKeyLength:u32 largestKeyLength:u32 smallestKey largestKey crc:u32
  *     footer     := filterOffset:u32 filterLength:u32 indexOffset:u32 indexLength:u32
  *                   propertiesOffset:u32 propertiesLength:u32 fileBytes:u32
- *                   fileNumber:f64 formatVersion:u16 (1) reserved:u16 (0) sectionsCrc:u32 0:u64
+ *                   fileNumber:f64 formatVersion:u16 (1, 2) reserved:u16 (0) sectionsCrc:u32 0:u64
  *                   crc:u32 magic "KVTABLE\n"             64 B
  *
  * Invariants:
@@ -41,6 +41,25 @@ export interface TableInfo {
   readonly dataBytes: number;
   readonly smallestKey: Uint8Array;
   readonly largestKey: Uint8Array;
+  /** Only if the table holds handles: the bytes of their values, by the file number of the value table. */
+  readonly references?: ReadonlyMap<number, number>;
+  /** The sum of `references`. */
+  readonly referencedBytes?: number;
+  /** Only for a value table: the bytes of all its values, whether or not a handle still refers to them. */
+  readonly valueBytes?: number;
+}
+
+export function isValueTable(info: TableInfo): boolean {
+  return info.valueBytes !== undefined;
+}
+
+/** Returns the fields of `TableInfo` that describe these references. */
+export function referenceFields(
+  references: ReadonlyMap<number, number>,
+): Pick<TableInfo, 'references' | 'referencedBytes'> {
+  let referencedBytes = 0;
+  for (const bytes of references.values()) referencedBytes += bytes;
+  return references.size === 0 ? {} : { references, referencedBytes };
 }
 
 export interface TableOptions {
@@ -49,6 +68,8 @@ export interface TableOptions {
   readonly compression: 'none' | 'lz4';
   /** Target size of an output table. Tables are split only between different keys. */
   readonly tableSizeBytes: number;
+  /** Values of this size or more go to value tables. By default none does. */
+  readonly minSeparatedBytes?: number | undefined;
   /** Ascending keys. A merge also starts a new output table at each of them. */
   readonly cutBefore?: readonly Uint8Array[];
 }
@@ -62,7 +83,8 @@ export function decodeFailure(problem: string): { ok: false; problem: string } {
   return { ok: false, problem };
 }
 
-export const FORMAT_VERSION = 1;
+/** The newest version. A table without handles has version 1, which earlier releases can read. */
+export const FORMAT_VERSION = 2;
 export const FOOTER_BYTES = 64;
 export const CRC_BYTES = 4;
 /** The block stores its payload uncompressed. */
@@ -234,7 +256,7 @@ export interface TableFooter {
   readonly sectionsCrc: number;
 }
 
-export function encodeFooter(footer: TableFooter): Uint8Array {
+export function encodeFooter(footer: TableFooter, hasHandles = false): Uint8Array {
   const bytes = new Uint8Array(FOOTER_BYTES);
   const view = viewOf(bytes);
   view.setUint32(0, footer.filterOffset, true);
@@ -245,7 +267,7 @@ export function encodeFooter(footer: TableFooter): Uint8Array {
   view.setUint32(20, footer.propertiesLength, true);
   view.setUint32(24, footer.fileBytes, true);
   view.setFloat64(28, footer.fileNumber, true);
-  view.setUint16(36, FORMAT_VERSION, true);
+  view.setUint16(VERSION_AT, hasHandles ? FORMAT_VERSION : 1, true);
   view.setUint32(40, footer.sectionsCrc, true);
   view.setUint32(FOOTER_CRC_AT, crc32(bytes.subarray(0, FOOTER_CRC_AT)), true);
   bytes.set(MAGIC, MAGIC_AT);
@@ -265,8 +287,8 @@ export function decodeFooter(bytes: Uint8Array, fileBytes: number): Decoded<Tabl
     if (bytes[MAGIC_AT + i] !== MAGIC[i]) return decodeFailure('not an SSTable: bad magic number');
   const view = viewOf(bytes);
   const version = view.getUint16(VERSION_AT, true);
-  if (version !== FORMAT_VERSION) {
-    const unknown = decodeFailure(`unsupported format version ${version}, expected ${FORMAT_VERSION}`);
+  if (version < 1 || version > FORMAT_VERSION) {
+    const unknown = decodeFailure(`unsupported format version ${version}, expected 1 or ${FORMAT_VERSION}`);
     const holdsWith = (other: number): boolean => footerCrcMatches(bytes, other);
     const isLater = isNewer({ found: version, known: FORMAT_VERSION, checksumMatches: holdsWith });
     return isLater ? { ...unknown, newerVersion: version } : unknown;

@@ -7,12 +7,13 @@
  * - The tables of a deeper level are disjoint and in key order, so all of a key's versions in that level are
  *   in one table.
  * - File numbers are unique.
+ * - The value tables are exactly those that a table refers to, and none holds less than is referred to.
  *
  * The compaction picker maintains one invariant that cannot be checked here: a key's versions in a table are
  * newer than those in the tables below it.
  */
 import { compareKeys } from '../../../foundation/record.ts';
-import type { TableInfo } from './format.ts';
+import { isValueTable, type TableInfo } from './format.ts';
 
 /** Level 0 plus six sorted levels. With a growth factor of 10, their capacity exceeds any disk. */
 export const LEVEL_COUNT = 7;
@@ -31,6 +32,12 @@ export interface PlacedTable {
   readonly cleanedRevision: number;
 }
 
+export interface ValueTable {
+  readonly info: TableInfo;
+  /** Bytes of the values that tables refer to. The others are garbage. */
+  readonly liveBytes: number;
+}
+
 /** A range of keys, both ends included. */
 export interface KeySpan {
   readonly smallestKey: Uint8Array;
@@ -40,6 +47,8 @@ export interface KeySpan {
 interface LevelsChange {
   readonly removed: readonly PlacedTable[];
   readonly added: readonly PlacedTable[];
+  /** New value tables, to which the added tables refer. */
+  readonly values?: readonly TableInfo[];
   /** Target level of the added tables. */
   readonly level: number;
 }
@@ -54,31 +63,36 @@ export class Levels {
   readonly levels: readonly (readonly PlacedTable[])[];
   /** Sequence number of the latest flush, or 0 before the first. */
   readonly flushSequence: number;
+  /** By file number, in ascending order. */
+  readonly values: ReadonlyMap<number, ValueTable>;
 
-  private constructor(levels: readonly (readonly PlacedTable[])[], flushSequence: number) {
+  private constructor(levels: Levels['levels'], flushSequence: number, values: Levels['values']) {
     this.levels = levels;
     this.flushSequence = flushSequence;
+    this.values = values;
   }
 
   static readonly empty = new Levels(
     Array.from({ length: LEVEL_COUNT }, () => []),
     0,
+    new Map(),
   );
 
-  /** @throws LevelsError when the lists break an invariant. */
-  static of(levels: readonly (readonly PlacedTable[])[], flushSequence: number): Levels {
+  /**
+   * @param values Value tables. Those to which no table refers are left out.
+   * @throws LevelsError when the lists break an invariant.
+   */
+  static of(levels: Levels['levels'], flushSequence: number, values: readonly TableInfo[] = []): Levels {
     if (levels.length !== LEVEL_COUNT)
       throw new LevelsError(`the LSM tree has ${levels.length} levels, expected ${LEVEL_COUNT}`);
+    for (const [level, tables] of levels.entries()) checkLevel(tables, level, flushSequence);
+    const tables = levels.flat().map(({ info }) => info);
     const seen = new Set<number>();
-    levels.forEach((tables, level) => {
-      checkLevel(tables, level, flushSequence);
-      for (const { info } of tables) {
-        if (seen.has(info.fileNumber))
-          throw new LevelsError(`table ${info.fileNumber} is listed twice in the LSM tree`);
-        seen.add(info.fileNumber);
-      }
-    });
-    return new Levels(levels, flushSequence);
+    for (const { fileNumber } of [...tables, ...values]) {
+      if (seen.has(fileNumber)) throw new LevelsError(`table ${fileNumber} is listed twice in the LSM tree`);
+      seen.add(fileNumber);
+    }
+    return new Levels(levels, flushSequence, referencedValues(tables, values));
   }
 
   level(level: number): readonly PlacedTable[] {
@@ -88,6 +102,15 @@ export class Levels {
   /** All tables, from level 0 down. */
   all(): PlacedTable[] {
     return this.levels.flat();
+  }
+
+  valueTables(): TableInfo[] {
+    return Array.from(this.values.values(), ({ info }) => info);
+  }
+
+  /** Every file: the tables from level 0 down, then the value tables. */
+  files(): TableInfo[] {
+    return [...this.all().map(({ info }) => info), ...this.valueTables()];
   }
 
   /** Returns the file numbers by level, as `TableSet.publish` expects them. */
@@ -143,13 +166,14 @@ export class Levels {
   }
 
   /**
-   * Returns the levels after a flush. `tables` must be disjoint and in key order, and is empty for an empty
-   * memtable.
+   * Returns the levels after a flush. Apart from value tables, `tables` must be disjoint and in key order.
+   * It is empty for an empty memtable.
    */
   withFlush(tables: readonly TableInfo[], compactRevision: number): Levels {
     const flushSequence = this.flushSequence + 1;
-    const run = tables.map((info) => ({ info, flushSequence, cleanedRevision: compactRevision }));
-    return Levels.of([[...run, ...this.level(0)], ...this.levels.slice(1)], flushSequence);
+    const run = placeTables(tables, flushSequence, compactRevision);
+    const values = [...this.valueTables(), ...tables.filter(isValueTable)];
+    return Levels.of([[...run, ...this.level(0)], ...this.levels.slice(1)], flushSequence, values);
   }
 
   /**
@@ -166,8 +190,66 @@ export class Levels {
     });
     if (found !== removed.size)
       throw new LevelsError('a compaction removes tables that are not in the LSM tree');
-    return Levels.of(levels, this.flushSequence);
+    return Levels.of(levels, this.flushSequence, [...this.valueTables(), ...(change.values ?? [])]);
   }
+}
+
+/** Returns a job's tables without its value tables, which belong to no level. */
+export function placeTables(
+  tables: readonly TableInfo[],
+  flushSequence: number,
+  cleanedRevision: number,
+): PlacedTable[] {
+  return tables
+    .filter((info) => !isValueTable(info))
+    .map((info) => ({ info, flushSequence, cleanedRevision }));
+}
+
+/** Adds up the references of `tables`, by the file number of the value table. */
+export function referencesOf(tables: readonly TableInfo[]): Map<number, number> {
+  const sums = new Map<number, number>();
+  for (const { references } of tables)
+    references?.forEach((bytes, fileNumber) => {
+      sums.set(fileNumber, (sums.get(fileNumber) ?? 0) + bytes);
+    });
+  return sums;
+}
+
+function referencedValues(tables: readonly TableInfo[], known: readonly TableInfo[]): Levels['values'] {
+  const byNumber = new Map(known.map((info) => [info.fileNumber, info]));
+  const values = new Map<number, ValueTable>();
+  for (const [fileNumber, liveBytes] of [...referencesOf(tables)].sort(([a], [b]) => a - b)) {
+    const info = byNumber.get(fileNumber);
+    const valueBytes = info?.valueBytes ?? 0;
+    if (info === undefined || liveBytes > valueBytes)
+      throw new LevelsError(
+        `tables refer to ${liveBytes} bytes in value table ${fileNumber}, which has ${valueBytes}`,
+      );
+    values.set(fileNumber, { info, liveBytes });
+  }
+  return values;
+}
+
+/** Returns the size that a table would have with its separated values. */
+export function weightOf({ fileBytes, referencedBytes = 0 }: TableInfo): number {
+  return fileBytes + referencedBytes;
+}
+
+export function weightOfTables(tables: readonly PlacedTable[]): number {
+  return tables.reduce((sum, { info }) => sum + weightOf(info), 0);
+}
+
+/** Returns the part of a value table's file that `bytes` of its values take. */
+export function fileBytesOfValues({ fileBytes, valueBytes }: TableInfo, bytes: number): number {
+  return (fileBytes * bytes) / valueBytes!;
+}
+
+/** Returns the disk space of the values to which no table refers. */
+export function valueGarbageBytes(levels: Levels): number {
+  let bytes = 0;
+  for (const { info, liveBytes } of levels.values.values())
+    bytes += info.fileBytes - fileBytesOfValues(info, liveBytes);
+  return bytes;
 }
 
 /** Returns the total file size of the tables. */

@@ -4,18 +4,20 @@
  * (docs/internals/decisions/0008_one_manifest_replaced_whole.md).
  *
  *     manifest := header state table* crc:u32
- *     header (80 B) := magic "KVMANIF\n"  version:u16 (1)  reserved:u16 (0)  hasApplied:u32 (0 or 1)
+ *     header (80 B) := magic "KVMANIF\n"  version:u16 (1, 2)  reserved:u16 (0)  hasApplied:u32 (0 or 1)
  *                  sequence:u64  nextFileNumber:u64  compactRevision:u64  flushSequence:u64
  *                  appliedIndex:u64  appliedTerm:u64  fileBytes:u64  stateLength:u32  tableCount:u32
- *     table (112 B and keys) := level:u32  blockCount:u32  smallestKeyLength:u32  largestKeyLength:u32
+ *     table (112 B and more) := level:u32  blockCount:u32  smallestKeyLength:u32  largestKeyLength:u32
  *                  fileNumber:u64  fileBytes:u64  flushSequence:u64  cleanedRevision:u64
  *                  smallestRevision:u64  largestRevision:u64  recordCount:u64  keyCount:u64
- *                  tombstoneCount:u64  dataBytes:u64  reserved:u64 x 2 (0)  smallestKey  largestKey
+ *                  tombstoneCount:u64  dataBytes:u64  valueBytes:u64  referenceCount:u64
+ *                  smallestKey  largestKey  (fileNumber:u64  bytes:u64) x referenceCount
  *
  * `crc` is the CRC-32 of all preceding bytes. Integers are little-endian, and a u64 is at most 2^53 - 1.
  *
  * Invariants:
- * - Tables are listed level by level, in level order (levels.ts).
+ * - Tables are listed level by level, in level order (levels.ts). Value tables follow as level 7.
+ * - Without value tables, the manifest has version 1, which earlier releases can read.
  * - A manifest is written only if it can be decoded.
  * - A crash during replacement leaves either the old or the new manifest intact.
  */
@@ -26,7 +28,7 @@ import { crc32 } from '../../crc32.ts';
 import { type Disk, DiskError } from '../../disk/disk.ts';
 import { MAX_STORED_KEY_BYTES } from '../../memtable/memtable.ts';
 import { isNewer, newerFormatError } from '../../newer_format.ts';
-import { MAX_TABLE_BYTES, type TableInfo } from './format.ts';
+import { MAX_TABLE_BYTES, referenceFields, type TableInfo } from './format.ts';
 import { LEVEL_COUNT, Levels, LevelsError, type PlacedTable } from './levels.ts';
 import { wrapReadError } from './table_file.ts';
 
@@ -34,7 +36,9 @@ export const MANIFEST_NAME = 'MANIFEST';
 export const MANIFEST_TEMPORARY_NAME = 'MANIFEST.tmp';
 
 const MAGIC = Uint8Array.from('KVMANIF\n', (character) => character.charCodeAt(0));
-const VERSION = 1;
+const VERSION = 2;
+const VALUES_LEVEL = LEVEL_COUNT;
+const REFERENCE_BYTES = 16;
 const HEADER_BYTES = 80;
 const TABLE_FIXED_BYTES = 112;
 const CRC_BYTES = 4;
@@ -59,18 +63,14 @@ function setNumbers(view: DataView, start: number, values: readonly number[]): v
 /** @throws KvError INTERNAL if the encoded manifest cannot be decoded. */
 export function encodeManifest(manifest: Manifest): Uint8Array {
   const { applied } = manifest;
-  const tables = manifest.levels.all();
-  const keyBytes = tables.reduce(
-    (sum, { info }) => sum + info.smallestKey.length + info.largestKey.length,
-    0,
-  );
+  const tables = manifest.levels.files();
+  const values = manifest.levels.valueTables();
+  const tableBytes = tables.reduce((sum, info) => sum + entryBytes(info), 0);
   const stateLength = applied?.state.length ?? 0;
-  const bytes = new Uint8Array(
-    HEADER_BYTES + stateLength + tables.length * TABLE_FIXED_BYTES + keyBytes + CRC_BYTES,
-  );
+  const bytes = new Uint8Array(HEADER_BYTES + stateLength + tableBytes + CRC_BYTES);
   const view = new DataView(bytes.buffer);
   bytes.set(MAGIC);
-  view.setUint16(8, VERSION, true);
+  view.setUint16(8, values.length === 0 ? 1 : VERSION, true);
   view.setUint32(12, applied === undefined ? 0 : 1, true);
   const numbers = [
     manifest.sequence,
@@ -89,9 +89,16 @@ export function encodeManifest(manifest: Manifest): Uint8Array {
   manifest.levels.levels.forEach((placed, level) => {
     for (const table of placed) at = encodeTable(bytes, view, at, level, table);
   });
+  for (const info of values)
+    at = encodeTable(bytes, view, at, VALUES_LEVEL, { info, flushSequence: 0, cleanedRevision: 0 });
   view.setUint32(at, crc32(bytes.subarray(0, at)), true);
   checkReadable(bytes);
   return bytes;
+}
+
+function entryBytes({ smallestKey, largestKey, references }: TableInfo): number {
+  const keyBytes = smallestKey.length + largestKey.length;
+  return TABLE_FIXED_BYTES + keyBytes + (references?.size ?? 0) * REFERENCE_BYTES;
 }
 
 function encodeTable(
@@ -117,12 +124,19 @@ function encodeTable(
     info.keyCount,
     info.tombstoneCount,
     info.dataBytes,
+    info.valueBytes ?? 0,
+    info.references?.size ?? 0,
   ];
   setNumbers(view, start + 16, numbers);
   const keysAt = start + TABLE_FIXED_BYTES;
   bytes.set(info.smallestKey, keysAt);
   bytes.set(info.largestKey, keysAt + info.smallestKey.length);
-  return keysAt + info.smallestKey.length + info.largestKey.length;
+  let at = keysAt + info.smallestKey.length + info.largestKey.length;
+  for (const reference of info.references ?? []) {
+    setNumbers(view, at, reference);
+    at += REFERENCE_BYTES;
+  }
+  return at;
 }
 
 /** Rejects a manifest that would fail at the next startup, while the old one is still in place. */
@@ -191,11 +205,11 @@ class ManifestReader {
     for (let i = 0; i < MAGIC.length; i++)
       if (this.#bytes[i] !== MAGIC[i]) throw this.#corrupt(i, 'not a manifest: bad magic number');
     const version = this.#view.getUint16(8, true);
-    if (version !== VERSION) {
+    if (version < 1 || version > VERSION) {
       const holdsWith = (other: number): boolean => this.#crcMatches(other);
       if (isNewer({ found: version, known: VERSION, checksumMatches: holdsWith }))
         throw newerFormatError(this.#file, 8, version, VERSION);
-      throw this.#corrupt(8, `unsupported format version ${version}, expected ${VERSION}`);
+      throw this.#corrupt(8, `unsupported format version ${version}, expected 1 or ${VERSION}`);
     }
     if (this.#view.getUint16(10, true) !== 0) throw this.#corrupt(10, 'a reserved field is not zero');
     const fileBytes = this.#u64(64);
@@ -214,27 +228,31 @@ class ManifestReader {
 
   #levels(tableCount: number, flushSequence: number, nextFileNumber: number): Levels {
     const levels: PlacedTable[][] = Array.from({ length: LEVEL_COUNT }, () => []);
+    const values: TableInfo[] = [];
+    const lastLevel = this.#view.getUint16(8, true) === 1 ? LEVEL_COUNT - 1 : VALUES_LEVEL;
     const start = this.#at;
     let last = 0;
     for (let i = 0; i < tableCount; i++) {
       const at = this.#at;
       if (this.#end - at < TABLE_FIXED_BYTES) throw this.#corrupt(at, 'truncated table entry');
       const level = this.#view.getUint32(at, true);
-      if (level >= LEVEL_COUNT || level < last)
+      if (level > lastLevel || level < last)
         throw this.#corrupt(at, `table level ${level} is out of range or out of order after level ${last}`);
       last = level;
-      levels[level]!.push(this.#table(at, nextFileNumber));
+      const table = this.#table(at, nextFileNumber, level === VALUES_LEVEL);
+      if (level === VALUES_LEVEL) values.push(table.info);
+      else levels[level]!.push(table);
     }
     if (this.#at !== this.#end) throw this.#corrupt(this.#at, 'unexpected bytes after the last table entry');
     try {
-      return Levels.of(levels, flushSequence);
+      return Levels.of(levels, flushSequence, values);
     } catch (error) {
       if (!(error instanceof LevelsError)) throw error;
       throw this.#corrupt(start, error.message);
     }
   }
 
-  #table(at: number, nextFileNumber: number): PlacedTable {
+  #table(at: number, nextFileNumber: number, isValues: boolean): PlacedTable {
     const view = this.#view;
     const smallestLength = view.getUint32(at + 8, true);
     const largestLength = view.getUint32(at + 12, true);
@@ -244,9 +262,10 @@ class ManifestReader {
     const keysAt = at + TABLE_FIXED_BYTES;
     if (smallestLength + largestLength > this.#end - keysAt)
       throw this.#corrupt(at + 8, 'the key lengths of a table entry exceed the file size');
-    for (let i = 0; i < 16; i++)
-      if (this.#bytes[at + 96 + i] !== 0) throw this.#corrupt(at + 96 + i, 'a reserved field is not zero');
-    this.#at = keysAt + smallestLength + largestLength;
+    const keysEnd = keysAt + smallestLength + largestLength;
+    const valueBytes = isValues ? this.#u64(at + 96, 1) : this.#u64(at + 96, 0, 0);
+    const maxReferences = isValues ? 0 : Math.floor((this.#end - keysEnd) / REFERENCE_BYTES);
+    const references = this.#references(keysEnd, this.#u64(at + 104, 0, maxReferences));
     const recordCount = this.#u64(at + 64, 1);
     const largestRevision = this.#u64(at + 56);
     const info: TableInfo = {
@@ -260,7 +279,8 @@ class ManifestReader {
       largestRevision,
       dataBytes: this.#u64(at + 88),
       smallestKey: this.#copy(keysAt, keysAt + smallestLength),
-      largestKey: this.#copy(keysAt + smallestLength, this.#at),
+      largestKey: this.#copy(keysAt + smallestLength, keysEnd),
+      ...(isValues ? { valueBytes } : referenceFields(references)),
     };
     if (info.blockCount < 1 || info.blockCount > recordCount)
       throw this.#corrupt(
@@ -268,6 +288,16 @@ class ManifestReader {
         `invalid block count ${info.blockCount} for a table of ${recordCount} records`,
       );
     return { info, flushSequence: this.#u64(at + 32), cleanedRevision: this.#u64(at + 40) };
+  }
+
+  /** Reads a table's references, and moves on to the next table. */
+  #references(start: number, count: number): Map<number, number> {
+    const references = new Map<number, number>();
+    this.#at = start + count * REFERENCE_BYTES;
+    for (let at = start; at < this.#at; at += REFERENCE_BYTES)
+      references.set(this.#u64(at, 1), this.#u64(at + 8, 1));
+    if (references.size !== count) throw this.#corrupt(start, 'a table refers to a value table twice');
+    return references;
   }
 
   /** Returns a copy, because posting a view to another thread would clone the whole file buffer. */

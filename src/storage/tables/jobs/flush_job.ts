@@ -3,7 +3,7 @@
  * the JavaScript heap.
  *
  *     0                         top                                            memory end
- *     | memtable (unchanged)    | SLACK | cursor | block builder (and growth)  |
+ *     | memtable (unchanged)    | SLACK | cursor | block builders (and growth) |
  *
  * Invariants:
  * - The flush modifies neither `top` nor the memory below it, because other threads still read the memtable.
@@ -34,11 +34,12 @@ import {
   valueLength,
 } from '../../memtable/memtable_memory.ts';
 import { instantiateWasm, type WasmBuild, type WasmMemory } from '../../wasm_module.ts';
-import { CUT, DESCRIPTOR_BYTES, FLUSHED, FULL, SLACK_BYTES, TOO_LARGE } from '../format/block_layout.ts';
+import { DESCRIPTOR_BYTES, FLUSHED, PAUSED, SLACK_BYTES } from '../format/block_layout.ts';
 import type { TableInfo } from '../format/format.ts';
 import { BlockBuilder } from '../writer/block_builder.ts';
 import { buildTables } from '../writer/record_table_builder.ts';
-import { checkTableOptions, TableOutput, type TableOutputOptions } from '../writer/table_writer.ts';
+import { TableOutput, type TableOutputOptions } from '../writer/table_output.ts';
+import { checkTableOptions } from '../writer/table_writer.ts';
 
 export interface FlushOptions extends TableOutputOptions {
   /** The memtable's memory. The memtable must not be modified until the flush ends. */
@@ -84,15 +85,9 @@ async function packMemtable(job: FlushOptions): Promise<TableInfo[]> {
   wasm.flushStart(cursor);
   try {
     for (;;) {
-      const remainingBytes = output.remainingBytes;
-      if (remainingBytes <= 0) builder.requestCut();
-      const budget = remainingBytes > 0 && remainingBytes < STEP_BYTES ? remainingBytes : STEP_BYTES;
-      const status = wasm.flushStep(cursor, builder.address, compactRevision, budget);
+      const status = wasm.flushStep(cursor, builder.address, compactRevision, output.budget(STEP_BYTES));
       if (status === FLUSHED) break;
-      if (status === CUT) await output.cut();
-      else if (status === TOO_LARGE) builder.growToFit(cursor + CURSOR_DESCRIPTOR);
-      // Limit the write size: an enlarged builder can hold too much for one write.
-      else if (status === FULL || builder.pendingBytes >= STEP_BYTES) await output.write();
+      await (status === PAUSED ? output.writeIfDue() : output.makeRoom(status));
     }
     return await output.finish();
   } catch (error) {

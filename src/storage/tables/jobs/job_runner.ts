@@ -47,6 +47,8 @@ export interface FlushJob extends JobFiles {
 export interface MergeJob extends JobFiles {
   /** Sorted runs, newest first. */
   readonly inputs: readonly (readonly TableInfo[])[];
+  /** Value tables to which no output may refer. */
+  readonly collected?: readonly TableInfo[];
   readonly compactRevision: number;
   /** Key spans that may hold older data. Tombstones in them must be kept. */
   readonly below: readonly KeySpan[];
@@ -62,7 +64,7 @@ export interface MergeControl {
 
 export interface JobRunner {
   /**
-   * Returns the output tables, synced and renamed to their final names. Does not sync the directory.
+   * Returns the tables and value tables, synced and renamed to their final names. Does not sync the directory.
    * @throws DiskError, KvError. A failed job may leave files behind.
    */
   flush(job: FlushJob): Promise<TableInfo[]>;
@@ -77,6 +79,11 @@ export interface JobRunner {
   stopIfIdle?(): void;
   /** REQUIRES: every job has ended or is about to end. */
   close(): Promise<void>;
+}
+
+/** Returns how many file numbers are enough for these records, in tables and value tables. */
+export function fileNumbersFor(dataBytes: number, records: number, tableSizeBytes: number): number {
+  return 16 + 4 * Math.ceil((dataBytes + 64 * records) / tableSizeBytes);
 }
 
 /** Returns a function that allocates the job's reserved file numbers in order. */
@@ -150,6 +157,7 @@ export class InlineRunner implements JobRunner {
       disk: this.#disk,
       directory: job.directory,
       inputs: job.inputs,
+      collected: job.collected,
       compactRevision: job.compactRevision,
       below: job.below,
       options: job.options,

@@ -2,7 +2,8 @@
  * Compaction job: merges sorted runs into new tables and drops obsolete records.
  *
  * A version is dropped if the inputs hold a newer version of its key at or below the compact revision. A
- * tombstone at or below the compact revision is dropped if no older table may hold its key (`below`).
+ * tombstone at or below the compact revision is dropped if no older table may hold its key (`below`). A
+ * handle is copied, unless the job collects its value table: then the value moves to the output.
  *
  * Invariants:
  * - All versions of a key go to one output: tables are split only between different keys.
@@ -11,7 +12,13 @@
  * - Outputs are synced and renamed to their final names. The directory is not synced.
  */
 import { corruptFile, KvError } from '../../../foundation/errors.ts';
-import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
+import {
+  compareKeys,
+  earlierKey,
+  keyAfter,
+  laterKey,
+  type MaybePromise,
+} from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import {
   type Decoded,
@@ -23,11 +30,11 @@ import {
 } from '../format/format.ts';
 import { decodeIndex } from '../format/index_section.ts';
 import { decodedOrThrow, type ReadableFile, TableFile } from '../format/table_file.ts';
-import { CUT, DONE, MergeCursor, OUT_FULL, TOO_LARGE } from '../merge/merge_cursor.ts';
+import { DONE, MergeCursor, OUT_FULL } from '../merge/merge_cursor.ts';
 import type { ReadableTable, TableSource } from '../merge/merge_input.ts';
 import type { MergeMemory, MergeMemoryPool } from '../merge/merge_memory.ts';
 import { BlockBuilder } from '../writer/block_builder.ts';
-import { TableWriter } from '../writer/table_writer.ts';
+import { removeTables, TableOutput } from '../writer/table_output.ts';
 
 /** Bytes merged between calls to `pace.step`. */
 const STEP_BYTES = 256 * 1024;
@@ -50,6 +57,8 @@ export interface MergeJobOptions {
   readonly directory: string;
   /** Sorted runs of disjoint tables, newest first. */
   readonly inputs: readonly (readonly TableInfo[])[];
+  /** Value tables to which no output may refer. */
+  readonly collected?: readonly TableInfo[] | undefined;
   readonly compactRevision: number;
   /** Key ranges of data older than the inputs, in any order. Tombstones in these ranges are kept. */
   readonly below: readonly KeyBounds[];
@@ -65,7 +74,8 @@ export interface MergeJobOptions {
 }
 
 /**
- * Runs a compaction. Returns the output tables in key order, or none if every record was dropped.
+ * Runs a compaction. Returns the output tables in key order with the new value tables, or none if every
+ * record was dropped.
  * @throws KvError CANCELLED, UNAVAILABLE (out of memory), or CORRUPT with an input's `file`, `offset` and
  * `problem`.
  * @throws DiskError
@@ -92,12 +102,11 @@ function rangesBetween(cuts: readonly Uint8Array[]): KeyRange[] {
   return [undefined, ...cuts].map((from, at) => ({ from, to: cuts[at] }));
 }
 
-async function removeTables(
-  { disk, directory }: MergeJobOptions,
-  tables: readonly TableInfo[],
-): Promise<void> {
-  // Ignore failures: no manifest references these files, so the next startup deletes them.
-  await Promise.allSettled(tables.map(({ fileNumber }) => disk.remove(tablePath(directory, fileNumber))));
+/** Narrows a range to the keys of the inputs, because a value table may have many more. */
+function withinInputs({ from, to }: KeyRange, inputs: readonly TableInfo[]): KeyRange {
+  const first = inputs.map((info) => info.smallestKey).reduce(earlierKey);
+  const end = keyAfter(inputs.map((info) => info.largestKey).reduce(laterKey));
+  return { from: laterKey(from ?? first, first), to: earlierKey(to ?? end, end) };
 }
 
 async function mergeRange(job: MergeJobOptions, range: KeyRange): Promise<TableInfo[]> {
@@ -108,7 +117,7 @@ async function mergeRange(job: MergeJobOptions, range: KeyRange): Promise<TableI
     merge.releaseMemory();
     return tables;
   } catch (error) {
-    await merge.removeOutputs();
+    await merge.output.discard();
     throw error;
   } finally {
     merge.close();
@@ -116,24 +125,23 @@ async function mergeRange(job: MergeJobOptions, range: KeyRange): Promise<TableI
 }
 
 class MergeJob {
+  readonly output: TableOutput;
   readonly #job: MergeJobOptions;
-  readonly #sync: boolean;
   readonly #memory: MergeMemory;
   readonly #cursor: MergeCursor;
   readonly #builder: BlockBuilder;
-  readonly #outputs: TableInfo[] = [];
-  #writer: TableWriter | undefined;
   #mergedBytes = 0;
-  #cutRequested = false;
 
-  constructor(job: MergeJobOptions, { from, to }: KeyRange) {
+  constructor(job: MergeJobOptions, range: KeyRange) {
     this.#job = job;
-    this.#sync = job.sync ?? false;
+    const { disk, directory, inputs, sync = false } = job;
     const memory = job.memories.acquire();
     this.#memory = memory;
-    const runs = job.inputs.map((run) =>
-      run.map((info) => new InputTable(job.disk, job.directory, info, this.#sync)),
+    const collected = (job.collected ?? []).toSorted((a, b) => a.fileNumber - b.fileNumber);
+    const runs = [...inputs, ...collected.map((info) => [info])].map((run) =>
+      run.map((info) => new InputTable(disk, directory, info, sync)),
     );
+    const { from, to } = collected.length === 0 ? range : withinInputs(range, inputs.flat());
     const bounds = {
       reverse: false,
       seek: from === undefined ? undefined : { key: from, revision: Number.MAX_SAFE_INTEGER },
@@ -144,49 +152,39 @@ class MergeJob {
       windowBytes: WINDOW_BYTES,
     };
     this.#cursor = new MergeCursor(memory, runs, bounds, (input) =>
-      this.#sync ? input.fillSync() : input.fillAsync(),
+      sync ? input.fillSync() : input.fillAsync(),
     );
     this.#setRangesBelow();
+    const fileNumbers = new Uint8Array(Float64Array.from(collected, (info) => info.fileNumber).buffer);
+    memory.exports.setValueInputs(inputs.length, memory.put(fileNumbers), collected.length);
     const { blockSizeBytes } = job.options;
     // Use the allocator. Placing the builder at the end of the memory would grow it with every job.
     const allocate = (bytes: number): number => memory.allocate(bytes);
     const builderAt = allocate(BlockBuilder.sizeBytes({ blockSizeBytes }));
     this.#builder = new BlockBuilder(memory.memory, memory.exports, builderAt, { blockSizeBytes, allocate });
+    // The merge is paced by what it reads.
+    this.output = new TableOutput({ ...job, pace: undefined }, this.#builder);
   }
 
   async run(): Promise<TableInfo[]> {
+    const { output } = this;
     const { exports } = this.#memory;
-    const { compactRevision, options } = this.#job;
+    const { compactRevision } = this.#job;
     const { address } = this.#builder;
     const consume = (): number => {
-      const status = exports.mergeInto(address, compactRevision, this.#bytesToStep());
+      const budget = output.budget(Math.max(1, STEP_BYTES - this.#mergedBytes));
+      const status = exports.mergeInto(address, compactRevision, budget);
       this.#mergedBytes += exports.mergedBytes();
       return status;
     };
     for (;;) {
       const running = this.#cursor.run(consume);
       const status = running instanceof Promise ? await running : running;
-      if (status === TOO_LARGE) this.#builder.growToFit(exports.nextRecord());
-      else if (status === OUT_FULL) await this.#write();
-      else if (status === CUT || status === DONE) {
-        await this.#write();
-        await this.#finishTable();
-      }
-      if (status === DONE) return this.#outputs;
+      if (status === DONE) return output.finish();
+      if (status === OUT_FULL) await output.makeRoom(exports.mergeRefusal());
       if (this.#mergedBytes >= STEP_BYTES) await this.#step();
-      // A cut by the size before compression would leave tables so small that they are merged again forever.
-      if (options.compression === 'lz4' && this.#builder.pendingBytes > options.tableSizeBytes / 2)
-        await this.#write();
-      if (!this.#cutRequested && this.#tableBytes() >= options.tableSizeBytes) {
-        this.#builder.requestCut();
-        this.#cutRequested = true;
-      }
+      await output.writeIfDue();
     }
-  }
-
-  async removeOutputs(): Promise<void> {
-    await this.#writer?.abandon();
-    await removeTables(this.#job, this.#outputs);
   }
 
   close(): void {
@@ -201,40 +199,12 @@ class MergeJob {
     this.#job.memories.release(this.#memory);
   }
 
-  /** Returns how many bytes to merge before the next pacing or table size check. */
-  #bytesToStep(): number {
-    const toPace = STEP_BYTES - this.#mergedBytes;
-    const toCut = this.#cutRequested ? toPace : this.#job.options.tableSizeBytes - this.#tableBytes();
-    return Math.max(1, Math.min(toPace, toCut));
-  }
-
-  #tableBytes(): number {
-    return (this.#writer?.fileBytes ?? 0) + this.#builder.pendingBytes;
-  }
-
   async #step(): Promise<void> {
     const bytes = this.#mergedBytes;
     this.#mergedBytes = 0;
     const delay = this.#job.pace.step(bytes);
     if (delay !== undefined) await delay;
     if (this.#job.cancelled()) throw new KvError('CANCELLED', 'the compaction was cancelled');
-  }
-
-  /** Writes the finished blocks and the open one. */
-  async #write(): Promise<void> {
-    this.#builder.finishBlock();
-    if (this.#builder.blockCount === 0) return;
-    const { disk, directory, options, nextFileNumber } = this.#job;
-    this.#writer ??= await TableWriter.create(disk, directory, nextFileNumber(), options, this.#sync);
-    const written = this.#writer.writeBlocks(this.#builder);
-    if (written !== undefined) await written;
-  }
-
-  async #finishTable(): Promise<void> {
-    if (this.#writer !== undefined) this.#outputs.push(await this.#writer.finish());
-    this.#writer = undefined;
-    this.#builder.beginTable();
-    this.#cutRequested = false;
   }
 
   /** Sorts and coalesces the `below` ranges and passes them to WebAssembly. */

@@ -9,7 +9,7 @@
  * - An uncached payload is valid until the next block is loaded or `release` is called.
  */
 
-import { u32At } from '../../../foundation/byte_views.ts';
+import { copyBytes, u32At } from '../../../foundation/byte_views.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
 import { crc32 } from '../../crc32.ts';
@@ -27,6 +27,13 @@ import {
 } from './table_memory.ts';
 
 const RAW_LENGTH_BYTES = 4;
+
+/** Consecutive blocks as the file has them from `offset` on, at the address `place`. */
+export interface BlockSpan {
+  readonly offset: number;
+  readonly place: number;
+  readonly bytesRead: number;
+}
 
 export class BlockSource {
   /** Counts of synchronous reads and of thread pool reads. */
@@ -55,16 +62,7 @@ export class BlockSource {
    * @throws KvError CORRUPT
    */
   readSync(table: OpenTable, entry: number): number {
-    this.release();
-    const length = this.#field(entry, INDEX_ENTRY.length);
-    const place = this.#bufferFor(SCRATCH_STORED, length);
-    const stored = this.#memory.u8.subarray(place, place + length);
-    this.syncReads++;
-    const startMs = this.#budget.startMs();
-    const bytesRead = table.file.readSync(stored, this.#field(entry, INDEX_ENTRY.offset));
-    this.#budget.recordRead(startMs, length);
-    this.#check(table, entry, stored, bytesRead, this.#checksum.of(place, length - 4));
-    return this.#unpack(table, entry, place, length);
+    return this.payloadIn(this.readSpanSync(table, entry, entry), table, entry, true);
   }
 
   /**
@@ -85,7 +83,8 @@ export class BlockSource {
   async #read(table: OpenTable, entry: number): Promise<Uint8Array> {
     const stored = Buffer.allocUnsafeSlow(this.#field(entry, INDEX_ENTRY.length));
     const bytesRead = await table.file.read(stored, this.#field(entry, INDEX_ENTRY.offset));
-    this.#check(table, entry, stored, bytesRead, crc32(stored.subarray(0, -4)));
+    if (bytesRead !== stored.length) throw this.#damage(table, entry, 'truncated block');
+    this.#check(table, entry, u32At(stored, stored.length - 4), crc32(stored.subarray(0, -4)));
     return stored;
   }
 
@@ -97,7 +96,69 @@ export class BlockSource {
     if (frame !== 0) return frame;
     const place = this.#bufferFor(SCRATCH_STORED, stored.length);
     this.#memory.u8.set(stored, place);
-    return this.#unpack(table, entry, place, stored.length);
+    return this.#unpack(table, entry, place, stored.length, true);
+  }
+
+  /** Returns the file offset at which an entry's block starts, and that at which it ends. */
+  startOf(entry: number): number {
+    return this.#field(entry, INDEX_ENTRY.offset);
+  }
+  endOf(entry: number): number {
+    return this.startOf(entry) + this.#field(entry, INDEX_ENTRY.length);
+  }
+
+  /**
+   * Reads the blocks from `first` to `last` at once, for `payloadIn`. They are valid until the next read.
+   * @throws KvError CORRUPT
+   */
+  readSpanSync(table: OpenTable, first: number, last: number): BlockSpan {
+    this.release();
+    const offset = this.startOf(first);
+    const length = this.endOf(last) - offset;
+    const place = this.#bufferFor(SCRATCH_STORED, length);
+    this.syncReads++;
+    const startMs = this.#budget.startMs();
+    const bytesRead = table.file.readSync(this.#memory.u8.subarray(place, place + length), offset);
+    this.#budget.recordRead(startMs, length);
+    return { offset, place, bytesRead };
+  }
+
+  /**
+   * Like `readSpanSync`, through the thread pool. Call the returned function to get the blocks.
+   * REQUIRES: the caller keeps the table open.
+   */
+  async readSpanAsync(table: OpenTable, first: number, last: number): Promise<() => BlockSpan> {
+    const offset = this.startOf(first);
+    const stored = Buffer.allocUnsafeSlow(this.endOf(last) - offset);
+    this.asyncReads++;
+    const bytesRead = await table.file.read(stored, offset);
+    return () => {
+      this.release();
+      const place = this.#bufferFor(SCRATCH_STORED, stored.length);
+      copyBytes(stored, this.#memory.u8, place);
+      return { offset, place, bytesRead };
+    };
+  }
+
+  /**
+   * Returns the payload address of one of a span's blocks, valid until the next call.
+   * @param caches Whether to offer the block to the cache.
+   * @throws KvError CORRUPT
+   */
+  payloadIn(span: BlockSpan, table: OpenTable, entry: number, caches: boolean): number {
+    const frame = this.#cache.frameOf(entry);
+    if (frame !== 0) return frame;
+    const start = this.startOf(entry) - span.offset;
+    const place = span.place + start;
+    const length = this.#field(entry, INDEX_ENTRY.length);
+    if (start + length > span.bytesRead) throw this.#damage(table, entry, 'truncated block');
+    this.#check(
+      table,
+      entry,
+      u32At(this.#memory.u8, place + length - 4),
+      this.#checksum.of(place, length - 4),
+    );
+    return this.#unpack(table, entry, place, length, caches);
   }
 
   /** Frees the temporary memory of the most recently loaded block. */
@@ -122,18 +183,14 @@ export class BlockSource {
     return address;
   }
 
-  #check(table: OpenTable, entry: number, stored: Uint8Array, bytesRead: number, crc: number): void {
-    const { length } = stored;
-    if (bytesRead !== length) throw this.#damage(table, entry, 'truncated block');
-    const at = length - 4;
-    const recorded = u32At(stored, at);
+  #check(table: OpenTable, entry: number, recorded: number, crc: number): void {
     if (crc !== recorded) throw this.#damage(table, entry, 'block checksum mismatch');
     if (recorded !== this.#field(entry, INDEX_ENTRY.blockCrc))
       throw this.#damage(table, entry, 'the block checksum does not match the index');
   }
 
   /** Decompresses a stored block if needed, caches it if admitted, and returns its payload address. */
-  #unpack(table: OpenTable, entry: number, place: number, length: number): number {
+  #unpack(table: OpenTable, entry: number, place: number, length: number, caches: boolean): number {
     const rawLength = this.#field(entry, INDEX_ENTRY.rawLength);
     const compression = this.#memory.u8[place + length - TRAILER_BYTES]!;
     const packedLength = length - TRAILER_BYTES;
@@ -141,7 +198,7 @@ export class BlockSource {
       throw this.#damage(table, entry, `unknown block compression type ${compression}`);
     if (compression === STORED_PLAIN && packedLength !== rawLength)
       throw this.#damage(table, entry, 'the block length does not match the index');
-    const frame = this.#cache.admit(entry);
+    const frame = caches ? this.#cache.admit(entry) : 0;
     if (compression === STORED_PLAIN) {
       if (frame === 0) return place;
       this.#memory.wasm.copyBytes(frame, place, rawLength);

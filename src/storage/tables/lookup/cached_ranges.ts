@@ -4,7 +4,7 @@
  *
  * Invariants:
  * - The records are the first ones of the page that the request selects. They own their bytes, and share one
- *   allocation.
+ *   allocation. Separated values are still handles.
  * - A frame that is evicted during the read is not reused until the read has ended.
  */
 import { copyBytes } from '../../../foundation/byte_views.ts';
@@ -106,7 +106,7 @@ export class CachedRanges {
     const records: StoredRecord[] = [];
     collectedRecords(memory, this.#area + LIST, memory.wasm.collectedCount(), region, bytes, records);
     if (status === MERGE_STATUS.done) return { records, more: false };
-    const isFull = records.length >= request.limit || bytes.length >= request.maxBytes;
+    const isFull = records.length >= request.limit || memory.wasm.collectedBytes() >= request.maxBytes;
     if (!isFull || status === MERGE_STATUS.more) return { records, more: isFull ? true : undefined };
     // Whether another record follows is unknown, so leave the last one to the caller.
     records.pop();
@@ -171,7 +171,8 @@ export class CachedRanges {
       tombstones ? 1 : 0,
       keysOnly ? 1 : 0,
       Math.min(limit, MAX_RECORDS),
-      maxBytes,
+      // Separated values take no room in the region, but would in the cache.
+      Math.min(maxBytes, REGION_BYTES),
     );
   }
 

@@ -9,6 +9,7 @@
 
 import type { StoredRecord } from '../../../foundation/record.ts';
 import { ValueCopier } from '../../value_copier.ts';
+import { handleLength } from '../format/handle.ts';
 import { SCRATCH_KEY, type TableViews } from './table_memory.ts';
 
 /**
@@ -90,6 +91,16 @@ export class LookupScratch {
   /** Resumes a lookup after `NEED_BLOCK`. `frame` is the address of the block's payload. */
   resume(frame: number): number {
     return this.#views.wasm.resume(this.#address, frame);
+  }
+
+  /**
+   * Looks for the value of a record with a handle. After `NEED_BLOCK`, call again with `entry` and the payload
+   * of its block. Never returns `MISSING`.
+   */
+  findValue(table: number, { key, modRevision, value }: StoredRecord, entry = 0, frame = 0): number {
+    this.stage(key);
+    const length = handleLength(value);
+    return this.#views.wasm.findValue(this.#address, table, key.length, modRevision, length, entry, frame);
   }
 
   /** False only when no table has a record of the staged key. */

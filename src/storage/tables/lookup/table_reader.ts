@@ -132,7 +132,8 @@ export class TableReader {
     const named = new Set<number>();
     const levels = this.#word(version);
     if (levels === undefined) return undefined;
-    for (let level = 0; level < levels; level++) {
+    // The value tables follow the last level.
+    for (let level = 0; level <= levels; level++) {
       const first = this.#word(version + LEVELS_AT + level * 8);
       const count = this.#word(version + LEVELS_AT + level * 8 + 4);
       if (first === undefined || count === undefined) return undefined;

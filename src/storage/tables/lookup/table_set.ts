@@ -5,7 +5,7 @@
  * Invariants:
  * - A lookup sees one version of the levels, even if it waits for a block.
  * - A file stays open while a version that references it is current, pinned or used by a pending lookup.
- * - Returned records own their values.
+ * - Returned records own their values. A point read follows a handle; a range leaves that to `readValues`.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
@@ -19,7 +19,7 @@ import {
 } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
-import type { TableInfo } from '../format/format.ts';
+import { isValueTable, type TableInfo } from '../format/format.ts';
 import { INDEX_ENTRY, type IndexView } from '../format/index_section.ts';
 import { runsOf } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
@@ -29,6 +29,7 @@ import { CachedRanges, type RangeHead, type SlotRun } from './cached_ranges.ts';
 import { DAMAGED, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
 import { type OpenTable, openTable, type TableDamage } from './open_table.ts';
 import { MAX_KEY_BYTES, TableMemory } from './table_memory.ts';
+import { type ValueRead, ValueReader } from './value_reader.ts';
 
 interface TableSetOptions {
   readonly disk: Disk;
@@ -81,6 +82,8 @@ export class TableSet {
   readonly #cache: BlockCache;
   readonly #source: BlockSource;
   readonly #ranges: CachedRanges;
+  readonly #values: ValueReader;
+  readonly #valueTables = new Map<number, OpenTable>();
   readonly #tables = new Map<number, OpenTable>();
   readonly #byAddress = new Map<number, OpenTable>();
   readonly #opening = new Set<number>();
@@ -104,6 +107,13 @@ export class TableSet {
       load: (isSync) => this.#loadForRange(isSync),
       damage: (problem) => this.#damageOfBlock(problem),
     });
+    this.#values = new ValueReader(
+      this.#valueTables,
+      this.#scratch,
+      this.#source,
+      this.budget,
+      this.#directory,
+    );
     this.#current = new TableVersion(this.memory, []);
     this.memory.publish(this.#current.address);
   }
@@ -135,6 +145,7 @@ export class TableSet {
       );
       this.#tables.set(fileNumber, table);
       this.#byAddress.set(table.address, table);
+      if (isValueTable(info)) this.#valueTables.set(fileNumber, table);
       this.#metaBytes += table.bytes;
       this.#cache.reserveForMetadata(this.#metaBytes);
       if (this.#closed) this.#closeTable(table);
@@ -156,12 +167,14 @@ export class TableSet {
   /**
    * Installs a new version of the levels. Level 0 must be newest first, other levels disjoint and in key
    * order. Removed tables are closed once their last reader finishes.
+   * @param values The value tables to which the levels refer, ascending.
    */
-  publish(levels: readonly (readonly number[])[]): void {
+  publish(levels: readonly (readonly number[])[], values: readonly number[] = []): void {
     this.#checkOpen();
     const version = new TableVersion(
       this.memory,
       levels.map((level) => level.map((fileNumber) => this.#table(fileNumber))),
+      values.map((fileNumber) => this.#table(fileNumber)),
     );
     this.#replace(version);
   }
@@ -230,6 +243,17 @@ export class TableSet {
     return this.#ranges.read(this.#current.runs, request, isSync);
   }
 
+  /**
+   * Replaces each record that has a handle by one with its value.
+   * REQUIRES: the records are from the current version, or from one that stays pinned until the call ends.
+   * @throws KvError CORRUPT, or what the meter throws
+   */
+  readValues(records: StoredRecord[], read: ValueRead): MaybePromise<void> {
+    if (read.caches) this.#cache.growIfFull();
+    const reading = this.#values.read(records, read);
+    return reading?.finally(this.#hold().release);
+  }
+
   #loadForRange(isSync: boolean): number {
     if (!isSync && !this.budget.warm) return 0;
     this.#cache.growIfFull();
@@ -265,6 +289,10 @@ export class TableSet {
   /** Keeps the current version's files open until the pin is released. */
   pin(): PinnedTables {
     this.#checkOpen();
+    return this.#hold();
+  }
+
+  #hold(): PinnedTables {
     const version = this.#current;
     version.refCount++;
     this.#pendingOps++;
@@ -358,7 +386,8 @@ export class TableSet {
   #finishLookup(status: number, key: Uint8Array): StoredRecord | undefined {
     try {
       if (status === MISSING) return undefined;
-      if (status === DAMAGED) throw this.#damageOfBlock('malformed block despite a valid checksum');
+      if (status === DAMAGED)
+        throw this.#damageOfBlock('malformed block despite a valid checksum, or a handle without its value');
       return this.#scratch.record(key);
     } finally {
       this.#source.release();
@@ -393,9 +422,7 @@ export class TableSet {
 
   async #continueAsync(key: Uint8Array, meter: ReadMeter | undefined): Promise<StoredRecord | undefined> {
     const scratch = this.#scratch;
-    const version = this.#current;
-    version.refCount++;
-    this.#pendingOps++;
+    const pin = this.#hold();
     try {
       let status: number = NEED_BLOCK;
       while (status === NEED_BLOCK) {
@@ -411,22 +438,21 @@ export class TableSet {
       }
       return this.#finishLookup(status, key);
     } finally {
-      this.#release(version);
-      this.#finishOp();
+      pin.release();
     }
   }
 
   #release(version: TableVersion): void {
     if (--version.refCount > 0) return;
     version.retire();
-    for (const level of version.levels)
-      for (const table of level) if (--table.refCount === 0) this.#closeTable(table);
+    for (const table of version.tables) if (--table.refCount === 0) this.#closeTable(table);
   }
 
   #closeTable(table: OpenTable): void {
     const { fileNumber } = table.info;
     this.#tables.delete(fileNumber);
     this.#byAddress.delete(table.address);
+    this.#valueTables.delete(fileNumber);
     this.#metaBytes -= table.bytes;
     this.#cache.drop(this.memory.u32[(table.address + 24) >>> 2]!, table.info.blockCount);
     this.memory.retire(table.address, table.bytes);
@@ -464,7 +490,8 @@ const SLOT_BYTES = 16;
  * - Level 0 tables are newest first and may overlap. Tables of deeper levels are disjoint and in key order.
  */
 class TableVersion {
-  readonly levels: readonly (readonly OpenTable[])[];
+  /** The tables of all levels, then the value tables. */
+  readonly tables: readonly OpenTable[];
   /** Table metadata by level. */
   readonly infos: readonly (readonly TableInfo[])[];
   /** The sorted runs, newest first. */
@@ -479,27 +506,29 @@ class TableVersion {
   readonly #bytes: number;
 
   /** @throws KvError INTERNAL when a level is out of order, UNAVAILABLE when there is no memory */
-  constructor(memory: TableMemory, levels: readonly (readonly OpenTable[])[]) {
+  constructor(
+    memory: TableMemory,
+    levels: readonly (readonly OpenTable[])[],
+    values: readonly OpenTable[] = [],
+  ) {
     checkOrder(levels);
     this.#memory = memory;
-    this.levels = levels;
-    this.largestBlockBytes = levels
-      .flat()
-      .reduce((most, table) => Math.max(most, table.largestBlockBytes), 0);
+    this.tables = [...levels.flat(), ...values];
+    this.largestBlockBytes = this.tables.reduce((most, table) => Math.max(most, table.largestBlockBytes), 0);
     this.infos = levels.map((level) => level.map((table) => table.info));
-    const tables = levels.reduce((sum, level) => sum + level.length, 0);
-    this.#bytes = HEADER_BYTES + levels.length * LEVEL_BYTES + tables * SLOT_BYTES;
+    this.#bytes = HEADER_BYTES + (levels.length + 1) * LEVEL_BYTES + this.tables.length * SLOT_BYTES;
     this.address = memory.mustAllocate(this.#bytes);
-    this.#write();
-    for (const level of levels) for (const table of level) table.refCount++;
+    this.#write(levels, values);
+    for (const table of this.tables) table.refCount++;
   }
 
-  #write(): void {
-    const { u32 } = this.#memory;
-    const { address, levels } = this;
+  #write(levels: readonly (readonly OpenTable[])[], values: readonly OpenTable[]): void {
+    const { u32, f64 } = this.#memory;
+    const { address } = this;
     u32[address >>> 2] = levels.length;
     u32[(address + 4) >>> 2] = ++this.#memory.lastVersionNumber;
-    let slot = address + HEADER_BYTES + levels.length * LEVEL_BYTES;
+    const valuesPlace = address + HEADER_BYTES + levels.length * LEVEL_BYTES;
+    let slot = valuesPlace + LEVEL_BYTES;
     for (const [number, level] of levels.entries()) {
       const place = (address + HEADER_BYTES + number * LEVEL_BYTES) >>> 2;
       u32[place] = slot;
@@ -516,6 +545,13 @@ class TableVersion {
         u32[(slot + 12) >>> 2] = 0;
         slot += SLOT_BYTES;
       }
+    }
+    u32[valuesPlace >>> 2] = slot;
+    u32[(valuesPlace + 4) >>> 2] = values.length;
+    for (const table of values) {
+      u32[slot >>> 2] = table.address;
+      f64[(slot + 8) >>> 3] = table.info.fileNumber;
+      slot += SLOT_BYTES;
     }
   }
 

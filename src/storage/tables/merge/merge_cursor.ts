@@ -16,7 +16,7 @@ import { collectedRecords } from '../format/collected_records.ts';
 import { type MergeBounds, MergeInput, type TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';
 
-export const { done: DONE, outFull: OUT_FULL, more: MORE, tooLarge: TOO_LARGE, cut: CUT } = MERGE_STATUS;
+export const { done: DONE, outFull: OUT_FULL, more: MORE } = MERGE_STATUS;
 
 const LIST_CAPACITY = 2048;
 
@@ -96,6 +96,8 @@ export class MergeCursor {
         if (status === MERGE_STATUS.damaged) throw this.#input(result).damaged('malformed block');
         if (status === MERGE_STATUS.disordered)
           throw this.#input(result).damaged('the records of a block are out of order');
+        if (status === MERGE_STATUS.noValue)
+          throw this.#input(result).damaged('a value table lacks the value that a record refers to');
         return status;
       }
       const pending = this.#fill(this.#input(result));
@@ -114,12 +116,15 @@ export class MergeCursor {
   }
 
   #retryIfTooLarge(consumer: () => number, status: number): MaybePromise<number> {
-    if (status !== TOO_LARGE) return status;
+    if (status !== MERGE_STATUS.tooLarge) return status;
     this.allocateOutput(Math.max(2 * this.#regionBytes, this.memory.exports.neededBytes()));
     return this.collect(consumer);
   }
 
-  /** Appends the collected records to `records`. Returns the total size of their keys and values. */
+  /**
+   * Appends the collected records to `records`, with handles in place of separated values. Returns the total
+   * size of their keys and values.
+   */
   take(records: StoredRecord[]): number {
     const { exports } = this.memory;
     const count = exports.collectedCount();
@@ -131,7 +136,7 @@ export class MergeCursor {
     const { words: u32, floats: f64, longs: i64 } = this.memory;
     collectedRecords({ u32, f64, i64 }, this.#list, count, this.#region, slab, records);
     exports.collectedTaken();
-    return length;
+    return exports.collectedBytes();
   }
 
   close(): void {

@@ -6,6 +6,7 @@
  * - The scan retains the last records of its page, so the next page can start anywhere within them. The
  *   engine may consume only part of a page when it merges it with memtables.
  * - A range scan retains copies, because callers own the records of a page and may change their bytes.
+ * - Separated values are still handles.
  * - `more` is exact: it is true only if another visible record follows.
  */
 import {
@@ -18,9 +19,11 @@ import {
   type StoredRecord,
 } from '../../../foundation/record.ts';
 import type { TableInfo } from '../format/format.ts';
+import { recordBytes } from '../format/handle.ts';
 import { runsOf } from '../format/levels.ts';
 import type { RangeHead } from '../lookup/cached_ranges.ts';
 import type { TableSet } from '../lookup/table_set.ts';
+import type { ValueRead } from '../lookup/value_reader.ts';
 import { type FillInput, MergeCursor, MORE, OUT_FULL } from './merge_cursor.ts';
 import type { TableSource } from './merge_input.ts';
 import type { MergeMemory } from './merge_memory.ts';
@@ -161,7 +164,7 @@ export class OpenScan {
       if (this.#limitLeft <= 0 || this.#bytesLeft <= 0) return this.#finishPage(true);
       this.#records.push(this.#share(record));
       this.#limitLeft--;
-      this.#bytesLeft -= record.key.length + record.value.length;
+      this.#bytesLeft -= recordBytes(record);
     }
     if (this.#retained.length > 0 && (this.#limitLeft <= 0 || this.#bytesLeft <= 0))
       return this.#finishPage(true);
@@ -260,6 +263,10 @@ export class RunPins {
 
   readHead(request: ScanRequest, isSync: boolean): RangeHead {
     return this.#tables.readHead(request, isSync);
+  }
+
+  readValues(records: StoredRecord[], read: ValueRead): MaybePromise<void> {
+    return this.#tables.readValues(records, read);
   }
 
   /**

@@ -27,6 +27,7 @@ import {
 import type { WasmBuild } from '../../wasm_module.ts';
 import { ReadBudget } from '../lookup/block_source.ts';
 import type { RangeHead } from '../lookup/cached_ranges.ts';
+import type { ValueRead } from '../lookup/value_reader.ts';
 import type { MergeInput } from './merge_input.ts';
 import { MergeMemoryPool } from './merge_memory.ts';
 import { OpenScan, type PinnedRuns, type ScanParams, type ScanPosition } from './open_scan.ts';
@@ -50,6 +51,8 @@ export interface ScanTables {
   pinRuns(): PinnedRuns;
   /** As `TableSet.readHead`. */
   readHead?(request: ScanRequest, isSync: boolean): RangeHead;
+  /** As `TableSet.readValues`. */
+  readValues?(records: StoredRecord[], read: ValueRead): MaybePromise<void>;
 }
 
 interface TableScannerOptions {
@@ -107,8 +110,21 @@ export class TableScanner {
     if (isEmpty(request)) return { records: [], more: false };
     const isResumed = this.#idle.length > 0 && this.#idleAt(scanParams(request), startPosition(request)) >= 0;
     const head = isResumed || this.#closed ? undefined : this.#tables.readHead?.(request, isSync);
-    if (head?.more !== undefined) return { records: head.records, more: head.more };
-    return this.#scanAfter(head?.records ?? [], request, isSync);
+    if (head === undefined) return this.#scanAfter([], request, isSync);
+    const { records, more } = head;
+    const reading = this.#tables.readValues?.(records, { isSync, caches: true, meter: request.meter });
+    if (reading !== undefined)
+      return reading.then(() =>
+        more === undefined ? this.#scanAfter(records, request, false) : { records, more },
+      );
+    return more === undefined ? this.#scanAfter(records, request, isSync) : { records, more };
+  }
+
+  /** REQUIRES: the scan that has read the page stays open. */
+  #withValues(page: ScanPage, isSync: boolean, meter: ReadMeter | undefined): MaybePromise<ScanPage> {
+    return (
+      this.#tables.readValues?.(page.records, { isSync, caches: false, meter })?.then(() => page) ?? page
+    );
   }
 
   /** Completes a page that begins with `head`. */
@@ -204,6 +220,10 @@ export class TableScanner {
         resumed === undefined && !isSync && !this.#isWarm()
           ? scan.cursor.prefetch().then(() => scan.page(undefined, limit, maxBytes))
           : scan.page(resumed === undefined ? undefined : position, limit, maxBytes);
+      page =
+        page instanceof Promise
+          ? page.then((read) => this.#withValues(read, isSync, meter))
+          : this.#withValues(page, isSync, meter);
     } catch (error) {
       this.#finishPage(scan, false);
       throw error;

@@ -25,6 +25,8 @@ interface TablesSnapshotOptions {
   readonly build?: WasmBuild;
   /** Reads an input's next window. Defaults to asynchronous reads. */
   readonly fill?: FillInput;
+  /** Replaces the handles in a page by their values. */
+  readonly readValues?: (records: StoredRecord[]) => MaybePromise<void>;
 }
 
 export class TablesSnapshot implements TreeSnapshot {
@@ -32,6 +34,7 @@ export class TablesSnapshot implements TreeSnapshot {
   readonly #pinned: PinnedRuns;
   readonly #cursor: MergeCursor;
   readonly #consume: () => number;
+  readonly #readValues: () => MaybePromise<void>;
   #bytesLeft = 0;
   #records: StoredRecord[] = [];
   #done = false;
@@ -44,6 +47,7 @@ export class TablesSnapshot implements TreeSnapshot {
     const { pinned, applied, compactRevision, build } = options;
     this.applied = applied;
     this.#pinned = pinned;
+    this.#readValues = () => options.readValues?.(this.#records);
     const memory = new MergeMemory(build);
     const bounds = {
       reverse: false,
@@ -77,7 +81,7 @@ export class TablesSnapshot implements TreeSnapshot {
     this.#records = [];
     // A page that is not the last must not be empty.
     this.#bytesLeft = Math.max(1, maxBytes);
-    const more = this.#collectPage();
+    const more = this.#collectPage()?.then(this.#readValues) ?? this.#readValues();
     if (!(more instanceof Promise)) return this.#take();
     this.#reading = true;
     return more.then(

@@ -4,11 +4,11 @@
  *
  * Layout from `at` to `end`:
  *
- *     | builder struct | block list | hashes | last keys | descriptor | lz4 table | checksum |
+ *     | builder struct | block list | hashes | handles | last keys | descriptor | lz4 table | checksum |
  *     | blocks (`out`) | slack |
  *
- * Growable regions (oversized blocks, compression output, staged records) are allocated at the end of the
- * memory by default.
+ * Growable regions (oversized blocks, compression output, staged records) and the builder of the value table
+ * are allocated at the end of the memory by default.
  *
  * Invariants:
  * - Only one thread grows the memory while a builder uses it.
@@ -35,6 +35,7 @@ import {
   TOO_LARGE,
   TRAILER_BYTES,
 } from '../format/block_layout.ts';
+import { HANDLE_BYTES, MAX_VALUE_FILE_NUMBER } from '../format/handle.ts';
 
 /** Default size of the buffer that holds blocks until they are written. */
 const OUT_BYTES = 256 * 1024;
@@ -77,12 +78,14 @@ export class BlockBuilder {
   readonly checksum: BlockChecksum;
   readonly #list: number;
   readonly #hashes: number;
+  readonly #handles: number;
+  readonly #options: BlockBuilderOptions;
   readonly #descriptor: number;
   readonly #lz4Table: number;
   readonly #out: Region;
   readonly #compressed: Region = { start: 0, sizeBytes: 0 };
   readonly #stage: Region = { start: 0, sizeBytes: 0 };
-  readonly #allocate: (bytes: number, region: Region) => number;
+  readonly #allocate: (bytes: number, region?: Region) => number;
   /** End address of the last region that the builder allocated itself. */
   #end: number;
   #buffer: ArrayBufferLike;
@@ -108,6 +111,8 @@ export class BlockBuilder {
     this.address = layout.builder;
     this.#list = layout.list;
     this.#hashes = layout.hashes;
+    this.#handles = layout.handles;
+    this.#options = options;
     this.#descriptor = layout.descriptor;
     this.#lz4Table = layout.lz4Table;
     this.#out = { start: layout.out, sizeBytes: layout.outBytes };
@@ -132,7 +137,30 @@ export class BlockBuilder {
       HASH_CAPACITY,
       layout.keys,
       KEYS_BYTES,
+      layout.handles,
     );
+  }
+
+  /**
+   * From now on, records with values of `minBytes` or more go to the returned builder, and this one gets
+   * handles. Call `setValueFile` before adding a record.
+   * @throws KvError UNAVAILABLE if the memory cannot grow.
+   */
+  separateValues(minBytes: number): BlockBuilder {
+    const options = { ...this.#options, allocate: this.#allocate };
+    const at = this.#allocate(BlockBuilder.sizeBytes(options));
+    const values = new BlockBuilder(this.memory, this.wasm, at, options);
+    this.#refresh();
+    this.#u32[(this.address + BUILDER.values) >>> 2] = values.address;
+    this.#u32[(this.address + BUILDER.minValueBytes) >>> 2] = minBytes;
+    return values;
+  }
+
+  /** Sets the file number for the handles of the next values. */
+  setValueFile(fileNumber: number): void {
+    if (fileNumber > MAX_VALUE_FILE_NUMBER)
+      throw new KvError('INTERNAL', `file number ${fileNumber} is too large for a value table`);
+    this.#f64[(this.address + BUILDER.valueFile) >>> 3] = fileNumber;
   }
 
   /** Recreates the views if the memory has grown. */
@@ -151,6 +179,7 @@ export class BlockBuilder {
    * - `ADDED`.
    * - `FULL`: write the blocks, call `drained` and add the record again.
    * - `CUT`: as for `FULL`, but also call `beginTable` before adding it again.
+   * - A refusal of the value table's builder, plus `OF_VALUES`.
    *
    * REQUIRES: records arrive in record order.
    * @throws KvError UNAVAILABLE if the memory cannot grow.
@@ -158,17 +187,14 @@ export class BlockBuilder {
   add(descriptor: number): number {
     const status = this.wasm.addEntry(this.address, descriptor);
     if (status !== TOO_LARGE) return status;
-    this.growToFit(descriptor);
+    this.growToFit();
     return this.wasm.addEntry(this.address, descriptor);
   }
 
   /** Grows the empty output buffer to fit a record that was rejected with `TOO_LARGE`. */
-  growToFit(descriptor: number): void {
-    this.#refresh();
-    const lengths = this.#u32;
-    const keyLength = lengths[(descriptor + DESCRIPTOR.keyLength) >>> 2]!;
-    const valueLength = lengths[(descriptor + DESCRIPTOR.valueLength) >>> 2]!;
-    this.#growOut(keyLength + valueLength + MAX_ENTRY_HEADER_BYTES + TRAILER_BYTES + SLACK_BYTES);
+  growToFit(): void {
+    const bytes = this.#u32[(this.address + BUILDER.refusedBytes) >>> 2]!;
+    this.#growOut(bytes + MAX_ENTRY_HEADER_BYTES + TRAILER_BYTES + SLACK_BYTES);
   }
 
   /**
@@ -265,6 +291,11 @@ export class BlockBuilder {
     return this.view(this.#hashes, count * HASH_BYTES);
   }
 
+  /** The handles in the finished blocks, as a view. */
+  get handles(): Uint8Array {
+    return this.view(this.#handles, this.#u32[(this.address + BUILDER.handleCount) >>> 2]! * HANDLE_BYTES);
+  }
+
   /** Returns a view of a range of the WebAssembly memory. */
   view(address: number, length: number): Uint8Array {
     if (address + length > this.#u8.length) this.#refresh();
@@ -325,8 +356,8 @@ export class BlockBuilder {
     this.#refresh();
   }
 
-  #allocateAtEnd(bytes: number, region: Region): number {
-    const isLast = region.start + region.sizeBytes + SLACK_BYTES === this.#end;
+  #allocateAtEnd(bytes: number, region: Region | undefined): number {
+    const isLast = region !== undefined && region.start + region.sizeBytes + SLACK_BYTES === this.#end;
     const start = isLast ? region.start : align(this.#end, 64);
     grow(this.memory, start + bytes - this.memory.buffer.byteLength);
     this.#end = start + bytes;
@@ -339,7 +370,8 @@ function computeLayout(at: number, options: BlockBuilderOptions) {
   const builder = align(at, 64);
   const list = align(builder + BUILDER_BYTES, 64);
   const hashes = list + LIST_CAPACITY * BLOCK_LIST_BYTES;
-  const keys = hashes + HASH_CAPACITY * HASH_BYTES;
+  const handles = hashes + HASH_CAPACITY * HASH_BYTES;
+  const keys = handles + HASH_CAPACITY * HANDLE_BYTES;
   const descriptor = keys + KEYS_BYTES;
   const lz4Table = descriptor + DESCRIPTOR_BYTES;
   const checksum = lz4Table + LZ4_TABLE_BYTES;
@@ -349,6 +381,7 @@ function computeLayout(at: number, options: BlockBuilderOptions) {
     builder,
     list,
     hashes,
+    handles,
     keys,
     descriptor,
     lz4Table,

@@ -9,11 +9,13 @@
 import { KvError } from '../../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../../foundation/record.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild } from '../../wasm_module.ts';
-import { ADDED, CUT, MAX_ENTRY_KEY_BYTES, MAX_ENTRY_VALUE_BYTES } from '../format/block_layout.ts';
+import { ADDED, MAX_ENTRY_KEY_BYTES, MAX_ENTRY_VALUE_BYTES } from '../format/block_layout.ts';
 import type { TableInfo } from '../format/format.ts';
 import { isCount } from '../format/format.ts';
+import { FLAG_SEPARATED } from '../format/handle.ts';
 import { BlockBuilder } from './block_builder.ts';
-import { checkTableOptions, TableOutput, type TableOutputOptions } from './table_writer.ts';
+import { TableOutput, type TableOutputOptions } from './table_output.ts';
+import { checkTableOptions } from './table_writer.ts';
 
 interface RecordTablesJob extends TableOutputOptions {
   /** Pages in record order. Their views must stay valid until the next page is requested. */
@@ -21,10 +23,10 @@ interface RecordTablesJob extends TableOutputOptions {
   readonly build?: WasmBuild;
 }
 
-/** Memory limit. Fits a builder, two copies of the largest record and the filter of the largest table. */
+/** Memory limit. Fits two builders, two copies of the largest record and the filter of the largest table. */
 const MAX_MEMORY_BYTES = 512 * 1024 * 1024;
 const MAX_SUB_REVISION = 2 ** 32 - 1;
-const MAX_FLAGS = 0x3f;
+const MAX_FLAGS = FLAG_SEPARATED - 1;
 
 /**
  * Writes the records to tables of about `tableSizeBytes`, split between keys. Returns no tables for empty
@@ -45,7 +47,9 @@ export async function buildTables(job: RecordTablesJob): Promise<TableInfo[]> {
     for await (const page of job.records)
       for (let i = 0; i < page.length; i++) {
         order.check(page[i]!);
-        await addRecord(builder, output, page[i]!);
+        output.budget(0);
+        for (let status = builder.addRecord(page[i]!); status !== ADDED; status = builder.addRecord(page[i]!))
+          await output.makeRoom(status);
       }
     return await output.finish();
   } catch (error) {
@@ -55,16 +59,6 @@ export async function buildTables(job: RecordTablesJob): Promise<TableInfo[]> {
 }
 
 const BUILDER_AT = 8192;
-
-async function addRecord(builder: BlockBuilder, output: TableOutput, record: StoredRecord): Promise<void> {
-  if (output.remainingBytes <= 0) builder.requestCut();
-  let status = builder.addRecord(record);
-  while (status !== ADDED) {
-    if (status === CUT) await output.cut();
-    else await output.write();
-    status = builder.addRecord(record);
-  }
-}
 
 /** Checks that records arrive in order and fit the limits of the table format. */
 class RecordValidator {

@@ -19,6 +19,7 @@ import {
   FOOTER_BYTES,
   filterBlocks,
   MAX_TABLE_BYTES,
+  referenceFields,
   STORED_LZ4,
   STORED_PLAIN,
   sectionCrc,
@@ -28,6 +29,7 @@ import {
   tablePath,
   temporaryTablePath,
 } from '../format/format.ts';
+import { addReference, HANDLE_BYTES } from '../format/handle.ts';
 import { IndexBuilder, lateSeparator, shortSeparator } from '../format/index_section.ts';
 import type { BlockBuilder } from './block_builder.ts';
 
@@ -57,7 +59,7 @@ interface PendingBlock {
 
 /** @throws KvError CONFIG_INVALID if an option is out of range. */
 export function checkTableOptions(options: TableOptions): void {
-  const { blockSizeBytes, bitsPerKey, tableSizeBytes } = options;
+  const { blockSizeBytes, bitsPerKey, tableSizeBytes, minSeparatedBytes = 1 } = options;
   if (!Number.isSafeInteger(blockSizeBytes) || blockSizeBytes < 64 || blockSizeBytes > 1024 * 1024)
     throw new KvError(
       'CONFIG_INVALID',
@@ -67,6 +69,11 @@ export function checkTableOptions(options: TableOptions): void {
     throw new KvError(
       'CONFIG_INVALID',
       `invalid Bloom filter size of ${bitsPerKey} bits per key, allowed: 1 to 64`,
+    );
+  if (!(minSeparatedBytes >= 1))
+    throw new KvError(
+      'CONFIG_INVALID',
+      `cannot separate values of ${minSeparatedBytes} bytes, allowed: 1 or more`,
     );
   if (!(tableSizeBytes > 0 && tableSizeBytes <= 2 ** 30))
     throw new KvError(
@@ -92,6 +99,7 @@ export class TableWriter {
   #stepSync: Promise<void> | undefined;
   #hashes = new Uint8Array(64 * 1024);
   #hashesLength = 0;
+  readonly #references = new Map<number, number>();
   #smallestKey = NO_BYTES;
   #recordCount = 0;
   #keyCount = 0;
@@ -165,6 +173,8 @@ export class TableWriter {
         `the versions of one key exceed the SSTable size limit of ${MAX_TABLE_BYTES} bytes`,
       );
     this.#collectHashes(builder.hashes);
+    const { handles } = builder;
+    for (let at = 0; at < handles.length; at += HANDLE_BYTES) addReference(this.#references, handles, at);
     const offset = this.fileBytes;
     this.fileBytes += region.length;
     if (this.#sync) {
@@ -304,7 +314,8 @@ export class TableWriter {
       await this.#file.close();
       await this.#disk.rename(this.#path(), tablePath(this.#directory, this.fileNumber));
       this.#closed = true;
-      return { fileNumber: this.fileNumber, fileBytes: this.fileBytes, ...properties };
+      const { fileNumber, fileBytes } = this;
+      return { fileNumber, fileBytes, ...properties, ...referenceFields(this.#references) };
     } catch (error) {
       return this.#fail(error);
     }
@@ -340,7 +351,7 @@ export class TableWriter {
         'INTERNAL',
         `the versions of one key exceed the SSTable size limit of ${MAX_TABLE_BYTES} bytes`,
       );
-    const footer = encodeFooter({
+    const footer = {
       filterOffset: this.fileBytes,
       filterLength,
       indexOffset,
@@ -350,8 +361,8 @@ export class TableWriter {
       fileBytes,
       fileNumber: this.fileNumber,
       sectionsCrc: sectionsCrc(sectionCrc(filter[2]), sectionCrc(index), sectionCrc(properties)),
-    });
-    return [...filter, index, properties, footer];
+    };
+    return [...filter, index, properties, encodeFooter(footer, this.#references.size > 0)];
   }
 
   /**
@@ -392,92 +403,4 @@ function sealBlock(
   region[end + 3] = crc >>> 16;
   region[end + 4] = crc >>> 24;
   return crc;
-}
-
-/** Hook to throttle a job, abort it by throwing, or yield to the event loop. */
-export interface Pace {
-  /** Called about every 256 KiB of output. */
-  step(bytes: number): MaybePromise<void>;
-}
-
-export interface TableOutputOptions {
-  readonly disk: Disk;
-  readonly directory: string;
-  readonly options: TableOptions;
-  readonly nextFileNumber: () => number;
-  readonly pace?: Pace;
-  /** Use synchronous writes. Only for threads whose event loop may block. Default false. */
-  readonly sync?: boolean;
-}
-
-/**
- * Writes a job's sequence of output tables. Creates them on demand, splits them near `tableSizeBytes` and
- * deletes them all if the job fails.
- *
- * Invariants: tables are split only between different keys, and no table is empty.
- */
-export class TableOutput {
-  readonly #job: TableOutputOptions;
-  readonly #builder: BlockBuilder;
-  readonly #tables: TableInfo[] = [];
-  #writer: TableWriter | undefined;
-
-  constructor(job: TableOutputOptions, builder: BlockBuilder) {
-    this.#job = job;
-    this.#builder = builder;
-  }
-
-  /** Bytes left until the current table reaches its target size. At 0 or less, it should be cut. */
-  get remainingBytes(): number {
-    return this.#job.options.tableSizeBytes - (this.#writer?.fileBytes ?? 0) - this.#builder.pendingBytes;
-  }
-
-  /**
-   * Writes the builder's blocks and drains it.
-   * @throws DiskError, KvError, or any error from `pace`. The caller must then call `discard`.
-   */
-  async write(): Promise<void> {
-    const builder = this.#builder;
-    builder.finishBlock();
-    if (builder.blockCount === 0) return;
-    const { disk, directory, options, nextFileNumber, pace, sync } = this.#job;
-    this.#writer ??= await TableWriter.create(disk, directory, nextFileNumber(), options, sync);
-    const before = this.#writer.fileBytes;
-    const written = this.#writer.writeBlocks(builder);
-    if (written !== undefined) await written;
-    const delay = pace?.step(this.#writer.fileBytes - before);
-    if (delay !== undefined) await delay;
-  }
-
-  /**
-   * Writes the remaining blocks and finishes the table. The next record starts a new one.
-   * @throws The same errors as `write`.
-   */
-  async cut(): Promise<void> {
-    await this.write();
-    if (this.#writer !== undefined) this.#tables.push(await this.#writer.finish());
-    this.#writer = undefined;
-    this.#builder.beginTable();
-  }
-
-  /**
-   * Finishes the last table and returns all tables. The caller syncs the directory.
-   * @throws The same errors as `write`.
-   */
-  async finish(): Promise<TableInfo[]> {
-    await this.cut();
-    return this.#tables;
-  }
-
-  /**
-   * Deletes all outputs, finished or not. Ignores failures: no manifest references the files, so the next
-   * startup deletes them.
-   */
-  async discard(): Promise<void> {
-    await this.#writer?.abandon();
-    const { disk, directory } = this.#job;
-    await Promise.allSettled(
-      this.#tables.splice(0).map(({ fileNumber }) => disk.remove(tablePath(directory, fileNumber))),
-    );
-  }
 }

@@ -1,0 +1,46 @@
+// A handle stands in a table for a value that lies in a value table (docs/internals/formats/table.md). The
+// value table holds the whole record, and is searched by key and revision, so a handle needs no position.
+//
+//   handle := u64: fileNumber << 24 | valueLength
+
+import { flagsOf, valueLengthOf, valueOf } from './entry';
+
+/** The flag of a record whose value field is a handle. */
+export const SEPARATED: u32 = 0x20;
+export const HANDLE_BYTES: u32 = 8;
+const LENGTH_BITS: u64 = 24;
+
+export function isSeparated(descriptor: u32): bool {
+  return (flagsOf(descriptor) & SEPARATED) != 0;
+}
+
+export function makeHandle(fileNumber: f64, length: u32): u64 {
+  return ((fileNumber as u64) << LENGTH_BITS) | (length as u64);
+}
+
+/** Returns 0, which names no file, for a field of the wrong size. REQUIRES: the record is separated. */
+export function handleOf(descriptor: u32): u64 {
+  return valueLengthOf(descriptor) == HANDLE_BYTES ? load<u64>(valueOf(descriptor)) : 0;
+}
+
+export function fileOfHandle(handle: u64): f64 {
+  return (handle >> LENGTH_BITS) as i64 as f64;
+}
+
+export function lengthOfHandle(handle: u64): u32 {
+  return (handle & ((1 << LENGTH_BITS) - 1)) as u32;
+}
+
+/** Returns the position of `fileNumber` among `count` ascending f64 that lie `stride` apart, or -1. */
+export function findFile(first: u32, count: u32, stride: u32, fileNumber: f64): i32 {
+  let low: u32 = 0;
+  let high = count;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    const found = load<f64>(first + middle * stride);
+    if (found == fileNumber) return middle;
+    if (found < fileNumber) low = middle + 1;
+    else high = middle;
+  }
+  return -1;
+}

@@ -1,0 +1,108 @@
+/**
+ * Decides which value tables a merge collects (docs/internals/decisions/0033_large_values_lie_apart.md).
+ *
+ * A merge collects a value table by moving the values that its inputs refer to. The file is deleted once no
+ * table refers to it. Merges that run anyway collect what is due. If none runs, the table that holds on to
+ * the most garbage is rewritten in place.
+ *
+ * Invariants:
+ * - A damaged value table is never collected.
+ * - Collecting ends: new value tables have no garbage, and a merge adds garbage only to those it collects.
+ */
+import type { TableInfo } from '../format/format.ts';
+import {
+  bytesOfTables,
+  fileBytesOfValues,
+  type Levels,
+  type PlacedTable,
+  referencesOf,
+  type ValueTable,
+} from '../format/levels.ts';
+import { type CompactionOptions, type Merge, planMerge } from './compaction_picker.ts';
+
+/** A value table is due with this share of garbage. Freeing a byte then costs at most 1.5 bytes of writes. */
+const DUE_GARBAGE_RATIO = 0.4;
+const DUE_GARBAGE_RATIO_IF_SHORT = 0.1;
+/** A table is rewritten for garbage of these shares of its own size and of its values' size together. */
+const REWRITE_TABLE_RATIO = 0.25;
+const REWRITE_VALUES_RATIO = 0.08;
+/** Each collected table takes half a megabyte of the merge's memory. */
+const MAX_COLLECTED = 64;
+/** A merge moves at most this many times the larger of its inputs and the level base, so that it ends soon. */
+const MAX_MOVED_FACTOR = 2;
+/** This many value tables below the table size divided by `SMALL_DIVISOR` are joined. */
+const MIN_FRAGMENTS = 8;
+const SMALL_DIVISOR = 8;
+
+export interface CollectionState {
+  readonly levels: Levels;
+  readonly options: CompactionOptions;
+  readonly damaged: ReadonlySet<number>;
+  /** True if disk space matters more than writes. */
+  readonly isShortOfSpace: boolean;
+}
+
+export interface Collection {
+  readonly tables: readonly TableInfo[];
+  /** The size on disk of the values that move. */
+  readonly movedBytes: number;
+}
+
+function garbageRatio({ info, liveBytes }: ValueTable): number {
+  return 1 - liveBytes / info.valueBytes!;
+}
+
+function isDue(table: ValueTable, { damaged, isShortOfSpace }: CollectionState): boolean {
+  const dueRatio = isShortOfSpace ? DUE_GARBAGE_RATIO_IF_SHORT : DUE_GARBAGE_RATIO;
+  return garbageRatio(table) >= dueRatio && !damaged.has(table.info.fileNumber);
+}
+
+/** Returns the rewrite of the table that holds on to the most garbage for its size, if that is worthwhile. */
+export function pickCollection(state: CollectionState): Merge | undefined {
+  const { levels, options, damaged } = state;
+  const due = [...levels.values.values()].filter((table) => isDue(table, state));
+  if (due.length === 0) return undefined;
+  let best: { table: PlacedTable; level: number } | undefined;
+  let bestScore = 1;
+  for (const [level, tables] of levels.levels.entries())
+    for (const table of tables) {
+      const { fileNumber, fileBytes, references, referencedBytes = 0 } = table.info;
+      if (references === undefined || damaged.has(fileNumber)) continue;
+      let heldBytes = 0;
+      for (const { info, liveBytes } of due)
+        heldBytes += ((info.valueBytes! - liveBytes) * (references.get(info.fileNumber) ?? 0)) / liveBytes;
+      const score = heldBytes / (REWRITE_TABLE_RATIO * fileBytes + REWRITE_VALUES_RATIO * referencedBytes);
+      if (score < bestScore) continue;
+      best = { table, level };
+      bestScore = score;
+    }
+  return best && planMerge(levels, [[best.table]], best.level, 'values', options);
+}
+
+/** Returns the value tables that `merge` collects, if their values may take `spareBytes` on disk. */
+export function planCollection(merge: Merge, state: CollectionState, spareBytes: number): Collection {
+  const { levels, options, damaged } = state;
+  const inputs = merge.inputs.flat();
+  const references = referencesOf(merge.reason === 'split' ? [] : inputs.map(({ info }) => info));
+  // Above older data, a merge would read most of a value table for the few values that it refers to.
+  const takesParts = merge.reason === 'values' || merge.below.length === 0;
+  const candidates = [...references]
+    .map(([fileNumber, bytes]) => ({ ...levels.values.get(fileNumber)!, bytes }))
+    .filter(({ bytes, liveBytes }) => takesParts || 2 * bytes >= liveBytes)
+    .sort((a, b) => garbageRatio(b) - garbageRatio(a));
+  const isSmall = ({ info }: ValueTable): boolean =>
+    info.fileBytes < options.tableSizeBytes / SMALL_DIVISOR && !damaged.has(info.fileNumber);
+  const joinsSmall = candidates.filter(isSmall).length >= MIN_FRAGMENTS;
+  const enoughBytes = MAX_MOVED_FACTOR * Math.max(options.levelBaseBytes, bytesOfTables(inputs));
+  const tables: TableInfo[] = [];
+  let movedBytes = 0;
+  for (const candidate of candidates) {
+    if (tables.length === MAX_COLLECTED || movedBytes >= enoughBytes) break;
+    const bytes = fileBytesOfValues(candidate.info, candidate.bytes);
+    if (movedBytes + bytes > spareBytes || !(isDue(candidate, state) || (joinsSmall && isSmall(candidate))))
+      continue;
+    tables.push(candidate.info);
+    movedBytes += bytes;
+  }
+  return { tables, movedBytes };
+}

@@ -1,0 +1,37 @@
+/**
+ * Reads the handles that stand in a table for separated values (assembly/handle.ts).
+ *
+ *     handle := valueLength:u24 fileNumber:u40
+ *
+ * Invariant: no record leaves the tree with a handle or with `FLAG_SEPARATED`.
+ */
+import { u32At } from '../../../foundation/byte_views.ts';
+import type { StoredRecord } from '../../../foundation/record.ts';
+
+/** The flag of a record whose value field is a handle. */
+export const FLAG_SEPARATED = 0x20;
+export const HANDLE_BYTES = 8;
+export const MAX_VALUE_FILE_NUMBER = 2 ** 40 - 1;
+
+export function isSeparated(record: StoredRecord): boolean {
+  return (record.flags & FLAG_SEPARATED) !== 0;
+}
+
+export function handleFile(bytes: Uint8Array, at = 0): number {
+  return bytes[at + 3]! + u32At(bytes, at + 4) * 0x100;
+}
+
+export function handleLength(bytes: Uint8Array, at = 0): number {
+  return u32At(bytes, at) & 0xffffff;
+}
+
+/** Returns the size of a record's key and value, wherever the value lies. */
+export function recordBytes(record: StoredRecord): number {
+  return record.key.length + (isSeparated(record) ? handleLength(record.value) : record.value.length);
+}
+
+/** Adds the length of the handle at `at` to the bytes that `references` holds for its file. */
+export function addReference(references: Map<number, number>, bytes: Uint8Array, at: number): void {
+  const fileNumber = handleFile(bytes, at);
+  references.set(fileNumber, (references.get(fileNumber) ?? 0) + handleLength(bytes, at));
+}
