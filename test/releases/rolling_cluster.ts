@@ -21,11 +21,14 @@ export interface RollingMember {
 
 export class RollingCluster {
   readonly members: RollingMember[] = [];
-  readonly admin: AdminClient;
+  admin: AdminClient;
+  /** Further arguments for the members that start from now on. */
+  args: readonly string[];
   readonly #initialMembers: string;
 
-  private constructor(members: RollingMember[]) {
+  private constructor(members: RollingMember[], args: readonly string[]) {
     this.members = members;
+    this.args = args;
     this.admin = connectAdmin({ endpoints: this.endpoints, ports: realPorts() });
     this.#initialMembers = members
       .map(({ id, peerPort, endpoint }) => `${id}=127.0.0.1:${peerPort}/${endpoint}`)
@@ -33,11 +36,11 @@ export class RollingCluster {
   }
 
   /** @param main the program's entry point, or undefined for the current build */
-  static async start(count: number, main: string | undefined): Promise<RollingCluster> {
+  static async start(count: number, main: string | undefined, args: string[] = []): Promise<RollingCluster> {
     const directory = temporaryDirectory();
     const members: RollingMember[] = [];
     for (let id = 1; id <= count; id++) members.push(await allocateMember(directory, id));
-    const cluster = new RollingCluster(members);
+    const cluster = new RollingCluster(members, args);
     await Promise.all(members.map((member) => cluster.startMember(member, main)));
     await cluster.waitForCatchUp();
     return cluster;
@@ -47,12 +50,18 @@ export class RollingCluster {
     return this.members.map(({ endpoint }) => endpoint);
   }
 
+  /** Makes `admin` log in. */
+  async logIn(login: { user: string; password: string }): Promise<void> {
+    await this.admin.close();
+    this.admin = connectAdmin({ endpoints: this.endpoints, ports: realPorts(), ...login });
+  }
+
   member(id: number): RollingMember {
     return this.members.find((member) => member.id === id)!;
   }
 
   async startMember(member: RollingMember, main: string | undefined): Promise<void> {
-    const args = ['--id', String(member.id), '--cluster', this.#initialMembers];
+    const args = ['--id', String(member.id), '--cluster', this.#initialMembers, ...this.args];
     member.node = await serve({ ...member, args, main });
   }
 

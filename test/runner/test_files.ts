@@ -47,6 +47,7 @@ export const LONG_FILES: readonly string[] = [
   'api/etcd/long_ranges.slow.test.js',
   'node/slow_disk.slow.test.js',
   'releases/rolling.slow.test.js',
+  'releases/rolling_tokens.slow.test.js',
   'server/memory_limit.slow.test.js',
 ];
 
