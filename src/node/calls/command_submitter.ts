@@ -4,7 +4,9 @@
  *
  * A follower forwards the command to the leader. The leader never forwards it again.
  *
- * Invariant: when a call returns a promise, the caller leaves the command's bytes unchanged.
+ * Invariants:
+ * - When a call returns a promise, the caller leaves the command's bytes unchanged.
+ * - While a write waits for the feature level, for disk space or for its preflight, later ones queue behind it.
  */
 
 import { KvError, messageOf } from '../../foundation/errors.ts';
@@ -27,6 +29,7 @@ import type { AuthGate } from './auth/auth_gate.ts';
 import { authorizeWrite } from './auth/auth_gate.ts';
 import type { FeatureGate } from './feature_gate.ts';
 import type { Forwarding } from './forwarding.ts';
+import { OrderedQueue } from './ordered_queue.ts';
 import { Preflight } from './preflight.ts';
 import { SessionEviction } from './session_eviction.ts';
 
@@ -60,11 +63,9 @@ export class CommandSubmitter {
   readonly #maxItems: number;
   readonly #preflight: Preflight<Submission>;
   readonly #eviction: SessionEviction;
-  /** Settles when the last write that waits for its preflight reads may be proposed. */
-  #lastPreflight: Promise<unknown> | undefined;
-  /** Settles when the last write that waits for the feature level has been passed on. */
-  #lastGated: Promise<unknown> | undefined;
-  /** Size of the writes that wait for disk space. */
+  readonly #levelQueue = new OrderedQueue();
+  readonly #spaceQueue = new OrderedQueue();
+  readonly #preflightQueue = new OrderedQueue();
   #awaitingSpaceBytes = 0;
 
   constructor(replicator: Replicator, options: CommandSubmitterOptions) {
@@ -77,7 +78,7 @@ export class CommandSubmitter {
 
   /** Whether a write waits for its preflight. */
   get isPreflighting(): boolean {
-    return this.#lastPreflight !== undefined;
+    return this.#preflightQueue.tail !== undefined;
   }
 
   /** Submits a client's command. `decoded`, if given, is the result of `decodeCommand(bytes)`. */
@@ -88,30 +89,25 @@ export class CommandSubmitter {
       checkClientCommand(command, this.#replicator.config.limits, bytes.length);
       if (command.type === 'import') return this.#submitImport(submission, command);
       const needsLevel = usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
-      if (needsLevel || this.#lastGated !== undefined) return this.#submitGated(submission, needsLevel);
-      return hasFingerprint(command)
-        ? this.#submitFingerprinted(submission, command)
-        : this.#authorize(submission);
+      if (needsLevel || this.#levelQueue.tail !== undefined) return this.#submitGated(submission, needsLevel);
+      return this.#submitUngated(submission);
     } catch (error) {
       return Promise.reject(error);
     }
   }
 
-  /** Waits for the feature level, and for earlier writes that do, which keeps the order of the calls. */
   #submitGated(original: Submission, needsLevel: boolean): Promise<CommandResult> {
     this.#fixDeadline(original);
-    // Decoded anew, because `decoded` may refer to the caller's buffers.
-    const submission = { ...original, decoded: decodeCommand(original.bytes) };
-    const turn = Promise.allSettled([needsLevel && this.#requireAtomicWrites(submission), this.#lastGated]);
-    this.#lastGated = turn;
-    return turn.then(([own]) => {
-      if (this.#lastGated === turn) this.#lastGated = undefined;
-      if (own.status === 'rejected') throw own.reason;
-      const { decoded } = submission;
-      return hasFingerprint(decoded)
-        ? this.#submitFingerprinted(submission, decoded)
-        : this.#authorize(submission);
-    });
+    const submission = withBytes(original, original.bytes);
+    const level = needsLevel ? this.#requireAtomicWrites(submission) : undefined;
+    return this.#levelQueue.add(level, () => this.#submitUngated(submission));
+  }
+
+  #submitUngated(submission: Submission): MaybePromise<CommandResult> {
+    const { decoded } = submission;
+    return hasFingerprint(decoded)
+      ? this.#submitFingerprinted(submission, decoded)
+      : this.#authorize(submission);
   }
 
   /** @throws KvError UNSUPPORTED until the upgrade is finished; PERMISSION_DENIED, NO_LEADER */
@@ -258,19 +254,20 @@ export class CommandSubmitter {
         'the disk is full, and the write timed out while the store was freeing space; try again',
       );
     this.#awaitingSpaceBytes += copy.length;
-    try {
-      await waiters.until(() => !this.#isReclaiming(), deadlineMs - SPACE_REPLY_MS, timeoutError);
-    } finally {
-      this.#awaitingSpaceBytes -= copy.length;
-    }
-    return this.#propose({ ...submission, bytes: copy, decoded: decodeCommand(copy) }, true);
+    const space = waiters
+      .until(() => !this.#isReclaiming(), deadlineMs - SPACE_REPLY_MS, timeoutError)
+      .finally(() => {
+        this.#awaitingSpaceBytes -= copy.length;
+      });
+    const result = this.#spaceQueue.add(space, () => this.#propose(withBytes(submission, copy), true));
+    // A timeout does not wait for its turn.
+    return (await Promise.all([result, space]))[0];
   }
 
   #propose(submission: Submission, hasWaitedForSpace = false): MaybePromise<CommandResult> {
     if (submission.shape?.hasLimitedGet) return this.#propose(withoutLimitedGets(submission));
-    // Deletes queue behind waiting writes, too, which keeps the order of the calls.
     const needsSpace =
-      this.#awaitingSpaceBytes > 0 || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
+      this.#spaceQueue.tail !== undefined || (this.#isReclaiming() && !cannotGrowStore(submission.decoded));
     if (needsSpace && !hasWaitedForSpace) return this.#proposeWithSpace(submission);
     const { raft, writer, engine, stateMachine, checkOpen } = this.#replicator;
     const { forwarding } = this.#options;
@@ -282,31 +279,29 @@ export class CommandSubmitter {
         'the disk is full: only reads, deletes and compaction are accepted until space is freed',
       );
     if (decoded.type !== 'write' || decoded.id.session !== 0) this.#eviction.makeRoomFor(decoded);
+    const earlier = this.#preflightQueue.tail;
     let reading: Promise<void> | undefined;
     if (submission.shape !== undefined || this.#options.expiry.backlog !== undefined)
-      reading = this.#preflight.check(submission, this.#lastPreflight);
+      reading = this.#preflight.check(submission, earlier);
     else if (this.#replicator.isSingleNode()) reading = engine.checkReadable(stateMachine.reads(decoded));
-    if (reading !== undefined || this.#lastPreflight !== undefined)
-      return this.#proposeAfter(reading, submission);
+    if (reading !== undefined || earlier !== undefined) return this.#proposeAfter(reading, submission);
     return writer.propose(bytes, deadlineMs, call, decoded);
   }
 
-  /**
-   * Waits for this write's preflight reads and those of earlier writes, which keeps the order of the calls.
-   */
   #proposeAfter(reading: Promise<void> | undefined, submission: Submission): Promise<CommandResult> {
     const { bytes, call } = submission;
     // The wait for a backlog is part of opening the store, and does not count against the write.
     if (this.#options.expiry.backlog === undefined) this.#fixDeadline(submission);
     const copy = new Uint8Array(bytes);
-    const turn = Promise.allSettled([reading, this.#lastPreflight]);
-    this.#lastPreflight = turn;
-    return turn.then(([own]) => {
-      if (this.#lastPreflight === turn) this.#lastPreflight = undefined;
-      if (own.status === 'rejected') throw own.reason;
-      return this.#replicator.readyLoop.propose(copy, this.#fixDeadline(submission), call);
-    });
+    return this.#preflightQueue.add(reading, () =>
+      this.#replicator.readyLoop.propose(copy, this.#fixDeadline(submission), call),
+    );
   }
+}
+
+/** Decodes the command anew, because `decoded` may refer to the caller's buffers. */
+function withBytes(submission: Submission, bytes: Uint8Array): Submission {
+  return { ...submission, bytes, decoded: decodeCommand(bytes) };
 }
 
 function hasFingerprint(command: Command): command is Extract<Command, { id: unknown }> {

@@ -149,14 +149,9 @@ export class Preflight<W extends PendingWrite> {
     return onRefusal;
   }
 
-  /** Resolves when this node has applied every write that was proposed before the call. */
   async #awaitEarlierWrites(deadlineMs: number): Promise<void> {
-    const { raft, applier, proposals, waiters, pendingInstall, checkOpen } = this.#replicator;
-    const until = (test: () => boolean): Promise<void> =>
-      waiters.until(() => raft.role !== 'leader' || test(), deadlineMs, timedOut);
-    await until(() => !proposals.queued);
-    const { lastIndex } = raft;
-    await until(() => applier.appliedIndex >= lastIndex && pendingInstall() === undefined);
+    const { raft, checkOpen } = this.#replicator;
+    await this.#replicator.awaitOwnLog(deadlineMs, timedOut, () => raft.role !== 'leader');
     checkOpen();
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
   }

@@ -331,15 +331,11 @@ export class Dispatcher {
 
   /** Waits until this node has applied all that it has logged. */
   async #settle(): Promise<void> {
-    const { raft, applier, proposals, waiters, pendingInstall, deadline, checkOpen } =
-      this.#options.replicator;
-    checkOpen();
-    if (this.#isSettled && pendingInstall() === undefined) return;
+    const { replicator } = this.#options;
+    replicator.checkOpen();
+    if (this.#isSettled && replicator.pendingInstall() === undefined) return;
     const timedOut = (): KvError => new KvError('TIMEOUT', 'the leader has not applied its log yet');
-    await waiters.until(() => this.isClosed || !proposals.queued, deadline(), timedOut);
-    const { lastIndex } = raft;
-    const isApplied = (): boolean => applier.appliedIndex >= lastIndex && pendingInstall() === undefined;
-    await waiters.until(() => this.isClosed || isApplied(), deadline(), timedOut);
+    await replicator.awaitOwnLog(replicator.deadline(), timedOut, () => this.isClosed);
     this.#isSettled = true;
   }
 }

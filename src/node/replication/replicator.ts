@@ -189,6 +189,14 @@ export class Replicator {
     );
   }
 
+  /** Resolves when this node has applied every write that was proposed before the call, or `isPointless`. */
+  async awaitOwnLog(deadlineMs: number, timedOut: () => KvError, isPointless: () => boolean): Promise<void> {
+    await this.waiters.until(() => isPointless() || !this.proposals.queued, deadlineMs, timedOut);
+    const { lastIndex } = this.raft;
+    const isApplied = (): boolean => this.applier.appliedIndex >= lastIndex && !this.pendingInstall();
+    await this.waiters.until(() => isPointless() || isApplied(), deadlineMs, timedOut);
+  }
+
   status(): NodeStatus {
     return this.health.status(this.applier.appliedIndex);
   }
