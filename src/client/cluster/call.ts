@@ -73,6 +73,8 @@ export interface Route {
 /** The owner's view of a call, independent of its result type. */
 export interface PendingCall extends RetryState {
   readonly request: Omit<CallRequest<unknown>, 'read' | 'refusal'>;
+  /** The call's place among the client's calls. */
+  readonly sequence: number;
   readonly deadlineMs: number;
   readonly settled: boolean;
   readonly route: Route | undefined;
@@ -104,6 +106,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   readonly changes: boolean;
   readonly deadlineMs: number;
   readonly trace: TraceContext | undefined;
+  sequence = 0;
   route: Route | undefined;
   attemptDeadlineMs = 0;
   settled = false;

@@ -6,6 +6,7 @@
  * - `maybeApplied` is set if an attempt had an unknown outcome that no later attempt resolved.
  * - Non-idempotent calls are retried only if they were definitely rejected.
  * - Calls and bytes in flight are bounded. Further calls queue up to `MAX_WAITING`, then fail as OVERLOADED.
+ * - Queued calls are sent in call order, except that one in its backoff may be overtaken (`keepsWriteOrder`).
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -74,6 +75,11 @@ export interface ClusterClientOptions extends LoginOptions {
   readonly name?: string | undefined;
   /** How many bytes of watch events a node may send ahead of the consumer. */
   readonly watchWindowBytes?: number | undefined;
+  /**
+   * Holds a write back while an earlier one waits for its retry, or for the answer of a node that is closing.
+   * REQUIRES: there is one endpoint. In a cluster, one stuck node would hold back the writes to all others.
+   */
+  readonly keepsWriteOrder?: boolean | undefined;
 }
 
 export class ClusterClient implements CallOwner {
@@ -85,10 +91,16 @@ export class ClusterClient implements CallOwner {
   onSweep: ((nowMs: number) => void) | undefined;
   private readonly credentials: ClientCredentials | undefined;
   private readonly sweeper: TimerHandle;
-  /** Calls waiting for a connection, for capacity or for their backoff, oldest first. */
+  /** Calls waiting for a connection, for capacity or for their backoff. */
   private waiting: PendingCall[] = [];
   private waitingBytes = 0;
   private inFlightBytes = 0;
+  private lastSequence = 0;
+  private readonly keepsWriteOrder: boolean;
+  /** These three count only writes that keep their order. All that are in flight share one connection. */
+  private hasWaitingWrite = false;
+  private writesInFlight = 0;
+  private writeConnection: TcpConnection | undefined;
   private readonly streamWaiters = new Set<() => void>();
   private refreshing = false;
   private refreshWanted = true;
@@ -111,6 +123,7 @@ export class ClusterClient implements CallOwner {
     const background = options.background ?? options.ports;
     this.keepsAlive = background !== options.ports;
     this.onClose = options.onClose;
+    this.keepsWriteOrder = options.keepsWriteOrder === true;
     this.timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     this.watchWindowBytes = options.watchWindowBytes ?? WATCH_WINDOW_BYTES;
     const connectTimeoutMs = this.timeoutMs;
@@ -143,12 +156,15 @@ export class ClusterClient implements CallOwner {
       const nowMs = this.ports.clock.monotonicMs();
       const deadlineMs = nowMs + (options.timeoutMs ?? this.timeoutMs);
       const call = new Call(request, this, resolve, reject, deadlineMs, options.trace);
+      call.sequence = ++this.lastSequence;
       call.route = route;
       if (route !== undefined) route.call = call;
       this.begin();
       if (options.signal !== undefined) call.watchSignal(options.signal);
-      if (!this.blocked && this.trySend(call, nowMs)) return;
-      this.blocked = true;
+      if (!this.isHeld(call)) {
+        if (!this.blocked && this.trySend(call, nowMs)) return;
+        this.blocked = true;
+      }
       this.enqueue(call);
     });
   }
@@ -223,7 +239,7 @@ export class ClusterClient implements CallOwner {
 
   /** Retries or fails a call after a failed attempt. */
   attemptFailed(call: PendingCall, error: KvError, connection: TcpConnection): void {
-    this.inFlightBytes -= call.request.sizeBytes;
+    this.endAttempt(call);
     if (error.maybeApplied) call.outcomeUnknown = true;
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
@@ -296,13 +312,28 @@ export class ClusterClient implements CallOwner {
   }
 
   answered(call: PendingCall): void {
-    this.inFlightBytes -= call.request.sizeBytes;
+    this.endAttempt(call);
   }
 
   /** Called when the caller cancels a call that is in flight. */
   abandoned(call: PendingCall, connection: TcpConnection, requestId: number): void {
-    this.inFlightBytes -= call.request.sizeBytes;
+    this.endAttempt(call);
     connection.forget(requestId);
+  }
+
+  private endAttempt(call: PendingCall): void {
+    this.inFlightBytes -= call.request.sizeBytes;
+    if (this.isOrdered(call)) this.writesInFlight--;
+  }
+
+  private isOrdered(call: PendingCall): boolean {
+    return this.keepsWriteOrder && call.request.opcode === OPCODE.WRITE;
+  }
+
+  /** Whether the call could overtake an earlier write if it were sent now. */
+  private isHeld(call: PendingCall): boolean {
+    if (!this.isOrdered(call)) return false;
+    return this.hasWaitingWrite || (this.writesInFlight > 0 && this.writeConnection?.usable === false);
   }
 
   private enqueue(call: PendingCall): void {
@@ -318,6 +349,7 @@ export class ClusterClient implements CallOwner {
     }
     this.waiting.push(call);
     this.waitingBytes += sizeBytes;
+    this.hasWaitingWrite ||= this.isOrdered(call);
   }
 
   /** Returns a connection for the next attempt, or undefined if none is available yet. */
@@ -335,6 +367,10 @@ export class ClusterClient implements CallOwner {
     const connection = route === undefined ? this.pick(preferLeader, call) : route.pick(call, nowMs);
     if (connection === undefined) return call.settled;
     this.inFlightBytes += sizeBytes;
+    if (this.isOrdered(call)) {
+      this.writesInFlight++;
+      this.writeConnection = connection;
+    }
     call.sendOn(connection, nowMs);
     return true;
   }
@@ -352,13 +388,16 @@ export class ClusterClient implements CallOwner {
     const { waiting } = this;
     this.waiting = [];
     this.waitingBytes = 0;
+    this.hasWaitingWrite = false;
+    // A failed attempt has queued its call behind those that were made meanwhile.
+    waiting.sort((a, b) => a.sequence - b.sequence);
     let blocked = false;
     const { isDifferentCluster } = this.endpoints;
     for (const call of waiting) {
       if (call.settled) continue;
       if (isDifferentCluster) call.fail(this.unreachableError());
       else if (nowMs >= call.deadlineMs) call.fail(this.deadlineError(call));
-      else if (blocked || mustWait(call, nowMs)) this.enqueue(call);
+      else if (blocked || mustWait(call, nowMs) || this.isHeld(call)) this.enqueue(call);
       else if (!this.trySend(call, nowMs)) {
         // Hold back later calls so that they do not overtake this one. The next response drains again.
         blocked = true;

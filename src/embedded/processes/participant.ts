@@ -77,8 +77,9 @@ export class Participant {
   }
 
   /** The options that lead a cluster client to the owner, whatever addresses the members have. */
-  readonly transport: { endpoints: string[]; addressOf: () => string; dial: Dial } = {
+  readonly transport: { endpoints: string[]; addressOf: () => string; dial: Dial; keepsWriteOrder: true } = {
     endpoints: [SOCKET_FILE],
+    keepsWriteOrder: true,
     addressOf: () => SOCKET_FILE,
     dial: () => {
       const { path } = this.#options;
