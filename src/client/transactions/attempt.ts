@@ -235,7 +235,7 @@ export class Attempt implements ReadSource, TransactionInternals {
       const records = merged.slice(0, limit);
       const isCut = merged.length > limit;
       const read = isCut ? upTo(rest, reverse, records.at(-1)) : covered;
-      // Nobody can change an empty range, and only root may compare one.
+      // Nobody can change an empty range, and below feature level 4 only root may compare one.
       if (compareKeys(read.start, read.end) < 0) this.#readRanges.push(read);
       if (records.length > 0 || !page.more)
         return { revision: page.revision, records, more: isCut || page.more };

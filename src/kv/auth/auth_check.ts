@@ -6,6 +6,8 @@
  * - A put that appends its revision needs them for every key that it could get.
  * - Attaching a key to a lease or revoking a lease needs write permission on all its keys, because ending the
  *   lease deletes them.
+ * - An empty range needs no permission if its transaction says so. Otherwise it is denied, as in the releases
+ *   that may have applied the same entry.
  * - Commands on users, roles or the whole store need the root role. A command authorized by an admin action
  *   is applied as an internal command instead (node/calls/auth/auth_gate.ts).
  *
@@ -14,6 +16,7 @@
  * - The result depends only on replicated state.
  */
 
+import { compareKeys } from '../../foundation/record.ts';
 import type { Compare, Operation, PlainCommand, Refusal, TxnBody, WriteId } from '../model/command.ts';
 import { keyWithRevision } from '../model/revision_keys.ts';
 import type { AuthTable, KeysOrRange, UserPermissions } from './auth.ts';
@@ -53,6 +56,21 @@ export function checkCommandAccess(
   return auth.sessionOwners.deniesAccess(user, sessionOf(command)) ? SESSION_NOT_OWNED : undefined;
 }
 
+/** Returns a copy with `allowsEmptyRanges` of a transaction that has any, or else the command itself. */
+export function allowingEmptyRanges(command: PlainCommand): PlainCommand {
+  return command.type === 'txn' && hasEmptyRange(command) ? { ...command, allowsEmptyRanges: true } : command;
+}
+
+function hasEmptyRange({ compares, success, failure }: TxnBody): boolean {
+  const isIn = (one: Operation): boolean =>
+    one.type === 'txn' ? hasEmptyRange(one) : 'end' in one && isEmptyRange(one.key, one.end);
+  return compares.some(({ key, end }) => isEmptyRange(key, end)) || success.some(isIn) || failure.some(isIn);
+}
+
+export function isEmptyRange(key: Uint8Array, end: Uint8Array | undefined): boolean {
+  return end !== undefined && compareKeys(key, end) >= 0;
+}
+
 /** Returns the command's session ID, or 0 if it has none. */
 function sessionOf(command: PlainCommand): number {
   if ('id' in command) return (command.id satisfies WriteId).session;
@@ -63,6 +81,7 @@ class CommandCheck {
   private readonly permissions: UserPermissions;
   private readonly leaseKeys: LeaseKeys;
   private checkedLeases: Set<bigint> | undefined;
+  private allowsEmptyRanges = false;
 
   constructor(permissions: UserPermissions, leaseKeys: LeaseKeys) {
     this.permissions = permissions;
@@ -75,6 +94,7 @@ class CommandCheck {
       case 'write':
         return this.operation(command.operation);
       case 'txn':
+        this.allowsEmptyRanges = command.allowsEmptyRanges === true;
         return this.txn(command);
       case 'openSession':
       case 'closeSession':
@@ -147,10 +167,12 @@ class CommandCheck {
   }
 
   private read(key: Uint8Array, end: Uint8Array | undefined): Refusal | undefined {
+    if (this.allowsEmptyRanges && isEmptyRange(key, end)) return undefined;
     return checkReadAccess(this.permissions, { key, end });
   }
 
   private write(key: Uint8Array, end: Uint8Array | undefined): Refusal | undefined {
+    if (this.allowsEmptyRanges && isEmptyRange(key, end)) return undefined;
     if (end === undefined) return this.permissions.write.coversKey(key) ? undefined : DENIED;
     return this.permissions.write.coversRange(key, end) ? undefined : DENIED;
   }

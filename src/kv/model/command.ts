@@ -150,6 +150,8 @@ export interface TxnCommand extends TxnBody {
   readonly id: WriteId;
   /** Passes quotas and a full disk. Only a leader logs it, to move the jobs that a queue already has. */
   readonly isExempt?: true;
+  /** Its empty ranges need no permission. Only a node sets it, and never with `isExempt`. */
+  readonly allowsEmptyRanges?: true | undefined;
 }
 /** One operation outside of a transaction: the common case. */
 export interface WriteCommand {

@@ -13,6 +13,7 @@ import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { type CommandShape, shapeOf, withWholeGets } from '../../kv/account.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
+import { allowingEmptyRanges } from '../../kv/auth/auth_check.ts';
 import type { Command, CommandResult, PlainCommand, TxnCommand, TxnOp } from '../../kv/model/command.ts';
 import type { ImportCommand } from '../../kv/model/import_types.ts';
 import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';
@@ -88,7 +89,8 @@ export class CommandSubmitter {
       const command = submission.decoded;
       checkClientCommand(command, this.#replicator.config.limits, bytes.length);
       if (command.type === 'import') return this.#submitImport(submission, command);
-      const needsLevel = usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
+      const needsLevel =
+        this.#lacksAtomicWrites(command) || (command.type === 'txn' && this.#lacksEmptyRanges(submission));
       if (needsLevel || this.#levelQueue.tail !== undefined) return this.#submitGated(submission, needsLevel);
       return this.#submitUngated(submission);
     } catch (error) {
@@ -96,10 +98,28 @@ export class CommandSubmitter {
     }
   }
 
+  #lacksAtomicWrites(command: Command): boolean {
+    return usesAtomicWrites(command) && !this.#options.features.isKnownActive('atomicWrites');
+  }
+
+  #lacksEmptyRanges(submission: Submission): boolean {
+    return (
+      !this.#options.features.isKnownActive('emptyRanges') && this.#withEmptyRanges(submission) !== undefined
+    );
+  }
+
+  /** Returns the command with `allowsEmptyRanges`, or undefined if its caller does not need that. */
+  #withEmptyRanges({ decoded, call }: Submission): PlainCommand | undefined {
+    const { gate } = this.#options;
+    if (decoded.type !== 'txn' || !gate.auth.enabled || gate.isRoot(call?.identity)) return undefined;
+    const allowing = allowingEmptyRanges(decoded);
+    return allowing === decoded ? undefined : allowing;
+  }
+
   #submitGated(original: Submission, needsLevel: boolean): Promise<CommandResult> {
     this.#fixDeadline(original);
     const submission = withBytes(original, original.bytes);
-    const level = needsLevel ? this.#requireAtomicWrites(submission) : undefined;
+    const level = needsLevel ? this.#awaitLevel(submission) : undefined;
     return this.#levelQueue.add(level, () => this.#submitUngated(submission));
   }
 
@@ -111,11 +131,15 @@ export class CommandSubmitter {
   }
 
   /** @throws KvError UNSUPPORTED until the upgrade is finished; PERMISSION_DENIED, NO_LEADER */
-  async #requireAtomicWrites({ decoded, call }: Submission): Promise<void> {
+  async #awaitLevel(submission: Submission): Promise<void> {
+    const { decoded, call } = submission;
     const { gate, features, barrier } = this.#options;
     // A caller who will be denied must not raise the feature level.
     if (gate.auth.enabled && decoded.type !== 'asUser')
-      await authorizeWrite(gate, barrier, decoded, call?.identity);
+      await authorizeWrite(gate, barrier, allowingEmptyRanges(decoded), call?.identity);
+    // Without the level, the transaction goes on unchanged and is denied.
+    if (this.#lacksEmptyRanges(submission)) await features.allows('emptyRanges');
+    if (!this.#lacksAtomicWrites(decoded)) return;
     // Earlier releases have `increment` too, so it must not end an upgraded node's way back: its callers fall
     // back on compare-and-set. In a cluster, `allows` also spares each refused write a query of all members.
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
@@ -220,9 +244,14 @@ export class CommandSubmitter {
 
   #authorize(submission: Submission): MaybePromise<CommandResult> {
     const { checkOpen } = this.#replicator;
-    const { gate, barrier } = this.#options;
+    const { gate, barrier, features } = this.#options;
     const { decoded } = submission;
     if (!gate.auth.enabled || decoded.type === 'asUser') return this.#propose(submission);
+    if (decoded.type === 'txn' && !decoded.allowsEmptyRanges && features.isKnownActive('emptyRanges')) {
+      const allowing = this.#withEmptyRanges(submission);
+      if (allowing)
+        return this.#authorize({ ...submission, decoded: allowing, bytes: encodeCommand(allowing) });
+    }
     checkOpen();
     this.#fixDeadline(submission);
     const author = authorizeWrite(gate, barrier, decoded, submission.call?.identity);

@@ -51,6 +51,7 @@ export const FEATURES = {
   levelMark: { since: 3, what: 'refusal of the data directory by earlier releases', isStored: true },
   exemptTxns: { since: 3, what: 'working off a queue at its quota or on a full disk', isStored: true },
   tokenRotation: { since: 4, what: 'replacing the token secret', isStored: true },
+  emptyRanges: { since: 4, what: "an empty range in a limited user's transaction", isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
 /** The lowest level at which every release that lacks the level refuses the directory (level_mark.ts). */

@@ -1,7 +1,7 @@
 /**
  * Wraps client commands with the caller's identity, and validates commands forwarded by other nodes.
  *
- * Invariant: only nodes create `asUser` and `authChange` commands. Clients cannot send them.
+ * Invariant: only nodes create `asUser` and `authChange` commands, and set `allowsEmptyRanges`.
  */
 
 import { REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
@@ -52,6 +52,7 @@ export function checkForwardedCommand(command: Command, limits: ClientCommandLim
     inner = command.command;
     innerBytes = Math.max(0, sizeBytes - AS_USER_BYTES - MAX_NAME_BYTES);
   }
+  if (inner.type === 'txn' && inner.allowsEmptyRanges) inner = { ...inner, allowsEmptyRanges: undefined };
   if (inner.type === 'authChange') checkAuthChange(inner.change, limits);
   else checkClientCommand(inner, limits, innerBytes);
 }

@@ -15,6 +15,7 @@
  *     kinds 14-16 alarms, quotas                                 (maintenance_codec.ts)
  *     kind 17    import                                          (import_codec.ts)
  *     kind 18    exempt txn    as kind 2
+ *     kind 19    txn with empty ranges, as kind 2
  *     id       := 0 | session:varint sequence:varint outstanding:varint     (operation_codec.ts)
  *     operation := number:u8 flags:u8 key ...                    (operation_codec.ts)
  *
@@ -75,6 +76,7 @@ const KIND_COMPACT = 6;
 export const KIND_AUTH_CHANGE = 12;
 export const KIND_AS_USER = 13;
 export const KIND_EXEMPT_TXN = 18;
+export const KIND_EMPTY_RANGES_TXN = 19;
 
 const SHORT_COPY_BYTES = 32;
 const putSlab = new Slab(REQUEST_SLAB_BYTES);
@@ -99,7 +101,9 @@ export function writeCommand(writer: ByteWriter, command: Command): void {
       writeOperation(writer, command.operation);
       break;
     case 'txn':
-      writer.u8(command.isExempt ? KIND_EXEMPT_TXN : KIND_TXN);
+      writer.u8(
+        command.isExempt ? KIND_EXEMPT_TXN : command.allowsEmptyRanges ? KIND_EMPTY_RANGES_TXN : KIND_TXN,
+      );
       writeWriteId(writer, command.id);
       writeTxnBody(writer, command);
       break;
@@ -193,6 +197,8 @@ function readBody(reader: ByteReader, kind: number): PlainCommand {
     }
     case KIND_EXEMPT_TXN:
       return { type: 'txn', id: readWriteId(reader), ...readTxnBody(reader), isExempt: true };
+    case KIND_EMPTY_RANGES_TXN:
+      return { type: 'txn', id: readWriteId(reader), ...readTxnBody(reader), allowsEmptyRanges: true };
     case KIND_OPEN_SESSION:
       return { type: 'openSession' };
     case KIND_CLOSE_SESSION:
@@ -351,7 +357,7 @@ export function checkClientCommand(command: Command, limits: ClientCommandLimits
       checkOperation(command.operation, limits);
       return;
     case 'txn':
-      if (command.isExempt)
+      if (command.isExempt || command.allowsEmptyRanges)
         throw new KvError('INVALID_ARGUMENT', 'clients are not allowed to send exempt transactions');
       checkSessionWindow(command.id, limits);
       checkTxn(command, limits, { operations: limits.maxTxnOperations }, limits.maxTxnDepth);

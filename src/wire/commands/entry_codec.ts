@@ -26,6 +26,7 @@ import {
   COMMAND_VERSION,
   KIND_AS_USER,
   KIND_AUTH_CHANGE,
+  KIND_EMPTY_RANGES_TXN,
   KIND_EXEMPT_TXN,
   KIND_EXPIRE,
   KIND_OPEN_SESSION,
@@ -290,6 +291,7 @@ export function dependsOnLimits(command: Uint8Array): boolean {
       return !isPlainWrite(command, at + 1);
     case KIND_TXN:
     case KIND_EXEMPT_TXN:
+    case KIND_EMPTY_RANGES_TXN:
     case KIND_OPEN_SESSION:
     case KIND_LEASE_GRANT:
     case KIND_AUTH_CHANGE:

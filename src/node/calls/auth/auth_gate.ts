@@ -7,9 +7,14 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
-import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
+import type { MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable, UserPermissions } from '../../../kv/auth/auth.ts';
-import { checkCommandAccess, checkReadAccess } from '../../../kv/auth/auth_check.ts';
+import {
+  allowingEmptyRanges,
+  checkCommandAccess,
+  checkReadAccess,
+  isEmptyRange,
+} from '../../../kv/auth/auth_check.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
 import type { PlainCommand, Refusal } from '../../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
@@ -75,7 +80,7 @@ export class AuthGate {
   checkKeys(identity: Identity | undefined, key: Uint8Array, end: Uint8Array | undefined): void {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
-    if (user === '' || (end !== undefined && compareKeys(key, end) >= 0)) return;
+    if (user === '' || isEmptyRange(key, end)) return;
     throwIfRefused(checkReadAccess(this.auth.permissionsOf(user), { key, end }));
   }
 
@@ -95,7 +100,7 @@ export class AuthGate {
     if (user === '') return true;
     const refusal =
       'type' in access
-        ? checkCommandAccess(this.auth, user, access, noKeys)
+        ? checkCommandAccess(this.auth, user, allowingEmptyRanges(access), noKeys)
         : checkReadAccess(this.auth.permissionsOf(user), access);
     return refusal === undefined;
   };
