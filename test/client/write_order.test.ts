@@ -15,7 +15,7 @@ import { sleep, until } from '../waiting.ts';
 
 useVirtualTime();
 
-/** A connection to a node that greets, and answers nothing else by itself. A write is one byte, its number. */
+/** A connection to a node that answers only HELLO by itself. A write is one byte, its number. */
 class ScriptedStream extends StreamEvents implements ByteStream {
   readonly writableLength = 0;
   destroyed = false;

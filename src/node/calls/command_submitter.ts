@@ -6,7 +6,7 @@
  *
  * Invariants:
  * - When a call returns a promise, the caller leaves the command's bytes unchanged.
- * - While a write waits for the feature level, for disk space or for its preflight, later ones queue behind it.
+ * - While a write waits for the feature level, disk space or its preflight, later ones queue behind it.
  */
 
 import { KvError, messageOf } from '../../foundation/errors.ts';

@@ -5,7 +5,7 @@ export class OrderedQueue {
   /** Resolves when the last entry leaves. Undefined while the queue is empty. */
   tail: Promise<unknown> | undefined;
 
-  /** Calls `next` once `wait` has resolved and the earlier entries have left. Fails in turn if `wait` does. */
+  /** Calls `next` once `wait` has resolved and the earlier entries have left. A failure waits, too. */
   add<T>(wait: Promise<void> | undefined, next: () => MaybePromise<T>): Promise<T> {
     const turn = Promise.allSettled([wait, this.tail]);
     this.tail = turn;
