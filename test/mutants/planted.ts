@@ -42,6 +42,9 @@ export const SEEDS = 100;
 /** Default number of client calls per run. */
 export const OPS = 600;
 
+/** Every value is separated, and little history keeps it alive. */
+const SEPARATING = { storage: { minSeparatedBytes: 1 }, node: { historyRevisions: 20 } };
+
 const QUEUES_UNDER_WRONG_CLOCKS: RunSettings = {
   kinds: ['clockJump', 'pause'],
   parts: ['schedules'],
@@ -344,6 +347,47 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     by: ['directory after a crash'],
     settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'] },
     edits: [{ find: 'if (added.length > 0) {', replace: 'if (added.length < 0) {' }],
+  },
+  {
+    name: 'value-table-deleted-early',
+    what: 'A value table is deleted with its first garbage, although tables still refer to its other values.',
+    file: 'table_store.ts',
+    by: ['directory after a crash'],
+    settings: { kinds: ['crash', 'stop'], config: SEPARATING },
+    edits: [
+      {
+        find: 'return new Set(levels.files().map((info) => info.fileNumber));',
+        replace:
+          'return new Set(levels.files().filter((info) => (levels.values.get(info.fileNumber)?.liveBytes ?? 0) === (info.valueBytes ?? 0)).map((info) => info.fileNumber));',
+      },
+    ],
+  },
+  {
+    name: 'manifest-before-value-sync',
+    what: 'A value table is not synced before a manifest names it: after a power loss its values are gone.',
+    file: 'table_writer.ts',
+    by: ['directory after a crash'],
+    settings: { kinds: ['powerCutAt', 'crash', 'powerCutAfter'], config: SEPARATING },
+    edits: [
+      {
+        find: 'await this.#file.write(parts, offset); await this.#file.sync();',
+        replace:
+          'await this.#file.write(parts, offset); if (this.#options.bitsPerKey > 1) await this.#file.sync();',
+      },
+    ],
+  },
+  {
+    name: 'wrong-handle-after-rewrite',
+    what: 'The handles of values that a merge has moved name the table that they came from.',
+    file: 'table_output.ts',
+    by: ['directory after a crash'],
+    settings: { kinds: ['crash', 'stop'], config: SEPARATING },
+    edits: [
+      {
+        find: 'this.#builder.setValueFile(this.#valueFile);',
+        replace: 'this.#builder.setValueFile(this.#job.collected?.[0]?.fileNumber ?? this.#valueFile);',
+      },
+    ],
   },
   {
     name: 'segment-without-directory-sync',

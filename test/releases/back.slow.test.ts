@@ -13,7 +13,8 @@ import { connect, open, richCodec, type Store } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { killAll, serve, temporaryDirectory } from '../end_to_end/processes.ts';
+import { readManifest } from '../../src/storage/tables/format/manifest.ts';
+import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { codeOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
@@ -63,6 +64,49 @@ test('a store that uses no new feature opens in each earlier release, and again 
   }
   await store.close();
   assert.is(await storedLevel(path), 0);
+});
+
+const LARGE = 'x'.repeat(2_000);
+
+/** Writes and flushes large values. Returns whether the tree has separated any. */
+async function separates(store: Store, path: string): Promise<boolean> {
+  const { revision } = await store.put('large', LARGE);
+  await store.maintenance.compact(revision, { physical: true });
+  await store.close();
+  return (await readManifest(new NodeDisk(), `${path}/tree`))!.levels.values.size > 0;
+}
+
+test('an upgraded store separates large values only when its upgrade is finished', async () => {
+  const earlier = await importLibrary(unpackProgram('0.4.0').index);
+  const path = temporaryDirectory();
+  const first = await earlier.open({ path });
+  await first.put('small', 'x');
+  await first.close();
+  assert.is(await separates(await open({ path }), path), false);
+  const again = await earlier.open({ path });
+  assert.is((await again.get('large'))?.length, LARGE.length);
+  await again.close();
+  assert.match(
+    (await kvorum(['upgrade', 'status', '--data', path])).stdout,
+    'not enabled yet: storing large',
+  );
+  assert.is((await kvorum(['upgrade', 'finish', '--data', path])).status, 0);
+  assert.is(await separates(await open({ path }), path), true);
+  assert.is(await codeOf(earlier.open({ path })), 'UNSUPPORTED_VERSION');
+});
+
+test('a new store separates large values at once, unless its upgrades are finished by hand', async () => {
+  const [path, manual] = [temporaryDirectory(), temporaryDirectory()];
+  assert.is(await separates(await open({ path }), path), true);
+  assert.is(await storedLevel(path), 0);
+  for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
+    const earlier = await importLibrary(unpackProgram(release).index);
+    assert.is(await codeOf(earlier.open({ path })), 'UNSUPPORTED_VERSION', release);
+  }
+  await using store = await open({ path });
+  assert.is((await store.get('large'))?.length, LARGE.length);
+  const config = { upgrade: { finish: 'manual' } } as const;
+  assert.is(await separates(await open({ path: manual, config }), manual), false);
 });
 
 for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {

@@ -42,13 +42,13 @@ const LATER_FORMAT_EDITS: Record<string, (disk: MemoryDisk, path: string) => Pro
   'node.json': (disk, path) => bumpJsonVersion(disk, path, 'node.json'),
   manifest: (disk, path) =>
     editFile(disk, `${path}/tree/MANIFEST`, (view) => {
-      view.setUint16(8, 2, true);
+      view.setUint16(8, 3, true);
       view.setUint8(view.byteLength - 1, view.getUint8(view.byteLength - 1) ^ 1);
     }),
   table: async (disk, path) =>
     editFile(disk, await firstFileIn(disk, `${path}/tree/tables`), (view) => {
       const footer = view.byteLength - 64;
-      view.setUint16(footer + 36, 2, true);
+      view.setUint16(footer + 36, 3, true);
       view.setUint8(footer + 52, view.getUint8(footer + 52) ^ 1);
     }),
 };

@@ -79,7 +79,9 @@ export class FeatureGate {
     };
     this.#releases = new MemberReleases({ own: this.#own, raft: replicator.raft, rpc });
     const isNew = this.#own.firstLevel >= FEATURES.separatedValues.since;
-    if (isNew && replicator.config.upgrade.finish !== 'manual') this.#separateValues();
+    // At startup, the mark is only as high as the level in the log or the tree.
+    const isMarked = replicator.storage.levelMark.level >= FEATURES.separatedValues.since;
+    if (isMarked || (isNew && replicator.config.upgrade.finish !== 'manual')) this.#separateValues();
   }
 
   /** Returns true if this node has seen that the feature may be used. False only means: ask. */

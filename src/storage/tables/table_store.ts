@@ -110,8 +110,7 @@ export class TableStore {
       cacheMayGrow: options.cacheMayGrow,
     });
     try {
-      await openAll(set, directory, manifest.levels.files());
-      publish(set, manifest.levels);
+      await openLevels(set, directory, manifest.levels);
     } catch (error) {
       await set.close();
       throw error;
@@ -321,8 +320,9 @@ async function createManifest(disk: Disk, path: string): Promise<Manifest> {
   return manifest;
 }
 
-async function openAll(set: TableSet, directory: string, tables: readonly TableInfo[]): Promise<void> {
-  const waiting = tables.values();
+/** Opens all files of `levels` and publishes them. */
+export async function openLevels(set: TableSet, directory: string, levels: Levels): Promise<void> {
+  const waiting = levels.files().values();
   const openRemaining = async (): Promise<void> => {
     for (const info of waiting) {
       try {
@@ -334,6 +334,7 @@ async function openAll(set: TableSet, directory: string, tables: readonly TableI
   };
   const results = await Promise.allSettled(Array.from({ length: OPEN_CONCURRENCY }, openRemaining));
   for (const result of results) if (result.status === 'rejected') throw result.reason;
+  publish(set, levels);
 }
 
 /** Converts NOT_FOUND for a table listed in the manifest to CORRUPT. */

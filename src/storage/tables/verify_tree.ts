@@ -12,9 +12,15 @@ import { KvError } from '../../foundation/errors.ts';
 import type { AppliedState, KeyRange } from '../../foundation/record.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
 import { parseTableName, tablePath } from './format/format.ts';
+import type { Levels } from './format/levels.ts';
 import { MANIFEST_NAME, MANIFEST_TEMPORARY_NAME, type Manifest, readManifest } from './format/manifest.ts';
-import { TABLES_DIRECTORY } from './table_store.ts';
+import { TableSet } from './lookup/table_set.ts';
+import { RunPins } from './merge/open_scan.ts';
+import { TablesSnapshot } from './merge/tables_snapshot.ts';
+import { openLevels, TABLES_DIRECTORY } from './table_store.ts';
 import { type VerifyOptions, verifyTable } from './verify_table.ts';
+
+const PAGE_BYTES = 4 * 1024 * 1024;
 
 interface TreeFinding {
   readonly file: string;
@@ -57,6 +63,8 @@ export async function verifyTree(
     referenced.add(info.fileNumber);
     damages.push(...(await verifyTable(disk, tablePath(directory, info.fileNumber), info, options)));
   }
+  if (manifest !== undefined && manifest.levels.values.size > 0 && damages.length === 0)
+    damages.push(...(await followHandles(disk, directory, manifest.levels, options)));
   progress(tables.length, tables.length);
   if (manifest !== undefined) {
     for (const name of tableNames) {
@@ -69,6 +77,35 @@ export async function verifyTree(
     if (name !== MANIFEST_NAME && name !== TABLES_DIRECTORY)
       notes.push(strayFileNote(`${path}/${name}`, name === MANIFEST_TEMPORARY_NAME));
   return { files: names.length + tableNames.length, damages, notes, applied: manifest?.applied };
+}
+
+/** Reads every version with its value. Returns the first handle that leads nowhere. */
+async function followHandles(
+  disk: Disk,
+  directory: string,
+  levels: Levels,
+  { pace }: VerifyOptions,
+): Promise<TreeFinding[]> {
+  // With a clock that stands still, reads are never taken for slow.
+  const set = TableSet.create({ disk, directory, ports: { clock: { monotonicMs: () => 0 } }, cacheBytes: 0 });
+  let snapshot: TablesSnapshot | undefined;
+  try {
+    await openLevels(set, directory, levels);
+    snapshot = new TablesSnapshot({
+      pinned: new RunPins(set).pinRuns(),
+      applied: { index: 0, term: 0, state: new Uint8Array(0) },
+      compactRevision: 0,
+      readValues: (records) => set.readValues(records, { isSync: false, caches: false }),
+    });
+    while ((await snapshot.next(PAGE_BYTES)).length > 0) await pace?.step(PAGE_BYTES);
+    return [];
+  } catch (error) {
+    const file = error instanceof KvError ? String(error.details['file']) : directory;
+    return [{ file, ...problemOf(error) }];
+  } finally {
+    snapshot?.release();
+    await set.close();
+  }
 }
 
 function strayFileNote(file: string, isTreeFile: boolean): TreeFinding {

@@ -192,7 +192,8 @@ test('rejects invalid manifest fields despite a valid checksum', () => {
     ['revisions', (view) => view.setUint32(firstTable + 48, 1001, true), /out of range/],
     ['keys', (view) => view.setUint32(firstTable + 72, 101, true), /out of range/],
     ['tombstones', (view) => view.setUint32(firstTable + 80, 101, true), /out of range/],
-    ['reserved', (view) => view.setUint32(firstTable + 100, 1, true), /reserved/],
+    ['value bytes', (view) => view.setUint32(firstTable + 100, 1, true), /out of range/],
+    ['references', (view) => view.setUint32(firstTable + 104, 1_000, true), /out of range/],
     ['key order', (_, bytes) => bytes.set(bytesOf('z'), firstTable + 112), /greater than its largest key/],
   ];
   for (const [what, change, problem] of wrong)
@@ -212,16 +213,16 @@ test('distinguishes a manifest of a later release from a corrupt one', () => {
     }
     return 'read';
   };
-  assert.is(codeOf(forgeManifest((view) => view.setUint16(8, 2, true))), 'UNSUPPORTED_VERSION');
+  assert.is(codeOf(forgeManifest((view) => view.setUint16(8, 3, true))), 'UNSUPPORTED_VERSION');
   assert.is(codeOf(forgeManifest((view) => view.setUint16(8, 0, true))), 'CORRUPT');
-  const elsewhere = forgeManifest((view) => view.setUint16(8, 2, true));
+  const elsewhere = forgeManifest((view) => view.setUint16(8, 3, true));
   elsewhere[elsewhere.length - 1]! ^= 1;
   assert.is(codeOf(elsewhere), 'UNSUPPORTED_VERSION', 'its checksum may lie elsewhere');
   const overwritten = forgeManifest((view) => view.setUint16(8, 22_017, true));
   overwritten[40]! ^= 1;
   assert.is(codeOf(overwritten), 'CORRUPT', 'no release is that far ahead');
   const flipped = forgeManifest(() => undefined);
-  flipped[8]! ^= 3;
+  flipped[8]! ^= 2;
   assert.is(codeOf(flipped), 'CORRUPT', 'all but the version is that of today');
 });
 

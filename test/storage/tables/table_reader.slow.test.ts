@@ -51,6 +51,7 @@ async function withTree(
     ports: realPorts(),
     settings: { ...SMALL_SETTINGS, ...settings },
   });
+  if ('minSeparatedBytes' in settings) tree.separateValues();
   const random = seeded(7);
   let revision = 0;
   const flush = async (count: number): Promise<number> => {
@@ -88,7 +89,13 @@ function assertSameAsTree(tree: TablesTree, reader: TableReader, newest: number)
   }
 }
 
-for (const settings of [{}, { blockCacheBytes: 0 }, { compression: 'lz4', blockCacheBytes: 0 }] as const) {
+for (const settings of [
+  {},
+  { blockCacheBytes: 0 },
+  { compression: 'lz4', blockCacheBytes: 0 },
+  { minSeparatedBytes: 100 },
+  { minSeparatedBytes: 1, compression: 'lz4', blockCacheBytes: 0 },
+] as const) {
   test(`a reader thread matches the LSM tree across flushes and compactions (${JSON.stringify(settings)})`, () =>
     withTree(settings, async ({ tree, flush }) => {
       const place = tree.forReaders.addReader();

@@ -8,7 +8,7 @@ import { test } from '../../suite.ts';
 import { checkCrashPoint, recordCrashPoints, spreadOrder } from './crash_harness.ts';
 import { Workload } from './crash_workload.ts';
 import { runSeed } from './metamorphic_run.ts';
-import { TABLES_TREE } from './tables_subject.ts';
+import { SEPARATING_TREE, TABLES_TREE } from './tables_subject.ts';
 import type { TreeOptions, TreeSubject } from './tree_subject.ts';
 
 const KIB = 1024;
@@ -17,11 +17,11 @@ const SEEDS = 2;
 const CRASH_SAMPLES = 15;
 
 /** The disk always reports just enough free space for one flush and two tables. */
-const LOW_SPACE_TREE: TreeSubject = {
-  ...TABLES_TREE,
-  name: 'tables tree with little room',
+const withLowSpace = (subject: TreeSubject): TreeSubject => ({
+  ...subject,
+  name: `${subject.name} with little room`,
   randomOptions: (random): TreeOptions => ({
-    ...TABLES_TREE.randomOptions(random),
+    ...subject.randomOptions(random),
     tableSizeBytes: TABLE_BYTES,
   }),
   open: (disk, path, ports, options) => {
@@ -32,13 +32,19 @@ const LOW_SPACE_TREE: TreeSubject = {
         return typeof own === 'function' ? own.bind(target) : own;
       },
     });
-    return TABLES_TREE.open(port, path, ports, options);
+    return subject.open(port, path, ports, options);
   },
-};
+});
+const LOW_SPACE_TREE = withLowSpace(TABLES_TREE);
 
 test('the LSM tree matches a model under random operations when disk space is low', async () => {
   for (let seed = 1; seed <= SEEDS; seed++)
-    await runSeed([LOW_SPACE_TREE], seed, { operations: 25, writes: 250, huge: false }, 2);
+    await runSeed(
+      [LOW_SPACE_TREE, withLowSpace(SEPARATING_TREE)],
+      seed,
+      { operations: 25, writes: 250, huge: false },
+      2,
+    );
 });
 
 test('loses no data when the power fails during a compaction split up by low disk space', async () => {

@@ -251,13 +251,13 @@ const MAX_PAUSE_MS = 1_000;
  * Invariant: while files are cold, slow synchronous reads take at most about 1 / `PAUSE_FACTOR` of the time.
  */
 export class ReadBudget {
-  readonly #clock: Clock;
+  readonly #clock: Pick<Clock, 'monotonicMs'>;
   /** History of recent reads, with the newest in the lowest bit. A 1 marks a slow read. */
   #history = INITIAL_HISTORY;
   #slowCount = COLD_THRESHOLD - 1;
   #coldUntilMs = 0;
 
-  constructor(clock: Clock) {
+  constructor(clock: Pick<Clock, 'monotonicMs'>) {
     this.#clock = clock;
   }
 

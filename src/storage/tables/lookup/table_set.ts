@@ -9,7 +9,7 @@
  */
 
 import { KvError } from '../../../foundation/errors.ts';
-import type { Ports } from '../../../foundation/ports.ts';
+import type { Clock } from '../../../foundation/ports.ts';
 import {
   compareKeys,
   type MaybePromise,
@@ -35,7 +35,7 @@ interface TableSetOptions {
   readonly disk: Disk;
   /** Directory of the table files. */
   readonly directory: string;
-  readonly ports: Ports;
+  readonly ports: { readonly clock: Pick<Clock, 'monotonicMs'> };
   /** Block cache capacity. 0 disables the cache. */
   readonly cacheBytes: number;
   readonly cacheMayGrow?: (() => boolean) | undefined;

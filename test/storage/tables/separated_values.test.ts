@@ -1,0 +1,286 @@
+/** Tests value tables: what is separated, what merges write, when garbage leaves the disk, and damage. */
+import * as assert from 'uvu/assert';
+import { KvError } from '../../../src/foundation/errors.ts';
+import { FLAG_TOMBSTONE, type ScanRequest, type StoredRecord } from '../../../src/foundation/record.ts';
+import { MemoryDisk } from '../../../src/storage/disk/memory_disk.ts';
+import { tablePath } from '../../../src/storage/tables/format/format.ts';
+import { Levels } from '../../../src/storage/tables/format/levels.ts';
+import { readManifest, replaceManifest } from '../../../src/storage/tables/format/manifest.ts';
+import type { TablesTree, TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
+import { verifyTree } from '../../../src/storage/tables/verify_tree.ts';
+import { seeded } from '../../seeded.ts';
+import { test } from '../../suite.ts';
+import { formatRecords, plainRecord } from '../record_model.ts';
+import { flushMemtable, keyOf, NEWEST, openTestTree, outcome, PATH, stateAt } from './tree_lab.ts';
+
+const KIB = 1024;
+const TABLES = `${PATH}/tables`;
+const SETTINGS = { tableSizeBytes: 64 * KIB, levelBaseBytes: 256 * KIB, blockSizeBytes: 4 * KIB, growth: 10 };
+const EVERYTHING: ScanRequest = {
+  start: new Uint8Array(0),
+  end: undefined,
+  revision: NEWEST,
+  reverse: false,
+  limit: 1_000_000,
+  maxBytes: NEWEST,
+  keysOnly: false,
+};
+
+/** A tree with the newest record of each key beside it. */
+class Lab {
+  readonly newest = new Map<number, StoredRecord>();
+  readonly disk = new MemoryDisk();
+  tree!: TablesTree;
+  revision = 0;
+
+  static async open(settings: Partial<TablesTreeSettings> = {}, separates = true): Promise<Lab> {
+    const lab = new Lab();
+    await lab.reopen(settings, separates);
+    return lab;
+  }
+
+  async reopen(settings: Partial<TablesTreeSettings> = {}, separates = true): Promise<void> {
+    await this.tree?.close();
+    this.tree = await openTestTree({ disk: this.disk, settings: { ...SETTINGS, ...settings } });
+    if (separates) this.tree.separateValues();
+  }
+
+  /** Flushes a put of each key, or a delete without `valueBytes`, and drops all history. */
+  async write(ids: readonly number[], valueBytes?: number): Promise<void> {
+    const list = ids.map((id) => {
+      const value = Buffer.alloc(valueBytes ?? 0, `${id}@${++this.revision};`);
+      const record = plainRecord(keyOf(id), this.revision, value);
+      if (valueBytes === undefined) this.newest.delete(id);
+      else this.newest.set(id, record);
+      return valueBytes === undefined ? { ...record, flags: FLAG_TOMBSTONE } : record;
+    });
+    await flushMemtable(this.tree, list, stateAt(this.revision), this.revision);
+    this.tree.compact(this.revision);
+    await this.tree.settled();
+  }
+
+  /** Loads the keys below `count` in random order, 60 to a flush. */
+  async load(count: number): Promise<void> {
+    const random = seeded(count);
+    const ids = range(count)
+      .map((id) => ({ id, place: random() }))
+      .sort((a, b) => a.place - b.place)
+      .map(({ id }) => id);
+    for (let at = 0; at < count; at += 60) await this.write(ids.slice(at, at + 60), KIB);
+  }
+
+  expected(): string[] {
+    return formatRecords([...this.newest].sort(([a], [b]) => a - b).map(([, record]) => record));
+  }
+
+  async assertContent(): Promise<void> {
+    assert.equal(formatRecords((await this.tree.scan(EVERYTHING)).records), this.expected());
+    for (const [id, record] of this.newest)
+      assert.equal(formatRecords([(await this.tree.get(keyOf(id), NEWEST))!]), formatRecords([record]));
+    assert.equal((await verifyTree(this.disk, PATH)).damages, []);
+  }
+
+  async levels(): Promise<Levels> {
+    return (await readManifest(this.disk, PATH))!.levels;
+  }
+
+  async formatVersions(): Promise<number[]> {
+    const [table] = (await this.levels()).all();
+    const bytes = await this.disk.readFile(tablePath(TABLES, table!.info.fileNumber));
+    return [(await this.disk.readFile(`${PATH}/MANIFEST`))[8]!, bytes[bytes.length - 64 + 36]!];
+  }
+
+  async overwrite(path: string, bytes: Uint8Array, offset = 0): Promise<void> {
+    const file = await this.disk.open(path, 'open');
+    await file.write([bytes], offset);
+    await file.close();
+  }
+}
+
+const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i);
+
+test('separates values from the threshold on, and writes the old format until there is one', async () => {
+  const lab = await Lab.open({ minSeparatedBytes: 100 });
+  await lab.write(range(20), 99);
+  assert.equal([lab.tree.tableStats().values.tables, await lab.formatVersions()], [0, [1, 1]]);
+  await lab.write(range(20, 100), 100);
+  assert.equal([lab.tree.tableStats().values.tables, await lab.formatVersions()], [1, [2, 2]]);
+  await lab.assertContent();
+  await lab.tree.close();
+});
+
+test('separates nothing until it is told to, and then converts old tables in merges', async () => {
+  const lab = await Lab.open({}, false);
+  await lab.load(600);
+  assert.equal([lab.tree.tableStats().values.tables, await lab.formatVersions()], [0, [1, 1]]);
+  lab.tree.separateValues();
+  for (let flush = 0; flush < 4; flush++) await lab.write([0, 599], KIB);
+  assert.ok(lab.tree.tableStats().values.sizeBytes > 600 * KIB);
+  await lab.assertContent();
+  // Without the setting, it still reads them.
+  await lab.reopen({}, false);
+  await lab.assertContent();
+  await lab.tree.close();
+});
+
+test('writes a large value about once while the store grows', async () => {
+  const amplification = async (separates: boolean): Promise<number> => {
+    const lab = await Lab.open({}, separates);
+    await lab.load(3_000);
+    await lab.tree.close();
+    return lab.tree.tableStats().writeAmplification;
+  };
+  const [apart, together] = [await amplification(true), await amplification(false)];
+  assert.ok(apart < 1.3 && together > 4, `${apart} apart, ${together} together`);
+});
+
+test('bounds disk space, files and writes under sustained overwrites', async () => {
+  const lab = await Lab.open();
+  await lab.load(1_800);
+  const random = seeded(3);
+  let largestBytes = 0;
+  for (let flush = 0; flush < 90; flush++) {
+    await lab.write([...new Set(range(60).map(() => Math.floor(random() * 1_800)))], KIB);
+    largestBytes = Math.max(largestBytes, lab.tree.stats().sizeBytes);
+  }
+  const { writeAmplification } = lab.tree.tableStats();
+  assert.ok(largestBytes < 1.7 * 1_800 * KIB, `${largestBytes} bytes`);
+  assert.ok(writeAmplification < 2.7, `amplification ${writeAmplification}`);
+  assert.is((await lab.disk.list(TABLES)).length, (await lab.levels()).files().length);
+  await lab.assertContent();
+  await lab.tree.close();
+});
+
+test('returns the space of deleted values without further writes', async () => {
+  const lab = await Lab.open();
+  await lab.load(1_200);
+  await lab.write(range(1_200).filter((id) => id % 3 !== 0));
+  assert.ok(lab.tree.stats().sizeBytes < 1.2 * 400 * KIB, `${lab.tree.stats().sizeBytes} bytes`);
+  await lab.assertContent();
+  await lab.write([...lab.newest.keys()]);
+  assert.equal(await lab.disk.list(TABLES), []);
+  await lab.tree.close();
+});
+
+test('collects a smaller share of garbage when the disk is nearly full', async () => {
+  const garbageWith = async (freeBytes: number): Promise<number> => {
+    const lab = await Lab.open({ l0Trigger: 1 });
+    await lab.load(1_200);
+    lab.disk.spaceLeftBytes = async () => freeBytes;
+    await lab.write(range(1_200).filter((id) => id % 5 === 0));
+    await lab.assertContent();
+    await lab.tree.close();
+    return lab.tree.stats().garbageBytes!;
+  };
+  const [ample, short] = [await garbageWith(2 ** 30), await garbageWith(200 * KIB)];
+  assert.ok(ample > 200 * KIB && short < 30 * KIB, `${ample} with ample space, ${short} without`);
+});
+
+test('joins the small value tables of many small flushes', async () => {
+  const lab = await Lab.open();
+  for (let flush = 0; flush < 60; flush++) await lab.write([flush, 1_000 - flush], 100);
+  const { tables } = lab.tree.tableStats().values;
+  assert.ok(tables <= 12, `${tables} value tables`);
+  await lab.assertContent();
+  await lab.tree.close();
+});
+
+test('keeps a collected value table until a snapshot that needs it is released', async () => {
+  const lab = await Lab.open();
+  await lab.load(300);
+  const expected = lab.expected();
+  const snapshot = await lab.tree.snapshot();
+  await lab.write(range(300));
+  assert.is(lab.tree.tableStats().values.tables, 0);
+  assert.equal(formatRecords(await snapshot.next(NEWEST)), expected);
+  snapshot.release();
+  await lab.tree.close();
+  assert.equal(await lab.disk.list(TABLES), []);
+});
+
+test('limits a page by the size of its values, and charges for them before it reads them', async () => {
+  const lab = await Lab.open({ blockCacheBytes: 0 });
+  await lab.load(600);
+  for (const reverse of [false, true]) {
+    const page = await lab.tree.scan({ ...EVERYTHING, reverse, maxBytes: 300 * KIB });
+    assert.equal([page.records.length, page.more], [297, true]);
+  }
+  const charged = async (keysOnly: boolean): Promise<number> => {
+    let bytes = 0;
+    const charge = (_keys: number, more: number): void => {
+      bytes += more;
+    };
+    await lab.tree.scan({ ...EVERYTHING, keysOnly, meter: { charge } });
+    return bytes;
+  };
+  assert.ok((await charged(false)) - (await charged(true)) > 550 * KIB);
+  await lab.tree.close();
+});
+
+test('fails only the reads of a damaged value, names its keys, and does not collect its table', async () => {
+  const lab = await Lab.open();
+  await lab.write(range(60), KIB);
+  const [values] = (await lab.levels()).valueTables();
+  const path = tablePath(TABLES, values!.fileNumber);
+  await lab.overwrite(path, Uint8Array.of(0), 500);
+  const [damage, ...others] = (await verifyTree(lab.disk, PATH)).damages;
+  assert.equal([damage!.file, others], [path, []]);
+  assert.equal(Buffer.from(damage!.keyRange!.start), keyOf(0));
+  assert.ok(Buffer.compare(damage!.keyRange!.end!, keyOf(4)) < 0);
+  // Most of the table becomes garbage, and the merge that would collect it meets the damage.
+  await lab.write(range(50, 10));
+  assert.equal(
+    lab.tree.damages().map(({ file }) => file),
+    [path],
+  );
+  assert.is(await outcome((async () => lab.tree.get(keyOf(0), NEWEST))()), 'CORRUPT');
+  assert.is(await outcome((async () => lab.tree.scan(EVERYTHING))()), 'CORRUPT');
+  assert.is((await lab.tree.get(keyOf(9), NEWEST))!.value.length, KIB);
+  assert.is((await lab.tree.scan({ ...EVERYTHING, keysOnly: true })).records.length, 10);
+  // Deleting the rest removes the damage.
+  await lab.write(range(10));
+  assert.equal([lab.tree.damages(), await lab.disk.list(TABLES)], [[], []]);
+  await lab.tree.close();
+});
+
+test('never returns another version or key when a handle leads to the wrong value table', async () => {
+  // Two stores with the same file numbers, keys and sizes, but other revisions.
+  const [lab, other] = [await Lab.open(), await Lab.open()];
+  other.revision = 5;
+  for (const one of [lab, other]) await one.write(range(20), KIB).then(() => one.tree.close());
+  const [foreign] = (await other.levels()).valueTables();
+  const path = tablePath(TABLES, foreign!.fileNumber);
+  await lab.overwrite(path, await other.disk.readFile(path));
+  const manifest = (await readManifest(lab.disk, PATH))!;
+  const levels = Levels.of(manifest.levels.levels, manifest.levels.flushSequence, [foreign!]);
+  await replaceManifest(lab.disk, PATH, { ...manifest, levels });
+  assert.match((await verifyTree(lab.disk, PATH)).damages[0]!.problem, 'value of a handle is missing');
+  await lab.reopen();
+  for (const id of [0, 10, 19]) assert.throws(() => lab.tree.getNow(keyOf(id), NEWEST), /damaged/);
+  assert.throws(() => lab.tree.scanNow(EVERYTHING), /value of a handle is missing/);
+  await lab.tree.close();
+});
+
+test('refuses a manifest whose tables refer to more than its value tables hold', async () => {
+  const lab = await Lab.open();
+  await lab.write(range(20), KIB);
+  await lab.tree.close();
+  const before = await lab.levels();
+  const [values] = before.valueTables();
+  assert.throws(
+    () => Levels.of(before.levels, 1, []),
+    /refer to 20480 bytes in value table \d+, which has 0/,
+  );
+  assert.throws(() => Levels.of(before.levels, 1, [{ ...values!, valueBytes: 5 }]), /which has 5/);
+  // A count that is too low would free the file early.
+  const [table] = before.all();
+  const info = { ...table!.info, references: new Map([[values!.fileNumber, KIB]]) };
+  const levels = Levels.of([[{ ...table!, info }], ...before.levels.slice(1)], 1, [values!]);
+  await replaceManifest(lab.disk, PATH, { ...(await readManifest(lab.disk, PATH))!, levels });
+  assert.match((await verifyTree(lab.disk, PATH)).damages[0]!.problem, 'the manifest says 1024');
+  await lab.disk.remove(tablePath(TABLES, values!.fileNumber));
+  const error = await lab.reopen().catch((reason: unknown) => reason);
+  assert.ok(error instanceof KvError && /listed in the manifest but missing/.test(error.message));
+});
+
+test.run();
