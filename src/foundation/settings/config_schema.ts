@@ -172,7 +172,7 @@ const storage = {
   compression: choice(
     ['none', 'lz4'],
     'none',
-    'Tables: whether to compress blocks when that saves space. After a change, compactions convert existing tables; they decompress only while there is enough disk space.',
+    'Tables: whether to compress blocks when that saves space. After a change, compactions convert the tables that they rewrite; they decompress only while there is enough disk space.',
   ),
   compactionRateBytes: optionalNumber(
     MIB,
