@@ -3,6 +3,7 @@ import { internalsOf } from '../client/internals.ts';
 import { prefixRange } from '../client/requests/key_range.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, Store } from '../client/types/store_types.ts';
+import { BatchSize } from '../foundation/batch_size.ts';
 import { hasCode } from '../foundation/errors.ts';
 import { collectionsAround } from './collections/keys.ts';
 
@@ -29,10 +30,11 @@ export async function deletePrefix(store: Store, prefix: AnyKey): Promise<Delete
 }
 
 async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePrefixResult> {
-  let [deleted, revision, step] = [0, 0, INITIAL_BATCH_KEYS];
+  const size = new BatchSize(INITIAL_BATCH_KEYS);
+  let [deleted, revision] = [0, 0];
   for (;;) {
     const keys: Uint8Array[] = [];
-    for await (const { key } of store.scan({ prefix, keysOnly: true, limit: step })) keys.push(key);
+    for await (const { key } of store.scan({ prefix, keysOnly: true, limit: size.items })) keys.push(key);
     const [first, last] = [keys.at(0), keys.at(-1)];
     if (first === undefined) return { deleted, revision };
     try {
@@ -40,8 +42,7 @@ async function deleteInBatches(store: Store, prefix: AnyKey): Promise<DeletePref
       deleted += part.deleted;
       revision = part.revision;
     } catch (error) {
-      if (!hasCode(error, 'REQUEST_TOO_LARGE') || step === 1) throw error;
-      step = Math.ceil(step / 2);
+      if (!size.halveFor(error, keys.length)) throw error;
     }
   }
 }

@@ -1,4 +1,4 @@
-/** Tests that clients with a password see no failure while nodes are upgraded or change their kind of token. */
+/** Tests that clients with a password see no failure while nodes upgrade or change their kind of token. */
 // waits: for nodes that start and stop
 import { randomBytes } from 'node:crypto';
 import { pathToFileURL } from 'node:url';

@@ -52,6 +52,7 @@ export const FOUNDATION = [
   'src/foundation/pending_map.ts',
   'src/foundation/turn_share.ts',
   'src/foundation/token_bucket.ts',
+  'src/foundation/batch_size.ts',
   'src/foundation/durations.ts',
   'src/foundation/text_file.ts',
   'src/foundation/private_file.ts',
@@ -80,6 +81,7 @@ export const MODULES: readonly Module[] = [
   { name: 'pending map', paths: ['src/foundation/pending_map.ts'], mayImport: [], pure: true },
   { name: 'turn share', paths: ['src/foundation/turn_share.ts'], mayImport: ['src/foundation/ports.ts'] },
   { name: 'token bucket', paths: ['src/foundation/token_bucket.ts'], mayImport: [], pure: true },
+  { name: 'batch size', paths: ['src/foundation/batch_size.ts'], mayImport: ['src/foundation/errors.ts'] },
   {
     name: 'slab',
     paths: ['src/foundation/slab.ts'],

@@ -15,6 +15,7 @@ import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
+import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
@@ -193,7 +194,8 @@ export class Link {
   ): Promise<void> {
     const { clock, timers } = this.core.ports;
     const startMs = clock.monotonicMs();
-    for (let size = BATCH_RECORDS; ; ) {
+    for (const batchSize = new BatchSize(BATCH_RECORDS); ; ) {
+      const size = batchSize.items;
       const leftMs = typeof timeoutMs === 'number' ? startMs + timeoutMs - clock.monotonicMs() : undefined;
       // A conflict means that a record or another program has made progress.
       const maxAttempts = size === 1 ? Number.MAX_SAFE_INTEGER : BATCH_ATTEMPTS;
@@ -203,15 +205,9 @@ export class Link {
           : joined.exclusively(() => step(joined as Attempt, size)));
         batch.done?.();
         if (!batch.more) return;
-        size = Math.min(BATCH_RECORDS, size + Math.ceil(size / 8));
+        batchSize.grow(9 / 8);
       } catch (error) {
-        if (
-          size === 1 ||
-          !hasCode(error, 'CONFLICT', 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS', ...halvesOn) ||
-          error.maybeApplied
-        )
-          throw error;
-        size = Math.ceil(size / 2);
+        if (!batchSize.halveFor(error, size, ['CONFLICT', ...halvesOn])) throw error;
       }
       // An embedded store answers within the call, and would leave no time for other work.
       if (!this.core.isRemote) await new Promise<void>((resolve) => timers.afterIo(resolve));

@@ -4,6 +4,7 @@
  * Invariant: a job is moved only if its key is as it was read, so no running job is touched.
  */
 import { transactionInternalsOf } from '../../client/internals.ts';
+import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, isReady, partsOfText, placeOfParts } from '../../wire/queue/job_keys.ts';
@@ -111,7 +112,7 @@ async function moveAll(
   move: (entries: readonly Entry[]) => Promise<boolean[]>,
 ): Promise<number> {
   let count = 0;
-  let limit = BATCH_JOBS;
+  const size = new BatchSize(BATCH_JOBS);
   const now = await time.sync();
   for (const { state, range } of states.flatMap((state) =>
     rangesOf(state, now).map((range) => ({ state, range })),
@@ -119,7 +120,7 @@ async function moveAll(
     const [last] = (await view.range({ ...boundsOf(range), reverse: true, limit: 1, keysOnly: true }))
       .entries;
     for (let from: object = { gte: range.start }; last !== undefined; ) {
-      const { entries } = await view.range({ ...from, lte: last.key, limit });
+      const { entries } = await view.range({ ...from, lte: last.key, limit: size.items });
       if (entries.length === 0) break;
       try {
         const own = entries.filter((entry) => hasState(entry, state, now));
@@ -128,8 +129,7 @@ async function moveAll(
         if (entries.at(-1)!.key === last.key) break;
         from = { gt: entries.at(-1)!.key };
       } catch (error) {
-        if (entries.length === 1 || !hasCode(error, 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS')) throw error;
-        limit = Math.ceil(entries.length / 2);
+        if (!size.halveFor(error, entries.length)) throw error;
       }
     }
   }

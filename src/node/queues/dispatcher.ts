@@ -9,6 +9,7 @@
  * - All state is in the keys. A new dispatcher, on any node, continues from them.
  * - A claim is answered to the call that its record names, also when that call is repeated.
  */
+import { BatchSize } from '../../foundation/batch_size.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
@@ -74,7 +75,7 @@ export class Dispatcher {
   #hasNews = false;
   /** False at first and after an error, when writes of this queue may be in the log but not applied. */
   #isSettled = false;
-  #maxMoves = MAX_BATCH_MOVES;
+  readonly #batchSize = new BatchSize(MAX_BATCH_MOVES);
   #backlogSteps = 0;
   /** When the last call ended, on the monotonic clock. */
   #usedMs = 0;
@@ -272,7 +273,7 @@ export class Dispatcher {
     for (const call of calls)
       call.rules = rules === undefined ? call.request.rules : { ...call.request.rules, ...stored };
     const takers = isPaused ? [] : calls.filter(({ wantsJobs }) => wantsJobs);
-    const step = new Step<Call>(store, this.#maxMoves, stored);
+    const step = new Step<Call>(store, this.#batchSize.items, stored);
     let hasBacklog = false;
     if (takers.length > 0 && this.#due.leftMs() <= 0) {
       const changes = [...calls, ...this.#arrived].flatMap(({ request }) => request.changes);
@@ -295,17 +296,15 @@ export class Dispatcher {
     return isPaused;
   }
 
-  /** A refused batch is halved, until the move that the store refuses is alone. */
   async #commit(step: Step<Call>): Promise<void> {
     const { batch, firstOwner } = step;
     try {
       await this.#store.commit(batch);
-      this.#maxMoves = Math.min(MAX_BATCH_MOVES, 2 * this.#maxMoves);
+      this.#batchSize.grow(2);
     } catch (error) {
       if (!isRefusal(error) || firstOwner === undefined) throw error;
       step.isIncomplete = true;
-      this.#maxMoves = Math.ceil(batch.moves.length / 2);
-      if (batch.moves.length > 1) return;
+      if (this.#batchSize.halve(batch.moves.length)) return;
       const { settled, request } = firstOwner;
       if (settled === 0 || settled < request.changes.length) this.#fail(firstOwner, error);
     }

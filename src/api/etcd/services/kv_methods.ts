@@ -4,6 +4,7 @@
  * Single-key reads take a fast path. The record may be a view that is valid only in the current event loop
  * turn, so the response is encoded in the same turn.
  */
+import { BatchSize } from '../../../foundation/batch_size.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys, type MaybePromise } from '../../../foundation/record.ts';
@@ -379,13 +380,13 @@ async function deleteLongRange(
   range: KeyRange,
   options: LongDeleteOptions,
 ): Promise<{ readonly deleted: number; readonly revision: number }> {
-  let maxKeys = MAX_KEYS_PER_COMMAND;
+  const size = new BatchSize(MAX_KEYS_PER_COMMAND);
   let deleted = 0;
   for (let remaining: KeyRange | undefined = range; ; ) {
     try {
       const [first, rest]: readonly [KeyRange, KeyRange | undefined] = await splitRange(
         remaining,
-        maxKeys,
+        size.items,
         options,
       );
       const result = await options.remove(first);
@@ -393,9 +394,7 @@ async function deleteLongRange(
       if (rest === undefined) return { deleted, revision: result.revision };
       remaining = rest;
     } catch (error) {
-      if (error instanceof KvError && error.code === 'REQUEST_TOO_LARGE' && maxKeys > 1)
-        maxKeys = Math.ceil(maxKeys / 2);
-      else throw deleted === 0 ? error : partialDeleteError(error, deleted);
+      if (!size.halveFor(error)) throw deleted === 0 ? error : partialDeleteError(error, deleted);
     }
   }
 }
