@@ -328,6 +328,8 @@ test('says which jobs a worker has finished and how, within the length of a line
     { id: '"3', how: 'dead' },
     { id: '"4', how: 'postpone' },
   ]);
+  middleware.end(call('work', { prefix: key('q'), changes }), 1, undefined, { applied: [], dead: [2] });
+  assert.equal(log.last.jobs[1], { id: '"2', how: 'dead' });
   assert.not.match(log.texts.join(), SECRET);
   const { jobs, more } = report(Array(256).fill({ id: '"'.repeat(256), action: actions[0] }), []);
   assert.ok(jobs.length > 16 && jobs.length + more === 256 && log.texts.at(-1)!.length < MAX_LINE_BYTES);

@@ -1,10 +1,14 @@
-/** Tests the call `queueActivity` on followers, without a leader, and with rights. */
+/** Tests the call `queueActivity` on followers, without a leader, and with rights, and `work`'s deaths. */
 import * as assert from 'uvu/assert';
 import { prefixOfQueue } from '../../src/api/queue_names.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
 import { queue } from '../../src/layers/queue.ts';
 import { QueueKeys } from '../../src/wire/queue/job_keys.ts';
+import type { JobChange } from '../../src/wire/queue/job_moves.ts';
+import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
+import { singleCall } from '../../src/wire/queue/work_codec.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
@@ -69,6 +73,24 @@ test('reports the activity only to a user who may read the whole queue', () =>
     const { identity } = await service.auth.authenticate('ann', 'pw');
     assert.is((await service.queueActivity(rangeOf('q'), { identity }))?.length, 1);
     await rejects(service.queueActivity(rangeOf('p'), { identity }), 'PERMISSION_DENIED');
+  }));
+
+test('tells the audit log of any node which failures were the last attempts', () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    for (const { node, store } of [leader, lab.follower(leader)]) {
+      const jobs = queue(store, 'q');
+      for (const maxAttempts of [2, 1]) await jobs.enqueue(1, { maxAttempts });
+      const work = (limit: number, changes: JobChange[]) =>
+        node.service.work({
+          ...singleCall(realPorts().random),
+          ...{ isRetry: false, stops: false, prefix: prefixOfQueue('q'), waitMs: 0, limit, changes },
+          rules: { ...DEFAULT_RULES, backoffMs: 3_600_000 },
+        });
+      const action = { type: 'fail', failure: { error: 'no' }, isFinal: false } as const;
+      const changes = (await work(2, [])).jobs.map(({ id, fence }) => ({ id, fence, action }));
+      assert.equal((await work(0, changes)).dead, [1]);
+    }
   }));
 
 test.run();

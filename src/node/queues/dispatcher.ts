@@ -159,7 +159,12 @@ export class Dispatcher {
 
   #answer(call: Call): void {
     this.#remove(call);
-    call.resolve({ nowMs: this.#store.nowMs(), applied: call.applied.map(Boolean), jobs: call.jobs });
+    call.resolve({
+      nowMs: this.#store.nowMs(),
+      applied: call.applied.map(Boolean),
+      dead: call.dead,
+      jobs: call.jobs,
+    });
   }
 
   #fail(call: Call, error: unknown): void {

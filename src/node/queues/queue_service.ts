@@ -195,7 +195,10 @@ export class QueueService {
     checkKey(request.prefix, replicator.config.limits);
     if (replicator.raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     const writer = new ByteWriter(256).u8(0);
-    writeWorkResponse(writer, await this.#route(request, replicator.deadline()));
+    const response = await this.#route(request, replicator.deadline());
+    writeWorkResponse(writer, response);
+    // Release 0.4.0 neither writes nor reads these.
+    for (const at of response.dead ?? []) writer.varint(at);
     return writer.finish();
   }
 
@@ -302,8 +305,13 @@ export class QueueService {
       // The transport takes a status query for one without effects.
       throw error.retryable ? maybeApplied(error) : error;
     });
-    if (answer?.[0] === 0) return readWorkResponse(new ByteReader(answer, 1));
-    throw new KvError('UNSUPPORTED', `the leader, node ${leader}, runs a release before 0.4.0`);
+    if (answer?.[0] !== 0)
+      throw new KvError('UNSUPPORTED', `the leader, node ${leader}, runs a release before 0.4.0`);
+    const reader = new ByteReader(answer, 1);
+    const response = readWorkResponse(reader);
+    const dead: number[] = [];
+    while (reader.remaining > 0 && dead.length < request.changes.length) dead.push(reader.varint());
+    return { ...response, dead };
   }
 
   sweep(nowMs: number): void {

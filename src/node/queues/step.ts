@@ -6,7 +6,7 @@
 import { shortened } from '../../foundation/errors.ts';
 import type { TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, isImplied, placeOfParts, timeText } from '../../wire/queue/job_keys.ts';
-import { type JobAction, type JobChange, when } from '../../wire/queue/job_moves.ts';
+import { isLastFailure, type JobAction, type JobChange, when } from '../../wire/queue/job_moves.ts';
 import type { StoredRules } from '../../wire/queue/job_notes.ts';
 import { refund } from './lost_claims.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
@@ -79,7 +79,7 @@ export class Step<T extends Turn> {
       when([isHeld, ...claim.guards], moves.act(claim, action, store.now())),
       (succeeded) => {
         // Otherwise the job has changed since it was read, and the next step reads it again.
-        if (succeeded) turn.settle(at, true);
+        if (succeeded) turn.settle(at, true, isLastFailure(claim, action));
         else attempts.expect(id, undefined);
       },
     );

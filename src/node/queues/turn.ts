@@ -15,6 +15,8 @@ export class Turn {
   readonly name: string;
   /** For each change, undefined until it is written. */
   readonly applied: (boolean | undefined)[];
+  /** See `WorkResponse`. */
+  dead: number[] | undefined;
   readonly jobs: ClaimedJob[] = [];
   /** The request's rules, under the stored ones. */
   rules: QueueRules;
@@ -36,7 +38,8 @@ export class Turn {
     return this.request.limit > 0 && this.jobs.length === 0 && !this.isStopped;
   }
 
-  settle(at: number, isApplied: boolean): void {
+  settle(at: number, isApplied: boolean, isDead = false): void {
+    if (isDead) this.dead = [...(this.dead ?? []), at];
     this.applied[at] = isApplied;
     this.settled++;
   }

@@ -7,6 +7,7 @@
  * - Operation names come from a fixed list.
  * - At most `MAX_LISTED` keys and ranges are listed, and the jobs that fit a line. `more` counts the rest.
  */
+import { propertyOf } from '../../foundation/is_object.ts';
 import type { Command, TxnBody } from '../../kv/model/command.ts';
 import { USER_SPACE_END, userKey } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
@@ -248,10 +249,6 @@ function rangeFields(operation: string, request: unknown): string {
   return keys.fields();
 }
 
-function propertyOf(object: unknown, name: string | number): unknown {
-  return typeof object === 'object' && object !== null ? Reflect.get(object, name) : undefined;
-}
-
 const numberField = (name: string, value: unknown): string =>
   typeof value === 'number' && Number.isSafeInteger(value) ? `,"${name}":${value}` : '';
 
@@ -278,15 +275,16 @@ const workFields = ({ prefix, changes }: WorkRequest, answer: unknown): string =
   quotaFields(prefix, undefined) +
   numberField('changes', changes.length) +
   numberField('claims', propertyOf(propertyOf(answer, 'jobs'), 'length')) +
-  resultFields(changes, propertyOf(answer, 'applied'));
+  resultFields(changes, propertyOf(answer, 'applied'), propertyOf(answer, 'dead'));
 
 /** Lists what a worker has reported for each job, except extensions. A job's error is the user's data. */
-function resultFields(changes: WorkRequest['changes'], applied: unknown): string {
+function resultFields(changes: WorkRequest['changes'], applied: unknown, dead: unknown): string {
   const listed: string[] = [];
   let [bytes, more] = [0, 0];
   for (const [at, { id, action }] of changes.entries()) {
     if (action.type === 'extend') continue;
-    const how = action.type === 'fail' && action.isFinal ? 'dead' : action.type;
+    const wasLast = Array.isArray(dead) && dead.includes(at);
+    const how = action.type === 'fail' && (action.isFinal || wasLast) ? 'dead' : action.type;
     const item = `{"how":"${how}"${textField('id', id)}${propertyOf(applied, at) === false ? ',"lost":true' : ''}}`;
     bytes += Buffer.byteLength(item) + 1;
     if (bytes <= MAX_LINE_BYTES / 2) listed.push(item);

@@ -91,6 +91,9 @@ export const when = (compares: readonly Compare[], success: readonly Operation[]
   failure: [],
 });
 
+export const isLastFailure = ({ record, rules }: HeldClaim, action: JobAction): boolean =>
+  action.type === 'fail' && (action.isFinal || record.attempt >= rules.maxAttempts);
+
 export class JobMoves {
   readonly #keys: QueueKeys;
 
@@ -257,7 +260,7 @@ export class JobMoves {
         return action.ms > 0 ? wait(action.ms, Math.max(0, attempt - 1)) : this.giveBack(id, record, nowMs);
       case 'fail': {
         // An attempt that is returned later must not revive a job that was given up on purpose.
-        if (action.isFinal || attempt >= rules.maxAttempts)
+        if (isLastFailure(claim, action))
           return this.#die(claim, action.failure, action.isFinal ? [] : claim.lapsed, now);
         const delayMs = backoffMsAfter(attempt, rules);
         const failure = { ...action.failure, failedAtMs: nowMs };

@@ -74,6 +74,8 @@ export interface WorkResponse {
   readonly nowMs: number;
   /** For each change, false if its claim had ended. */
   readonly applied: readonly boolean[];
+  /** The positions of the changes that were a job's last failure. Only nodes learn it, for the audit log. */
+  readonly dead?: readonly number[] | undefined;
   readonly jobs: readonly ClaimedJob[];
 }
 
