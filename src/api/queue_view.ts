@@ -27,6 +27,8 @@ const MAX_STATE_BYTES = 40 * 1024;
 /** For the records without an error's text, which are read by the thousand. */
 const MAX_BRIEF_BYTES = 4 * 1024;
 const BRIEF_SECTIONS: readonly unknown[] = ['active', 'delayed', 'ready', 'schedule'];
+/** A damaged record of these spoils one job or schedule, and not its queue. */
+const ITEM_SECTIONS: readonly unknown[] = [...BRIEF_SECTIONS, 'dead', 'notes', 'ran'];
 const MAX_STATE_PARTS = 100;
 const NULL = Buffer.from('null');
 const TYPES_START = ',"meta":{"values":';
@@ -62,7 +64,7 @@ function shown(record: StoredRecord): StoredRecord {
   const section = decodeTuple(userKey(key))?.[2];
   if (section === 'value' || section === 'again') return copyWithValue(record, previewJson(value));
   if (section === 'schedule') return copyWithValue(record, shownSchedule(value));
-  if (value.length > MAX_STATE_BYTES && section !== 'ran')
+  if (value.length > MAX_STATE_BYTES && !ITEM_SECTIONS.includes(section))
     throw invalidArgument(
       `a key of the queue holds ${value.length} bytes instead of a job's state: the queue did not write it`,
     );

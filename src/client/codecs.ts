@@ -3,7 +3,9 @@
  *
  * Invariant: in a store, every codec fails with a KvError, and a decoding error names the key.
  */
+
 import { isError, KvError, messageOf } from '../foundation/errors.ts';
+import { hasProperty, propertyOf } from '../foundation/is_object.ts';
 import { Warnings } from '../foundation/warnings.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import type { EntryCodec } from './requests/operations.ts';
@@ -22,8 +24,7 @@ const FLATTENED = /^(Weak(Map|Set)|RegExp|Error|.+Array)$/;
 const EXACT = Symbol.for('kvorum.exactEncoder');
 /** Marks the encoder of `richCodec`. */
 export const RICH = Symbol.for('kvorum.richEncoder');
-export const isRich = (codec: { readonly encode: unknown } | undefined): boolean =>
-  RICH in Object(codec?.encode);
+export const isRich = (codec: unknown): boolean => hasProperty(propertyOf(codec, 'encode'), RICH);
 const warnings = new Warnings('KVORUM_ALTERED_VALUE');
 
 /** Is told of a value that will be read back as another one. */
@@ -42,7 +43,7 @@ function encoderOf(encode: (value: unknown, onAltered: OnAltered) => Uint8Array)
 
 /** Returns a codec that rejects the values which a built-in codec alters with a warning. */
 export function exactCodec<V>(codec: Codec<V>): Codec<V> {
-  const encode: Codec<V>['encode'] | undefined = Object(codec.encode)[EXACT];
+  const encode = propertyOf(codec.encode, EXACT) as Codec<V>['encode'] | undefined;
   return encode === undefined ? codec : { encode, decode: (bytes) => codec.decode(bytes) };
 }
 
@@ -86,8 +87,8 @@ function bytesOf(value: unknown): Uint8Array | undefined {
   if (value instanceof ArrayBuffer) return new Uint8Array(value);
   if (Array.isArray(value))
     return value.every((one) => one === (Number(one) & 0xff)) ? Buffer.from(value) : undefined;
-  const object = Object(value);
-  const text: unknown = object[Symbol.toPrimitive]?.('string') ?? object.valueOf?.();
+  const object = value as { [Symbol.toPrimitive]?(hint: string): unknown } | null | undefined;
+  const text = object?.[Symbol.toPrimitive]?.('string') ?? object?.valueOf?.();
   return typeof text === 'string' ? Buffer.from(text, 'utf8') : undefined;
 }
 
@@ -101,13 +102,13 @@ function noteRich(part: object): void {
 
 /** Lets the result of an update keep its types even if it shares no object with the old value. */
 export function inheritTypes(old: unknown, value: unknown): void {
-  if (readAsRich?.has(Object(old)) && typeof value === 'object' && value !== null) noteRich(value);
+  if (readAsRich?.has(old as object) && typeof value === 'object' && value !== null) noteRich(value);
 }
 
 function holdsRich(value: unknown, rich: WeakSet<object>): boolean {
   const parts = new Set([value]);
   for (const part of parts) {
-    if (rich.has(Object(part))) return true;
+    if (rich.has(part as object)) return true;
     if (Array.isArray(part) || isPlain(part))
       for (const one of Object.values(part)) if (typeof one === 'object') parts.add(one);
   }

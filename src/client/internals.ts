@@ -3,7 +3,9 @@
  *
  * The key is a registered symbol, because each CommonJS entry point holds its own copy of this file.
  */
+
 import { invalidArgument, type KvError } from '../foundation/errors.ts';
+import { propertyOf } from '../foundation/is_object.ts';
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
 import type { Compare, DeleteOp, PutOp } from '../kv/model/command.ts';
 import type {
@@ -30,7 +32,7 @@ export type { AnyStore, AnyTransaction };
 
 /** @throws KvError INVALID_ARGUMENT if the argument is not a store */
 export function internalsOf<In, Out, K>(store: Store<In, Out, K>): StoreInternals<In, Out, K> {
-  const internals = Object(store)[INTERNALS];
+  const internals = propertyOf(store, INTERNALS) as StoreInternals<In, Out, K> | undefined;
   if (internals?.core !== undefined) return internals;
   const hint = store instanceof Promise ? ', not a promise: add await' : '';
   throw invalidArgument(`expected a store from open or connect${hint}`);
@@ -74,7 +76,7 @@ export interface TransactionInternals {
 
 /** @throws KvError INVALID_ARGUMENT if the argument is not a transaction */
 export function transactionInternalsOf(tx: AnyTransaction): TransactionInternals {
-  const internals = Object(tx)[INTERNALS];
+  const internals = propertyOf(tx, INTERNALS) as TransactionInternals | undefined;
   if (internals?.exclusively !== undefined) return internals;
   throw invalidArgument("expected the argument of a transaction's function");
 }

@@ -3,7 +3,9 @@
  *
  * Invariant: what is encoded reads back equal, and anything else is refused with its path.
  */
+
 import { invalidArgument, type KvError, messageOf } from '../foundation/errors.ts';
+import { propertyOf } from '../foundation/is_object.ts';
 import { parseRecord } from '../wire/queue/job_keys.ts';
 import { isRich, jsonCodec, parseJson, RICH } from './codecs.ts';
 import type { ValueRule } from './requests/known_options.ts';
@@ -129,5 +131,5 @@ export function richCodec<V>(): Codec<V> {
 /** For the option `codec` of collections and queues, whose values must stay readable to the tools. */
 export const LAYER_CODEC: ValueRule = {
   allowed: 'richCodec() or jsonCodec()',
-  accepts: (codec) => isRich(Object(codec)) || Object(codec).encode === jsonCodec().encode,
+  accepts: (codec) => isRich(codec) || propertyOf(codec, 'encode') === jsonCodec().encode,
 };

@@ -1,9 +1,11 @@
 /** The rules for the options of `open` and `startServer` that are objects of functions. */
+
 import type { ValueRule } from '../client/requests/known_options.ts';
 import { rule } from '../client/requests/option_names.ts';
+import { propertyOf } from '../foundation/is_object.ts';
 import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
 
-const hasMethod = (value: unknown, name: string): boolean => typeof Object(value)[name] === 'function';
+const hasMethod = (value: unknown, name: string): boolean => typeof propertyOf(value, name) === 'function';
 const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const;
 
 /** A missing method would throw in the store's background work. */

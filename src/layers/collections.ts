@@ -17,7 +17,7 @@ import { describe, isPlain, LAYER_CODEC } from '../client/rich_codec.ts';
 import { NO_OPTIONS } from '../client/store_core.ts';
 import type { CallOptions, Store, Transaction, Tuple } from '../client/types/store_types.ts';
 import { invalidArgument } from '../foundation/errors.ts';
-import { isObject } from '../foundation/is_object.ts';
+import { isObject, propertyOf } from '../foundation/is_object.ts';
 import { clear, drop, migrate } from './collections/bulk.ts';
 import { check } from './collections/check.ts';
 import { Finds } from './collections/finds.ts';
@@ -90,7 +90,7 @@ export type {
 const isName = (name: unknown): name is string => typeof name === 'string' && name !== '';
 const SCHEMA: ValueRule = {
   allowed: 'a Standard Schema, such as one of zod',
-  accepts: (value) => typeof Object(value)['~standard']?.validate === 'function',
+  accepts: (value) => typeof propertyOf(propertyOf(value, '~standard'), 'validate') === 'function',
 };
 const COLLECTION = new KnownOptions('collection', {
   schema: SCHEMA,

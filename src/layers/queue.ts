@@ -8,7 +8,7 @@ import { isRich } from '../client/codecs.ts';
 import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/internals.ts';
 import type { KnownOptions } from '../client/requests/known_options.ts';
 import { invalidArgument } from '../foundation/errors.ts';
-import { isObject } from '../foundation/is_object.ts';
+import { fieldsOf, isObject } from '../foundation/is_object.ts';
 import { isValidId } from '../wire/queue/job_keys.ts';
 import { DEFAULT_RULES, rulesOf } from '../wire/queue/job_notes.ts';
 import * as admin from './queue/admin.ts';
@@ -71,7 +71,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
   const link = new QueueLink(store, name, { ...DEFAULT_RULES, ...wholeRulesOf(rules) }, isRich(codec));
   const { view } = link;
   const addition = (payload: unknown, given: EnqueueOptions) => {
-    if (Object(given).jobId !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
+    if (fieldsOf(given)['jobId'] !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
     const known = checked(OPTIONS.enqueue, given);
     return additionOf(link, link.encode(payload), known);
   };
@@ -96,7 +96,7 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
       core.checkOpen();
       if (isObject(more[0]) && Object.keys(more[0]).length > 0)
         throw invalidArgument('enqueueMany has no second argument: give the options with each job');
-      if (!Array.isArray(jobs) || !jobs.every((job) => Object(job).payload !== undefined))
+      if (!Array.isArray(jobs) || !jobs.every((job) => fieldsOf(job)['payload'] !== undefined))
         throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
       const additions = jobs.map((job) => {
         const known = exact(OPTIONS.enqueueMany, job);

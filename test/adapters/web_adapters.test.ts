@@ -165,6 +165,14 @@ const lasting = (hours: number) => ({
   cookie: { expires: new Date(Date.now() + hours * HOUR_MS), originalMaxAge: HOUR_MS },
 });
 
+test('takes a stored value that is no object for no session', async () => {
+  await using store = await open({ memory: true });
+  const sessions = promised(new KvorumSessionStore(store));
+  await store.put(['session', 'a'], 'null');
+  assert.is(await sessions.get('a'), null);
+  await sessions.touch('a', lasting(1));
+});
+
 test('keeps the extended expiry when a touched session is read and saved again', async () => {
   await using store = await open({ memory: true });
   const sessions = promised(new KvorumSessionStore(store));

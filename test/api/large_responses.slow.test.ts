@@ -111,7 +111,7 @@ scenario('shows the ends of large payloads when a queue is inspected', 96, async
     { id, attempts: 0, payload: `${payload.slice(0, 998)}...${payload.slice(-998)}` },
   ]);
   await store.put(['queue', 'q', 'dead', 'foreign'], payload);
-  assert.match((await rest.json('queues/q', {}, 400)).detail, 'the queue did not write it');
+  assert.match((await rest.json('queues/q')).deadJobs[0].error, 'damaged');
 });
 
 scenario('sends values of control bytes as JSON from every route', 64, async ({ store, rest, clients }) => {

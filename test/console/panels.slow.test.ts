@@ -46,6 +46,25 @@ async function fill({ store }: ConsoleNode): Promise<void> {
 for (const { title, run } of PANEL_FLOWS)
   test(title, () => visit(shared.url, (one) => run(one, shared), REUSING));
 
+test('marks a damaged queue, schedule and dead letter beside the others', () =>
+  withNode(async (node) => {
+    await fill(node);
+    await queue(node.store, 'q').schedule('hourly', 1, { everyMs: 3_600_000 });
+    await node.store.put(['queue', 'q', 'schedule', 'broken'], '{');
+    await node.store.put(['queue', 'q', 'dead', 'foreign'], '{"error":{"toString":0}}');
+    await node.store.put(['queue', 'bad', 'paused'], 'x'.repeat(50_000));
+    await visit(node.url, async ({ page, go, see }) => {
+      const rowWith = (text: string) => page.getByRole('row').filter({ hasText: text });
+      await go('queues');
+      await page.getByRole('status').filter({ hasText: 'bad' }).getByText('unreadable').waitFor();
+      await page.getByRole('link', { name: 'q', exact: true }).click();
+      await rowWith('broken').getByText('damaged', { exact: true }).waitFor();
+      assert.not.match(String(await rowWith('hourly').textContent()), 'damaged');
+      await rowWith('foreign').getByText('is damaged').waitFor();
+      await see('refused');
+    });
+  }));
+
 test('offers no change when the console is read-only', () =>
   withNode(
     async (node) => {

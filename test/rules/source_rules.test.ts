@@ -13,6 +13,7 @@ import {
   noAny,
   noBarrel,
   noHiddenTests,
+  noObjectCast,
   noSilentCatch,
   oneWayToWarn,
   opensWithComment,
@@ -117,6 +118,11 @@ test('lint flags clocks, randomness, timers, promises and process in pure module
     'const text = "await Promise";',
     'let x: MaybePromise<number>; this.process(x);',
   ]);
+});
+
+test('lint flags a cast with Object', () => {
+  assertFlags(noObjectCast, 'src/layers/x.ts', ['const { a } = Object(value);', "'a' in Object(value);"]);
+  assertAllows(noObjectCast, 'src/layers/x.ts', ['isObject(value);', 'Object.keys(value);', 'z.Object(a);']);
 });
 
 test('lint flags a warning that bypasses emitWarning', () => {

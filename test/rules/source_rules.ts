@@ -63,6 +63,17 @@ export const oneWayToWarn: Rule = (file) =>
       )
     : [];
 
+/** `Object(x)` has the type `any`, so nothing checks what is read from it. */
+export const noObjectCast: Rule = (file) =>
+  isProduct(file.path)
+    ? findAll(
+        file,
+        file.code,
+        /(?<![.\w$])Object\(/g,
+        () => '`Object(x)` gives the type up: use src/foundation/is_object.ts',
+      )
+    : [];
+
 const NONDETERMINISTIC =
   /\bnew Date\(\s*\)|\bDate\.now\b|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(|(?<![.\w$])process\.(?:nextTick|hrtime|memoryUsage|cpuUsage|resourceUsage|uptime|env|on|once|emit|exit|version|versions|platform|arch)\b|\bnew (?:Worker|MessageChannel|WeakRef|FinalizationRegistry)\b|\bAtomics\.(?:wait|waitAsync)\b|\b(?:localeCompare|toLocale\w+)\s*\(|(?<![.\w$])Intl\b/g;
 
@@ -262,6 +273,7 @@ export const SOURCE_RULES: readonly Rule[] = [
   oneWayToWarn,
   deterministicOnly,
   noAny,
+  noObjectCast,
   noBarrel,
   lineLimit,
   commentWidth,

@@ -10,6 +10,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { counted } from '../../foundation/counted.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
+import { fieldsOf, isObject } from '../../foundation/is_object.ts';
 import { escapeJson, oneLine } from '../../foundation/observability/text_lines.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { ChainedRecord } from '../../security/audit/chain.ts';
@@ -232,18 +233,18 @@ export async function* readRecords(
 ): AsyncGenerator<{ readonly line: string; readonly fields: Fields }> {
   for await (const lines of logLines(disk, directory)) {
     for (const line of lines) {
-      const fields = fieldsOf(line);
+      const fields = recordOf(line);
       if (fields !== undefined && matchesFilter(fields, filter))
         yield { line: line.bytes.toString(), fields };
     }
   }
 }
 
-function fieldsOf({ bytes, isComplete }: LogLine): Fields | undefined {
+function recordOf({ bytes, isComplete }: LogLine): Fields | undefined {
   if (!isComplete) return undefined;
   try {
     const parsed: unknown = JSON.parse(bytes.toString());
-    return typeof parsed === 'object' && parsed !== null ? { ...parsed } : undefined;
+    return isObject(parsed) ? parsed : undefined;
   } catch {
     // The line is not valid JSON, so skip it.
     return undefined;
@@ -255,7 +256,7 @@ function matchesFilter(fields: Fields, { user, sinceMs, operation, denied }: Rec
     (user === undefined || fields.user === user) &&
     (operation === undefined || fields.operation === operation) &&
     (denied !== true || isDenial(fields.result)) &&
-    (sinceMs === undefined || Date.parse(String(fields.time)) >= sinceMs)
+    (sinceMs === undefined || Date.parse(formatValue(fields.time)) >= sinceMs)
   );
 }
 
@@ -282,22 +283,26 @@ const FIXED_FIELDS: readonly string[] = [
 /** `2026-12-24T08:00:00.000Z  ann  rest 10.0.0.7  put app/x  OK  revision=12 tookMs=1.2` */
 export function recordText(fields: Fields): string {
   const { time, event, user, door, address, operation, keys, ranges, result } = fields;
-  const parts = [String(time)];
+  const parts = [formatValue(time)];
   if (event === 'call') {
-    parts.push(user === undefined ? '-' : String(user), [door ?? '-', address].filter(isDefined).join(' '));
-    parts.push([operation, ...listOf(keys), ...listOf(ranges).map(rangeText)].join(' '), String(result));
-  } else parts.push(`[${[event, operation].filter(isDefined).join(' ')}]`);
+    parts.push(words(user ?? '-'), words(door ?? '-', address));
+    parts.push(words(operation, ...listOf(keys), ...listOf(ranges).map(rangeText)), formatValue(result));
+  } else parts.push(`[${words(event, operation)}]`);
   const others = Object.entries(fields).filter(([name]) => !FIXED_FIELDS.includes(name));
   parts.push(others.map(([name, value]) => `${name}=${formatValue(value)}`).join(' '));
   return parts.join('  ').trimEnd();
 }
 
-const isDefined = (value: unknown): boolean => value !== undefined;
+const words = (...values: unknown[]): string =>
+  values
+    .filter((value) => value !== undefined)
+    .map(formatValue)
+    .join(' ');
 const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 const formatValue = (value: unknown): string =>
   typeof value === 'object' ? JSON.stringify(value) : String(value);
 
 function rangeText(range: unknown): string {
-  const { from, to }: { readonly from?: unknown; readonly to?: unknown } = Object(range);
-  return `[${String(from)}, ${to === undefined ? 'the end' : String(to)})`;
+  const { from, to = 'the end' } = fieldsOf(range);
+  return `[${formatValue(from)}, ${formatValue(to)})`;
 }

@@ -4,7 +4,9 @@
  * The remedy under an error is chosen by its cause and the command. The remedy of the error code is the
  * fallback: it assumes that a client has called a node.
  */
+
 import { type ErrorCode, isError, KvError } from '../../foundation/errors.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
 
 /** Applies if all of its conditions hold. Without `advice`, the message is enough. */
 interface Rule {
@@ -22,12 +24,12 @@ const FILE_COMMANDS = /^(audit|backup|certs|check|export|recover|restore|snapsho
 const RULES: readonly Rule[] = [
   {
     reasons: ['listenFailed'],
-    when: ({ cause }) => /^(EADDRNOTAVAIL|ENOTFOUND|EAI_)/.test(String(Object(cause).code)),
+    when: ({ cause }) => /^(EADDRNOTAVAIL|ENOTFOUND|EAI_)/.test(String(fieldsOf(cause)['code'])),
     advice: 'This machine has no such address: listen on one of its own, or on 0.0.0.0 for all of them.',
   },
   {
     reasons: ['listenFailed'],
-    when: ({ cause }) => Object(cause).code === 'EACCES',
+    when: ({ cause }) => fieldsOf(cause)['code'] === 'EACCES',
     advice: 'This user may not listen on that port: choose another, from 1024 up.',
   },
   {

@@ -3,6 +3,7 @@
  * call's options, so a new option or method does not compile without its entry. The topics after a table
  * are those that the call cannot ignore (vocabulary.ts).
  */
+import { hasProperty, propertyOf } from '../../foundation/is_object.ts';
 import type { GrantKeys, StoreAuth } from '../types/auth_types.ts';
 import type { ContendOptions, GrantOptions, StoreLeases } from '../types/lease_types.ts';
 import type { QuotaSettings, StoreAlarm, StoreMaintenance } from '../types/maintenance_types.ts';
@@ -40,7 +41,7 @@ export function rule(allowed: string, accepts: (value: NonNullable<unknown>) => 
 export const oneOf = (...values: readonly unknown[]): ValueRule =>
   rule(values.join(', '), (value) => values.includes(value));
 const objectWith = (allowed: string, ...names: readonly string[]): ValueRule =>
-  rule(allowed, (value) => names.every((name) => name in Object(value)));
+  rule(allowed, (value) => names.every((name) => hasProperty(value, name)));
 
 /** Truthy texts that do not mean true. */
 const NOT_TRUE = /^(false|0|no?|f|off|none|null|undefined|asc\w*)$/i;
@@ -54,7 +55,7 @@ export const FLAG: ValueRule = {
 /** A store that only reads or only writes needs half of a codec. */
 export const CODEC = rule(
   'an object with encode and decode',
-  (value) => 'encode' in Object(value) || 'decode' in Object(value),
+  (value) => hasProperty(value, 'encode') || hasProperty(value, 'decode'),
 );
 /** Environment variables are strings. */
 const numberIn = (value: unknown): number | undefined =>
@@ -77,7 +78,7 @@ export const wholeFrom = (min: number): ValueRule => ({
 export const SIGNAL: ValueRule = {
   ...objectWith('an AbortSignal', 'aborted'),
   // Takes the signal of an AbortController.
-  repair: (value) => Object(value).signal,
+  repair: (value) => propertyOf(value, 'signal'),
 };
 
 const WRITES: readonly Topic[] = ['condition', 'effect'];

@@ -4,6 +4,7 @@ import { write, writeSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import type { DestinationStream } from 'pino';
 import { isError, KvError } from '../errors.ts';
+import { fieldsOf } from '../is_object.ts';
 import type { Config, NodeConfig } from '../settings/config.ts';
 import { loadPino } from './load_pino.ts';
 import type { LogFields, Logger } from './logger.ts';
@@ -91,7 +92,7 @@ const BATCH_BYTES = 4096;
 const RETRY_MS = 20;
 const EXIT_WAIT_MS = 2_000;
 
-const isFull = (error: unknown): boolean => ['EAGAIN', 'EBUSY'].includes(Object(error).code);
+const isFull = (error: unknown): boolean => ['EAGAIN', 'EBUSY'].includes(String(fieldsOf(error)['code']));
 
 /**
  * Writes log lines to stderr without waiting for the reader.

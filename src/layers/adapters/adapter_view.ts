@@ -3,6 +3,7 @@
  *
  * Invariant: calls that are made before a promised store is open run in their order once it is.
  */
+
 import { exactCodec } from '../../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../../client/internals.ts';
 import { storedKeyOf } from '../../client/requests/key_range.ts';
@@ -11,6 +12,7 @@ import { TRANSIENT } from '../../client/store_core.ts';
 import { KeyRequest } from '../../client/store_reads.ts';
 import type { Codec, Store, Tuple } from '../../client/types/store_types.ts';
 import { bufferOf } from '../../foundation/byte_views.ts';
+import { propertyOf } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 
 /** CommonJS cannot await a store at the top of a module. */
@@ -20,7 +22,7 @@ const LATEST = readOptionsOf({});
 export const bufferCodec: Codec<Buffer> = { encode: (value) => value, decode: bufferOf };
 
 const isPromised = (store: StoreOrPromise): store is PromiseLike<AnyStore> =>
-  typeof Object(store).then === 'function';
+  typeof propertyOf(store, 'then') === 'function';
 
 /**
  * Whether an adapter's unknown options are refused. @throws KvError INVALID_ARGUMENT if `store` is no store

@@ -15,6 +15,7 @@ import { wholeFrom } from '../../client/requests/option_names.ts';
 import type { Store, Tuple } from '../../client/types/store_types.ts';
 import { DAY_MS } from '../../foundation/durations.ts';
 import { asError } from '../../foundation/errors.ts';
+import { fieldsOf, isObject } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
 import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
@@ -43,7 +44,7 @@ interface Origin {
 
 interface Save {
   readonly expected: string;
-  readonly generation: string;
+  readonly generation: unknown;
   readonly bytes: Uint8Array;
   readonly session: StoredSession;
   settle(error?: unknown): void;
@@ -55,14 +56,21 @@ const LIFETIME_DRIFT_MS = 50;
 
 /** As in the frameworks' own stores, whatever JSON makes of a value is stored. */
 const encoded = (session: object): Buffer => Buffer.from(JSON.stringify(session));
-const { decode: decoded } = jsonCodec<StoredSession>();
+const { decode } = jsonCodec<unknown>();
+
+/** Returns undefined for JSON that is no session. */
+function decoded(bytes: Uint8Array): StoredSession | undefined {
+  const session = decode(bytes);
+  return isObject(session) ? session : undefined;
+}
+
 const lifetimeOf = ({ cookie }: StoredSession): number => cookie?.originalMaxAge ?? Number.MAX_SAFE_INTEGER;
-const originOf = ({ value }: StoredRecord, session = decoded(value)): Origin => ({
+const originOf = ({ value }: StoredRecord, session = decoded(value) ?? {}): Origin => ({
   bytes: value,
   lifetimeMs: lifetimeOf(session),
 });
-const generationOf = (session: unknown, id: string): string =>
-  Object(session).__fastifySessionMetadata?.generation ?? id;
+const generationOf = (session: unknown, id: string): unknown =>
+  fieldsOf(fieldsOf(session)['__fastifySessionMetadata'])['generation'] ?? id;
 const nowMsOf = (view: View): number => internalsOf(view).core.ports.clock.wallMs();
 
 /** Keeps sessions below `['session']`. */
@@ -84,8 +92,8 @@ export class KvorumSessionStore extends expressSession.Store {
   get(id: string, callback: Callback<never>): void {
     this.#answer(callback as Callback<StoredSession | null>, async (view) => {
       const entry = await readRecord(view, [id]);
-      if (entry === undefined) return null;
-      const session = decoded(entry.value);
+      const session = entry && decoded(entry.value);
+      if (entry === undefined || session === undefined) return null;
       // A touch leaves the stored cookie behind. Saved again with that expiry, the session would end early.
       if (session.cookie?.originalMaxAge && entry.expiresAtMs !== 0)
         session.cookie.expires = new Date(entry.expiresAtMs).toISOString();
@@ -199,7 +207,7 @@ export class KvorumSessionStore extends expressSession.Store {
   override all(callback: Callback<never>): void {
     this.#answer(callback as Callback<object>, async (view) => {
       const sessions: Record<string, StoredSession> = Object.create(null);
-      for await (const { key, value } of view.scan()) sessions[String(key[0])] = decoded(value);
+      for await (const { key, value } of view.scan()) sessions[String(key[0])] = decoded(value) ?? {};
       return sessions;
     });
   }
@@ -215,7 +223,7 @@ export class KvorumSessionStore extends expressSession.Store {
   #ttlMsOf(view: View, { cookie }: StoredSession): number {
     if (!cookie?.expires) return this.#ttlMs;
     // A framework's cookie tells what is left by its own clock, which `advanceTime` does not move.
-    const leftMs = Object.hasOwn(cookie, 'maxAge') ? undefined : Object(cookie).maxAge;
+    const leftMs = Object.hasOwn(cookie, 'maxAge') ? undefined : fieldsOf(cookie)['maxAge'];
     return Math.ceil(
       typeof leftMs === 'number' ? leftMs : new Date(cookie.expires).getTime() - nowMsOf(view),
     );

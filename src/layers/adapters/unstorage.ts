@@ -9,6 +9,7 @@ import { internalsOf } from '../../client/internals.ts';
 import { KnownOptions } from '../../client/requests/known_options.ts';
 import type { Tuple } from '../../client/types/store_types.ts';
 import { asError, invalidArgument } from '../../foundation/errors.ts';
+import { hasProperty } from '../../foundation/is_object.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
@@ -61,7 +62,8 @@ const prefixOf = (base = ''): Tuple => base.split(':').filter((segment) => segme
 
 /** Other options are meant for other drivers or for unstorage, so only the likely mistake is refused. */
 function ttlMsOf(options: ItemOptions | undefined, defaultTtl: number): number {
-  if ('ttlMs' in Object(options)) throw invalidArgument('unstorage has no option ttlMs: use ttl, in seconds');
+  if (hasProperty(options, 'ttlMs'))
+    throw invalidArgument('unstorage has no option ttlMs: use ttl, in seconds');
   const ttl = options?.ttl ?? defaultTtl;
   if (Number.isFinite(ttl) && ttl >= 0) return Math.ceil(ttl * 1_000);
   throw invalidArgument(`ttl is the ${typeof ttl} ${ttl}, allowed: a number of seconds from 0`);

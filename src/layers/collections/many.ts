@@ -3,8 +3,10 @@
  *
  * Invariant: the input is written in order, so after a failure exactly its first `done` items are written.
  */
+
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
+import { hasProperty } from '../../foundation/is_object.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { RecordId } from './keys.ts';
 import { evenIfFull, FULL, type Link, type Tx } from './link.ts';
@@ -33,7 +35,7 @@ export async function writeMany<Item>(link: Link, items: Items<Item>, call: Many
   const { name, joined, options } = call;
   if (
     typeof items !== 'object' ||
-    !(Symbol.iterator in Object(items) || Symbol.asyncIterator in Object(items))
+    !(hasProperty(items, Symbol.iterator) || hasProperty(items, Symbol.asyncIterator))
   )
     throw invalidArgument(`${name} takes an array, or any other iterable`);
   const buffered = new Map<string, Change>();

@@ -13,9 +13,11 @@
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */
+
 import { revived, storedValueOf } from '../../client/rich_codec.ts';
 import type { Write } from '../../client/transactions/write_buffer.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { parseRecord } from '../../wire/queue/job_keys.ts';
 import {
@@ -84,8 +86,13 @@ const [BEFORE, END] = [Buffer.from('{"before":'), Buffer.from('}')];
 const OVERHEAD_BYTES = 64;
 const MAX_EXACT_DIGITS = 15;
 
-export const needsSweep = (mark: StoredRecord | undefined): boolean =>
-  mark !== undefined && Object(parseRecord(mark.value)).sweep === true;
+/** `before` is the record as the index last saw it, and may be any value. */
+function markOf(mark: StoredRecord | undefined): { readonly sweep: boolean; readonly before: unknown } {
+  const { sweep, before } = fieldsOf(mark && parseRecord(mark.value));
+  return { sweep: sweep === true, before };
+}
+
+export const needsSweep = (mark: StoredRecord | undefined): boolean => markOf(mark).sweep;
 export const ownerOf = (entry: { readonly value: Uint8Array } | undefined): RecordId | undefined =>
   entry && RecordId.stored(wholeNumberOf(entry.value) ?? parseRecord(entry.value));
 
@@ -254,7 +261,7 @@ export class Plan {
   }
 
   #markedEntries(index: Computable, id: RecordId, mark: StoredRecord): Entries {
-    const { before } = Object(parseRecord(mark.value));
+    const { before } = markOf(mark);
     return storedEntriesOf({ ...index, by: (parsed) => index.by(revived(parsed)) }, id, before);
   }
 

@@ -3,6 +3,7 @@
 import type { TransactionInternals } from '../../client/internals.ts';
 import { streamSignal } from '../../client/store_streams.ts';
 import { hasCode, invalidArgument, isError, KvError, shortened } from '../../foundation/errors.ts';
+import { fieldsOf, propertyOf } from '../../foundation/is_object.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { Warnings } from '../../foundation/warnings.ts';
@@ -171,7 +172,7 @@ export class Claim {
 
   /** @throws KvError INVALID_ARGUMENT */
   static ackInTransaction(queue: QueueLink, tx: TransactionInternals, job: unknown): void {
-    const claim: Claim | undefined = Object(job)[CLAIM];
+    const claim = propertyOf(job, CLAIM) as Claim | undefined;
     if (claim === undefined || compareKeys(claim.queue.keys.prefix, queue.keys.prefix) !== 0)
       throw invalidArgument(`ack takes a claimed job of the queue ${JSON.stringify(queue.name)}`);
     claim.joinTransaction(tx);
@@ -241,7 +242,8 @@ class HeldJob implements Job<unknown> {
 
   readonly fail = async (error?: unknown, options: FailOptions = {}): Promise<void> => {
     // The general check takes `retries: false` for a default.
-    if (Object(options).retries !== undefined) throw invalidArgument('fail has no option retries: use retry');
+    if (fieldsOf(options)['retries'] !== undefined)
+      throw invalidArgument('fail has no option retries: use retry');
     if (Object.is(options, false))
       throw invalidArgument('the second argument of fail is an object, such as { retry: false }');
     const { retry = true } = typeof options === 'object' ? OPTIONS.fail.check(options ?? {}, true) : {};
@@ -296,7 +298,7 @@ export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise
 /** Describes whatever a handler has thrown. */
 export function failureOf(thrown: unknown): Failure {
   try {
-    const { stack } = Object(thrown);
+    const stack = propertyOf(thrown, 'stack');
     const causes: string[] = [];
     for (
       let cause = causeOf(thrown);
@@ -316,18 +318,19 @@ export function failureOf(thrown: unknown): Failure {
 }
 
 /** An AggregateError, as from a refused connection, has its reasons in `errors`. */
-const causeOf = (error: unknown): unknown => Object(error).cause ?? Object(error).errors?.[0] ?? undefined;
+const causeOf = (error: unknown): unknown =>
+  propertyOf(error, 'cause') ?? propertyOf(propertyOf(error, 'errors'), 0) ?? undefined;
 
 /** Leaves out nested objects, which may hold a request with its credentials. */
 function textOf(thrown: unknown): string {
   if (typeof thrown !== 'object' || thrown === null) return String(thrown);
-  const { message, name, code, status }: Record<string, unknown> = Object(thrown);
+  const { message, name, code, status } = fieldsOf(thrown);
   if (isError(thrown)) return String(message || code || name);
   if (typeof message === 'string' && message !== '')
     return status ? `${message} (status ${status})` : message;
   const fields = Object.entries(thrown).map(([key, value]) => [
     key,
-    Object(value) === value ? '...' : String(value),
+    (typeof value === 'object' && value !== null) || typeof value === 'function' ? '...' : String(value),
   ]);
   return fields.length > 0 ? fields.map((field) => field.join(': ')).join(', ') : String(thrown);
 }

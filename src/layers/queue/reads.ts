@@ -13,7 +13,6 @@ import {
   activeRecordOf,
   attemptsOf,
   type Clocks,
-  type DeadRecord,
   isReady,
   isValidId,
   partsOfText,
@@ -23,7 +22,7 @@ import {
   type Range,
   timeText,
 } from '../../wire/queue/job_keys.ts';
-import { notesOf } from '../../wire/queue/job_notes.ts';
+import { deadRecordOf, notesOf } from '../../wire/queue/job_notes.ts';
 import type { QueueLink } from './link.ts';
 import type { DeadLetter, DeadLetterOptions, JobInfo, JobState, ListOptions, QueueLength } from './types.ts';
 
@@ -212,15 +211,8 @@ async function infosOf(tx: Reader, entries: readonly Entry[], now: Clocks): Prom
   });
 }
 
-function deadLetterOf(entry: Entry, payload: unknown): DeadLetter<unknown> {
-  const { attempts, error, stack, cause, failedAtMs }: DeadRecord = Object(entry.value);
-  return {
-    id: idOf(entry),
-    payload,
-    attempts,
-    error,
-    failedAtMs,
-    ...(stack && { stack }),
-    ...(cause && { cause }),
-  };
-}
+const deadLetterOf = (entry: Entry, payload: unknown): DeadLetter<unknown> => ({
+  id: idOf(entry),
+  payload,
+  ...deadRecordOf(entry.value),
+});

@@ -4,10 +4,11 @@
  * Invariant: a job that a live worker never got uses no attempt. A repeated call gets its jobs, a claim that
  * its worker does not name goes back, and the attempt of one that has run out meanwhile is returned.
  */
+import { fieldsOf } from '../../foundation/is_object.ts';
 import type { Operation, TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, placesOf } from '../../wire/queue/job_keys.ts';
 import { when } from '../../wire/queue/job_moves.ts';
-import { fieldsOf, type LapsedClaim, lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
+import { type LapsedClaim, lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
 import { nameOf, type Turn } from './turn.ts';
 

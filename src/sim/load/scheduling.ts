@@ -5,6 +5,7 @@
  *
  * Invariant: nothing else writes a key under `PREFIX`.
  */
+
 import { jsonCodec } from '../../client/codecs.ts';
 import type { Channel } from '../../client/types/channel.ts';
 import type { Store } from '../../client/types/store_types.ts';
@@ -13,6 +14,7 @@ import { type Job, type Queue, type QueueWorker, queue, type ScheduleOptions } f
 import type { Clocks } from '../../wire/queue/job_keys.ts';
 import { lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
 import { nextRunUnder, scheduleOf } from '../../wire/queue/schedule_rule.ts';
+import type { WorkResponse } from '../../wire/queue/work_codec.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { SIM_EPOCH_MS } from '../core/sim_process.ts';
 import { APPLICATION_PREFIX, type Outcome, type Violation } from '../history/events/observations.ts';
@@ -204,7 +206,14 @@ export class Scheduling {
     const call = async (name: string, ...rest: unknown[]): Promise<unknown> => {
       if (this.#nowMs() < outageEndMs) throw new KvError('UNAVAILABLE', 'the network is down');
       const answer: unknown = await Reflect.apply(channel.call!, channel, [name, ...rest]);
-      if (!(name === 'work' && Object(answer).jobs.length > 0 && this.#isChanging && random.chance(0.1)))
+      if (
+        !(
+          name === 'work' &&
+          (answer as WorkResponse).jobs.length > 0 &&
+          this.#isChanging &&
+          random.chance(0.1)
+        )
+      )
         return answer;
       this.#lostAnswers++;
       outageEndMs = this.#nowMs() + random.pick([0, 0, 300, 1_000, 1_000, 7_000]) * random.next();

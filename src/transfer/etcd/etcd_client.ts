@@ -7,6 +7,7 @@
  * - Passwords and tokens appear in no message.
  * - A stream is read only as fast as its caller, and fails if its connection stops answering.
  */
+
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from 'node:http2';
 import type { SecureContextOptions } from 'node:tls';
 import { AuthenticateRequest, AuthenticateResponse } from '../../api/etcd/messages/auth.ts';
@@ -14,6 +15,7 @@ import type { MessageType } from '../../api/etcd/protobuf/message_type.ts';
 import { CODE } from '../../api/etcd/status.ts';
 import { ByteOutput } from '../../api/http2/byte_output.ts';
 import { type ErrorCode, KvError, messageOf } from '../../foundation/errors.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
 
 const FRAME_HEADER_BYTES = 5;
 const MAX_MESSAGE_BYTES = 256 * 1024 * 1024;
@@ -109,7 +111,7 @@ export class EtcdClient {
       for await (const bytes of messagesOf(stream)) yield responseType.decode(bytes);
     } catch (error) {
       signal.throwIfAborted();
-      throw this.#failure('UNAVAILABLE', messageOf(Object(error).cause ?? error));
+      throw this.#failure('UNAVAILABLE', messageOf(fieldsOf(error)['cause'] ?? error));
     }
     const code = Number(status['grpc-status'] ?? CODE.UNAVAILABLE);
     if (code === CODE.OK) return;

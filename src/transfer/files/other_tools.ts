@@ -3,6 +3,7 @@
  *
  * Invariant: a record is taken for a tool's only if it has no field that the tool does not write.
  */
+import { fieldsOf } from '../../foundation/is_object.ts';
 import { badLine, type Findings, fromBase64 } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 
@@ -107,9 +108,9 @@ export interface MongoId {
 /** Reads `{ $binary: { base64, subType } }`, and `{ $binary, $type }` of extended JSON v1. */
 function binaryUuidOf({ $binary, $type, ...others }: Fields): MongoId | undefined {
   const { base64, subType }: Fields =
-    typeof $binary === 'string' ? { base64: $binary, subType: $type } : Object($binary);
-  if (Object.keys(others).length > 0 || !/^0?[34]$/.test(String(subType)) || !isBase64(base64))
-    return undefined;
+    typeof $binary === 'string' ? { base64: $binary, subType: $type } : fieldsOf($binary);
+  const isUuid = typeof subType !== 'object' && /^0?[34]$/.test(String(subType));
+  if (Object.keys(others).length > 0 || !isUuid || !isBase64(base64)) return undefined;
   const hex = Buffer.from(String(base64), 'base64').toString('hex');
   const groups = /^(.{8})(.{4})(.{4})(.{4})(.{12})$/.exec(hex)?.slice(1);
   return groups && { key: groups.join('-'), isNumber: false, isLegacyUuid: Number(subType) === 3 };

@@ -24,7 +24,9 @@
  *   rely on both, and handle every key rightly or leave it alone.
  * - A place is only a hint, because those workers move a job without it.
  */
+
 import { bufferOf } from '../../foundation/byte_views.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
 
 export const MAX_PRIORITY = 1_000;
 export const MAX_ID_LENGTH = 256;
@@ -253,21 +255,24 @@ export function parseRecord(bytes: Uint8Array): unknown {
   }
 }
 
-export const attemptsOf = (value: unknown): number =>
-  Number.isSafeInteger(value) && Number(value) > 0 ? Number(value) : 0;
+export const wholeIn = (value: unknown, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined =>
+  typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max ? value : undefined;
+export const textIn = (value: unknown): string | undefined => (typeof value === 'string' ? value : undefined);
+export const attemptsOf = (value: unknown): number => wholeIn(value, 1) ?? 0;
 
 /** A record that no queue wrote counts as a claim that has run out. */
 export function activeRecordOf(value: unknown): ActiveRecord {
-  const { until, attempt, slot, by, priority, suspect, since, turn, visibilityMs } = Object(value);
+  const { until, attempt, slot, by, priority, suspect, since, turn, visibilityMs } = fieldsOf(value);
+  const [worker, sequence]: readonly unknown[] = Array.isArray(by) ? by : [];
   return {
     until: typeof until === 'string' && /^\d{15}$/.test(until) ? until : timeText(0),
     attempt: attemptsOf(attempt),
     slot: isValidId(slot) ? slot : undefined,
-    by: Array.isArray(by) ? [String(by[0]), Number(by[1])] : undefined,
-    priority: Number.isInteger(priority) && Math.abs(priority) <= MAX_PRIORITY ? priority : undefined,
+    by: typeof worker === 'string' && typeof sequence === 'number' ? [worker, sequence] : undefined,
+    priority: wholeIn(priority, -MAX_PRIORITY, MAX_PRIORITY),
     suspect: suspect === true || undefined,
-    since: since > 0 && since < 10 ** TIME_DIGITS && Number.isInteger(since) ? since : undefined,
-    turn: turn?.length === TURN_LENGTH && isValidId(turn) ? turn : undefined,
+    since: wholeIn(since, 1, 10 ** TIME_DIGITS - 1),
+    turn: isValidId(turn) && turn.length === TURN_LENGTH ? turn : undefined,
     visibilityMs: attemptsOf(visibilityMs) || undefined,
   };
 }
@@ -295,7 +300,7 @@ export function jobKeyOf(key: Uint8Array | string, value: Uint8Array | string): 
     const isWaiting = section === 'ready' || section === 'delayed';
     if (nameEnd === 0 || !JOB_SECTIONS.includes(section)) continue;
     if (isWaiting ? rest.length < 2 || rest.length > 4 : rest.length !== 1) continue;
-    const id = section === 'slot' ? latin1(String(parseRecord(Buffer.from(value)))) : rest.at(-1);
+    const id = section === 'slot' ? latin1(textIn(parseRecord(Buffer.from(value))) ?? '') : rest.at(-1);
     return { section, job: text.slice(0, nameEnd) + id };
   }
   return undefined;

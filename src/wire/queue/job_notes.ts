@@ -3,9 +3,20 @@
  *
  * Invariant: the readers take any value, because anybody may have written to a queue's keys.
  */
+
 import { bufferOf } from '../../foundation/byte_views.ts';
-import { isObject } from '../../foundation/is_object.ts';
-import { type Failure, MAX_CONCURRENCY, MAX_DURATION_MS, MAX_PRIORITY, parseRecord } from './job_keys.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
+import {
+  attemptsOf,
+  type DeadRecord,
+  type Failure,
+  MAX_CONCURRENCY,
+  MAX_DURATION_MS,
+  MAX_PRIORITY,
+  parseRecord,
+  textIn,
+  wholeIn,
+} from './job_keys.ts';
 
 export interface QueueRules {
   readonly visibilityMs: number;
@@ -44,11 +55,10 @@ export interface NextJob {
 
 const PAYLOAD_FIELD = ',"payload":';
 const MAX_NEXT_HEAD_BYTES = 256;
-
-export const fieldsOf = (value: unknown): Readonly<Record<string, unknown>> => (isObject(value) ? value : {});
-export const wholeIn = (value: unknown, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined =>
-  typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max ? value : undefined;
-export const textIn = (value: unknown): string | undefined => (typeof value === 'string' ? value : undefined);
+const DAMAGED: NonNullable<JobNotes['failure']> = {
+  error: 'the record of this dead letter is damaged',
+  failedAtMs: 0,
+};
 
 /** Has only the rules that are set, so that it can be spread over others. */
 export function rulesOf(value: unknown): StoredRules {
@@ -69,18 +79,31 @@ export function jobRulesOf(value: unknown): JobRules | undefined {
   return Object.keys(rules).length > 0 ? rules : undefined;
 }
 
-export function notesOf(value: unknown): JobNotes {
-  const { rules, failure } = fieldsOf(value);
-  const { error, stack, cause, failedAtMs } = fieldsOf(failure);
-  const texts = typeof error === 'string' ? { error, stack: textIn(stack), cause: textIn(cause) } : undefined;
-  return {
-    rules: jobRulesOf(rules),
-    failure: texts && { ...texts, failedAtMs: wholeIn(failedAtMs, 0) ?? 0 },
-  };
+function failureIn(value: unknown): JobNotes['failure'] {
+  const { error, stack, cause, failedAtMs } = fieldsOf(value);
+  if (typeof error !== 'string') return undefined;
+  return { error, stack: textIn(stack), cause: textIn(cause), failedAtMs: wholeIn(failedAtMs, 0) ?? 0 };
 }
 
+export function notesOf(value: unknown): JobNotes {
+  const { rules, failure } = fieldsOf(value);
+  return { rules: jobRulesOf(rules), failure: failureIn(failure) };
+}
+
+/** A record that no queue wrote says so as its error. */
+export function deadRecordOf(value: unknown): DeadRecord {
+  const { error, stack, cause, failedAtMs } = failureIn(value) ?? DAMAGED;
+  const attempts = attemptsOf(fieldsOf(value)['attempts']);
+  return { attempts, error, failedAtMs, ...(stack && { stack }), ...(cause && { cause }) };
+}
+
+const isLapsedClaim = (claim: unknown): claim is LapsedClaim =>
+  Array.isArray(claim) &&
+  claim.length === 3 &&
+  claim.map((part) => typeof part).join() === 'number,string,number';
+
 export const lapsedClaimsOf = (value: unknown): LapsedClaim[] =>
-  Array.isArray(value) ? value.filter((claim) => Array.isArray(claim) && claim.length === 3) : [];
+  Array.isArray(value) ? value.filter(isLapsedClaim) : [];
 
 /** The payload is the last field, and stays as it is written. */
 export function nextJobBytes({ payload, priority, delayMs, rules }: NextJob): Uint8Array {

@@ -5,10 +5,19 @@
  * - A run stands for its own time and for the last one that has passed, so missed runs become one.
  * - No time that a run has stood for fires again. Any other does, if the wall clock returns there.
  */
+
 import { Cron } from 'croner';
 import { invalidArgument, messageOf } from '../../foundation/errors.ts';
-import { type ClockName, type Clocks, MAX_PRIORITY, type Parts, timeText } from './job_keys.ts';
-import { fieldsOf, textIn, wholeIn } from './job_notes.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
+import {
+  type ClockName,
+  type Clocks,
+  MAX_PRIORITY,
+  type Parts,
+  textIn,
+  timeText,
+  wholeIn,
+} from './job_keys.ts';
 
 const MAX_CRON_LENGTH = 200;
 const MAX_GAPS = 8;

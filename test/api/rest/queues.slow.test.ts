@@ -69,6 +69,47 @@ test('REST takes dead from the body of a failure, and retries only the job that 
   assert.is((await listed('dead')).length, 1);
 });
 
+test('REST reads dead alike in the URL and the body, and refuses what it would ignore', async () => {
+  const cases: [query: string, dead: unknown, outcome: string][] = [
+    ['', 'true', 'dead'],
+    ['', 1, 'dead'],
+    ...[null, '', false, 'false', 0].map((dead): [string, unknown, string] => ['', dead, 'delayed']),
+    ...[null, true, 'true', 'for good'].map((dead): [string, unknown, string] => ['dead=true', dead, 'dead']),
+    ['dead=false', false, 'delayed'],
+    ['dead=true', false, 'active'],
+    ['dead=false', true, 'active'],
+    ['', 'maybe', 'active'],
+    ['', { toString: 0 }, 'active'],
+  ];
+  for (const [id, [query, dead, outcome]] of cases.entries()) {
+    await add(`id=${id}`);
+    const [{ fence }] = (await rest.post('queues/q/claims')).jobs;
+    const path = `queues/q/jobs/${id}/fail?fence=${fence}&backoff=1h&${query}`;
+    const { detail } = await rest.post(path, { dead }, outcome === 'active' ? 400 : 200);
+    if (outcome === 'active') assert.match(detail, 'dead');
+    assert.is((await queue(store, 'q').get(String(id)))?.state, outcome, JSON.stringify([query, dead]));
+  }
+});
+
+test('REST shows damaged dead letters and claims beside the others', async () => {
+  await add('id=z&maxAttempts=1');
+  await (await claimed(queue(store, 'q'))).fail('refused');
+  const odd = { toString: 0, valueOf: 0 };
+  const records = ['{', 'null', JSON.stringify({ error: odd, attempts: 'many' }), 'x'.repeat(50_000)];
+  for (const [at, text] of records.entries()) await store.put(['queue', 'q', 'dead', `d${at}`], text);
+  await store.put(['queue', 'q', 'active', 'a'], JSON.stringify({ by: [odd, odd] }));
+  await store.put(['queue', 'q', 'active', 'b'], JSON.stringify({ since: odd }));
+  const damaged = [0, 'the record of this dead letter is damaged'];
+  for (const jobs of [await listed('dead'), (await rest.json('queues/q')).deadJobs])
+    assert.equal(
+      jobs.map(({ attempts, error }: Record<string, unknown>) => [attempts, error]),
+      [...records.map(() => damaged), [1, 'refused']],
+    );
+  assert.is((await listed('active')).length, 2);
+  await add('id=next');
+  assert.is((await rest.post('queues/q/claims?limit=5')).jobs.at(-1).id, 'next');
+});
+
 test('REST reports what became of a job when its id is taken', async () => {
   const jobs = queue(store, 'q');
   assert.equal(await add('id=a&runAt=2100-01-01T01:00+01:00'), { id: 'a', added: true, outcome: 'added' });
