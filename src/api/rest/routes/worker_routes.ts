@@ -69,6 +69,20 @@ const FailureBody = z.object({
   dead: z.unknown().optional(),
 });
 
+/**
+ * Joins `dead` of the URL and of the body. An unset field of a struct arrives as null or as empty text.
+ * @throws KvError INVALID_ARGUMENT if one of them would be ignored
+ */
+function isDead(inUrl: boolean | undefined, inBody: unknown): boolean {
+  if (inBody === undefined || inBody === null || inBody === '') return inUrl === true;
+  const text = typeof inBody === 'object' ? '' : String(inBody);
+  const isNo = /^(0|f|false|n|no|off)$/i.test(text);
+  if (inUrl === isNo) throw invalidArgument(`dead is ${inUrl} in the URL, but not in the body: give it once`);
+  if (inUrl === undefined && !isNo && !/^(1|t|true|y|yes|on)$/i.test(text))
+    throw invalidArgument('dead in the body must be true or false');
+  return !isNo;
+}
+
 interface WorkerCall extends Omit<RoutedRequest, 'path'> {
   readonly path: { readonly queue: string };
   readonly query: ParsedParams<typeof RULES>;
@@ -238,16 +252,12 @@ export const WORKER_ROUTES: readonly Route[] = [
       bytes: 'Optional JSON with the strings `error` and `stack`, and `dead`',
     },
     (query, { request: { body } }) => {
-      const {
-        error = 'no reason given',
-        stack,
-        dead = query.dead,
-      } = body.length === 0 ? {} : jsonBody(body, FailureBody);
+      const { error = 'no reason given', stack, dead } = body.length === 0 ? {} : jsonBody(body, FailureBody);
       const failure = {
         error: shortened(error, MAX_ERROR_LENGTH),
         stack: stack && shortened(stack, MAX_STACK_LENGTH),
       };
-      return { type: 'fail', failure, isFinal: dead === true };
+      return { type: 'fail', failure, isFinal: isDead(query.dead, dead) };
     },
   ),
   changeRoute(
