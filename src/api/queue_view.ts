@@ -12,9 +12,8 @@ import { decodeTuple } from '../client/requests/tuples.ts';
 import type { Channel } from '../client/types/channel.ts';
 import { bufferOf } from '../foundation/byte_views.ts';
 import { invalidArgument, shortened } from '../foundation/errors.ts';
-import type { Ports } from '../foundation/ports.ts';
 import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
-import { TurnShare } from '../foundation/turn_share.ts';
+import type { TurnShare } from '../foundation/turn_share.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { countJsonParts, spanOfField } from '../wire/bytes/json_outline.ts';
 import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
@@ -34,8 +33,13 @@ const NULL = Buffer.from('null');
 const TYPES_START = ',"meta":{"values":';
 const TYPES_END = ',"v":1}}';
 
-export function queueView(channel: Channel, ports: Ports): Channel {
-  const share = new TurnShare(ports);
+/** @param charge Is told of each value before it is parsed. It may throw. */
+export function queueView(channel: Channel, share: TurnShare, charge?: (value: Uint8Array) => void): Channel {
+  const charged = (stored: StoredRecord): StoredRecord => {
+    const record = shown(stored);
+    charge?.(record.value);
+    return record;
+  };
   const read = <T>(call: () => MaybePromise<T>, changes: (response: T) => Partial<T>): MaybePromise<T> => {
     const change = (response: T): T => ({ ...response, ...changes(response) });
     // A synchronous response is changed at once, so that concurrent reads do not all retain large values.
@@ -48,12 +52,12 @@ export function queueView(channel: Channel, ports: Ports): Channel {
     get: (...call) =>
       read(
         () => channel.get(...call),
-        ({ record }) => ({ record: record && shown(record) }),
+        ({ record }) => ({ record: record && charged(record) }),
       ),
     scan: (request, options) =>
       read(
         () => channel.scan(request, options),
-        ({ records }) => (request.keysOnly ? {} : { records: records.map(shown) }),
+        ({ records }) => (request.keysOnly ? {} : { records: records.map(charged) }),
       ),
   });
 }

@@ -15,6 +15,7 @@ import { createStore } from '../../client/store.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Metrics } from '../../foundation/observability/metrics/registry.ts';
 import type { Ports } from '../../foundation/ports.ts';
+import { TurnShare } from '../../foundation/turn_share.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { QueueActivity } from '../../node/queues/activity.ts';
 
@@ -33,7 +34,7 @@ async function countQueues(node: KvorumNode, ports: Ports): Promise<Counted[]> {
     import('../../api/queue_view.ts'),
   ]);
   const { limits } = node.parts.replication.config;
-  const channel = queueView(new ServiceChannel(node.service), ports);
+  const channel = queueView(new ServiceChannel(node.service), new TurnShare(ports));
   const store = createStore({ channel, limits, ports, maxSessionResults: limits.maxSessionResults });
   const figures: Counted[] = [];
   for (const name of (await queueNames(store, MAX_QUEUES)).names)

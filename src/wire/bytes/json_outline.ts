@@ -39,3 +39,52 @@ export function spanOfField(bytes: Uint8Array, name: string): [start: number, en
   }
   return undefined;
 }
+
+const SPACE = ' \t\n\r';
+const SCALAR = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y;
+
+/** Accepts what `JSON.parse` does, more slowly, but builds only one string at a time. */
+export function isJsonByTokens(bytes: Uint8Array): boolean {
+  const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
+  const isInObject = new Uint8Array(text.length + 1);
+  let [at, depth] = [0, 0];
+  const takes = (token: string): boolean => {
+    while (at < text.length && SPACE.includes(text[at]!)) at++;
+    return text[at] === token && ++at > 0;
+  };
+  const takesString = (): boolean => {
+    if (!takes('"')) return false;
+    const start = at - 1;
+    at = endOfString(bytes, start) + 1;
+    if (isString(text.slice(start, at))) return true;
+    at = start;
+    return false;
+  };
+  const takesScalar = (): boolean => {
+    SCALAR.lastIndex = at;
+    if (!SCALAR.test(text)) return false;
+    at = SCALAR.lastIndex;
+    return true;
+  };
+  const takesEnd = (): boolean => takes(isInObject[depth] ? '}' : ']');
+  for (;;) {
+    if (isInObject[depth] && !(takesString() && takes(':'))) return false;
+    if (takes('{') || takes('[')) {
+      isInObject[++depth] = Number(text[at - 1] === '{');
+      if (!takesEnd()) continue;
+      depth--;
+    } else if (!takesString() && !takesScalar()) return false;
+    while (depth > 0 && takesEnd()) depth--;
+    if (depth === 0) return !takes(',') && at === text.length;
+    if (!takes(',')) return false;
+  }
+}
+
+function isString(token: string): boolean {
+  try {
+    return typeof JSON.parse(token) === 'string';
+  } catch {
+    // It has a control character, a wrong escape or no end.
+    return false;
+  }
+}

@@ -1,23 +1,78 @@
 /** Tests how requests share the heap, and how JSON is measured without parsing it. */
 import * as assert from 'uvu/assert';
 import { withHeapShare } from '../../../src/api/rest/routing/heap_share.ts';
+import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { heapLimitBytes } from '../../../src/storage/process_memory.ts';
-import { countJsonParts, spanOfField } from '../../../src/wire/bytes/json_outline.ts';
+import { countJsonParts, isJsonByTokens, spanOfField } from '../../../src/wire/bytes/json_outline.ts';
+import { parseRecord } from '../../../src/wire/queue/job_keys.ts';
 import { test } from '../../suite.ts';
 
-const ALL_BYTES = Math.floor(heapLimitBytes() / 4);
-const outcomeOf = (bytes: number): Promise<string> =>
-  withHeapShare('', async (hold) => hold('value', bytes)).then(
+const USER_BYTES = Math.floor(heapLimitBytes() / 4);
+const api = { ports: realPorts() };
+const callOf = (user: string) => ({ api, options: { identity: { user, generation: 1, expiresAtMs: 0 } } });
+const outcomeOf = (user: string, bytes: number): Promise<string> =>
+  withHeapShare(callOf(user), '', async (hold) => hold('value', bytes)).then(
     () => 'held',
     ({ code }) => code,
   );
-
-test('refuses a large request only while another holds the heap, and never a small one', async () => {
-  await withHeapShare('', async (hold) => {
-    for (const _ of [1, 2]) hold('value', ALL_BYTES);
-    assert.equal([await outcomeOf(1_000_000), await outcomeOf(1_000)], ['RATE_LIMITED', 'held']);
+const holding = <T>(user: string, bytes: number, work: () => Promise<T>): Promise<T> =>
+  withHeapShare(callOf(user), '', (hold) => {
+    for (const _ of [1, 2]) hold('value', bytes);
+    return work();
   });
-  assert.equal([await outcomeOf(ALL_BYTES + 1), await outcomeOf(ALL_BYTES)], ['REQUEST_TOO_LARGE', 'held']);
+
+test("refuses a large request only while its user's others hold the heap", async () => {
+  await holding('ann', USER_BYTES, async () => {
+    assert.equal(
+      [await outcomeOf('ann', 1_000_000), await outcomeOf('ann', 1_000)],
+      ['RATE_LIMITED', 'held'],
+    );
+    assert.is(await outcomeOf('bob', USER_BYTES / 2), 'held');
+  });
+  assert.is(await outcomeOf('ann', USER_BYTES + 1), 'REQUEST_TOO_LARGE');
+  await holding('ann', 0, async () => {
+    for (const _ of [1, 2]) assert.is(await outcomeOf('ann', USER_BYTES), 'held');
+  });
+});
+
+test("refuses only a third user's large requests when two hold the heap", () =>
+  holding('ann', USER_BYTES, () =>
+    holding('bob', USER_BYTES / 2, async () =>
+      assert.equal(
+        [await outcomeOf('cem', 1_000_000), await outcomeOf('cem', 1_000)],
+        ['RATE_LIMITED', 'held'],
+      ),
+    ),
+  ));
+
+test('bounds the small requests of one user, and leaves room for large ones of another', async () => {
+  let resolve = (): void => undefined;
+  const promise = new Promise<void>((done) => {
+    resolve = done;
+  });
+  const count = Math.ceil(USER_BYTES / 50_000);
+  const all = Promise.allSettled(Array.from({ length: count }, () => holding('ann', 100_000, () => promise)));
+  const outcomes = [await outcomeOf('ann', 100_000), await outcomeOf('bob', USER_BYTES / 4)];
+  resolve();
+  await all;
+  assert.equal(outcomes, ['RATE_LIMITED', 'held']);
+});
+
+test('gives the requests of a user one share of the event loop', async () => {
+  const turnsOf = (user: string) => withHeapShare(callOf(user), '', async (_, turns) => turns);
+  const [first, second, other] = await Promise.all(['ann', 'ann', 'bob'].map(turnsOf));
+  assert.ok(first === second && first !== other);
+});
+
+test('accepts by tokens exactly what JSON.parse accepts', () => {
+  const tokens = [...'[]{},:" 0-\\\n', '"a"', '"é":', '1.5e3', 'null', '"\\u12"'];
+  const visit = (text: string, left: number): void => {
+    const bytes = Buffer.from(text);
+    if (isJsonByTokens(bytes) !== (parseRecord(bytes) !== undefined)) assert.unreachable(text);
+    if (left > 0) for (const token of tokens) visit(text + token, left - 1);
+  };
+  visit('', 3);
+  for (const start of ['[', '{"a":', '[{"a":[],', '{"a":[{}']) visit(start, 3);
 });
 
 test('finds a field of the outermost object when strings and inner objects look like it', () => {

@@ -2,6 +2,7 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
+import { WRAPPER_START } from '../../../src/client/plain_view.ts';
 import { encodeTuple, type Tuple } from '../../../src/client/requests/tuples.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { collection } from '../../../src/layers/collections.ts';
@@ -191,6 +192,103 @@ scenario('refuses keepIndexes only for a record that the heap cannot hold', asyn
   const values = Array.from({ length: 31 }, (_, at) => `${at}`.padEnd(400, 'x'));
   assert.match((await save(4, JSON.stringify({ a: values, b: values }), 413)).detail, 'heap');
   await save(5, '{"a":1}', 200);
+});
+
+/** Ann sends many requests at once, of which some may be put off. All of Bob's must succeed meanwhile. */
+async function flood(
+  store: Store,
+  rest: RestClient,
+  count: number,
+  requestOf: (at: number) => [path: string, options?: RequestInit],
+): Promise<void> {
+  await queue(store, 'bob').schedule('s', 1, { everyMs: HOUR_MS });
+  await collection(store, 'bob', { indexes: { a: {} } }).ready();
+  for (const name of ['root', 'ann', 'bob']) {
+    await store.auth.addRole(name);
+    await store.auth.addUser(name, 'pw');
+    await store.auth.grantRole(name, name);
+    for (const kind of name === 'root' ? [] : ['queue', 'collection'])
+      await store.auth.grant(name, 'readwrite', { prefix: encodeTuple([kind, name]) });
+  }
+  await store.auth.enable();
+  const as = async (user: string) => {
+    const headers = { authorization: `Basic ${btoa(`${user}:pw`)}` };
+    const { token } = await rest.json('login', { method: 'POST', headers });
+    return { headers: { authorization: `Bearer ${token}` } };
+  };
+  const [ann, bob] = [await as('ann'), await as('bob')];
+  let isOver = false;
+  const statuses = Promise.all(
+    Array.from({ length: count }, async (_, at) => {
+      const [path, options] = requestOf(at);
+      const response = await rest.request(path, { ...options, ...ann });
+      await response.body?.pipeTo(new WritableStream());
+      return response.status;
+    }),
+  ).finally(() => {
+    isOver = true;
+  });
+  const body = JSON.stringify({ a: 1, text: 'x'.repeat(150_000) });
+  const others = async (): Promise<void> => {
+    while (!isOver) {
+      assert.is((await rest.json('queues/bob/schedules', bob)).schedules.length, 1);
+      await rest.json(saving(['collection', 'bob', 'record', 1]), { method: 'PUT', body, ...bob });
+    }
+  };
+  const [all] = await Promise.all([statuses, others()]);
+  assert.equal(
+    [...new Set(all)].filter((status) => status !== 429),
+    [200],
+  );
+}
+
+const failure = { error: 'x'.repeat(39_000), failedAtMs: 1 };
+
+scenario('serves another user during 200 listings of large schedules', async (store, rest) => {
+  const schedule = JSON.stringify({ cron: 'x'.repeat(3_900), payload: 'x'.repeat(4_000) });
+  await putMany(store, 100, (at) => ['queue', 'ann', 'schedule', `s${at}`], schedule);
+  const end = JSON.stringify({ outcome: 'dead', ...failure });
+  await putMany(store, 100, (at) => ['queue', 'ann', 'ran', `s${at}`], end);
+  await flood(store, rest, 200, () => ['queues/ann/schedules']);
+});
+
+scenario('serves another user during 200 listings of maximal dead jobs', async (store, rest) => {
+  await putMany(store, 100, (at) => ['queue', 'ann', 'dead', `j${at}`], JSON.stringify(failure));
+  await putMany(store, 100, (at) => ['queue', 'ann', 'notes', `j${at}`], JSON.stringify({ failure }));
+  await flood(store, rest, 200, () => ['queues/ann/jobs?state=dead&limit=100']);
+});
+
+scenario('serves another user during 60 looks at a queue with maximal claims', async (store, rest) => {
+  const claim = JSON.stringify({ by: ['x'.repeat(3_900), 1] });
+  await putMany(store, 2_000, (at) => ['queue', 'ann', 'active', `j${at}`], claim);
+  await flood(store, rest, 60, (at) => [at % 2 ? 'queues' : 'queues/ann']);
+});
+
+for (const option of ['keepIndexes', 'keepTypes'])
+  scenario(`serves another user during 40 saves of 8 MB with ${option}`, async (store, rest) => {
+    await collection(store, 'ann', { indexes: { a: {} } }).ready();
+    const body = Buffer.from(JSON.stringify({ a: 1, text: 'x'.repeat(8_000_000) }));
+    await flood(store, rest, 40, (at) => [
+      saving(['collection', 'ann', 'record', at % 4]).replace('keepIndexes', option),
+      { method: 'PUT', body },
+    ]);
+  });
+
+scenario('passes on a payload that the heap cannot parse, but not as plain JSON', async (store, rest) => {
+  const nested = `[${'[[{}]],'.repeat(1_150_000)}0]`;
+  const wrapper = `${WRAPPER_START}${nested}}`;
+  for (const [id, payload] of Object.entries({ a: nested, b: `${nested}]`, c: wrapper })) {
+    await queue(store, 'q').enqueue(1, { id });
+    await store.put(['queue', 'q', 'value', id], payload);
+  }
+  const claim = async () => (await rest.request('queues/q/claims?plain', { method: 'POST' })).text();
+  assert.ok((await claim()).endsWith(`"payload":${nested}}]}`));
+  for (const error of ['not JSON', 'heap']) {
+    assert.is(await claim(), '{"jobs":[]}');
+    assert.match((await rest.json('queues/q/jobs?state=dead')).jobs.at(-1).error, error);
+  }
+  await store.put('rich', wrapper);
+  assert.match((await rest.json('kv/rich?plain', {}, 413)).detail, 'heap');
 });
 
 test.run();

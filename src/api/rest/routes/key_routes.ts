@@ -4,9 +4,9 @@
  */
 import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
-import { edited, plainBytes } from '../../../client/plain_view.ts';
+import { edited } from '../../../client/plain_view.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
-import { invalidArgument, KvError, messageOf } from '../../../foundation/errors.ts';
+import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
@@ -39,7 +39,7 @@ import {
   preconditionFailed,
   type WriteCondition,
 } from '../routing/entity_tag.ts';
-import { parsedBytesOf, withHeapShare } from '../routing/heap_share.ts';
+import { boundedPlainView, parsedBytesOf, withHeapShare } from '../routing/heap_share.ts';
 import {
   duration,
   KEY_IN_QUERY,
@@ -142,15 +142,12 @@ async function readPage(
   }
 }
 
-/** @throws KvError INVALID_ARGUMENT if the value's wrapper contradicts its content */
+/** @throws KvError INVALID_ARGUMENT if the value's wrapper contradicts its content, REQUEST_TOO_LARGE */
 function plainRecord(record: StoredRecord): StoredRecord {
-  try {
-    return { ...record, value: plainBytes(record.value) };
-  } catch (error) {
-    throw invalidArgument(
-      `cannot read ${JSON.stringify(keyJson(userKey(record.key)).key)}: ${messageOf(error)}`,
-    );
-  }
+  const { bytes, damage } = boundedPlainView(record.value);
+  if (damage === undefined) return { ...record, value: bytes };
+  const key = JSON.stringify(keyJson(userKey(record.key)).key);
+  throw new KvError(damage.code, `cannot read ${key}: ${damage.message}`, { details: damage.details });
 }
 
 /** @throws KvError INVALID_ARGUMENT if a part no longer fits its type */
@@ -162,7 +159,7 @@ async function withKeptTypes(
     { key, ...readOptionsOf({ level: undefined, revision: undefined, at: undefined }) },
     options,
   );
-  const { bytes, losses } = await withHeapShare(WITHOUT_RULES, async (hold) => {
+  const { bytes, losses } = await withHeapShare({ api, options }, WITHOUT_RULES, async (hold) => {
     hold('values', parsedBytesOf(request.body) + (record === undefined ? 0 : parsedBytesOf(record.value)));
     return edited(record?.value, request.body);
   });
@@ -412,7 +409,7 @@ async function writeRecord(
     (match === undefined || matches(match, revision)) && !matches(none, revision);
   const { writeOne } = await import('../../../layers/collections/loader.ts');
   const { wrapChannel } = await import('../../../client/channel_wrappers.ts');
-  const { revision, old, isAccepted } = await withHeapShare(WITHOUT_RULES, async (hold) => {
+  const { revision, old, isAccepted } = await withHeapShare(call, WITHOUT_RULES, async (hold) => {
     if (value !== undefined) hold('body', parsedBytesOf(value));
     const held = (response: GetResponse): GetResponse => {
       const { record } = response;

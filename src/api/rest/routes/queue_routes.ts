@@ -6,6 +6,7 @@
  */
 import * as z from 'zod';
 import { encodeTuple } from '../../../client/requests/tuples.ts';
+import type { Store } from '../../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { compareKeys, earlierKey, laterKey } from '../../../foundation/record.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
@@ -13,9 +14,8 @@ import { QueueKeys, type Range } from '../../../wire/queue/job_keys.ts';
 import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
 import { MAX_PAYLOAD_LENGTH, prefixOfQueue, queueOfPrefix } from '../../queue_names.ts';
 import { component, count } from '../routing/components.ts';
-import { withHeapShare } from '../routing/heap_share.ts';
 import { nameInPath, pageLimit } from '../routing/parameters.ts';
-import { storeOf } from '../routing/queue_store.ts';
+import { storeOf, withChargedStore } from '../routing/queue_store.ts';
 import { jsonRoute, type Method, type Route, type RoutedRequest } from '../routing/route.ts';
 import { rightsOf } from './caller_route.ts';
 
@@ -27,6 +27,7 @@ const DEFAULT_PAGE_ITEMS = 20;
 const MAX_PAGE_SCHEDULES = 1_000;
 /** A listed schedule is held as an object, as text and as bytes. */
 const HEAP_BYTES_PER_CHARACTER = 6;
+const FROM_PROGRAM = 'use the queue from a program, or give the node a larger heap';
 const PAGE_QUERY = {
   limit: pageLimit(MAX_PAGE_ITEMS).describe(`Default: ${DEFAULT_PAGE_ITEMS}.`),
   cursor: z.string().optional().describe('The cursor of the previous page.'),
@@ -74,10 +75,12 @@ const state = z.enum(['ready', 'delayed', 'active', 'dead']);
 const Paused = component('Paused', z.object({ paused: z.boolean() }));
 export const JobMoved = component('JobMoved', z.object({ id: z.string() }));
 
-export async function queueOf(call: Request, name: string) {
+async function queueIn(store: Store, name: string) {
   const { queue } = await import('../../../layers/queue.ts');
-  return queue<string | undefined>(await storeOf(call), name);
+  return queue<string | undefined>(store, name);
 }
+
+export const queueOf = async (call: Request, name: string) => queueIn(await storeOf(call), name);
 
 const withText = <T extends { readonly payload: string | undefined }>(job: T) => ({
   ...job,
@@ -172,34 +175,37 @@ export const QUEUE_ROUTES: readonly Route[] = [
         cursor,
       }),
     ),
-    async handle(call) {
-      const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
-      const { figuresOrProblemOf } = await import('../../queue_figures.ts');
-      const { queueNames } = await import('../../../layers/queue/reads.ts');
-      const { readable } = await rightsOf(call.api.service, call.options);
-      const within = readable.map(({ start, end }) => ({ start: userKey(start), end: userKey(end) }));
-      const store = await storeOf(call);
-      const { names, cursor } = await queueNames(store, limit, after, within);
-      const activities = await activitiesIn(call, between(readable, after, cursor));
-      const queues = [];
-      const unreadable = [];
-      for (const name of names) {
-        const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
-        const figures = await figuresOrProblemOf(store, name);
-        if ('problem' in figures) unreadable.push(figures);
-        else queues.push({ ...figures, paused: figures.paused || undefined, activity });
-      }
-      const empty = [...(activities ?? [])]
-        .filter(([name, { lastMinute }]) => lastMinute.done + lastMinute.failed > 0 && !names.includes(name))
-        .slice(0, MAX_PAGE_ITEMS)
-        .map(([name, activity]) => ({ name, activity }));
-      return {
-        queues,
-        emptyQueues: empty.length > 0 ? empty : undefined,
-        unreadableQueues: unreadable.length > 0 ? unreadable : undefined,
-        cursor,
-      };
-    },
+    handle: (call) =>
+      withChargedStore(call, FROM_PROGRAM, async ({ store, forget }) => {
+        const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
+        const { figuresOrProblemOf } = await import('../../queue_figures.ts');
+        const { queueNames } = await import('../../../layers/queue/reads.ts');
+        const { readable } = await rightsOf(call.api.service, call.options);
+        const within = readable.map(({ start, end }) => ({ start: userKey(start), end: userKey(end) }));
+        const { names, cursor } = await queueNames(store, limit, after, within);
+        const activities = await activitiesIn(call, between(readable, after, cursor));
+        const queues = [];
+        const unreadable = [];
+        for (const name of names) {
+          const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
+          forget();
+          const figures = await figuresOrProblemOf(store, name);
+          if ('problem' in figures) unreadable.push(figures);
+          else queues.push({ ...figures, paused: figures.paused || undefined, activity });
+        }
+        const empty = [...(activities ?? [])]
+          .filter(
+            ([name, { lastMinute }]) => lastMinute.done + lastMinute.failed > 0 && !names.includes(name),
+          )
+          .slice(0, MAX_PAGE_ITEMS)
+          .map(([name, activity]) => ({ name, activity }));
+        return {
+          queues,
+          emptyQueues: empty.length > 0 ? empty : undefined,
+          unreadableQueues: unreadable.length > 0 ? unreadable : undefined,
+          cursor,
+        };
+      }),
   }),
   jsonRoute({
     operationId: 'getQueue',
@@ -217,20 +223,22 @@ export const QUEUE_ROUTES: readonly Route[] = [
         cursor,
       }),
     ),
-    async handle(call) {
-      const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
-      const name = call.path.queue;
-      const queue = await queueOf(call, name);
-      const { figuresOf } = await import('../../queue_figures.ts');
-      const figures = await figuresOf(await storeOf(call), name);
-      const counts = { ...figures, paused: figures.paused || undefined };
-      const activities = await activitiesIn(call, [new QueueKeys(prefixOfQueue(name)).all]);
-      const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
-      const rules = await queue.rules();
-      const waitingJobs = (await queue.peek({ limit })).map(withText);
-      const { entries, cursor } = await queue.deadLetters({ limit, cursor: after });
-      return { ...counts, activity, rules, waitingJobs, deadJobs: entries.map(withText), cursor };
-    },
+    handle: (call) =>
+      withChargedStore(call, FROM_PROGRAM, async ({ store, forget }) => {
+        const { limit = DEFAULT_PAGE_ITEMS, cursor: after } = call.query;
+        const name = call.path.queue;
+        const queue = await queueIn(store, name);
+        const { figuresOf } = await import('../../queue_figures.ts');
+        const figures = await figuresOf(store, name);
+        forget();
+        const counts = { ...figures, paused: figures.paused || undefined };
+        const activities = await activitiesIn(call, [new QueueKeys(prefixOfQueue(name)).all]);
+        const activity = activities && (activities.get(name) ?? NO_ACTIVITY);
+        const rules = await queue.rules();
+        const waitingJobs = (await queue.peek({ limit })).map(withText);
+        const { entries, cursor } = await queue.deadLetters({ limit, cursor: after });
+        return { ...counts, activity, rules, waitingJobs, deadJobs: entries.map(withText), cursor };
+      }),
   }),
   jsonRoute({
     operationId: 'listJobs',
@@ -257,15 +265,16 @@ export const QUEUE_ROUTES: readonly Route[] = [
         cursor,
       }),
     ),
-    async handle(call) {
-      const { limit = DEFAULT_PAGE_ITEMS, cursor: after, state } = call.query;
-      const { entries, cursor } = await (await queueOf(call, call.path.queue)).list({
-        state,
-        limit,
-        cursor: after,
-      });
-      return { jobs: entries.map(withText), cursor };
-    },
+    handle: (call) =>
+      withChargedStore(call, 'ask for a lower limit', async ({ store }) => {
+        const { limit = DEFAULT_PAGE_ITEMS, cursor: after, state } = call.query;
+        const { entries, cursor } = await (await queueIn(store, call.path.queue)).list({
+          state,
+          limit,
+          cursor: after,
+        });
+        return { jobs: entries.map(withText), cursor };
+      }),
   }),
   jsonRoute({
     operationId: 'cancelJob',
@@ -337,31 +346,36 @@ export const QUEUE_ROUTES: readonly Route[] = [
       }),
     ),
     handle: (call) =>
-      withHeapShare('read the schedules in pages, with limit and cursor', async (hold) => {
-        const [{ QueueLink }, { schedulePage }] = await Promise.all([
-          import('../../../layers/queue/link.ts'),
-          import('../../../layers/queue/schedules.ts'),
-        ]);
-        const link = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
-        const { limit = Number.POSITIVE_INFINITY } = call.query;
-        const schedules = [];
-        let [{ cursor }, characters] = [call.query, 0];
-        do {
-          const page = await schedulePage(link, {
-            limit: Math.min(MAX_PAGE_ITEMS, limit - schedules.length),
-            cursor,
-          });
-          const shown = page.entries.map(({ payload, priority: _, ...fields }) => ({
-            ...fields,
-            damaged: payload === undefined || undefined,
-          }));
-          characters += JSON.stringify(shown).length;
-          hold('list', HEAP_BYTES_PER_CHARACTER * characters);
-          schedules.push(...shown);
-          cursor = page.cursor;
-        } while (cursor !== undefined && schedules.length < limit);
-        return { schedules, cursor };
-      }),
+      withChargedStore(
+        call,
+        'read the schedules in pages, with limit and cursor',
+        async ({ store, hold, forget }) => {
+          const [{ QueueLink }, { schedulePage }] = await Promise.all([
+            import('../../../layers/queue/link.ts'),
+            import('../../../layers/queue/schedules.ts'),
+          ]);
+          const link = new QueueLink(store, call.path.queue, DEFAULT_RULES);
+          const { limit = Number.POSITIVE_INFINITY } = call.query;
+          const schedules = [];
+          let [{ cursor }, characters] = [call.query, 0];
+          do {
+            const page = await schedulePage(link, {
+              limit: Math.min(MAX_PAGE_ITEMS, limit - schedules.length),
+              cursor,
+            });
+            const shown = page.entries.map(({ payload, priority: _, ...fields }) => ({
+              ...fields,
+              damaged: payload === undefined || undefined,
+            }));
+            characters += JSON.stringify(shown).length;
+            hold('list', HEAP_BYTES_PER_CHARACTER * characters);
+            forget();
+            schedules.push(...shown);
+            cursor = page.cursor;
+          } while (cursor !== undefined && schedules.length < limit);
+          return { schedules, cursor };
+        },
+      ),
   }),
   pauseRoute('pause', 'Stops the claims of all workers.'),
   pauseRoute('resume', 'Lets workers claim again.'),
@@ -373,10 +387,11 @@ export const QUEUE_ROUTES: readonly Route[] = [
     inPath: { queue: nameInPath },
     query: { id: z.string().optional().describe('Retries only this job.') },
     answer: component('Retried', z.object({ retried: count })),
-    async handle(call) {
-      const [queue, { id }] = [await queueOf(call, call.path.queue), call.query];
-      return { retried: id === undefined ? await queue.retryAllDead() : Number(await queue.retryDead(id)) };
-    },
+    handle: (call) =>
+      withChargedStore(call, FROM_PROGRAM, async ({ store }) => {
+        const [queue, { id }] = [await queueIn(store, call.path.queue), call.query];
+        return { retried: id === undefined ? await queue.retryAllDead() : Number(await queue.retryDead(id)) };
+      }),
   }),
   deadJobRoute('retryDead', 'POST', '/retry', 'Makes a dead job ready again, with no attempts used.'),
   deadJobRoute('deleteDead', 'DELETE', '', 'Deletes a dead job and its payload.'),

@@ -5,11 +5,11 @@
  * Invariant: a payload passes through as text, unless `plain` unwraps it, so numbers keep all their digits.
  */
 import * as z from 'zod';
-import { plainView } from '../../../client/plain_view.ts';
 import { checkValue } from '../../../client/requests/operations.ts';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
+import { isJsonByTokens } from '../../../wire/bytes/json_outline.ts';
 import {
   isOwnId,
   isValidId,
@@ -34,6 +34,7 @@ import { sendBody } from '../../http/body_writer.ts';
 import { prefixOfQueue } from '../../queue_names.ts';
 import { parseRunTime } from '../../run_time.ts';
 import { component, count, flag } from '../routing/components.ts';
+import { boundedPlainView, isParsable } from '../routing/heap_share.ts';
 import { jsonBody, jsonDocument } from '../routing/json_body.ts';
 import { duration, nameInPath, pageLimit, wholeNumber } from '../routing/parameters.ts';
 import { storeOf } from '../routing/queue_store.ts';
@@ -82,6 +83,9 @@ function isDead(inUrl: boolean | undefined, inBody: unknown): boolean {
     throw invalidArgument('dead in the body must be true or false');
   return !isNo;
 }
+
+const isJson = (bytes: Uint8Array): boolean =>
+  isParsable(bytes) ? parseRecord(bytes) !== undefined : isJsonByTokens(bytes);
 
 interface WorkerCall extends Omit<RoutedRequest, 'path'> {
   readonly path: { readonly queue: string };
@@ -227,10 +231,10 @@ export const WORKER_ROUTES: readonly Route[] = [
       const refusals: JobChange[] = [];
       for (const { id, fence, record, payload } of (await work(call, [], limit, Math.ceil(wait))).jobs) {
         const head = JSON.stringify({ id, fence, attempt: record.attempt }).slice(0, -1);
-        const { bytes, damage } = plain ? plainView(payload) : { bytes: payload, damage: undefined };
+        const { bytes, damage } = plain ? boundedPlainView(payload) : { bytes: payload, damage: undefined };
         const text = tryDecodeUtf8(bytes);
         const failure = damage ? { error: shortened(damage.message, MAX_ERROR_LENGTH) } : NOT_JSON;
-        if (damage === undefined && text !== undefined && parseRecord(bytes) !== undefined)
+        if (damage === undefined && text !== undefined && isJson(bytes))
           texts.push(`${head},"payload":${text}}`);
         else refusals.push({ id, fence, action: { type: 'fail', failure, isFinal: true } });
       }

@@ -1,24 +1,59 @@
 /**
- * Bounds the heap that routes fill with what they make of users' values.
+ * Bounds the heap and the turns that routes fill with what they make of users' values.
  *
  * Invariants:
- * - All requests of the process together hold at most a quarter of the heap, apart from the small ones.
- * - A small request is never refused, so large ones of another user cannot starve it.
+ * - The requests of one user hold at most a quarter of the heap, and those of all users half as much again,
+ *   so one user always leaves room for another.
+ * - Small requests have a reserve beyond that, which only their own user can use up.
  */
+import { type PlainView, plainView } from '../../../client/plain_view.ts';
+import { MARK } from '../../../client/stored_value.ts';
+import { bufferOf } from '../../../foundation/byte_views.ts';
 import { KvError } from '../../../foundation/errors.ts';
+import type { Ports } from '../../../foundation/ports.ts';
+import { TurnShare } from '../../../foundation/turn_share.ts';
+import type { CallOptions } from '../../../service/service.ts';
 import { heapLimitBytes } from '../../../storage/process_memory.ts';
 import { countJsonParts } from '../../../wire/bytes/json_outline.ts';
 
-const MAX_BYTES = Math.floor(heapLimitBytes() / 4);
+const USER_BYTES = Math.floor(heapLimitBytes() / 4);
+const ALL_BYTES = 1.5 * USER_BYTES;
 const SMALL_BYTES = 128 * 1024;
+const SMALL_RESERVE_BYTES = USER_BYTES / 8;
 const PART_HEAP_BYTES = 32;
 const RETRY_MS = 100;
 
+interface UserShare {
+  requests: number;
+  heldBytes: number;
+  /** By node, because a process may run several. */
+  readonly turns: WeakMap<Ports, TurnShare>;
+}
+
+/** Of the users with a running request. Callers without a login count as one. */
+const shares = new Map<string, UserShare>();
 let heldBytes = 0;
 
 /** Estimates what JSON takes once it is parsed. */
 export const parsedBytesOf = (json: Uint8Array): number =>
   2 * json.length + PART_HEAP_BYTES * countJsonParts(json);
+
+/** For a value that is parsed and dropped in one step, and so needs no reservation. */
+export const isParsable = (json: Uint8Array): boolean =>
+  json.length * (2 + PART_HEAP_BYTES) <= USER_BYTES || parsedBytesOf(json) <= USER_BYTES;
+
+/** As `plainView`. The damage of a wrapper that the heap cannot hold is REQUEST_TOO_LARGE. */
+export const boundedPlainView = (stored: Uint8Array): PlainView =>
+  !bufferOf(stored).includes(MARK) || isParsable(stored)
+    ? plainView(stored)
+    : { bytes: stored, damage: tooLarge(parsedBytesOf(stored), 'read the value without plain') };
+
+const tooLarge = (sizeBytes: number, remedy: string): KvError =>
+  new KvError(
+    'REQUEST_TOO_LARGE',
+    `the request needs more than ${USER_BYTES} bytes, a quarter of the node's heap: ${remedy}`,
+    { details: { sizeBytes, limitBytes: USER_BYTES } },
+  );
 
 /**
  * Reserves heap until the request ends. What has the same name is counted once.
@@ -26,32 +61,47 @@ export const parsedBytesOf = (json: Uint8Array): number =>
  */
 export type Hold = (name: string, bytes: number) => void;
 
-/** @param remedy Tells a caller whose request can never fit what to do instead. */
-export async function withHeapShare<T>(remedy: string, work: (hold: Hold) => Promise<T>): Promise<T> {
+/**
+ * @param remedy Tells a caller whose request can never fit what to do instead.
+ * @param work Gets the share of the event loop that all requests of the user have together.
+ */
+export async function withHeapShare<T>(
+  { api: { ports }, options }: { readonly api: { readonly ports: Ports }; readonly options: CallOptions },
+  remedy: string,
+  work: (hold: Hold, turns: TurnShare) => Promise<T>,
+): Promise<T> {
+  const user = options.identity?.user ?? '';
+  const share = shares.get(user) ?? { requests: 0, heldBytes: 0, turns: new WeakMap() };
+  const turns = share.turns.get(ports) ?? new TurnShare(ports);
+  shares.set(user, share);
+  share.turns.set(ports, turns);
+  share.requests++;
   const held = new Map<string, number>();
   let [ownBytes, hasEnded] = [0, false];
   const hold: Hold = (name, bytes) => {
     const moreBytes = bytes - (held.get(name) ?? 0);
     if (moreBytes <= 0 || hasEnded) return;
-    const sizeBytes = ownBytes + moreBytes;
-    if (sizeBytes > MAX_BYTES)
-      throw new KvError(
-        'REQUEST_TOO_LARGE',
-        `the request needs more than ${MAX_BYTES} bytes, a quarter of the node's heap: ${remedy}`,
-        { details: { sizeBytes, limitBytes: MAX_BYTES } },
-      );
-    if (sizeBytes > SMALL_BYTES && heldBytes + moreBytes > MAX_BYTES)
+    const [sizeBytes, userBytes] = [ownBytes + moreBytes, share.heldBytes + moreBytes];
+    if (sizeBytes > USER_BYTES) throw tooLarge(sizeBytes, remedy);
+    const fits =
+      sizeBytes > SMALL_BYTES
+        ? userBytes <= USER_BYTES && heldBytes + moreBytes <= ALL_BYTES
+        : userBytes <= USER_BYTES + SMALL_RESERVE_BYTES;
+    if (!fits)
       throw new KvError('RATE_LIMITED', "other large requests hold the node's heap: try again", {
         details: { retryAfterMs: RETRY_MS },
       });
     held.set(name, bytes);
     ownBytes = sizeBytes;
+    share.heldBytes = userBytes;
     heldBytes += moreBytes;
   };
   try {
-    return await work(hold);
+    return await work(hold, turns);
   } finally {
     hasEnded = true;
     heldBytes -= ownBytes;
+    share.heldBytes -= ownBytes;
+    if (--share.requests === 0) shares.delete(user);
   }
 }
