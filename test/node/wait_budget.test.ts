@@ -33,4 +33,8 @@ test('charges a call for the claims that it names', () => {
   assert.is(fill(new WaitBudget(64 * 8 * 1024), 'ann', Array(3 * 1024).fill(1)).length, 8);
 });
 
+test('charges a call for the name of its queue', () => {
+  assert.throws(() => new WaitBudget(16 * 1024).take('ann', { prefix: new Uint8Array(9 * 1024) }));
+});
+
 test.run();

@@ -58,6 +58,11 @@ test('bounds the small requests of one user, and leaves room for large ones of a
   assert.equal(outcomes, ['RATE_LIMITED', 'held']);
 });
 
+test('charges nothing for a read that ends after its request', async () => {
+  (await withHeapShare(callOf('ann'), '', async (hold) => hold))('late', USER_BYTES);
+  assert.is(await outcomeOf('bob', USER_BYTES), 'held');
+});
+
 test('gives the requests of a user one share of the event loop', async () => {
   const turnsOf = (user: string) => withHeapShare(callOf(user), '', async (_, turns) => turns);
   const [first, second, other] = await Promise.all(['ann', 'ann', 'bob'].map(turnsOf));

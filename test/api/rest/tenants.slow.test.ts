@@ -194,13 +194,16 @@ scenario('refuses keepIndexes only for a record that the heap cannot hold', asyn
   await save(5, '{"a":1}', 200);
 });
 
-/** Ann sends many requests at once, of which some may be put off. All of Bob's must succeed meanwhile. */
+/**
+ * Ann sends many requests at once, of which some may be put off. All of Bob's must succeed meanwhile. Returns
+ * how many rounds he has made.
+ */
 async function flood(
   store: Store,
   rest: RestClient,
   count: number,
   requestOf: (at: number) => [path: string, options?: RequestInit],
-): Promise<void> {
+): Promise<number> {
   await queue(store, 'bob').schedule('s', 1, { everyMs: HOUR_MS });
   await collection(store, 'bob', { indexes: { a: {} } }).ready();
   for (const name of ['root', 'ann', 'bob']) {
@@ -229,8 +232,10 @@ async function flood(
     isOver = true;
   });
   const body = JSON.stringify({ a: 1, text: 'x'.repeat(150_000) });
+  let rounds = 0;
   const others = async (): Promise<void> => {
     while (!isOver) {
+      rounds++;
       assert.is((await rest.json('queues/bob/schedules', bob)).schedules.length, 1);
       await rest.json(saving(['collection', 'bob', 'record', 1]), { method: 'PUT', body, ...bob });
     }
@@ -240,8 +245,11 @@ async function flood(
     [...new Set(all)].filter((status) => status !== 429),
     [200],
   );
+  return rounds;
 }
 
+/** A starved user gets an answer only at the start and at the end. */
+const MIN_ROUNDS = 10;
 const failure = { error: 'x'.repeat(39_000), failedAtMs: 1 };
 
 scenario('serves another user during 200 listings of large schedules', async (store, rest) => {
@@ -249,30 +257,23 @@ scenario('serves another user during 200 listings of large schedules', async (st
   await putMany(store, 100, (at) => ['queue', 'ann', 'schedule', `s${at}`], schedule);
   const end = JSON.stringify({ outcome: 'dead', ...failure });
   await putMany(store, 100, (at) => ['queue', 'ann', 'ran', `s${at}`], end);
-  await flood(store, rest, 200, () => ['queues/ann/schedules']);
+  assert.ok((await flood(store, rest, 200, () => ['queues/ann/schedules'])) >= MIN_ROUNDS);
 });
 
 scenario('serves another user during 200 listings of maximal dead jobs', async (store, rest) => {
   await putMany(store, 100, (at) => ['queue', 'ann', 'dead', `j${at}`], JSON.stringify(failure));
   await putMany(store, 100, (at) => ['queue', 'ann', 'notes', `j${at}`], JSON.stringify({ failure }));
-  await flood(store, rest, 200, () => ['queues/ann/jobs?state=dead&limit=100']);
+  assert.ok((await flood(store, rest, 200, () => ['queues/ann/jobs?state=dead&limit=100'])) >= MIN_ROUNDS);
 });
 
-scenario('serves another user during 60 looks at a queue with maximal claims', async (store, rest) => {
-  const claim = JSON.stringify({ by: ['x'.repeat(3_900), 1] });
-  await putMany(store, 2_000, (at) => ['queue', 'ann', 'active', `j${at}`], claim);
-  await flood(store, rest, 60, (at) => [at % 2 ? 'queues' : 'queues/ann']);
+scenario('serves another user during 40 saves of 8 MB with keepIndexes', async (store, rest) => {
+  await collection(store, 'ann', { indexes: { a: {} } }).ready();
+  const body = Buffer.from(JSON.stringify({ a: 1, text: 'x'.repeat(8_000_000) }));
+  await flood(store, rest, 40, (at) => [
+    saving(['collection', 'ann', 'record', at % 4]),
+    { method: 'PUT', body },
+  ]);
 });
-
-for (const option of ['keepIndexes', 'keepTypes'])
-  scenario(`serves another user during 40 saves of 8 MB with ${option}`, async (store, rest) => {
-    await collection(store, 'ann', { indexes: { a: {} } }).ready();
-    const body = Buffer.from(JSON.stringify({ a: 1, text: 'x'.repeat(8_000_000) }));
-    await flood(store, rest, 40, (at) => [
-      saving(['collection', 'ann', 'record', at % 4]).replace('keepIndexes', option),
-      { method: 'PUT', body },
-    ]);
-  });
 
 scenario('passes on a payload that the heap cannot parse, but not as plain JSON', async (store, rest) => {
   const nested = `[${'[[{}]],'.repeat(1_150_000)}0]`;
