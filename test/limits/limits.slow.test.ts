@@ -1,4 +1,4 @@
-/** A short round of the test at the limits (round.ts). */
+/** A short round of each test at the limits (round.ts, tenant_round.ts). */
 // needs: nats-server
 import * as assert from 'uvu/assert';
 import { requireBinaries } from '../binaries.ts';
@@ -9,6 +9,8 @@ import { NatsServer } from '../nats/nats_server.ts';
 import { test } from '../suite.ts';
 import { NATS_CONFIG, PROTOCOLS } from './protocols.ts';
 import { KINDS, REFUSAL, Round } from './round.ts';
+import { DRIVEN_ROUTES, DRIVERS } from './route_drivers.ts';
+import { gapsOfTenants, TenantRound } from './tenant_round.ts';
 
 const binaries = requireBinaries(['nats-server']);
 const MAX_STEPS = 6 * KINDS.length;
@@ -30,8 +32,25 @@ function gapsOf(round: Round): string[] {
   return gaps;
 }
 
+test.after(killAll);
+
+test('has a driver for every route of queues and collections', () => {
+  const drivers = Object.values(DRIVERS).flatMap((byRoute) => Object.keys(byRoute));
+  assert.equal(drivers.sort(), DRIVEN_ROUTES.map(({ operationId }) => operationId).sort());
+});
+
+test("serves a second user's queue when the first stores what it likes", async () => {
+  const round = new TenantRound({
+    ...{ ports: await freePorts(2), seed: firstSeed(), scale: 0.02, goesOn: () => true },
+    sections: ['ready', 'active', 'dead', 'schedule', 'lapsed', 'rules', 'indexes', 'record'],
+  });
+  await round.run();
+
+  assert.is(round.faults.join('\n'), '');
+  assert.equal(gapsOfTenants([round]), []);
+});
+
 if (binaries !== undefined) {
-  test.after(killAll);
   test('answers like the model or refuses, within its account, when requests are at the limits', async () => {
     const nats = await NatsServer.start(binaries['nats-server'], NATS_CONFIG);
     const round: Round = new Round({

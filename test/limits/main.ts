@@ -1,6 +1,7 @@
 /**
- * `npm run limits -- [--seconds 600] [--seed N] [--kind NAME]...`: runs rounds (round.ts) with the seeds
- * from N on, and reports the outcomes and the costliest requests.
+ * `npm run limits -- [--seconds 600] [--seed N] [--only keys|tenants] [--kind NAME]...`: runs rounds with the
+ * seeds from N on, and reports the outcomes and the costliest requests. The rounds on keys (round.ts) and
+ * those with two users (tenant_round.ts) get half of the time each.
  */
 import { parseArgs } from 'node:util';
 import { findBinary } from '../binaries.ts';
@@ -10,6 +11,7 @@ import { freePorts } from '../free_ports.ts';
 import { NatsServer } from '../nats/nats_server.ts';
 import { NATS_CONFIG } from './protocols.ts';
 import { KINDS, REFUSAL, Round, type Sample } from './round.ts';
+import { runTenantRounds } from './tenant_report.ts';
 
 const MAX_BUSY_MS = 1_000;
 const STEPS_PER_ROUND = 6 * KINDS.length;
@@ -21,6 +23,7 @@ const { values } = parseArgs({
     seconds: text(600),
     seed: text(firstSeed()),
     kind: { type: 'string', multiple: true },
+    only: { type: 'string' },
     help: { type: 'boolean' },
   },
 });
@@ -34,15 +37,27 @@ const kinds = (values.kind ?? KINDS).map((name) => {
   return kind;
 });
 if (values.help) {
-  console.log(`usage: npm run limits -- [--seconds 600] [--seed N] [--kind ${KINDS.join('|')}]...`);
+  console.log(
+    `usage: npm run limits -- [--seconds 600] [--seed N] [--only keys|tenants] [--kind ${KINDS.join('|')}]...`,
+  );
   process.exit(0);
 }
+const { only = values.kind && 'keys' } = values;
+if (![undefined, 'keys', 'tenants'].includes(only))
+  throw new Error(`--only is ${only}, allowed: keys, tenants`);
+const partMs = (seconds * 1_000) / (only === undefined ? 2 : 1);
+const tenantsPassed = only === 'keys' || (await runTenantRounds(first, partMs, MAX_BUSY_MS).finally(killAll));
+if (only === 'tenants') {
+  console.log(tenantsPassed ? '1 passed, 0 failed' : '0 passed, 1 failed');
+  process.exit(tenantsPassed ? 0 : 1);
+}
+
 const natsBinary = findBinary('nats-server');
 if (natsBinary === undefined) throw new Error('this test needs nats-server: apt-get install nats-server');
 
 const nats = await NatsServer.start(natsBinary, NATS_CONFIG);
 const ports = await freePorts(3);
-const endMs = performance.now() + seconds * 1_000;
+const endMs = performance.now() + partMs;
 const samples: Sample[] = [];
 let faults = 0;
 try {
@@ -86,7 +101,7 @@ const refused = samples.filter(({ outcome }) => outcome === REFUSAL).length;
 console.log(
   `${samples.length} requests, ${refused} refused, ${tooSlow} above ${MAX_BUSY_MS} ms, ${faults} faults`,
 );
-const passed = faults === 0 && tooSlow === 0 && refused > 0 && refused < samples.length;
+const passed = tenantsPassed && faults === 0 && tooSlow === 0 && refused > 0 && refused < samples.length;
 console.log(passed ? '1 passed, 0 failed' : '0 passed, 1 failed');
 process.exitCode = passed ? 0 : 1;
 

@@ -4,15 +4,16 @@ import { Command, MAIN } from '../end_to_end/processes.ts';
 import type { Work } from './meter.ts';
 import type { Addresses } from './protocols.ts';
 
-const NODE_FLAGS = ['--max-old-space-size=256', '--import', new URL('./meter.js', import.meta.url).href];
+const HEAP_FLAG = '--max-old-space-size=256';
+const METER_FLAGS = ['--import', new URL('./meter.js', import.meta.url).href];
 /** Work that takes this much processor time has stalled the node, which is then killed. */
 const STALL_MS = 30_000;
 
 export interface NodeOptions {
   readonly data: string;
-  readonly nats: string;
+  readonly nats?: string;
   readonly memtableSize: string;
-  /** For clients, peers and the meter. A restart on other ports would take a revision to record them. */
+  /** For clients, peers and optionally the meter. A restart on other ports would take a revision. */
   readonly ports: readonly number[];
 }
 
@@ -21,11 +22,12 @@ export class MeteredNode {
   readonly #command: Command;
   readonly #meter: string;
 
-  constructor({ data, nats, memtableSize, ports }: NodeOptions) {
+  constructor({ data, nats = '', memtableSize, ports }: NodeOptions) {
     const [clients, peers, meter] = ports.map((port) => `127.0.0.1:${port}`) as [string, string, string];
     this.addresses = { clients, nats };
     this.#meter = meter;
-    const args = ['serve', '--data', data, '--listen', clients, '--peer-listen', peers, '--nats', nats];
+    const args = ['serve', '--data', data, '--listen', clients, '--peer-listen', peers];
+    if (nats !== '') args.push('--nats', nats);
     const env = {
       LIMITS_METER_PORT: String(ports[2]),
       // Collecting coverage would slow the node down severalfold.
@@ -37,7 +39,8 @@ export class MeteredNode {
       KVORUM_NODE_HISTORY_REVISIONS: '0',
       KVORUM_NODE_HISTORY_BYTES: '100GiB',
     };
-    this.#command = new Command(args, { env, nodeFlags: NODE_FLAGS, main: MAIN });
+    const nodeFlags = [HEAP_FLAG, ...(ports.length > 2 ? METER_FLAGS : [])];
+    this.#command = new Command(args, { env, nodeFlags, main: MAIN });
   }
 
   async listening(): Promise<void> {

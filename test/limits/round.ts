@@ -44,7 +44,7 @@ const PAGE_VISITS = 10_000;
 const RESTART_STEP = 4 * KINDS.length;
 export const REFUSAL = 'REQUEST_TOO_LARGE';
 
-export interface RoundOptions extends Pick<NodeOptions, 'nats' | 'ports'> {
+export interface RoundOptions extends Required<Pick<NodeOptions, 'nats' | 'ports'>> {
   readonly seed: number;
   /** Multiplies the size of the store. */
   readonly scale: number;
