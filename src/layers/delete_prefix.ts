@@ -67,6 +67,7 @@ async function deleteRecords(store: Store, prefix: AnyKey): Promise<DeletePrefix
       link,
       { start: nameOf(start) + (Array.isArray(prefix) ? '\0' : ''), end: nameOf(end) },
       {},
+      true,
     );
     return { ...result, revision: result.revision || core.seen.highest };
   }

@@ -5,10 +5,12 @@
  * run, whatever crashes and however many programs take part.
  */
 import { nothingReturned } from '../../client/internals.ts';
+import { checkCount } from '../../client/requests/operations.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
+import { countJsonParts } from '../../wire/bytes/json_outline.ts';
 import { parseRecord } from '../../wire/queue/job_keys.ts';
 import { below, bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
 import { evenIfFull, type Link } from './link.ts';
@@ -19,11 +21,18 @@ import type { Upkeep } from './upkeep.ts';
 import { decodeRecord, type Validator } from './validator.ts';
 import type { Writes } from './writes.ts';
 
-/** Deletes records up to the one that is last at the start, so that writers cannot keep it running. */
+/** Parsing more would hold a node for too long, and could fill its heap. */
+const MAX_TOOL_PARTS = 500_000;
+
+/**
+ * Deletes records up to the one that is last at the start, so that writers cannot keep it running.
+ * @param isTool It may run in a node, so the bytes and the entries of a batch are bounded too.
+ */
 export async function clear(
   link: Link,
   range: KeyRange,
   options: CallOptions,
+  isTool = false,
 ): Promise<{ deleted: number; revision: number }> {
   const result = { deleted: 0, revision: 0 };
   const [last] = (await link.list(range, 1, options, true)).records;
@@ -35,10 +44,18 @@ export async function clear(
         const count = await link.plan(tx, (plan, facts) => {
           const indexes = link.indexesIn(facts);
           const present = records.filter(({ key }) => facts.read(nameOf(key)) !== undefined);
-          for (const { key } of present) {
+          let entries = 0;
+          const onEntries = (_: string, { length }: readonly string[]): void => {
+            entries += length;
+          };
+          for (const { key, value } of present) {
+            // This halves the batch before it has cost much.
+            if (isTool) checkCount(entries, link.limits);
+            entries += indexes.live.length;
             const id = idAfter(link.keys.records, key);
+            const isUnread = isTool && countJsonParts(value) > MAX_TOOL_PARTS;
             if (id === undefined) plan.delete(nameOf(key));
-            else plan.change(indexes, { id, stored: undefined, withoutMarks })();
+            else plan.change(indexes, { id, stored: undefined, withoutMarks, isUnread, onEntries })();
           }
           return present.length;
         });
@@ -49,6 +66,7 @@ export async function clear(
           });
       },
       options,
+      !isTool,
     ),
   );
   return result;

@@ -37,7 +37,7 @@ export interface Computable extends Declaration {
 export type Entries = ReadonlyMap<string, boolean>;
 
 export const NO_ENTRIES: Entries = new Map();
-const MAX_VALUES = 1000;
+export const MAX_VALUES = 1000;
 const DATE = 0x44;
 const MISSING = encodedPart(new Uint8Array(0));
 /** The encoded parts of each type (tuples.ts). */
@@ -50,8 +50,7 @@ const TYPE_RANGES: Readonly<Record<string, KeyRange>> = {
 };
 
 export const isMissing = (part: unknown): boolean => part === undefined || part === null;
-const tooMany = (count: number): KvError =>
-  invalidArgument(`it has ${count} values, allowed: at most ${MAX_VALUES}`);
+const tooMany = (): KvError => invalidArgument(`it has too many values, allowed: at most ${MAX_VALUES}`);
 
 /** Returns an own field, so that a name such as `constructor` finds nothing inherited. */
 export const fieldOf = (value: unknown, name: string | number): unknown =>
@@ -65,7 +64,7 @@ const fieldsBelow = (value: unknown, name: string): unknown =>
     ? value.flatMap((item) => fieldOf(item, name))
     : fieldOf(value, name);
 
-function itemsOf(value: unknown): readonly unknown[] {
+export function itemsOf(value: unknown): readonly unknown[] {
   if (typeof value !== 'object') return [value];
   return Array.isArray(value) ? value : typeName(value) === 'Set' ? [...(value as Set<unknown>)] : [value];
 }
@@ -74,16 +73,22 @@ function itemsOf(value: unknown): readonly unknown[] {
 export function byFields(fields: readonly string[]): By {
   const paths = fields.map((field) => field.split('.'));
   if (paths.length === 1) return (record) => paths[0]!.reduce(fieldsBelow, record);
-  return (record) => {
-    let tuples: unknown[][] = [[]];
-    for (const path of paths) {
-      const found = new Set(itemsOf(path.reduce(fieldsBelow, record)));
-      const parts = found.size === 0 ? [undefined] : [...found];
-      if (tuples.length * parts.length > MAX_VALUES) throw tooMany(tuples.length * parts.length);
-      tuples = tuples.flatMap((tuple) => parts.map((part) => [...tuple, part]));
-    }
-    return tuples;
-  };
+  return (record) =>
+    combinations(paths.map((path) => [...new Set(itemsOf(path.reduce(fieldsBelow, record)))]));
+}
+
+/**
+ * Leaves out the values whose first part is missing.
+ * @throws KvError INVALID_ARGUMENT if there are too many
+ */
+export function combinations(fields: readonly (readonly unknown[])[]): unknown[][] {
+  if (fields.reduce((count, { length }) => count * (length || 1), 1) > MAX_VALUES) throw tooMany();
+  let tuples = fields[0]!.flatMap((part) => (isMissing(part) ? [] : [[part]]));
+  for (const found of fields.slice(1)) {
+    const parts = found.length === 0 ? [undefined] : found;
+    tuples = tuples.flatMap((tuple) => parts.map((part) => [...tuple, part]));
+  }
+  return tuples;
 }
 
 function keyPartOf(part: unknown, what: string): KeyPart {
@@ -141,10 +146,9 @@ export function entriesOf(index: Computable, id: RecordId, record: unknown): Ent
           'KEY_TOO_LARGE',
           `its key has ${key.length - 1} bytes, allowed: at most ${maxKeyBytes}`,
         );
-      entries.set(key, isUnique);
+      if (entries.set(key, isUnique).size > MAX_VALUES) throw tooMany();
     }
-    if (entries.size <= MAX_VALUES) return entries;
-    throw tooMany(entries.size);
+    return entries;
   } catch (cause) {
     const message = `cannot add the record ${id.json} to the index ${name}: ${messageOf(cause)}`;
     const code = cause instanceof KvError ? cause.code : 'INVALID_ARGUMENT';

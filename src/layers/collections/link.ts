@@ -97,7 +97,7 @@ export class Link {
   readonly keys: CollectionKeys;
   readonly registry: Registry;
 
-  constructor(core: StoreCore, keys: CollectionKeys, declared: ReadonlyMap<string, Declaration> = new Map()) {
+  constructor(core: StoreCore, keys: CollectionKeys, declared?: ReadonlyMap<string, Declaration>) {
     this.core = core;
     this.limits = core.limits;
     this.keys = keys;
@@ -181,6 +181,7 @@ export class Link {
   /**
    * Commits batches until one returns false. A batch that is too large or too contested is halved.
    * @param step Gets the number of keys to take. Its `done` runs once the batch is committed.
+   * @param most The number of keys, if it is known. A single one is then not tried again in a smaller batch.
    * @param joined The application's transaction, which then takes all batches.
    */
   async inBatches(
@@ -189,11 +190,16 @@ export class Link {
     {
       joined,
       halvesOn = [],
-    }: { readonly joined?: Tx | undefined; readonly halvesOn?: readonly string[] } = {},
+      most = BATCH_RECORDS,
+    }: {
+      readonly joined?: Tx | undefined;
+      readonly halvesOn?: readonly string[];
+      readonly most?: number;
+    } = {},
   ): Promise<void> {
     const { clock, timers } = this.core.ports;
     const startMs = clock.monotonicMs();
-    for (let size = BATCH_RECORDS; ; ) {
+    for (let size = Math.min(most, BATCH_RECORDS); ; ) {
       const leftMs = typeof timeoutMs === 'number' ? startMs + timeoutMs - clock.monotonicMs() : undefined;
       // A conflict means that a record or another program has made progress.
       const maxAttempts = size === 1 ? Number.MAX_SAFE_INTEGER : BATCH_ATTEMPTS;
@@ -218,15 +224,19 @@ export class Link {
     }
   }
 
-  /** Like `inBatches`, for the keys of a range. They are listed outside the transaction, without values. */
+  /**
+   * Like `inBatches`, for the keys of a range. They are listed outside the transaction.
+   * @param keysOnly Otherwise a batch also ends at a page of values.
+   */
   walk(
     range: KeyRange,
     step: (tx: Attempt, keys: readonly StoredRecord[]) => MaybePromise<(() => void) | undefined>,
     options: CallOptions = NO_OPTIONS,
+    keysOnly = true,
   ): Promise<void> {
     let { start } = range;
     return this.inBatches(async (tx, size) => {
-      const { records, more } = await this.list({ start, end: range.end }, size, options);
+      const { records, more } = await this.list({ start, end: range.end }, size, options, false, keysOnly);
       const after = await step(tx, records);
       const done = (): void => {
         if (more) start = `${nameOf(records.at(-1)!.key)}\0`;
@@ -242,9 +252,10 @@ export class Link {
     limit: number,
     { signal }: CallOptions = NO_OPTIONS,
     reverse = false,
+    keysOnly = true,
   ): Promise<ScanPageResponse> {
     this.core.checkOpen();
-    const page = await this.core.channel.scan(scanOf(range, limit, true, reverse), { signal });
+    const page = await this.core.channel.scan(scanOf(range, limit, keysOnly, reverse), { signal });
     return { ...page, more: page.more && page.records.length > 0 };
   }
 

@@ -112,20 +112,24 @@ export class Loader {
       const target = this.#targets.get(keys.prefix) ?? new Target(this.#core, keys);
       this.#targets.set(keys.prefix, target);
       await evenIfFull((isFull) =>
-        target.link.inBatches(async (tx, size) => {
-          const batch = batchOf(items, outcomes.length, size);
-          const withoutMarks = isFull && batch.every(({ value }) => value === undefined);
-          const finish = await (isRecord(batch[0]!)
-            ? this.#records(target, tx, batch, withoutMarks)
-            : this.#others(target, tx, batch));
-          const done = (): void => {
-            this.revision = tx.revision || this.revision;
-            const more = finish(tx.revision);
-            if (more.includes('written') && !this.#isDryRun) this.revisions.add(tx.revision);
-            outcomes.push(...more);
-          };
-          return { more: items[outcomes.length + batch.length]?.place.keys.prefix === keys.prefix, done };
-        }),
+        target.link.inBatches(
+          async (tx, size) => {
+            const batch = batchOf(items, outcomes.length, size);
+            const withoutMarks = isFull && batch.every(({ value }) => value === undefined);
+            const finish = await (isRecord(batch[0]!)
+              ? this.#records(target, tx, batch, withoutMarks)
+              : this.#others(target, tx, batch));
+            const done = (): void => {
+              this.revision = tx.revision || this.revision;
+              const more = finish(tx.revision);
+              if (more.includes('written') && !this.#isDryRun) this.revisions.add(tx.revision);
+              outcomes.push(...more);
+            };
+            return { more: items[outcomes.length + batch.length]?.place.keys.prefix === keys.prefix, done };
+          },
+          NO_OPTIONS,
+          { most: items.length - outcomes.length },
+        ),
       );
     }
     for (const [at, error] of outcomes.entries())

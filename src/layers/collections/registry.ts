@@ -13,6 +13,7 @@ import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { byFields, type Computable, type Declaration, type Definition } from './indexes.ts';
 import type { CollectionKeys } from './keys.ts';
 import { parseRegistry, type Registered } from './registered.ts';
+import { SharedPaths } from './shared_paths.ts';
 
 /** A filling or ready index, as this program sees it. */
 export interface LiveIndex extends Definition {
@@ -64,12 +65,19 @@ export class Registry {
   remembered: { readonly modRevision: number; readonly indexes: Indexes } | undefined;
   readonly #keys: CollectionKeys;
   readonly #maxKeyBytes: number;
+  readonly #isTool: boolean;
   #parsed: { readonly bytes: Uint8Array; readonly indexes: Indexes } | undefined;
 
-  constructor(keys: CollectionKeys, maxKeyBytes: number, declared: ReadonlyMap<string, Declaration>) {
+  /** @param declared Undefined for a tool, whose records no application holds. */
+  constructor(
+    keys: CollectionKeys,
+    maxKeyBytes: number,
+    declared: ReadonlyMap<string, Declaration> | undefined,
+  ) {
     this.#keys = keys;
     this.#maxKeyBytes = maxKeyBytes;
-    this.declared = declared;
+    this.declared = declared ?? new Map();
+    this.#isTool = declared === undefined;
   }
 
   /** @throws KvError INVALID_ARGUMENT if the key holds something else */
@@ -97,11 +105,12 @@ export class Registry {
         'INVALID_ARGUMENT',
         `the key "indexes" of the collection ${this.#keys.name} is no list of indexes: delete it, and call ready()`,
       );
+    const paths = this.#isTool ? new SharedPaths() : { byFields };
     const live = all.filter(isLive).map((one): LiveIndex => {
       const { name, unique } = one;
       const [fields, own] = [fieldsOf(one), this.declared.get(name)];
       const isDeclared = isDeclaredAs(one, own);
-      const by = isDeclared ? own!.by : fields && byFields(fields);
+      const by = isDeclared ? own!.by : fields && paths.byFields(fields);
       const computable = by && this.computable({ name, unique, fields, by });
       const pending = this.#keys.key('pending', name);
       const isReady = one.state === 'ready';

@@ -13,6 +13,7 @@
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */
+import { checkCount, type StoreLimits } from '../../client/requests/operations.ts';
 import { revived, storedValueOf } from '../../client/rich_codec.ts';
 import type { Write } from '../../client/transactions/write_buffer.ts';
 import { KvError } from '../../foundation/errors.ts';
@@ -37,11 +38,6 @@ export interface Facts {
   ttlOf(record: StoredRecord): number;
 }
 
-export interface Limits {
-  readonly maxValueBytes: number;
-  readonly maxTxnOperations: number;
-}
-
 /** What the source of an import or a restore says about a record's entries in an index with a function. */
 export interface Hint {
   /** Undefined if the source's entries were not kept. */
@@ -62,10 +58,12 @@ export interface Change {
   /** Sees the present record, and throws to refuse the change. */
   readonly check?: ((old: StoredRecord | undefined) => void) | undefined;
   readonly hintOf?: ((index: string) => Hint | undefined) | undefined;
-  /** Sees the old and the new entries of each index, and throws to refuse the change. */
+  /** Sees the entries that the change keeps in memory, by index and record, and throws to refuse the change. */
   readonly onEntries?: ((index: string, keys: readonly string[]) => void) | undefined;
   /** Writes no mark, because a full store accepts only deletes. Stale entries may then remain. */
   readonly withoutMarks?: boolean | undefined;
+  /** For a delete: the present record is too large to parse, so a sweep has to find its entries. */
+  readonly isUnread?: boolean | undefined;
 }
 
 interface Life {
@@ -105,13 +103,18 @@ function wholeNumberOf(text: Uint8Array): number | undefined {
 export class Plan {
   readonly #keys: CollectionKeys;
   readonly #facts: Facts;
-  readonly #limits: Limits;
+  readonly #limits: StoreLimits;
   readonly #writes = new Map<string, Write>();
   /** What the present change may still spend on removals and marks, so that it fits into a transaction. */
   #roomBytes = 0;
   #roomOperations = 0;
+  /** What each record implies whose entry was in the way. */
+  readonly #owners = new WeakMap<
+    object,
+    { readonly value: unknown; readonly entries: Map<Computable, Entries> }
+  >();
 
-  constructor(keys: CollectionKeys, facts: Facts, limits: Limits) {
+  constructor(keys: CollectionKeys, facts: Facts, limits: StoreLimits) {
     this.#keys = keys;
     this.#facts = facts;
     this.#limits = limits;
@@ -172,15 +175,21 @@ export class Plan {
     else this.put(key, stored.bytes, { ttlMs: kept.expiresAtMs && 1, lease }, kept.expiresAtMs !== 0);
     const keepsLife = old?.lease === lease && (keepsTtl || (ttlMs === 0 && old.expiresAtMs === 0));
     const life = (): Life => ({ ttlMs: kept === undefined ? ttlMs : this.#facts.ttlOf(kept), lease });
-    const before = live.length > 0 ? storedValueOf(old) : undefined;
+    const before = live.length > 0 && !change.isUnread ? storedValueOf(old) : undefined;
     this.#roomBytes = this.#limits.maxValueBytes - (stored?.bytes.length ?? 0);
     this.#roomOperations = this.#limits.maxTxnOperations / 2;
+    const tally = { had: 0, added: 0 };
     const steps = live.map((index) => {
       const { computable } = index;
+      if (stored === undefined && (change.isUnread || tally.had > this.#limits.maxTxnOperations)) {
+        if (!change.withoutMarks) this.#mark(index, id, SWEEP_MARK);
+        return () => undefined;
+      }
       if (computable === undefined)
         return this.#withoutFunction(index, change, before === undefined ? undefined : old, life);
       const had = storedEntriesOf(computable, id, before);
-      return this.#withFunction(index, computable, change, had, keepsLife && index.isReady, life);
+      tally.had += had.size;
+      return this.#withFunction(index, computable, change, had, keepsLife && index.isReady, life, tally);
     });
     return () => {
       for (const step of steps) step();
@@ -194,6 +203,7 @@ export class Plan {
     had: Entries,
     keepsEntries: boolean,
     life: () => Life,
+    tally: { added: number },
   ): () => void {
     const { id } = change;
     const mark = index.fields === undefined ? this.#facts.read(index.pending + id.encoded) : undefined;
@@ -215,7 +225,10 @@ export class Plan {
       if (!change.withoutMarks) this.#mark(index, id, SWEEP_MARK);
     } else if (mark !== undefined && !needsSweep(mark)) this.delete(index.pending + id.encoded);
     const present = keepsEntries && mark === undefined ? had : NO_ENTRIES;
-    return () => orMark(() => this.#add(index, id, entries, present, life));
+    // No transaction takes more, so the remaining indexes need not be computed.
+    if (index.isReady) for (const key of entries.keys()) if (!present.has(key)) tally.added++;
+    checkCount(tally.added, this.#limits);
+    return () => orMark(() => this.#add(index, id, entries, present, life, '', change.onEntries));
   }
 
   #withoutFunction(
@@ -284,12 +297,13 @@ export class Plan {
     present: Entries,
     life: () => Life,
     remedy = '',
+    onEntries?: Change['onEntries'],
   ): void {
     const added: string[] = [];
     for (const [key, isUnique] of entries) {
       if (present.has(key)) continue;
       const owner = isUnique ? ownerOf(this.read(key)) : undefined;
-      if (owner !== undefined && owner.encoded !== id.encoded && this.counts(index, key, owner))
+      if (owner !== undefined && owner.encoded !== id.encoded && this.counts(index, key, owner, onEntries))
         throw this.#violation(index, key, owner, id, remedy);
       added.push(key);
     }
@@ -299,10 +313,20 @@ export class Plan {
   }
 
   /** Whether a record implies an entry. Without the index's function, any record that exists may. */
-  counts({ computable }: LiveIndex, key: string, id: RecordId): boolean {
+  counts({ computable }: LiveIndex, key: string, id: RecordId, onEntries?: Change['onEntries']): boolean {
     const record = this.read(this.#keys.record(id));
-    if (computable === undefined) return record !== undefined;
-    return storedEntriesOf(computable, id, storedValueOf(record)).has(key);
+    if (computable === undefined || record === undefined) return record !== undefined;
+    const owner = this.#owners.get(record) ?? {
+      value: storedValueOf(record),
+      entries: new Map<Computable, Entries>(),
+    };
+    // Only a caller that bounds the memory keeps them.
+    if (onEntries !== undefined) this.#owners.set(record, owner);
+    if (!owner.entries.has(computable)) {
+      owner.entries.set(computable, storedEntriesOf(computable, id, owner.value));
+      onEntries?.(`${computable.name} of ${id.json}`, [...owner.entries.get(computable)!.keys()]);
+    }
+    return owner.entries.get(computable)!.has(key);
   }
 
   #violation({ name }: LiveIndex, key: string, owner: RecordId, id: RecordId, remedy: string): KvError {
