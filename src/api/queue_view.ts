@@ -53,21 +53,29 @@ export function queueView(channel: Channel, ports: Ports): Channel {
         () => channel.scan(request, options),
         ({ records }) => (request.keysOnly ? {} : { records: records.map(shown) }),
       ),
+    // Moving jobs needs only a small part of their states, and goes on beside a damaged one.
+    async range(request, options) {
+      const response = await share.run(() => channel.range(request, options));
+      return { ...response, records: response.records.map((record) => orNull(record, sectionOf(record))) };
+    },
   });
 }
 
 /** @throws KvError INVALID_ARGUMENT */
 function shown(record: StoredRecord): StoredRecord {
-  const { key, value } = record;
-  const section = decodeTuple(userKey(key))?.[2];
+  const [{ value }, section] = [record, sectionOf(record)];
   if (section === 'value' || section === 'again') return copyWithValue(record, previewJson(value));
   if (section === 'schedule') return copyWithValue(record, shownSchedule(value));
   if (value.length > MAX_STATE_BYTES && section !== 'ran')
     throw invalidArgument(
       `a key of the queue holds ${value.length} bytes instead of a job's state: the queue did not write it`,
     );
-  return fits(value, section) ? record : copyWithValue(record, NULL);
+  return orNull(record, section);
 }
+
+const sectionOf = ({ key }: StoredRecord): unknown => decodeTuple(userKey(key))?.[2];
+const orNull = (record: StoredRecord, section: unknown): StoredRecord =>
+  fits(record.value, section) ? record : copyWithValue(record, NULL);
 
 const fits = (state: Uint8Array, section: unknown): boolean =>
   state.length <= (BRIEF_SECTIONS.includes(section) ? MAX_BRIEF_BYTES : MAX_STATE_BYTES) &&

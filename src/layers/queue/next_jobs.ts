@@ -11,6 +11,7 @@ import {
   type Clocks,
   isReady,
   orderAfterBand,
+  type Parts,
   type Place,
   partsOfPlace,
   partsOfText,
@@ -35,31 +36,38 @@ const MAX_READ_RUNS = 1_000;
 const MAX_STALE_RUNS = 16;
 /** It writes no `due` key either, and the leader adds them only once a worker calls. */
 const MAX_UNORDERED_SCHEDULES = 64;
-/** So many schedules are parsed at once. */
-const SCHEDULES_PER_READ = 64;
+/** So many schedules or notes are parsed at once. */
+const RECORDS_PER_READ = 64;
+/** Below the queue's prefix. */
+const MAX_KEY_LENGTH = 320;
 /** More than there are priorities, so only keys that no queue wrote reach it. */
 const MAX_BANDS = 5_000;
 
 interface Candidate {
   readonly place: Place;
-  readonly attempts: number;
+  /** Or the key that holds them, which is read only if the job is among the next. */
+  readonly attempts: number | Parts;
   /** Holds the payload of a run, which is no job yet. */
   readonly schedule?: string;
 }
 
-async function* delayedJobs(tx: Reader, now: Clocks): AsyncGenerator<Candidate> {
-  const [due] = rangesOf('ready', now);
-  for await (const { key, value } of tx.scan({ ...boundsOf(due!), limit: MAX_ORDERED_JOBS })) {
-    const place = placeOfParts(partsOfText(key));
-    if (isReady(place, now)) yield { place: readyPlaceOf(place, now), attempts: attemptsOf(value) };
+/** Reads the first keys of a range, and fewer if they are longer than those of any job. */
+async function* firstIn(tx: Reader, range: Range, limit: number, keysOnly: boolean) {
+  let charactersLeft = limit * MAX_KEY_LENGTH;
+  for await (const { key, value } of tx.scan({ ...boundsOf(range), limit, keysOnly })) {
+    yield { parts: partsOfText(key), value };
+    charactersLeft -= key.length;
+    if (charactersLeft < 0) return;
   }
 }
 
 async function lapsedClaims(tx: Reader, now: Clocks) {
-  const { entries } = await tx.range({ ...boundsOf(KEYS.range('active')), limit: MAX_READ_CLAIMS });
-  return entries
-    .map(({ key, value }) => ({ id: partsOfText(key).at(-1)!, record: activeRecordOf(value) }))
-    .filter(({ record }) => Number(record.until) <= now.storeMs);
+  const claims = [];
+  for await (const { parts, value } of firstIn(tx, KEYS.range('active'), MAX_READ_CLAIMS, false)) {
+    const record = activeRecordOf(value);
+    if (Number(record.until) <= now.storeMs) claims.push({ id: parts.at(-1)!, record });
+  }
+  return claims;
 }
 
 /** The `due` keys that each clock has reached. */
@@ -71,10 +79,11 @@ const dueRanges = (now: Clocks): Range[] =>
 
 /** Returns the names of the schedules that may be due, the earliest of each clock first. */
 async function dueNames(tx: Reader, now: Clocks, limit: number): Promise<Set<string>> {
-  const namesIn = async (range: Range, limit: number): Promise<string[]> =>
-    (await tx.range({ ...boundsOf(range), limit, keysOnly: true })).entries.map(
-      ({ key }) => partsOfText(key).at(-1)!,
-    );
+  const namesIn = async (range: Range, limit: number): Promise<string[]> => {
+    const names: string[] = [];
+    for await (const { parts } of firstIn(tx, range, limit, true)) names.push(parts.at(-1)!);
+    return names;
+  };
   if ((await namesIn(KEYS.range('due'), 1)).length === 0)
     return new Set(await namesIn(KEYS.range('schedule'), MAX_UNORDERED_SCHEDULES));
   const names: string[] = [];
@@ -87,7 +96,7 @@ async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<Candidat
   const names = [...(await dueNames(tx, now, limit))];
   const runs: Candidate[] = [];
   while (names.length > 0) {
-    const some = names.splice(0, SCHEDULES_PER_READ);
+    const some = names.splice(0, RECORDS_PER_READ);
     const records = await tx.getMany(some.map((name) => ['schedule', name]));
     for (const [at, schedule] of some.entries()) {
       const record = scheduleOf(records[at]);
@@ -138,36 +147,59 @@ export async function lagOf(queue: QueueLink): Promise<number> {
   });
 }
 
+/** Keeps the jobs that come first in the order of the ready keys. */
+class FirstJobs {
+  readonly #limit: number;
+  readonly #jobs: { readonly job: Candidate; readonly key: Uint8Array }[] = [];
+
+  constructor(limit: number) {
+    this.#limit = limit;
+  }
+
+  add(job: Candidate): void {
+    if (this.#jobs.push({ job, key: KEYS.key(partsOfPlace(job.place)) }) > 4 * this.#limit) this.sorted();
+  }
+
+  sorted(): readonly { readonly job: Candidate }[] {
+    this.#jobs.sort((a, b) => Buffer.compare(a.key, b.key)).splice(this.#limit);
+    return this.#jobs;
+  }
+}
+
 export async function peek(queue: QueueLink, limit: number): Promise<WaitingJob<unknown>[]> {
   const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
-    const candidates: Candidate[] = await dueRuns(tx, now, MAX_READ_RUNS);
+    const first = new FirstJobs(limit);
+    for (const run of await dueRuns(tx, now, MAX_READ_RUNS)) first.add(run);
     for (const { key, value } of (await tx.range({ ...boundsOf(KEYS.range('ready')), limit })).entries)
-      candidates.push({ place: placeOfParts(partsOfText(key)), attempts: attemptsOf(value) });
-    for await (const job of delayedJobs(tx, now)) candidates.push(job);
-    const lapsed = await lapsedClaims(tx, now);
-    const [stored, ...notes] = await tx.getMany([['rules'], ...lapsed.map(({ id }) => ['notes', id])]);
-    for (const [at, { id, record }] of lapsed.entries()) {
-      const place = placeAfterTimeout(id, record, {
-        ...queue.rules,
-        ...rulesOf(stored),
-        ...notesOf(notes[at]).rules,
-      });
-      if (place !== undefined) candidates.push({ place, attempts: record.attempt });
+      first.add({ place: placeOfParts(partsOfText(key)), attempts: attemptsOf(value) });
+    for await (const { parts } of firstIn(tx, rangesOf('ready', now)[0]!, MAX_ORDERED_JOBS, true)) {
+      const place = placeOfParts(parts);
+      if (isReady(place, now)) first.add({ place: readyPlaceOf(place, now), attempts: parts });
     }
-    const next = candidates
-      .map((job) => ({ job, key: KEYS.key(partsOfPlace(job.place)) }))
-      .sort((a, b) => Buffer.compare(a.key, b.key))
-      .slice(0, limit);
+    const lapsed = await lapsedClaims(tx, now);
+    const rules = { ...queue.rules, ...rulesOf(await tx.get(['rules'])) };
+    while (lapsed.length > 0) {
+      const some = lapsed.splice(0, RECORDS_PER_READ);
+      const notes = await tx.getMany(some.map(({ id }) => ['notes', id]));
+      for (const [at, { id, record }] of some.entries()) {
+        const place = placeAfterTimeout(id, record, { ...rules, ...notesOf(notes[at]).rules });
+        if (place !== undefined) first.add({ place, attempts: record.attempt });
+      }
+    }
+    const next = first.sorted();
+    const used = await Promise.all(
+      next.map(({ job: { attempts } }) => (typeof attempts === 'number' ? attempts : tx.get(attempts))),
+    );
     const values = await tx.getMany(
       next.map(({ job: { place, schedule } }) =>
         schedule === undefined ? ['value', place.id] : ['schedule', schedule],
       ),
     );
-    return next.map(({ job: { place, attempts, schedule } }, at) => ({
+    return next.map(({ job: { place, schedule } }, at) => ({
       id: place.id,
       payload: schedule === undefined ? values[at] : revived(scheduleOf(values[at])?.payload),
-      attempts,
+      attempts: attemptsOf(used[at]),
     }));
   });
 }

@@ -13,13 +13,12 @@ import {
   type Clocks,
   clockOfPlace,
   type Parts,
-  parseRecord,
   placeOfParts,
   timeText,
 } from '../../wire/queue/job_keys.ts';
 import { TIMED_OUT, when } from '../../wire/queue/job_moves.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
-import type { Batch, QueueStore } from './queue_store.ts';
+import { type Batch, type QueueStore, recordIn } from './queue_store.ts';
 import { ScheduleRuns } from './schedule_runs.ts';
 import type { Turn } from './turn.ts';
 
@@ -88,7 +87,7 @@ export class DueMoves {
       const place = placeOfParts(parts);
       lower(this.#delayed[clockOfPlace(place)], place.atMs);
     } else if (section === 'active') {
-      const untilMs = Number(activeRecordOf(parseRecord(value)).until);
+      const untilMs = Number(activeRecordOf(recordIn(parts, value)).until);
       lower(this.#active, untilMs);
       this.#store.attempts.untilMs = Math.max(this.#store.attempts.untilMs, untilMs);
     } else if (section === 'schedule') this.schedules.noteChange(parts.at(-1)!);

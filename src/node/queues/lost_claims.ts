@@ -8,8 +8,9 @@ import type { Operation, TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, placesOf } from '../../wire/queue/job_keys.ts';
 import { when } from '../../wire/queue/job_moves.ts';
 import { fieldsOf, type LapsedClaim, lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
+import { MAX_CALL_JOBS } from '../../wire/queue/work_codec.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
-import { nameOf, type Turn } from './turn.ts';
+import { MAX_CALL_BYTES, nameOf, type Turn } from './turn.ts';
 
 /** Gives repeated calls their jobs, and undoes the claims that no worker has. */
 export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]): Promise<void> {
@@ -29,7 +30,7 @@ export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]
     const [id, record] = [parts.at(-1)!, activeRecordOf(value)];
     if (record.by === undefined) continue;
     const [turn, request] = [retries.get(nameOf(...record.by)), byWorker.get(record.by[0])];
-    const payload = turn && (await store.bytes(['value', id]));
+    const payload = turn && hasRoom(turn) ? await store.bytes(['value', id]) : undefined;
     if (payload !== undefined && !turn!.jobs.some((job) => job.id === id))
       turn!.jobs.push({ id, fence, record, payload });
     if (request?.held === undefined || record.by[1] >= request.sequence || request.held.includes(fence))
@@ -44,6 +45,10 @@ export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]
   await store.commit(batch);
   for (const turn of unsure) turn.mayHaveLostClaims = false;
 }
+
+/** No call has claimed more, whatever the records say. */
+const hasRoom = ({ jobs }: Turn): boolean =>
+  jobs.length < MAX_CALL_JOBS && jobs.reduce((sum, { payload }) => sum + payload.length, 0) <= MAX_CALL_BYTES;
 
 /** Returns the move that gives a job back the attempts of some of its lapsed claims, if it has any. */
 export async function refund(

@@ -32,6 +32,9 @@ export const MAX_BATCH_MOVES = 512;
 const MAX_BATCH_BYTES = 256 * 1024;
 /** The largest is a schedule, with the times that the leader adds. */
 const MAX_RECORD_BYTES = MAX_SCHEDULE_BYTES + 1_024;
+/** These hold neither a payload nor an error's text, and are read by the thousand. */
+const BRIEF_SECTIONS = ['active', 'delayed', 'due', 'place', 'ready', 'rules', 'slot'];
+const MAX_BRIEF_BYTES = 4 * 1024;
 const MAX_TIMED_BATCH_MS = 10;
 
 export interface Entry {
@@ -232,7 +235,12 @@ export class QueueStore {
   }
 }
 
+/** Returns undefined for what is no JSON, or larger than any record of its section. */
+export function recordIn([section]: Parts, value: Uint8Array): unknown {
+  const maxBytes = BRIEF_SECTIONS.includes(section!) ? MAX_BRIEF_BYTES : MAX_RECORD_BYTES;
+  return value.length > maxBytes ? undefined : parseRecord(value);
+}
+
 function entryOf(parts: Parts, { value, modRevision, createRevision }: StoredRecord): Entry {
-  const parsed = value.length > MAX_RECORD_BYTES ? undefined : parseRecord(value);
-  return { parts, value: parsed, modRevision, createRevision };
+  return { parts, value: recordIn(parts, value), modRevision, createRevision };
 }

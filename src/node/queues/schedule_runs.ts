@@ -99,8 +99,8 @@ export class ScheduleRuns {
     const writes =
       nextRunMs === undefined
         ? [moves.put(due!, true)]
-        : moves.schedule(name, record, { ...record, nextRunMs });
-    batch.add(name, when([moves.unchanged(parts, modRevision)], writes));
+        : this.#tried(() => moves.schedule(name, record, { ...record, nextRunMs }));
+    if (writes !== undefined) batch.add(name, when([moves.unchanged(parts, modRevision)], writes));
   }
 
   /**
@@ -137,21 +137,22 @@ export class ScheduleRuns {
   async #run(name: string, record: ScheduleRecord, dueMs: number, clock: ClockName, now: Clocks) {
     const { moves } = this.#store;
     const id = runIdOf(name, dueMs);
-    const position = this.#tried(() => {
+    const isLeftOut =
+      record.lastRunMs !== undefined && (await this.#isUnclaimed(runIdOf(name, record.lastRunMs)));
+    // Writing a payload fails too, if it is nested more deeply than the stack allows.
+    return this.#tried(() => {
       if (!isValidId(id)) throw new Error('its name is too long');
-      return afterRun(record, dueMs, now);
+      const position = afterRun(record, dueMs, now);
+      if (isLeftOut) return moves.schedule(name, record, { ...record, ...position });
+      const job: NewJob = {
+        id,
+        payload: Buffer.from(JSON.stringify(record.payload)),
+        place: { section: 'ready', atMs: storeMsOf(dueMs, clock, now), priority: record.priority ?? 0 },
+        rememberMs: 0,
+      };
+      const next = moves.schedule(name, record, { ...record, ...position, lastRunMs: dueMs });
+      return [...next, when(moves.isFree(id), moves.add(job, now.storeMs))];
     });
-    if (position === undefined) return undefined;
-    if (record.lastRunMs !== undefined && (await this.#isUnclaimed(runIdOf(name, record.lastRunMs))))
-      return moves.schedule(name, record, { ...record, ...position });
-    const job: NewJob = {
-      id,
-      payload: Buffer.from(JSON.stringify(record.payload)),
-      place: { section: 'ready', atMs: storeMsOf(dueMs, clock, now), priority: record.priority ?? 0 },
-      rememberMs: 0,
-    };
-    const next = moves.schedule(name, record, { ...record, ...position, lastRunMs: dueMs });
-    return [...next, when(moves.isFree(id), moves.add(job, now.storeMs))];
   }
 
   async #isUnclaimed(id: string): Promise<boolean> {

@@ -10,10 +10,9 @@ import { type JobAction, type JobChange, when } from '../../wire/queue/job_moves
 import type { StoredRules } from '../../wire/queue/job_notes.ts';
 import { refund } from './lost_claims.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
-import type { Turn } from './turn.ts';
+import { MAX_CALL_BYTES, type Turn } from './turn.ts';
 
-/** The payloads of one response, unless its first job alone is larger, and those of one step. */
-const MAX_CALL_BYTES = 1024 * 1024;
+/** The payloads of one step. */
 const MAX_STEP_BYTES = 16 * 1024 * 1024;
 /** Counted for each job beside its payload. */
 const JOB_BYTES = 1_024;

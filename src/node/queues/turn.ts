@@ -7,6 +7,8 @@ import type { QueueRules } from '../../wire/queue/job_notes.ts';
 import type { ClaimedJob, WorkRequest } from '../../wire/queue/work_codec.ts';
 
 const MAX_REMEMBERED = 20_000;
+/** The payloads of one response, unless its first job alone is larger. */
+export const MAX_CALL_BYTES = 1024 * 1024;
 
 export const nameOf = (worker: string, sequence: number): string => `${sequence} ${worker}`;
 

@@ -263,10 +263,10 @@ export function activeRecordOf(value: unknown): ActiveRecord {
     until: typeof until === 'string' && /^\d{15}$/.test(until) ? until : timeText(0),
     attempt: attemptsOf(attempt),
     slot: isValidId(slot) ? slot : undefined,
-    by: Array.isArray(by) ? [String(by[0]), Number(by[1])] : undefined,
+    by: typeof by?.[0] === 'string' && typeof by[1] === 'number' ? [by[0], by[1]] : undefined,
     priority: Number.isInteger(priority) && Math.abs(priority) <= MAX_PRIORITY ? priority : undefined,
     suspect: suspect === true || undefined,
-    since: since > 0 && since < 10 ** TIME_DIGITS && Number.isInteger(since) ? since : undefined,
+    since: Number.isInteger(since) && since > 0 && since < 10 ** TIME_DIGITS ? since : undefined,
     turn: turn?.length === TURN_LENGTH && isValidId(turn) ? turn : undefined,
     visibilityMs: attemptsOf(visibilityMs) || undefined,
   };

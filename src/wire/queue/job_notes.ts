@@ -79,8 +79,13 @@ export function notesOf(value: unknown): JobNotes {
   };
 }
 
+const isLapsedClaim = (claim: unknown): claim is LapsedClaim =>
+  Array.isArray(claim) &&
+  claim.length === 3 &&
+  claim.every((part, at) => typeof part === (at === 1 ? 'string' : 'number'));
+
 export const lapsedClaimsOf = (value: unknown): LapsedClaim[] =>
-  Array.isArray(value) ? value.filter((claim) => Array.isArray(claim) && claim.length === 3) : [];
+  Array.isArray(value) ? value.filter(isLapsedClaim) : [];
 
 /** The payload is the last field, and stays as it is written. */
 export function nextJobBytes({ payload, priority, delayMs, rules }: NextJob): Uint8Array {
