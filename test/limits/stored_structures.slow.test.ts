@@ -18,8 +18,10 @@ import { times } from './structures.ts';
 
 const POST = { method: 'POST' };
 const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth);
-/** Parsed, it does not fit into the heap. */
+/** Parsed, it takes most of the heap. */
 const HUGE = nested(4_000_000);
+/** Processor time. What is compared with it takes a fraction, and a multiple without its bound. */
+const MAX_BUSY_MS = 3_000;
 const NO_TEXT = '{"toString":1,"valueOf":1}';
 const base64 = (key: Tuple): string => Buffer.from(encodeTuple(key)).toString('base64url');
 
@@ -66,18 +68,23 @@ async function repeatedCall(store: Store, queue: string) {
   return (await internalsOf(store).core.channel.call!('work', [request], {})).jobs;
 }
 
-scenario('retries a dead job whose state is huge', async ({ store, rest }) => {
-  await store.put(['queue', 'dead', 'dead', 'j'], HUGE);
-  assert.equal(await rest.json('queues/dead/retry', POST), { retried: 1 });
+scenario('retries dead jobs whose states are huge', async ({ store, rest }) => {
+  for (const id of 'abc') await store.put(['queue', 'dead', 'dead', id], HUGE);
+  assert.equal(await rest.json('queues/dead/retry', POST), { retried: 3 });
 });
 
-scenario('hands out a job after a huge claim was written under its eyes', async ({ store, rest }) => {
-  await rest.json('queues/huge/claims', POST);
-  const claimed = rest.json('queues/huge/claims?wait=1m', POST);
-  await store.put(['queue', 'huge', 'active', 'j'], HUGE);
-  await rest.json('queues/huge/jobs', { ...POST, body: '1' });
-  assert.is((await claimed).jobs.length, 1);
-});
+scenario(
+  'spends little on huge claims that are written while a worker waits',
+  async ({ node, store, rest }) => {
+    await rest.json('queues/huge/claims', POST);
+    const claimed = rest.json('queues/huge/claims?wait=1m', POST);
+    const fromMs = node.busyMs;
+    for (const _ of times(8, String)) await store.put(['queue', 'huge', 'active', 'j'], HUGE);
+    await rest.json('queues/huge/jobs', { ...POST, body: '1' });
+    assert.is((await claimed).jobs.length, 1);
+    assert.ok(node.busyMs - fromMs < MAX_BUSY_MS);
+  },
+);
 
 scenario(
   'serves a queue whose claims have fields that are neither text nor numbers',
@@ -126,8 +133,6 @@ async function save({ node, rest }: NonNullable<typeof running>, name: string, r
   await rest.json(path, { method: 'PUT', body: JSON.stringify(record) }, status);
   return node.busyMs - fromMs;
 }
-/** Each of these writes takes a tenth of it, and took several times as much. */
-const MAX_BUSY_MS = 3_000;
 
 scenario('saves a long array at little cost when many indexes lead through it', async (parts) => {
   await putIndexes(parts.store, 'long', 1_000, (at) => ({ fields: [`a.x${at}`] }));

@@ -64,6 +64,9 @@ export interface Content {
   readonly puts: Iterable<Put>;
   /** Some ids of its jobs or records. */
   readonly ids: readonly string[];
+  /** The number of keys with a spoiled value, and the most bytes of each. */
+  readonly count: number;
+  readonly bytes: number;
 }
 
 export const times = <T>(count: number, make: (at: number) => T): T[] =>
@@ -173,6 +176,8 @@ export class Structures extends SeededRandom {
     return {
       description: `${count} ${group[0]} with ids of ${idBytes} bytes, ${strays.length} strays, ${section}: ${form}`,
       puts: puts(),
+      count,
+      bytes: bytes + idBytes,
       ids: times(Math.min(count, 50), (at) => idOf(at).slice(0, 256)),
     };
   }
@@ -245,8 +250,7 @@ export class Structures extends SeededRandom {
     const shown = `${length} indexes ${JSON.stringify(kind).slice(0, 70)}`;
     return {
       description: isSpoiled ? `${shown}, ${count} ${section}: ${bytes} bytes of ${form}` : shown,
-      puts,
-      ids,
+      ...{ puts, ids, count, bytes },
     };
   }
 }

@@ -33,14 +33,16 @@ export async function runTenantRounds(firstSeed: number, forMs: number, maxBusyM
     row.maxMs = Math.max(row.maxMs, Math.round(busyMs));
   }
   console.table(table);
-  const judged = samples.filter(({ isBatched }) => !isBatched).sort((a, b) => b.busyMs - a.busyMs);
-  const tooSlow = judged.filter(({ busyMs }) => busyMs > maxBusyMs).length;
-  console.log('Processor time of the main thread until the answer, in ms:');
-  for (const { busyMs, outcome, name } of judged.slice(0, Math.max(5, Math.min(tooSlow, 30))))
-    console.log(`${String(Math.round(busyMs)).padStart(10)} ${outcome} ${name}`);
+  const judged = samples.sort((a, b) => b.busyMs / b.allowance - a.busyMs / a.allowance);
+  const tooSlow = judged.filter(({ busyMs, allowance }) => busyMs > maxBusyMs * allowance).length;
+  console.log('Processor time of the main thread until the answer, of the requests nearest to their limit:');
+  for (const { busyMs, allowance, outcome, name } of judged.slice(0, Math.max(5, Math.min(tooSlow, 30))))
+    console.log(
+      `${String(Math.round(busyMs)).padStart(10)} of ${maxBusyMs * allowance} ms ${outcome} ${name}`,
+    );
   const gaps = gapsOfTenants(rounds);
   for (const gap of gaps) console.log(`FAULT ${gap}`);
   const faults = rounds.reduce((sum, round) => sum + round.faults.length, gaps.length);
-  console.log(`two users: ${samples.length} requests, ${tooSlow} above ${maxBusyMs} ms, ${faults} faults`);
+  console.log(`two users: ${samples.length} requests, ${tooSlow} above their limit, ${faults} faults`);
   return faults === 0 && tooSlow === 0;
 }

@@ -39,6 +39,9 @@ type User = 'root' | 'a' | 'b';
 const REFUSALS = [400, 404, 409, 413, 429, 501];
 /** These routes promise to go through any number of keys. */
 const BATCHED = ['retryAllDeadJobs', 'deleteTree'];
+/** These order all due jobs, or list all schedules, in turns. They get the usual time for each portion. */
+const SWEEPING = ['claimJobs', 'work', 'listSchedules'];
+const PORTION = { jobs: 4_000, bytes: 4 * 1024 * 1024 };
 const BATCH_BYTES = 2 * 1024 * 1024;
 const BATCH_PUTS = 2_000;
 /** More than a heap of 256 MiB lets one user have. */
@@ -69,8 +72,8 @@ export interface TenantSample {
   readonly outcome: string;
   /** The node's processor time until the answer. */
   readonly busyMs: number;
-  /** Its time follows the number of keys, so only the second user's waits show whether it holds the node. */
-  readonly isBatched: boolean;
+  /** Multiplies the time that it may take. The second user's calls show whether it holds the node. */
+  readonly allowance: number;
 }
 
 export const SECTIONS: readonly Section[] = [...QUEUE_SECTIONS, ...COLLECTION_SECTIONS];
@@ -90,6 +93,7 @@ export class TenantRound {
   readonly #node: MeteredNode;
   readonly #tokens = new Map<User, string>();
   #doing = 'the start';
+  #portions = 1;
   #hasEnded = false;
 
   constructor(options: TenantRoundOptions) {
@@ -156,7 +160,11 @@ export class TenantRound {
     const fromMs = this.#node.busyMs;
     const [outcome, result] = await this.#node.watchOver(call());
     this.samples.push({
-      isBatched: BATCHED.includes(operation),
+      allowance: BATCHED.includes(operation)
+        ? Number.POSITIVE_INFINITY
+        : SWEEPING.includes(operation)
+          ? this.#portions
+          : 1,
       operation,
       name: `${name} on ${this.#doing}`,
       outcome,
@@ -211,10 +219,11 @@ export class TenantRound {
   }
 
   async #step(random: Structures, name: string, section: Section): Promise<void> {
-    const [kind, { description, puts, ids }] = isOfCollection(section)
+    const [kind, { description, puts, ids, count, bytes }] = isOfCollection(section)
       ? (['collection', random.collection(name, section)] as const)
       : (['queue', random.queue(name, section)] as const);
     const scene: Scene = { random, kind, name, ids, claims: [] };
+    this.#portions = Math.ceil(count / PORTION.jobs + (count * bytes) / PORTION.bytes);
     this.#doing = `${name} (${description})`;
     // A queue's dispatcher sees the puts only while a worker waits.
     await (kind === 'queue' && random.chance(0.3)
@@ -225,7 +234,7 @@ export class TenantRound {
       await this.#measured('metrics', 'GET /metrics', () => this.#fetch('root', ['GET', '/metrics']));
     }
     for (const [operationId, driver] of Object.entries(DRIVERS[kind]))
-      for (let count = operationId === 'listJobs' || kind === 'collection' ? 4 : 1; count > 0; count--) {
+      for (let left = operationId === 'listJobs' || kind === 'collection' ? 4 : 1; left > 0; left--) {
         const input = driver(scene);
         const text = await this.#rest('a', operationId, { ...input, path: { queue: name, ...input.path } });
         if (operationId === 'claimJobs') scene.claims.push(...((JSON.parse(text).jobs ?? []) as Claim[]));
