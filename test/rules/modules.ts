@@ -359,6 +359,7 @@ export const MODULES: readonly Module[] = [
       ...FOUNDATION,
       'src/client/',
       'src/wire/queue/',
+      'src/wire/bytes/json_outline.ts',
       'src/wire/commands/operation_codec.ts',
       'src/wire/commands/selection_codec.ts',
       KEYSPACE,

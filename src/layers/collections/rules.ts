@@ -58,7 +58,7 @@ export interface Change {
   /** Sees the present record, and throws to refuse the change. */
   readonly check?: ((old: StoredRecord | undefined) => void) | undefined;
   readonly hintOf?: ((index: string) => Hint | undefined) | undefined;
-  /** Sees the entries that the change keeps in memory, by index and record, and throws to refuse the change. */
+  /** Sees the entries that the change holds, by index and record, and throws to refuse it. */
   readonly onEntries?: ((index: string, keys: readonly string[]) => void) | undefined;
   /** Writes no mark, because a full store accepts only deletes. Stale entries may then remain. */
   readonly withoutMarks?: boolean | undefined;
@@ -228,7 +228,15 @@ export class Plan {
     // No transaction takes more, so the remaining indexes need not be computed.
     if (index.isReady) for (const key of entries.keys()) if (!present.has(key)) tally.added++;
     checkCount(tally.added, this.#limits);
-    return () => orMark(() => this.#add(index, id, entries, present, life, '', change.onEntries));
+    return () =>
+      orMark(() => {
+        // An index that takes a mark instead is not read beyond that size either.
+        if (!index.isReady && !index.isDeclared) {
+          tally.added += entries.size;
+          if (entries.size > 0) checkCount(tally.added, this.#limits);
+        }
+        this.#add(index, id, entries, present, life, '', change.onEntries);
+      });
   }
 
   #withoutFunction(

@@ -183,7 +183,7 @@ scenario('refuses keepIndexes only for a record that the heap cannot hold', asyn
   await store.put(['collection', 'c', 'record', 3], large);
   await save(3, '{"a":1}', 413);
 
-  const wide = (at: number) => ({ name: `i${at}`, unique: false, fields: ['a', 'b'], state: 'ready' });
+  const wide = (at: number) => ({ name: `i${at}`, unique: false, fields: ['a', 'b'], state: 'filling' });
   await store.put(
     ['collection', 'c', 'indexes'],
     JSON.stringify(Array.from({ length: 500 }, (_, at) => wide(at))),
