@@ -12,9 +12,8 @@ import { decodeTuple } from '../client/requests/tuples.ts';
 import type { Channel } from '../client/types/channel.ts';
 import { bufferOf } from '../foundation/byte_views.ts';
 import { invalidArgument, shortened } from '../foundation/errors.ts';
-import type { Ports } from '../foundation/ports.ts';
 import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
-import { TurnShare } from '../foundation/turn_share.ts';
+import type { TurnShare } from '../foundation/turn_share.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { countJsonParts, spanOfField } from '../wire/bytes/json_outline.ts';
 import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
@@ -27,13 +26,20 @@ const MAX_STATE_BYTES = 40 * 1024;
 /** For the records without an error's text, which are read by the thousand. */
 const MAX_BRIEF_BYTES = 4 * 1024;
 const BRIEF_SECTIONS: readonly unknown[] = ['active', 'delayed', 'ready', 'schedule'];
+/** A damaged record of these spoils one job or schedule, and not its queue. */
+const ITEM_SECTIONS: readonly unknown[] = [...BRIEF_SECTIONS, 'dead', 'notes', 'ran'];
 const MAX_STATE_PARTS = 100;
 const NULL = Buffer.from('null');
 const TYPES_START = ',"meta":{"values":';
 const TYPES_END = ',"v":1}}';
 
-export function queueView(channel: Channel, ports: Ports): Channel {
-  const share = new TurnShare(ports);
+/** @param charge Is told of each value before it is parsed. It may throw. */
+export function queueView(channel: Channel, share: TurnShare, charge?: (value: Uint8Array) => void): Channel {
+  const charged = (stored: StoredRecord): StoredRecord => {
+    const record = shown(stored);
+    charge?.(record.value);
+    return record;
+  };
   const read = <T>(call: () => MaybePromise<T>, changes: (response: T) => Partial<T>): MaybePromise<T> => {
     const change = (response: T): T => ({ ...response, ...changes(response) });
     // A synchronous response is changed at once, so that concurrent reads do not all retain large values.
@@ -46,28 +52,36 @@ export function queueView(channel: Channel, ports: Ports): Channel {
     get: (...call) =>
       read(
         () => channel.get(...call),
-        ({ record }) => ({ record: record && shown(record) }),
+        ({ record }) => ({ record: record && charged(record) }),
       ),
     scan: (request, options) =>
       read(
         () => channel.scan(request, options),
-        ({ records }) => (request.keysOnly ? {} : { records: records.map(shown) }),
+        ({ records }) => (request.keysOnly ? {} : { records: records.map(charged) }),
       ),
+    // Moving jobs needs only a small part of their states, and goes on beside a damaged one.
+    async range(request, options) {
+      const response = await share.run(() => channel.range(request, options));
+      return { ...response, records: response.records.map((record) => orNull(record, sectionOf(record))) };
+    },
   });
 }
 
 /** @throws KvError INVALID_ARGUMENT */
 function shown(record: StoredRecord): StoredRecord {
-  const { key, value } = record;
-  const section = decodeTuple(userKey(key))?.[2];
+  const [{ value }, section] = [record, sectionOf(record)];
   if (section === 'value' || section === 'again') return copyWithValue(record, previewJson(value));
   if (section === 'schedule') return copyWithValue(record, shownSchedule(value));
-  if (value.length > MAX_STATE_BYTES && section !== 'ran')
+  if (value.length > MAX_STATE_BYTES && !ITEM_SECTIONS.includes(section))
     throw invalidArgument(
       `a key of the queue holds ${value.length} bytes instead of a job's state: the queue did not write it`,
     );
-  return fits(value, section) ? record : copyWithValue(record, NULL);
+  return orNull(record, section);
 }
+
+const sectionOf = ({ key }: StoredRecord): unknown => decodeTuple(userKey(key))?.[2];
+const orNull = (record: StoredRecord, section: unknown): StoredRecord =>
+  fits(record.value, section) ? record : copyWithValue(record, NULL);
 
 const fits = (state: Uint8Array, section: unknown): boolean =>
   state.length <= (BRIEF_SECTIONS.includes(section) ? MAX_BRIEF_BYTES : MAX_STATE_BYTES) &&

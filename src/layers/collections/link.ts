@@ -15,6 +15,7 @@ import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
+import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
@@ -97,7 +98,7 @@ export class Link {
   readonly keys: CollectionKeys;
   readonly registry: Registry;
 
-  constructor(core: StoreCore, keys: CollectionKeys, declared: ReadonlyMap<string, Declaration> = new Map()) {
+  constructor(core: StoreCore, keys: CollectionKeys, declared?: ReadonlyMap<string, Declaration>) {
     this.core = core;
     this.limits = core.limits;
     this.keys = keys;
@@ -181,6 +182,7 @@ export class Link {
   /**
    * Commits batches until one returns false. A batch that is too large or too contested is halved.
    * @param step Gets the number of keys to take. Its `done` runs once the batch is committed.
+   * @param most The number of keys, if it is known. A single one is then not tried again in a smaller batch.
    * @param joined The application's transaction, which then takes all batches.
    */
   async inBatches(
@@ -189,11 +191,17 @@ export class Link {
     {
       joined,
       halvesOn = [],
-    }: { readonly joined?: Tx | undefined; readonly halvesOn?: readonly string[] } = {},
+      most = BATCH_RECORDS,
+    }: {
+      readonly joined?: Tx | undefined;
+      readonly halvesOn?: readonly string[];
+      readonly most?: number;
+    } = {},
   ): Promise<void> {
     const { clock, timers } = this.core.ports;
     const startMs = clock.monotonicMs();
-    for (let size = BATCH_RECORDS; ; ) {
+    for (const batchSize = new BatchSize(Math.min(most, BATCH_RECORDS)); ; ) {
+      const size = batchSize.items;
       const leftMs = typeof timeoutMs === 'number' ? startMs + timeoutMs - clock.monotonicMs() : undefined;
       // A conflict means that a record or another program has made progress.
       const maxAttempts = size === 1 ? Number.MAX_SAFE_INTEGER : BATCH_ATTEMPTS;
@@ -203,30 +211,28 @@ export class Link {
           : joined.exclusively(() => step(joined as Attempt, size)));
         batch.done?.();
         if (!batch.more) return;
-        size = Math.min(BATCH_RECORDS, size + Math.ceil(size / 8));
+        batchSize.grow(9 / 8);
       } catch (error) {
-        if (
-          size === 1 ||
-          !hasCode(error, 'CONFLICT', 'REQUEST_TOO_LARGE', 'TOO_MANY_OPERATIONS', ...halvesOn) ||
-          error.maybeApplied
-        )
-          throw error;
-        size = Math.ceil(size / 2);
+        if (!batchSize.halveFor(error, size, ['CONFLICT', ...halvesOn])) throw error;
       }
       // An embedded store answers within the call, and would leave no time for other work.
       if (!this.core.isRemote) await new Promise<void>((resolve) => timers.afterIo(resolve));
     }
   }
 
-  /** Like `inBatches`, for the keys of a range. They are listed outside the transaction, without values. */
+  /**
+   * Like `inBatches`, for the keys of a range. They are listed outside the transaction.
+   * @param keysOnly Otherwise a batch also ends at a page of values.
+   */
   walk(
     range: KeyRange,
     step: (tx: Attempt, keys: readonly StoredRecord[]) => MaybePromise<(() => void) | undefined>,
     options: CallOptions = NO_OPTIONS,
+    keysOnly = true,
   ): Promise<void> {
     let { start } = range;
     return this.inBatches(async (tx, size) => {
-      const { records, more } = await this.list({ start, end: range.end }, size, options);
+      const { records, more } = await this.list({ start, end: range.end }, size, options, false, keysOnly);
       const after = await step(tx, records);
       const done = (): void => {
         if (more) start = `${nameOf(records.at(-1)!.key)}\0`;
@@ -242,9 +248,10 @@ export class Link {
     limit: number,
     { signal }: CallOptions = NO_OPTIONS,
     reverse = false,
+    keysOnly = true,
   ): Promise<ScanPageResponse> {
     this.core.checkOpen();
-    const page = await this.core.channel.scan(scanOf(range, limit, true, reverse), { signal });
+    const page = await this.core.channel.scan(scanOf(range, limit, keysOnly, reverse), { signal });
     return { ...page, more: page.more && page.records.length > 0 };
   }
 

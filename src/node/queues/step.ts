@@ -6,14 +6,13 @@
 import { shortened } from '../../foundation/errors.ts';
 import type { TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, isImplied, placeOfParts, timeText } from '../../wire/queue/job_keys.ts';
-import { type JobAction, type JobChange, when } from '../../wire/queue/job_moves.ts';
+import { isLastFailure, type JobAction, type JobChange, when } from '../../wire/queue/job_moves.ts';
 import type { StoredRules } from '../../wire/queue/job_notes.ts';
 import { refund } from './lost_claims.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
-import type { Turn } from './turn.ts';
+import { MAX_CALL_BYTES, type Turn } from './turn.ts';
 
-/** The payloads of one response, unless its first job alone is larger, and those of one step. */
-const MAX_CALL_BYTES = 1024 * 1024;
+/** The payloads of one step. */
 const MAX_STEP_BYTES = 16 * 1024 * 1024;
 /** Counted for each job beside its payload. */
 const JOB_BYTES = 1_024;
@@ -79,7 +78,7 @@ export class Step<T extends Turn> {
       when([isHeld, ...claim.guards], moves.act(claim, action, store.now())),
       (succeeded) => {
         // Otherwise the job has changed since it was read, and the next step reads it again.
-        if (succeeded) turn.settle(at, true);
+        if (succeeded) turn.settle(at, true, isLastFailure(claim, action));
         else attempts.expect(id, undefined);
       },
     );

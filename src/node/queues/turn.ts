@@ -7,6 +7,8 @@ import type { QueueRules } from '../../wire/queue/job_notes.ts';
 import type { ClaimedJob, WorkRequest } from '../../wire/queue/work_codec.ts';
 
 const MAX_REMEMBERED = 20_000;
+/** The payloads of one response, unless its first job alone is larger. */
+export const MAX_CALL_BYTES = 1024 * 1024;
 
 export const nameOf = (worker: string, sequence: number): string => `${sequence} ${worker}`;
 
@@ -15,6 +17,8 @@ export class Turn {
   readonly name: string;
   /** For each change, undefined until it is written. */
   readonly applied: (boolean | undefined)[];
+  /** See `WorkResponse`. */
+  dead: number[] | undefined;
   readonly jobs: ClaimedJob[] = [];
   /** The request's rules, under the stored ones. */
   rules: QueueRules;
@@ -36,7 +40,8 @@ export class Turn {
     return this.request.limit > 0 && this.jobs.length === 0 && !this.isStopped;
   }
 
-  settle(at: number, isApplied: boolean): void {
+  settle(at: number, isApplied: boolean, isDead = false): void {
+    if (isDead) this.dead = [...(this.dead ?? []), at];
     this.applied[at] = isApplied;
     this.settled++;
   }

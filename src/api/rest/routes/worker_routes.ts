@@ -5,11 +5,11 @@
  * Invariant: a payload passes through as text, unless `plain` unwraps it, so numbers keep all their digits.
  */
 import * as z from 'zod';
-import { plainView } from '../../../client/plain_view.ts';
 import { checkValue } from '../../../client/requests/operations.ts';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
+import { isJsonByTokens } from '../../../wire/bytes/json_outline.ts';
 import {
   isOwnId,
   isValidId,
@@ -34,6 +34,7 @@ import { sendBody } from '../../http/body_writer.ts';
 import { prefixOfQueue } from '../../queue_names.ts';
 import { parseRunTime } from '../../run_time.ts';
 import { component, count, flag } from '../routing/components.ts';
+import { boundedPlainView, isParsable } from '../routing/heap_share.ts';
 import { jsonBody, jsonDocument } from '../routing/json_body.ts';
 import { duration, nameInPath, pageLimit, wholeNumber } from '../routing/parameters.ts';
 import { storeOf } from '../routing/queue_store.ts';
@@ -68,6 +69,23 @@ const FailureBody = z.object({
   stack: z.string().optional(),
   dead: z.unknown().optional(),
 });
+
+/**
+ * Joins `dead` of the URL and of the body. An unset field of a struct arrives as null or as empty text.
+ * @throws KvError INVALID_ARGUMENT if one of them would be ignored
+ */
+function isDead(inUrl: boolean | undefined, inBody: unknown): boolean {
+  if (inBody === undefined || inBody === null || inBody === '') return inUrl === true;
+  const text = typeof inBody === 'object' ? '' : String(inBody);
+  const isNo = /^(0|f|false|n|no|off)$/i.test(text);
+  if (inUrl === isNo) throw invalidArgument(`dead is ${inUrl} in the URL, but not in the body: give it once`);
+  if (inUrl === undefined && !isNo && !/^(1|t|true|y|yes|on)$/i.test(text))
+    throw invalidArgument('dead in the body must be true or false');
+  return !isNo;
+}
+
+const isJson = (bytes: Uint8Array): boolean =>
+  isParsable(bytes) ? parseRecord(bytes) !== undefined : isJsonByTokens(bytes);
 
 interface WorkerCall extends Omit<RoutedRequest, 'path'> {
   readonly path: { readonly queue: string };
@@ -213,10 +231,10 @@ export const WORKER_ROUTES: readonly Route[] = [
       const refusals: JobChange[] = [];
       for (const { id, fence, record, payload } of (await work(call, [], limit, Math.ceil(wait))).jobs) {
         const head = JSON.stringify({ id, fence, attempt: record.attempt }).slice(0, -1);
-        const { bytes, damage } = plain ? plainView(payload) : { bytes: payload, damage: undefined };
+        const { bytes, damage } = plain ? boundedPlainView(payload) : { bytes: payload, damage: undefined };
         const text = tryDecodeUtf8(bytes);
         const failure = damage ? { error: shortened(damage.message, MAX_ERROR_LENGTH) } : NOT_JSON;
-        if (damage === undefined && text !== undefined && parseRecord(bytes) !== undefined)
+        if (damage === undefined && text !== undefined && isJson(bytes))
           texts.push(`${head},"payload":${text}}`);
         else refusals.push({ id, fence, action: { type: 'fail', failure, isFinal: true } });
       }
@@ -238,16 +256,12 @@ export const WORKER_ROUTES: readonly Route[] = [
       bytes: 'Optional JSON with the strings `error` and `stack`, and `dead`',
     },
     (query, { request: { body } }) => {
-      const {
-        error = 'no reason given',
-        stack,
-        dead = query.dead,
-      } = body.length === 0 ? {} : jsonBody(body, FailureBody);
+      const { error = 'no reason given', stack, dead } = body.length === 0 ? {} : jsonBody(body, FailureBody);
       const failure = {
         error: shortened(error, MAX_ERROR_LENGTH),
         stack: stack && shortened(stack, MAX_STACK_LENGTH),
       };
-      return { type: 'fail', failure, isFinal: dead === true };
+      return { type: 'fail', failure, isFinal: isDead(query.dead, dead) };
     },
   ),
   changeRoute(
