@@ -14,6 +14,7 @@ import { startBareLog } from './floors/bare_log.ts';
 import { startKvorum } from './kvorum_cluster.ts';
 import { loadRound, makeKeys, makeValues, type Round, summarize } from './load.ts';
 import type { BenchOptions, Emit } from './result.ts';
+import { warmUp } from './warm_up.ts';
 
 const KEYS = 10_000;
 export const MANY_CALLERS = 256;
@@ -105,8 +106,8 @@ export async function comparePeers(
     measured = peers,
   ): Promise<void> {
     const rounds = measured.map((): Round[] => []);
-    // An unreported round, as in the embedded cases: new processes compile their code and map their memory.
-    for (const peer of measured) await loadRound(callers, options.seconds, operation(peer));
+    for (const peer of measured)
+      await warmUp('server', () => loadRound(callers, options.seconds, operation(peer)));
     for (let round = 0; round < options.rounds; round++) {
       for (const [i, peer] of measured.entries())
         rounds[i]!.push(await loadRound(callers, options.seconds, operation(peer)));

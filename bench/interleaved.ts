@@ -2,14 +2,13 @@
 import { MANY_CALLERS } from './cluster.ts';
 import { loadRound, type Operation, type Round, summarize } from './load.ts';
 import type { BenchOptions, Emit } from './result.ts';
+import { warmUp } from './warm_up.ts';
 
 /**
  * Reads use short slices, so that machine noise affects all peers equally. Writes use long slices, because a
  * flush outlasts a short one and would slow down the next peer.
  */
 const SLICES_PER_ROUND = { reads: 6, writes: 1 };
-/** Long enough for the nodes to JIT-compile, flush a memtable and reach steady memory use. */
-const WARM_UP_ROUNDS = 2;
 
 /** Warms up each peer, then reports its mean rate over all its slices. The starting peer rotates. */
 export async function compareInterleaved(
@@ -21,7 +20,8 @@ export async function compareInterleaved(
   peers: readonly (readonly [peer: string, operation: Operation])[],
 ): Promise<void> {
   const measured = peers.map((): Round[] => []);
-  for (const [, operation] of peers) await loadRound(MANY_CALLERS, WARM_UP_ROUNDS * seconds, operation);
+  for (const [, operation] of peers)
+    await warmUp('server', () => loadRound(MANY_CALLERS, seconds, operation));
   for (let turn = 0; turn < rounds * SLICES_PER_ROUND[kind] * peers.length; turn++) {
     const i = (turn + Math.floor(turn / peers.length)) % peers.length;
     measured[i]!.push(await loadRound(MANY_CALLERS, seconds / SLICES_PER_ROUND[kind], peers[i]![1]));

@@ -37,6 +37,7 @@ import { run as small } from './small.ts';
 import { run as overwrites } from './soak/overwrites.ts';
 import { run as soak } from './soak/run.ts';
 import { run as start } from './start.ts';
+import { SERVER_WARM_UP_SECONDS, WARM_UP_VARIABLE } from './warm_up.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   micro: [
@@ -74,6 +75,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
+  --warm-up N              a server's shortest warm-up in seconds; 0 is one round (8, less for rounds under a second; 0 with --compare)
   --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
@@ -115,6 +117,7 @@ function parse(): Arguments {
       progress: { type: 'boolean', default: false },
       seconds: { type: 'string', default: '3' },
       rounds: { type: 'string' },
+      'warm-up': { type: 'string' },
       keys: { type: 'string', default: '100000' },
       'large-keys': { type: 'string', default: '1000000' },
       kills: { type: 'string', default: '50' },
@@ -129,6 +132,13 @@ function parse(): Arguments {
   const section = values.only.find((name) => !SECTIONS.includes(name));
   if (section !== undefined) throw new Error(`no section ${section}; there are ${SECTIONS.join(', ')}`);
   if (values.tree !== undefined) process.env[TREE_VARIABLE] = values.tree;
+  const seconds = parsePositive('seconds', values.seconds);
+  const warmUp = values['warm-up'] ?? process.env[WARM_UP_VARIABLE];
+  // A comparison starts new processes for every round, and an older revision warms up for one round.
+  const usualWarmUp = values.compare === undefined ? SERVER_WARM_UP_SECONDS * Math.min(1, seconds) : 0;
+  if (warmUp !== undefined && !(Number(warmUp) >= 0))
+    throw new Error(`--warm-up is ${warmUp}, allowed: 0 or more`);
+  process.env[WARM_UP_VARIABLE] = warmUp ?? String(usualWarmUp);
   return {
     groups: positionals.length > 0 ? positionals : DEFAULT_GROUPS,
     json: values.json,
@@ -139,7 +149,7 @@ function parse(): Arguments {
       chart: values.chart,
       progress: values.progress,
       sections: values.only,
-      seconds: parsePositive('seconds', values.seconds),
+      seconds,
       rounds: Math.ceil(parsePositive('rounds', values.rounds ?? (values.compare ? '12' : '3'))),
       kills: Math.ceil(parsePositive('kills', values.kills)),
       keys: Math.ceil(parsePositive('keys', values.keys)),
@@ -187,7 +197,9 @@ function resultRow(result: BenchResult): string {
 async function printComparison(revision: string, rounds: number, json: boolean): Promise<void> {
   const args = process.argv
     .slice(2)
-    .filter((arg, i, all) => !arg.startsWith('--compare') && all[i - 1] !== '--compare');
+    .filter(
+      (arg, i, all) => !/^--(compare|warm-up)/.test(arg) && !/^--(compare|warm-up)$/.test(all[i - 1] ?? ''),
+    );
   const line = (name: string, ...cells: string[]): string =>
     name.padEnd(34) + cells.map((cell) => cell.padStart(18)).join('');
   try {

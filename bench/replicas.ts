@@ -14,6 +14,7 @@ import { LatencyHistogram } from './latency.ts';
 import { loadRound, makeKeys, makeValues, type Round } from './load.ts';
 import { cpuTimeMs, forkChild, rejectOnExit, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
+import { warmUpTurns } from './warm_up.ts';
 
 const PROGRAM = fileURLToPath(new URL('./replicas_process.js', import.meta.url));
 const KEY_COUNT = 10_000;
@@ -89,7 +90,7 @@ async function measureGets(
     ['replica', () => round((key) => replica.get(key, SEQUENTIAL))],
     ['embedded', () => round((key) => lone.get(key))],
   ] as const;
-  for (const [, warmUp] of turns) await warmUp();
+  await warmUpTurns('embedded', turns);
   const note = `${KEY_COUNT} keys; the replica applies ${PUTS_PER_SECOND} puts a second in the same process`;
   await takeTurns(emit, options.rounds, 'local get 1 KiB', note, turns);
 }

@@ -5,12 +5,14 @@
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { type Turn, takeTurns } from './applications/turns.ts';
 import { MANY_CALLERS } from './cluster.ts';
 import { HttpClient } from './http_client.ts';
 import { startKvorum } from './kvorum_cluster.ts';
-import { loadRound, makeKeys, makeValues, type Round, summarize, VALUE_BYTES } from './load.ts';
+import { loadRound, makeKeys, makeValues, VALUE_BYTES } from './load.ts';
 import { eventually, freePorts, startChild, stopChild } from './processes.ts';
 import type { BenchOptions, Emit } from './result.ts';
+import { warmUpTurns } from './warm_up.ts';
 
 const KEYS = 10_000;
 const START_TIMEOUT_MS = 10_000;
@@ -40,13 +42,20 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
       if (value.length !== VALUE_BYTES) throw new Error('a key that was written is not read');
     };
     for (const [name, operation] of Object.entries({ get, put })) {
-      const rounds = clients.map((): Round[] => []);
-      for (let round = 0; round < options.rounds; round++)
-        for (const [i, { client }] of clients.entries())
-          rounds[i]!.push(await loadRound(MANY_CALLERS, options.seconds, (n) => operation(client, n)));
-      const note = 'one node, fsync, 1 KiB values';
-      for (const [i, { peer }] of clients.entries())
-        emit(summarize(peer, `rest ${name} ${MANY_CALLERS}`, rounds[i]!, { note }));
+      const turns = clients.map(
+        ({ peer, client }): Turn => [
+          peer,
+          () => loadRound(MANY_CALLERS, options.seconds, (n) => operation(client, n)),
+        ],
+      );
+      await warmUpTurns('server', turns);
+      await takeTurns(
+        emit,
+        options.rounds,
+        `rest ${name} ${MANY_CALLERS}`,
+        'one node, fsync, 1 KiB values',
+        turns,
+      );
     }
   } finally {
     for (const { client } of clients) client.close();

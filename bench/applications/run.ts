@@ -8,6 +8,7 @@ import { loadCount, loadRound, makeValues, type Round } from '../load.ts';
 import { warmPageCache } from '../page_cache.ts';
 import { removeDirectory } from '../processes.ts';
 import type { BenchOptions, BenchRun, Emit } from '../result.ts';
+import { warmUp } from '../warm_up.ts';
 import { measureLists } from './lists.ts';
 import { measurePauses } from './pauses.ts';
 import { measureServer } from './server.ts';
@@ -58,8 +59,12 @@ async function measureEmbedded(emit: Emit, options: BenchOptions, valueBytes: nu
       await application.store.close();
       application.store = await open(join(directory, peer));
     }
-    for (const name of Object.keys(peers[0]![1].steps))
-      await measure(name, rounds, ({ steps }) => loadRound(1, seconds, steps[name]!));
+    const roundOf = (name: string) => (one: Application) => loadRound(1, seconds, one.steps[name]!);
+    await measure('ycsb C after opening', rounds, roundOf('ycsb C'));
+    for (const name of Object.keys(peers[0]![1].steps)) {
+      for (const [, application] of peers) await warmUp('embedded', () => roundOf(name)(application));
+      await measure(name, rounds, roundOf(name));
+    }
     for (const jobs of [EARLY_JOBS, options.largeKeys]) {
       // LevelDB steps over every deleted job, and would take hours to get there.
       if (jobs > EARLY_JOBS) for (const [, { store }] of peers.splice(2)) await store.close();

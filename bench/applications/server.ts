@@ -5,6 +5,7 @@ import { startKvorum } from '../kvorum_cluster.ts';
 import { loadCount, loadRound, makeValues, type Operation, VALUE_BYTES } from '../load.ts';
 import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 import { type Turn, takeTurns } from './turns.ts';
 
 const COUNTER_CLIENTS = 16;
@@ -43,8 +44,7 @@ export async function measureServer(emit: Emit, options: BenchOptions): Promise<
     const turns = Object.entries(peers).flatMap(([peer, operation]): Turn[] =>
       operation === undefined ? [] : [[peer, () => loadRound(callers, options.seconds, operation)]],
     );
-    // An unreported round, in which the processes compile their code.
-    for (const [, round] of turns) await round();
+    await warmUpTurns('server', turns);
     await takeTurns(emit, options.rounds, name, 'one node, fsync', turns);
   };
   try {

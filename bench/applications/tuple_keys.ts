@@ -5,6 +5,7 @@ import { type AnyKey, open, type Store, type Value } from 'kvorum';
 import { kvorumConfig } from '../engine/peers/kvorum.ts';
 import { loadRound, type Operation } from '../load.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 import { takeTurns } from './turns.ts';
 
 const LOAD_BATCH = 1_000;
@@ -34,10 +35,11 @@ export async function measureTupleKeys(emit: Emit, options: BenchOptions): Promi
       const length = Math.min(LOAD_BATCH, keys - from);
       await view.batch(Array.from({ length }, (_, at) => ({ type: 'put', key: keyOf(from + at), value })));
     }
-  const measure = (name: string, read: (form: KeyForm) => Operation) => {
+  const measure = async (name: string, read: (form: KeyForm) => Operation) => {
     const turns = Object.entries(forms).map(
       ([peer, form]) => [peer, () => loadRound(1, seconds, read(form))] as const,
     );
+    await warmUpTurns('embedded', turns);
     return takeTurns(emit, rounds, name, `${keys} records of 100 B`, turns);
   };
   const idOf = (n: number): number => (n * 7_919) % keys;

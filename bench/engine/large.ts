@@ -12,6 +12,7 @@ import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { VALUE_BYTES } from '../load.ts';
 import { warmPageCache } from '../page_cache.ts';
+import { warmUp } from '../warm_up.ts';
 import { BareEngine } from './bare_engine.ts';
 import { Dataset, KEY_BYTES, KeySet } from './data.ts';
 import type { EngineStore, OpenPeer } from './peer.ts';
@@ -115,8 +116,8 @@ export class LargeSection implements Section {
   }
 
   /**
-   * Runs one round of a read case. Round 0 is a single pass that warms the caches, so it is kept out of the
-   * case's result.
+   * Runs one round of a read case. Round 0 is a pass that fills the caches and the warm-up, so it is kept
+   * out of the case's result.
    */
   async #measureReads(name: string, operation: Operation, seconds: number, note: string): Promise<void> {
     const round = this.#rounds.get(name) ?? 0;
@@ -126,6 +127,15 @@ export class LargeSection implements Section {
       const limit = { operations: keys, seconds: FIRST_PASS_ROUNDS * this.#task.seconds };
       const firstPass = await timeOperations(operation, 0, limit);
       if (name === 'embedded get 1m') await this.#cases.add(`${name} first pass`, firstPass, note);
+      let next = firstPass.operations;
+      await warmUp('embedded', async () => {
+        const timedRun = await timeOperations(operation, next, {
+          operations: Number.POSITIVE_INFINITY,
+          seconds,
+        });
+        next += timedRun.operations;
+        return timedRun;
+      });
     } else {
       const limit = { operations: Number.POSITIVE_INFINITY, seconds };
       const first = Math.floor((keys / (this.#task.rounds + 1)) * round);
@@ -178,9 +188,9 @@ export class LargeSection implements Section {
     const limit = (rounds: number): RunLimit => ({ operations: keys, seconds: seconds * rounds });
     const { operation, note } = store.puts[0]!;
     const strided = { ...operation, run: (n: number) => operation.run((n * STRIDE) % keys) } as Operation;
-    const warmUp = await timeOperations(operation, 0, limit(OVERWRITE_ROUNDS.warmUp));
+    const firstPass = await timeOperations(operation, 0, limit(OVERWRITE_ROUNDS.warmUp));
     const timedRun = await timeOperations(strided, 0, limit(OVERWRITE_ROUNDS.counted));
-    const share = ((warmUp.operations + timedRun.operations) / keys).toFixed(1);
+    const share = ((firstPass.operations + timedRun.operations) / keys).toFixed(1);
     await this.#cases.add('embedded overwrite', timedRun, `${note}; ${share}x the data written`, ENTRY_BYTES);
     await timeOperations(store.get, 0, { operations: Math.min(SPOT_CHECKS, keys), seconds });
   }

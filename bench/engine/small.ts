@@ -9,15 +9,16 @@
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { loadCount } from '../load.ts';
+import { warmUp } from '../warm_up.ts';
 import { Dataset, KeySet } from './data.ts';
 import type { EngineStore, OpenPeer, PutMode } from './peer.ts';
 import type { Task } from './protocol.ts';
 import { CaseRecorder, repeated, type Section } from './section.ts';
-import { scaleRate, timeOperations, toTimedRun } from './timed_run.ts';
+import { scaleRate, type TimedRun, timeOperations, toTimedRun } from './timed_run.ts';
 
 const BATCH = 10;
 const MANY_CALLERS = 256;
-/** Time limit for each warm-up step. */
+/** Time limit for each round of a warm-up. */
 const WARM_UP_SECONDS = 1.5;
 
 /** Tracks the open stores. Each has its own directory, which is deleted when the store is dropped. */
@@ -39,6 +40,17 @@ class Stores {
     const store = await this.#open(directory, durability, this.#data);
     this.#opened.set(store, directory);
     return store;
+  }
+
+  /** Runs `work` on a new store, and drops it. */
+  async withNew(
+    durability: 'os' | 'fsync',
+    work: (store: EngineStore) => Promise<TimedRun>,
+  ): Promise<TimedRun> {
+    const store = await this.open(durability);
+    const timedRun = await work(store);
+    await this.drop(store);
+    return timedRun;
   }
 
   async drop(store: EngineStore): Promise<void> {
@@ -82,6 +94,10 @@ export class SmallSection implements Section {
     this.#store = await this.#stores.open('os');
     if (this.#round === 0) {
       [this.#mode, this.#keysWritten] = await this.#findFastestPut(this.#store.puts);
+      const limit = { operations: this.#task.keys, seconds: WARM_UP_SECONDS };
+      await warmUp('embedded', () =>
+        this.#stores.withNew('os', ({ puts }) => timeOperations(puts[this.#mode]!.operation, 0, limit)),
+      );
       return;
     }
     const { operation, note } = this.#store.puts[this.#mode]!;
@@ -113,25 +129,33 @@ export class SmallSection implements Section {
 
   async #get(): Promise<void> {
     const store = this.#store!;
-    const isWarmUp = this.#round === 0;
-    const timedRun = await timeOperations(store.get, 0, {
-      operations: isWarmUp ? this.#keysWritten : Number.POSITIVE_INFINITY,
-      seconds: isWarmUp ? WARM_UP_SECONDS : this.#task.seconds / 3,
-    });
-    if (!isWarmUp) await this.#cases.add('embedded get 100k', timedRun, store.getNote);
+    if (this.#round === 0) {
+      const limit = { operations: this.#keysWritten, seconds: WARM_UP_SECONDS };
+      await warmUp('embedded', () => timeOperations(store.get, 0, limit));
+    } else {
+      const limit = { operations: Number.POSITIVE_INFINITY, seconds: this.#task.seconds / 3 };
+      await this.#cases.add('embedded get 100k', await timeOperations(store.get, 0, limit), store.getNote);
+    }
     await this.#stores.drop(store);
   }
 
   async #batch(): Promise<void> {
-    const store = await this.#stores.open('os');
-    const isWarmUp = this.#round === 0;
-    const timedRun = await timeOperations(store.batch(BATCH), 0, {
-      operations: Math.floor(this.#task.keys / BATCH),
-      seconds: isWarmUp ? WARM_UP_SECONDS : Number.POSITIVE_INFINITY,
-    });
-    const note = `${store.batchNote}; latency of a whole batch`;
-    if (!isWarmUp) await this.#cases.add('embedded batch10', scaleRate(timedRun, BATCH), note);
-    await this.#stores.drop(store);
+    const operations = Math.floor(this.#task.keys / BATCH);
+    if (this.#round === 0) {
+      const limit = { operations, seconds: WARM_UP_SECONDS };
+      await warmUp('embedded', () =>
+        this.#stores.withNew('os', (store) => timeOperations(store.batch(BATCH), 0, limit)),
+      );
+    } else {
+      const store = await this.#stores.open('os');
+      const timedRun = await timeOperations(store.batch(BATCH), 0, {
+        operations,
+        seconds: Number.POSITIVE_INFINITY,
+      });
+      const note = `${store.batchNote}; latency of a whole batch`;
+      await this.#cases.add('embedded batch10', scaleRate(timedRun, BATCH), note);
+      await this.#stores.drop(store);
+    }
     this.#round++;
   }
 
@@ -160,15 +184,25 @@ export class FsyncSection implements Section {
   }
 
   async step(): Promise<void> {
+    const { keys } = this.#task;
+    if (this.#round++ === 0) {
+      const count = Math.ceil(keys / 4);
+      return warmUp('embedded', () => this.#stores.withNew('fsync', (store) => this.#put(store, count)));
+    }
     const store = await this.#stores.open('fsync');
-    const isWarmUp = this.#round++ === 0;
-    const count = isWarmUp ? Math.ceil(this.#task.keys / 4) : this.#task.keys;
-    const { operation, note } = store.puts[0]!;
+    await this.#cases.add(
+      `embedded put fsync ${MANY_CALLERS}`,
+      await this.#put(store, keys),
+      store.puts[0]!.note,
+    );
+    await this.#stores.drop(store);
+  }
+
+  async #put(store: EngineStore, count: number): Promise<TimedRun> {
+    const { operation } = store.puts[0]!;
     const startedMs = performance.now();
     const { latency } = await loadCount(MANY_CALLERS, count, async (n) => operation.run(n));
-    const timedRun = toTimedRun(count, startedMs, performance.now(), latency);
-    if (!isWarmUp) await this.#cases.add(`embedded put fsync ${MANY_CALLERS}`, timedRun, note);
-    await this.#stores.drop(store);
+    return toTimedRun(count, startedMs, performance.now(), latency);
   }
 
   results() {

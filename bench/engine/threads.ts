@@ -15,6 +15,7 @@ import { Worker } from 'node:worker_threads';
 import { z } from 'zod';
 import { LatencyHistogram } from '../latency.ts';
 import type { BenchResult } from '../result.ts';
+import { warmUp } from '../warm_up.ts';
 import { Dataset, KeySet } from './data.ts';
 import type { Task } from './protocol.ts';
 import { CaseRecorder, repeated, type Section } from './section.ts';
@@ -77,8 +78,10 @@ export class ThreadsSection implements Section {
       return;
     }
     const { threads, readShare } = CASES[name]!;
-    const timedRun = await this.#run(threads, readShare);
-    if (this.#warmedCases.has(name)) await this.#cases.add(name, timedRun, this.#owner!.note);
+    const round = (): Promise<TimedRun> => this.#run(threads, readShare);
+    if (this.#warmedCases.has(name)) await this.#cases.add(name, await round(), this.#owner!.note);
+    // Each thread compiles its own code, which takes as long as in a server.
+    else await warmUp('server', round);
     this.#warmedCases.add(name);
   }
 

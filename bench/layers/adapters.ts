@@ -19,6 +19,7 @@ import { startKvorum } from '../kvorum_cluster.ts';
 import { loadCount, loadRound, type Operation } from '../load.ts';
 import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 
 const CALLERS = 32;
 const ENTRIES = 100;
@@ -35,8 +36,7 @@ function comparer(emit: Emit, options: BenchOptions, callers: number, note: stri
     const turns = Object.entries(peers).map(
       ([peer, one]) => [peer, () => loadRound(callers, options.seconds, operationOf(one))] as const,
     );
-    // An unreported round, in which the processes compile their code.
-    for (const [, warmUp] of turns) await warmUp();
+    await warmUpTurns('server', turns);
     await takeTurns(emit, options.rounds, name, note, turns);
   };
 }

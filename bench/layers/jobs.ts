@@ -15,6 +15,7 @@ import { LatencyHistogram, median } from '../latency.ts';
 import { loadCount, type Operation, type Round } from '../load.ts';
 import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 
 const WORKERS = 8;
 const PRODUCERS = 16;
@@ -90,8 +91,7 @@ export async function measureJobs(emit: Emit, options: BenchOptions): Promise<vo
     const measure = async (name: string, note: string, roundOf = round): Promise<void> => {
       const turns = peers.map(([peer, enqueue]) => [peer, roundOf(enqueue)] as const);
       const workers = startWorkers();
-      // An unreported round, in which the processes compile their code.
-      for (const [, warmUp] of turns) await warmUp();
+      await warmUpTurns('server', turns);
       await takeTurns(emit, options.rounds, name, `one node, fsync, ${WORKERS} workers${note}`, turns);
       await Promise.all(workers.map((worker) => worker.close()));
     };

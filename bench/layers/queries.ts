@@ -13,6 +13,7 @@ import { kvorumConfig } from '../engine/peers/kvorum.ts';
 import { LatencyHistogram } from '../latency.ts';
 import { loadRound, type Round } from '../load.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 
 interface Order {
   readonly number: string;
@@ -156,7 +157,7 @@ export async function measureQueries(emit: Emit, options: BenchOptions): Promise
   const note = `embedded, ${count} records, three indexes`;
   for (const [name, measure] of Object.entries(cases)) {
     const turns = Object.keys(openers).map((peer) => [peer, () => measure(peer)] as const);
-    for (const [, warmUp] of turns) await warmUp();
+    await warmUpTurns('embedded', turns);
     await takeTurns(emit, rounds, name, note, turns);
   }
   for (const peer of loaded.values()) await peer.close();

@@ -10,6 +10,7 @@ import { collection } from 'kvorum/collections';
 import { takeTurns } from '../applications/turns.ts';
 import { kvorumConfig } from '../engine/peers/kvorum.ts';
 import { loadRound, type Operation } from '../load.ts';
+import { warmUpTurns } from '../warm_up.ts';
 
 interface User {
   readonly email: string;
@@ -120,6 +121,6 @@ const CASES: Readonly<Record<string, Readonly<Record<'kvorum' | 'sqlite', Operat
 const note = `embedded, ${records} records, two indexes, Node ${process.versions.node}`;
 for (const [name, peers] of Object.entries(CASES)) {
   const turns = Object.entries(peers).map(([peer, one]) => [peer, () => loadRound(1, seconds, one)] as const);
-  for (const [, warmUp] of turns) await warmUp();
+  await warmUpTurns('embedded', turns);
   await takeTurns((result) => console.log(JSON.stringify(result)), rounds, name, note, turns);
 }

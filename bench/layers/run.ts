@@ -7,6 +7,7 @@ import { kvorumConfig } from '../engine/peers/kvorum.ts';
 import { LatencyHistogram } from '../latency.ts';
 import { loadRound, type Operation, type Round } from '../load.ts';
 import type { BenchOptions, BenchRun, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 import { measureAdapters, measureLevel } from './adapters.ts';
 import { measureJobs } from './jobs.ts';
 import { measureQueries } from './queries.ts';
@@ -71,7 +72,7 @@ async function measureTransaction(emit: Emit, options: BenchOptions): Promise<vo
   const turns = Object.entries(peers).map(
     ([peer, one]) => [peer, () => loadRound(1, options.seconds, one)] as const,
   );
-  for (const [, warmUp] of turns) await warmUp();
+  await warmUpTurns('embedded', turns);
   await takeTurns(emit, options.rounds, 'transaction', 'embedded, 2 reads and 2 writes', turns);
 }
 
@@ -101,5 +102,6 @@ async function measureMirror(emit: Emit, options: BenchOptions): Promise<void> {
     return { opsPerSecond: opsPerSecond * KEYS.length, latency: new LatencyHistogram() };
   };
   const turns = Object.entries(passes).map(([peer, pass]) => [peer, () => round(pass)] as const);
+  await warmUpTurns('embedded', turns);
   await takeTurns(emit, options.rounds, 'mirror get', `${KEYS.length} keys`, turns);
 }

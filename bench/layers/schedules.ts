@@ -4,6 +4,7 @@ import { queue } from 'kvorum/queue';
 import { takeTurns } from '../applications/turns.ts';
 import { loadCount, loadRound } from '../load.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { warmUpTurns } from '../warm_up.ts';
 
 const FEW = 100;
 const CALLERS = 200;
@@ -28,6 +29,6 @@ export async function measureSchedules(emit: Emit, { keys, rounds, seconds }: Be
   await using few = await openBeside(FEW);
   await using many = await openBeside(keys);
   const turns = [few, many].map(({ peer, fire }) => [peer, () => loadRound(1, seconds, fire)] as const);
-  for (const [, warmUp] of turns) await warmUp();
+  await warmUpTurns('embedded', turns);
   await takeTurns(emit, rounds, 'schedule firing', 'in memory, with its claim and acknowledgement', turns);
 }
