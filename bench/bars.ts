@@ -17,7 +17,10 @@ type Metric =
   | 'gcPercent'
   | 'bytesPerKey'
   | 'cpuPercent'
-  | 'cpuMs';
+  | 'cpuMs'
+  | 'longestWaitMs'
+  | 'bytesPerByte'
+  | 'diskRatio';
 interface ResultKey {
   readonly peer: string;
   readonly case: string;
@@ -84,8 +87,43 @@ const GUARDS: readonly Bar[] = [
   over('server put 64', 'redis', 0.4),
 ];
 
+/** A goal of the two main cases of `steady` counts as reached at this share of it. */
+const REACHED = 0.9;
+/** The release that reads are compared with. */
+export const EARLIER_RELEASE = '0.4.0';
+
+function readsBesideRelease(size: string, keysOnlyRatio: number): Bar[] {
+  const named = (name: string): string => `reads ${name}, ${size}`;
+  return [
+    ...['first count', 'count', 'keys only'].map((name) => over(named(name), EARLIER_RELEASE, keysOnlyRatio)),
+    ...['hot get', 'cold get', 'range of 10', 'range of 100', 'scan'].map((name) =>
+      over(named(name), EARLIER_RELEASE, 0.9),
+    ),
+    { ...noMoreThan(named('scan'), EARLIER_RELEASE, 'rssMb'), required: 1.1 },
+  ];
+}
+
+const STEADY: readonly Bar[] = [
+  over('steady grow', 'level-rocksdb', 1.5 * REACHED),
+  atMost('steady grow', 'bytesPerByte', 3 / REACHED),
+  noMoreThan('steady grow', 'level-rocksdb', 'longestWaitMs'),
+  over('steady overwrite', 'level-rocksdb', 1.2 * REACHED),
+  atMost('steady overwrite', 'bytesPerByte', 2.6 / REACHED),
+  noMoreThan('steady overwrite', 'level-rocksdb', 'longestWaitMs'),
+  atMost('steady overwrite-large', 'bytesPerByte', 4.5),
+  atMost('steady overwrite-large', 'diskRatio', 1.5),
+  over('steady grow100', 'level-rocksdb', 1.1),
+  atMost('steady grow100', 'bytesPerByte', 4),
+  over('steady grow100', EARLIER_RELEASE, 0.9),
+  speedupOverEtcd('steady three-nodes', 5),
+  noMoreThan('steady fixed-rate', 'etcd', 'p99Us'),
+  ...readsBesideRelease('1024 B', 3),
+  ...readsBesideRelease('100 B', 0.9),
+];
+
 export const BARS: readonly Bar[] = [
   ...GUARDS,
+  ...STEADY,
   over('transaction', 'by hand', 0.7),
   over('mirror get', 'js-map', 0.36),
   over('jobs', 'bullmq', 0.55),
@@ -256,6 +294,9 @@ const UNITS: Readonly<Record<Metric, string>> = {
   cpuPercent: '% of a core',
   cpuMs: 'ms',
   bytesPerKey: 'B',
+  longestWaitMs: 'ms',
+  bytesPerByte: 'B',
+  diskRatio: 'times',
 };
 const METRIC_LABELS: Readonly<Record<Metric, string>> = {
   opsPerSecond: 'throughput',
@@ -268,4 +309,7 @@ const METRIC_LABELS: Readonly<Record<Metric, string>> = {
   cpuPercent: 'processor time',
   cpuMs: 'processor time',
   bytesPerKey: 'memory beyond key and value, for a key',
+  longestWaitMs: 'longest wait',
+  bytesPerByte: 'written for each byte put',
+  diskRatio: 'disk beside live data and history',
 };

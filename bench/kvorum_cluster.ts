@@ -36,6 +36,8 @@ export interface ClusterOptions {
   readonly nats?: string;
   /** Returns extra `kvorum serve` flags for a node. */
   flagsOf?(id: number): readonly string[];
+  /** The nodes' `kvorum` command. Default: this build's. */
+  readonly command?: string | undefined;
   /** Extra client options. */
   readonly client?: Omit<ConnectOptions, 'endpoints'>;
 }
@@ -46,7 +48,7 @@ export interface ClusterOptions {
  */
 export async function startKvorum(
   options: BenchOptions,
-  { count = NODES, nats, flagsOf, client: more }: ClusterOptions = {},
+  { count = NODES, nats, flagsOf, command = COMMAND, client: more }: ClusterOptions = {},
 ): Promise<KvorumCluster> {
   const ports = await freePorts(count * 3);
   const nodes = Array.from({ length: count }, (_, i) => ({
@@ -63,7 +65,7 @@ export async function startKvorum(
     startChild(
       process.execPath,
       [
-        ...[COMMAND, 'serve', '--data', join(directory, `node-${id}`), '--durability', 'fsync'],
+        ...[command, 'serve', '--data', join(directory, `node-${id}`), '--durability', 'fsync'],
         ...['--listen', client, '--etcd-listen', etcd],
         ...(nats === undefined ? ['--peer-listen', peer] : ['--peer-listen', 'none', '--nats', nats]),
         ...(count > 1 ? ['--id', String(id), '--cluster', initialCluster] : []),

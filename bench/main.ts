@@ -37,6 +37,7 @@ import { run as small } from './small.ts';
 import { run as overwrites } from './soak/overwrites.ts';
 import { run as soak } from './soak/run.ts';
 import { run as start } from './start.ts';
+import { STEADY_SECTIONS, SYSTEMS, run as steady } from './steady/run.ts';
 import { SERVER_WARM_UP_SECONDS, WARM_UP_VARIABLE } from './warm_up.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
@@ -63,15 +64,16 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   small: [small],
   import: [importFiles],
   console: [webConsole],
+  steady: [steady],
   soak: [soak],
   overwrites: [overwrites],
 };
 
-const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS];
+const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS, ...STEADY_SECTIONS];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` runs only when named, and needs an idle machine.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -79,18 +81,23 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
-  --only SECTION           engine, applications, layers: single sections (may be repeated): SECTIONS
+  --only SECTION           engine, applications, layers, steady: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
   --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine: draw the rows into build/bench_engine.svg
   --progress               engine: print every step on standard error
+  --hold N                 steady: seconds for which a load is held, five times that in overwrite-large (60)
+  --system NAME            steady: single systems (may be repeated): ${SYSTEMS.join(', ')}
+  --loaded-keys N          steady: keys of overwrite-large, reads and reads100 (2000000)
+  --rate N                 steady: calls a second of fixed-rate (2000)
+  --rocksdb-node PATH      engine, steady: the Node that runs RocksDB (the first that loads it)
   --kills N                failover: how often the leader is killed (50)
 
 Example: npm run bench -- cluster --etcd`;
 
 const DEFAULT_GROUPS = Object.keys(GROUPS).filter(
-  (group) => !['embedded', 'soak', 'overwrites'].includes(group),
+  (group) => !['embedded', 'steady', 'soak', 'overwrites'].includes(group),
 );
 
 function parsePositive(name: string, text: string): number {
@@ -121,6 +128,11 @@ function parse(): Arguments {
       keys: { type: 'string', default: '100000' },
       'large-keys': { type: 'string', default: '1000000' },
       kills: { type: 'string', default: '50' },
+      hold: { type: 'string', default: '60' },
+      rate: { type: 'string', default: '2000' },
+      'loaded-keys': { type: 'string', default: '2000000' },
+      system: { type: 'string', multiple: true, default: [] },
+      'rocksdb-node': { type: 'string' },
       compare: { type: 'string' },
       tree: { type: 'string' },
       only: { type: 'string', multiple: true, default: [] },
@@ -131,6 +143,8 @@ function parse(): Arguments {
     throw new Error(`no group ${unknown}; there are ${Object.keys(GROUPS).join(', ')}`);
   const section = values.only.find((name) => !SECTIONS.includes(name));
   if (section !== undefined) throw new Error(`no section ${section}; there are ${SECTIONS.join(', ')}`);
+  const system = values.system.find((name) => !SYSTEMS.includes(name));
+  if (system !== undefined) throw new Error(`no system ${system}; there are ${SYSTEMS.join(', ')}`);
   if (values.tree !== undefined) process.env[TREE_VARIABLE] = values.tree;
   const seconds = parsePositive('seconds', values.seconds);
   const warmUp = values['warm-up'] ?? process.env[WARM_UP_VARIABLE];
@@ -151,6 +165,11 @@ function parse(): Arguments {
       sections: values.only,
       seconds,
       rounds: Math.ceil(parsePositive('rounds', values.rounds ?? (values.compare ? '12' : '3'))),
+      holdSeconds: parsePositive('hold', values.hold),
+      rate: parsePositive('rate', values.rate),
+      loadedKeys: Math.ceil(parsePositive('loaded-keys', values['loaded-keys'])),
+      systems: values.system,
+      rocksDbNode: values['rocksdb-node'],
       kills: Math.ceil(parsePositive('kills', values.kills)),
       keys: Math.ceil(parsePositive('keys', values.keys)),
       largeKeys: Math.ceil(parsePositive('large-keys', values['large-keys'])),
@@ -181,6 +200,18 @@ function formatExtraMetric({ mbPerSecond, bytesPerKey, cpuPercent, cpuMs }: Benc
   return bytesPerKey === undefined ? '' : `${formatNumber(bytesPerKey, 1)} B a key; `;
 }
 
+/** Formats the figures of a held load for the note column. */
+function formatHeldLoad({ bytesPerByte, cpuMs, p999Us, longestWaitMs, diskRatio }: BenchResult): string {
+  return [
+    `${formatNumber(bytesPerByte, 2)} B written a byte`,
+    `${formatNumber(cpuMs === undefined ? undefined : cpuMs * 1_000, 1)} us of processor time`,
+    `p99.9 ${formatNumber(p999Us, 0)} us`,
+    `longest wait ${formatNumber(longestWaitMs, 0)} ms`,
+    ...(diskRatio === undefined ? [] : [`disk ${formatNumber(diskRatio, 2)}x the data and history`]),
+    '',
+  ].join('; ');
+}
+
 function resultRow(result: BenchResult): string {
   const latency = (value: number | undefined): string =>
     formatNumber(value, value !== undefined && value < 1_000 ? 1 : 0);
@@ -190,7 +221,7 @@ function resultRow(result: BenchResult): string {
     formatNumber(result.opsPerSecond, 0),
     ...[result.p50Us, result.p95Us, result.p99Us].map(latency),
     formatNumber(result.rssMb, 0),
-    `${formatExtraMetric(result)}${result.note ?? ''}`,
+    `${result.samples === undefined ? formatExtraMetric(result) : formatHeldLoad(result)}${result.note ?? ''}`,
   ]);
 }
 

@@ -14,6 +14,8 @@ export interface BenchResult {
   readonly p50Us?: number | undefined;
   readonly p95Us?: number | undefined;
   readonly p99Us?: number | undefined;
+  readonly p999Us?: number | undefined;
+  readonly longestWaitMs?: number | undefined;
   /**
    * Key and value throughput in 10^6 bytes per second. Set if it is more informative than the operation rate.
    */
@@ -28,8 +30,27 @@ export interface BenchResult {
   readonly bytesPerKey?: number | undefined;
   /** Resident memory of the measured process or processes, MiB. */
   readonly rssMb?: number | undefined;
+  /** Bytes that the block device wrote, for each byte of the values that were put. */
+  readonly bytesPerByte?: number | undefined;
+  /** The disk space of a store, divided by its live data and retained history. */
+  readonly diskRatio?: number | undefined;
+  /** The course of a load that was held. */
+  readonly samples?: readonly Sample[] | undefined;
   /** Sizes, settings and other context for interpreting the result. */
   readonly note?: string | undefined;
+}
+
+/** About a second of a held load. A figure that the system does not offer is undefined. */
+export interface Sample {
+  /** The time from the start of the load to the end of the sample. */
+  readonly atSeconds: number;
+  readonly opsPerSecond: number;
+  readonly longestWaitMs: number;
+  readonly bytesPerByte?: number | undefined;
+  readonly rssMb?: number | undefined;
+  /** The store's disk space, and its live data and retained history, in 10^6 bytes. */
+  readonly diskMb?: number | undefined;
+  readonly keptMb?: number | undefined;
 }
 
 export type Emit = (result: BenchResult) => void;
@@ -54,6 +75,16 @@ export interface BenchOptions {
   readonly largeKeys: number;
   /** Engine benchmark sections to run. Empty means all. */
   readonly sections: readonly string[];
+  /** How long the steady benchmark holds a load. */
+  readonly holdSeconds: number;
+  /** Calls a second in the steady benchmark's cases at a fixed rate. */
+  readonly rate: number;
+  /** Number of keys that the steady benchmark loads ahead. */
+  readonly loadedKeys: number;
+  /** The systems of the steady benchmark. Empty means all. */
+  readonly systems: readonly string[];
+  /** The Node that runs RocksDB. Undefined means the first that loads it. */
+  readonly rocksDbNode: string | undefined;
   /** A fresh directory for data, on the disk that every peer uses; removed at the end. */
   readonly directory: string;
   /** Prints an informational line, such as the reason for a skip. */

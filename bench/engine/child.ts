@@ -7,15 +7,9 @@
 
 import { LargeSection } from './large.ts';
 import type { OpenPeer, PeerName } from './peer.ts';
-import {
-  type ChildResponse,
-  REPORT_STEP,
-  requestSchema,
-  type SectionName,
-  type Task,
-  taskSchema,
-} from './protocol.ts';
+import { type SectionName, type Task, taskSchema } from './protocol.ts';
 import type { Section } from './section.ts';
+import { serveSection } from './serve_section.ts';
 import { FsyncSection, SmallSection } from './small.ts';
 import { ThreadsSection } from './threads.ts';
 
@@ -36,32 +30,5 @@ const SECTIONS: Readonly<Record<SectionName, (open: OpenPeer, task: Task) => Sec
   threads: (_open, task) => new ThreadsSection(task),
 };
 
-function sendToParent(message: ChildResponse): void {
-  process.send?.(message);
-}
-
-function reportFailure(error: unknown): void {
-  sendToParent({ failed: error instanceof Error ? (error.stack ?? error.message) : String(error) });
-}
-
 const task = taskSchema.parse(JSON.parse(process.argv[2] ?? ''));
-process.on('disconnect', () => process.exit());
-try {
-  const section = SECTIONS[task.section](await PEER_LOADERS[task.peer](), task);
-  process.on('message', (message) => {
-    const { step } = requestSchema.parse(message);
-    const work = async (): Promise<void> => {
-      if (step !== REPORT_STEP) {
-        await section.step(step);
-        sendToParent({ done: step });
-        return;
-      }
-      await section.close();
-      sendToParent({ results: [...section.results()] });
-    };
-    work().catch(reportFailure);
-  });
-  sendToParent({ plan: [...section.plan] });
-} catch (error) {
-  reportFailure(error);
-}
+await serveSection(async () => SECTIONS[task.section](await PEER_LOADERS[task.peer](), task));

@@ -38,6 +38,25 @@ export const resultSchema = z.object({
   gcPercent: number,
   bytesPerKey: number,
   rssMb: number,
+  p999Us: number,
+  longestWaitMs: number,
+  cpuMs: number,
+  bytesPerByte: number,
+  diskRatio: number,
+  samples: z
+    .array(
+      z.object({
+        atSeconds: z.number(),
+        opsPerSecond: z.number(),
+        longestWaitMs: z.number(),
+        bytesPerByte: number,
+        rssMb: number,
+        diskMb: number,
+        keptMb: number,
+      }),
+    )
+    .readonly()
+    .optional(),
   note: z.string().optional(),
 });
 export const responseSchema = z.union([

@@ -4,7 +4,10 @@
  * can crash the process, so the parent probes it first.
  */
 import { createRequire } from 'node:module';
+import { dirname } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { z } from 'zod';
+import { ROCKSDB_MODULES } from '../../../test/binaries.ts';
 import type { Dataset } from '../data.ts';
 import { assertAbsent, type Durability, type EngineStore, inFlight, type ScanTotals } from '../peer.ts';
 
@@ -23,9 +26,9 @@ interface Database {
   iterator(options: { highWaterMark: number }): Iterator;
   close(): Promise<void>;
 }
-interface PutOperation {
+export interface PutOperation {
   readonly type: 'put';
-  readonly key: Uint8Array;
+  readonly key: Uint8Array | string;
   readonly value: Uint8Array;
 }
 type Factory = (
@@ -43,8 +46,14 @@ const databaseSchema = z.custom<Database>(
     METHODS.every((name) => typeof Reflect.get(value, name) === 'function'),
 );
 
-async function openDatabase(directory: string): Promise<Database> {
-  const factory = factorySchema.parse(createRequire(import.meta.url)('level-rocksdb'));
+/** Returns the path of the binding: the project's if it has one, or else the one that the tests install. */
+export function findBinding(): string {
+  const paths = [dirname(fileURLToPath(import.meta.url)), dirname(ROCKSDB_MODULES)];
+  return createRequire(import.meta.url).resolve('level-rocksdb', { paths });
+}
+
+export async function openDatabase(directory: string): Promise<Database> {
+  const factory = factorySchema.parse(createRequire(import.meta.url)(findBinding()));
   const options = {
     keyEncoding: 'binary',
     valueEncoding: 'binary',
