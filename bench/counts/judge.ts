@@ -1,6 +1,6 @@
 /** Decides whether a version costs more than its reference. */
 import { z } from 'zod';
-import { COUNTS, type Count, type Counts } from './protocol.ts';
+import { COUNTS, type Count, type Counts, WRITTEN } from './protocol.ts';
 
 /** Repeated runs differ by up to half of this. */
 const TOLERANCE = 1.05;
@@ -15,7 +15,7 @@ export const referenceSchema = z.strictObject({
   accepted: z.array(
     z.strictObject({
       case: z.string(),
-      count: z.enum(COUNTS),
+      count: z.enum([...COUNTS, WRITTEN.count]),
       ratio: z.number().gt(1),
       reason: z.string().min(1),
     }),
@@ -27,8 +27,22 @@ export type Cases = ReadonlyMap<string, Counts>;
 
 export interface Loss {
   readonly case: string;
-  readonly count: Count;
+  readonly count: Count | typeof WRITTEN.count;
   readonly ratio: number;
+}
+
+function allowedRatio(name: string, count: Loss['count'], accepted: readonly AcceptedCost[]): number {
+  return TOLERANCE * (accepted.findLast((cost) => cost.case === name && cost.count === count)?.ratio ?? 1);
+}
+
+/** Compares the bytes that two versions write for each byte put. */
+export function findWrittenLosses(
+  before: number,
+  now: number,
+  accepted: readonly AcceptedCost[] = [],
+): Loss[] {
+  if (now <= before * allowedRatio(WRITTEN.case, WRITTEN.count, accepted)) return [];
+  return [{ case: WRITTEN.case, count: WRITTEN.count, ratio: now / before }];
 }
 
 /** @throws Error if `now` lacks a case */
@@ -37,8 +51,7 @@ export function findLosses(before: Cases, now: Cases, accepted: readonly Accepte
     const counts = now.get(name);
     if (counts === undefined) throw new Error(`the case "${name}" was not counted`);
     return COUNTS.flatMap((count): Loss[] => {
-      const allowed = accepted.findLast((cost) => cost.case === name && cost.count === count)?.ratio ?? 1;
-      if (counts[count] <= old[count] * allowed * TOLERANCE + SLACK[count]) return [];
+      if (counts[count] <= old[count] * allowedRatio(name, count, accepted) + SLACK[count]) return [];
       return [{ case: name, count, ratio: counts[count] / old[count] }];
     });
   });

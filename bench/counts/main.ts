@@ -5,6 +5,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { messageOf } from '../../src/foundation/errors.ts';
 import { findBinary, installMissing } from '../../test/binaries.ts';
@@ -12,18 +13,29 @@ import { KEPT_RELEASES, unpackProgram } from '../../test/releases/kept_program.t
 import { buildRevision, ROOT } from '../compare.ts';
 import { cleanUpAtExit } from '../processes.ts';
 import { countGroup } from './callgrind.ts';
-import { type AcceptedCost, type Cases, findLosses, lowerOf, referenceSchema } from './judge.ts';
-import { COUNTS, type Counts, GROUPS, type Group, PLANTED } from './protocol.ts';
+import {
+  type AcceptedCost,
+  type Cases,
+  findLosses,
+  findWrittenLosses,
+  type Loss,
+  lowerOf,
+  referenceSchema,
+} from './judge.ts';
+import { COUNTS, type Counts, GROUPS, type Group, PLANTED, WRITTEN } from './protocol.ts';
 
 const REFERENCE_FILE = join(ROOT, 'bench', 'counts', 'reference.json');
 const LIBRARY = join('build', 'esm', 'index.js');
+const WRITTEN_BYTES = fileURLToPath(new URL('./written_bytes.js', import.meta.url));
+const WRITTEN_TIMEOUT_MS = 300_000;
+const GROUP_NAMES: readonly string[] = [...GROUPS, WRITTEN.group];
 /** Beyond this gain, a later loss of a tenth could hide in it. */
 const NOTABLE_GAIN = 0.95;
 
 const USAGE = `usage: npm run gate -- [OPTIONS]
 
   --against REV    compare with a git revision, or a release such as 0.2.0, instead of the reference
-  --only GROUP     ${GROUPS.join(' or ')}
+  --only GROUP     one of ${GROUP_NAMES.join(', ')}
   --move           if the gate passes, make HEAD the reference
   --build-only     build the version to compare with, and count nothing
   --install        install valgrind if it is missing (as root on Debian)`;
@@ -92,7 +104,42 @@ function checkPlantedLoss({ cases }: Version): string[] {
   return [];
 }
 
-async function runGate(against: string, groups: readonly Group[], accepted: readonly AcceptedCost[]) {
+interface Outcome {
+  readonly passed: number;
+  readonly failed: number;
+  readonly hasGain: boolean;
+}
+const NOT_COUNTED: Outcome = { passed: 0, failed: 0, hasGain: false };
+
+const describeLoss = (loss: Loss): string =>
+  `${loss.case} takes ${loss.ratio.toFixed(2)} times the ${loss.count}`;
+
+async function countWrittenBytes(against: string, accepted: readonly AcceptedCost[]): Promise<Outcome> {
+  if (KEPT_RELEASES.includes(against)) {
+    console.log(`${WRITTEN.case} is left out: it needs a git revision, because a release is only a bundle`);
+    return NOT_COUNTED;
+  }
+  const count = (root: string): number =>
+    Number(
+      execFileSync(process.execPath, [WRITTEN_BYTES, root], {
+        encoding: 'utf8',
+        timeout: WRITTEN_TIMEOUT_MS,
+      }),
+    );
+  const [before, now] = [count(await buildRevision(against)), count(ROOT)];
+  console.log(
+    `${WRITTEN.case}: ${now.toFixed(2)} bytes written for each byte put, ${(now / before).toFixed(2)}x`,
+  );
+  const losses = findWrittenLosses(before, now, accepted);
+  for (const loss of losses) console.log(`failed: ${describeLoss(loss)}`);
+  return { passed: 1 - losses.length, failed: losses.length, hasGain: now < NOTABLE_GAIN * before };
+}
+
+async function countCalls(
+  against: string,
+  groups: readonly Group[],
+  accepted: readonly AcceptedCost[],
+): Promise<Outcome> {
   const before = new Version(libraryOf(against));
   const now = new Version(Promise.resolve(join(ROOT, LIBRARY)));
   await Promise.all([before.count(groups), now.count(groups)]);
@@ -104,10 +151,7 @@ async function runGate(against: string, groups: readonly Group[], accepted: read
   }
   console.log(`This version's counts, and their ratios to those of ${against}:`);
   printTable(before.real, now.real);
-  const problems = [
-    ...losses().map((loss) => `${loss.case} takes ${loss.ratio.toFixed(2)} times the ${loss.count}`),
-    ...checkPlantedLoss(now),
-  ];
+  const problems = [...losses().map(describeLoss), ...checkPlantedLoss(now)];
   for (const problem of problems) console.log(`failed: ${problem}`);
   const hasGain = [...now.real].some(
     ([name, { instructions }]) => instructions < NOTABLE_GAIN * before.cases.get(name)!.instructions,
@@ -121,7 +165,9 @@ async function main(): Promise<boolean> {
   const options = { against: text, only: text, move: flag, install: flag, 'build-only': flag };
   const { values } = parseArgs({ options });
   const groups = GROUPS.filter((group) => group === (values.only ?? group));
-  if (groups.length === 0) throw new Error(`--only is ${values.only}, allowed: ${GROUPS.join(', ')}`);
+  const countsBytes = (values.only ?? WRITTEN.group) === WRITTEN.group;
+  if (groups.length === 0 && !countsBytes)
+    throw new Error(`--only is ${values.only}, allowed: ${GROUP_NAMES.join(', ')}`);
   if (values.move && (values.against ?? values.only) !== undefined)
     throw new Error('--move needs the whole gate: remove --against and --only');
   if (values.move && git('status', '--porcelain') !== '')
@@ -134,9 +180,15 @@ async function main(): Promise<boolean> {
     console.log(`built ${await libraryOf(against)}`);
     return true;
   }
-  if (values.install ? installMissing(['valgrind']).length > 0 : findBinary('valgrind') === undefined)
+  if (
+    groups.length > 0 &&
+    (values.install ? installMissing(['valgrind']).length > 0 : findBinary('valgrind') === undefined)
+  )
     throw new Error('valgrind is not installed: run with --install, or apt-get install valgrind');
-  const { passed, failed, hasGain } = await runGate(against, groups, accepted);
+  const calls = groups.length > 0 ? await countCalls(against, groups, accepted) : NOT_COUNTED;
+  const bytes = countsBytes ? await countWrittenBytes(against, accepted) : NOT_COUNTED;
+  const [passed, failed] = [calls.passed + bytes.passed, calls.failed + bytes.failed];
+  const hasGain = calls.hasGain || bytes.hasGain;
   if (failed === 0 && values.move) {
     const moved = { commit: git('rev-parse', 'HEAD'), accepted: [] };
     writeFileSync(REFERENCE_FILE, `${JSON.stringify(moved, undefined, 2)}\n`);

@@ -8,6 +8,9 @@ export const COUNTS = ['instructions', 'heapBytes', 'writes', 'reads', 'syncs', 
 export type Count = (typeof COUNTS)[number];
 export type Counts = Record<Count, number>;
 
+/** The case and the count of written_bytes.ts, which runs without callgrind. */
+export const WRITTEN = { group: 'disk', case: 'overwrites of 1 KiB', count: 'bytesPerByte' } as const;
+
 /** A put with a tenth more work, which the gate must find. */
 export const PLANTED = 'put with a planted loss';
 

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { parseDump } from '../../bench/counts/callgrind.ts';
-import { findLosses, referenceSchema } from '../../bench/counts/judge.ts';
+import { findLosses, findWrittenLosses, referenceSchema } from '../../bench/counts/judge.ts';
 import { test } from '../suite.ts';
 
 const PUT = { instructions: 20_000, heapBytes: 700, writes: 1, reads: 0, syncs: 0, clocks: 2 };
@@ -30,6 +30,21 @@ test('allows an accepted cost only for its case and count, and up to its ratio',
   assert.not.ok(
     referenceSchema.safeParse({ commit: '261c3876', accepted: [{ ...cost, reason: '' }] }).success,
   );
+});
+
+test('fails on a tenth more bytes written, unless that cost is accepted', () => {
+  assert.equal(findWrittenLosses(4, 2), []);
+  assert.equal(findWrittenLosses(2, 2.2), [
+    { case: 'overwrites of 1 KiB', count: 'bytesPerByte', ratio: 1.1 },
+  ]);
+  assert.is(findWrittenLosses(2, Number.NaN).length, 1);
+  const cost = {
+    case: 'overwrites of 1 KiB',
+    count: 'bytesPerByte',
+    ratio: 1.1,
+    reason: 'less disk',
+  } as const;
+  assert.equal(findWrittenLosses(2, 2.2, [cost]), []);
 });
 
 test('fails when a case of the reference was not counted', () => {
