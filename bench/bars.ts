@@ -95,7 +95,9 @@ export const EARLIER_RELEASE = '0.4.0';
 function readsBesideRelease(size: string, keysOnlyRatio: number): Bar[] {
   const named = (name: string): string => `reads ${name}, ${size}`;
   return [
-    ...['first count', 'count', 'keys only'].map((name) => over(named(name), EARLIER_RELEASE, keysOnlyRatio)),
+    ...['count', 'count of a list', 'keys only'].map((name) =>
+      over(named(name), EARLIER_RELEASE, keysOnlyRatio),
+    ),
     ...['hot get', 'cold get', 'range of 10', 'range of 100', 'scan'].map((name) =>
       over(named(name), EARLIER_RELEASE, 0.9),
     ),

@@ -20,8 +20,8 @@ export function newestProgram(names: readonly BinaryName[], { log }: BenchOption
 const PROBE_TIMEOUT_MS = 30_000;
 
 /**
- * Returns a Node that loads RocksDB's binding: the one that --rocksdb-node names, or else this one, the tests'
- * Node 20 or the one on the PATH. Logs its version, or why there is none.
+ * Returns a Node that loads RocksDB's binding: the one that --rocksdb-node names, or else this one, the
+ * tests' Node 20 or the one on the PATH. Logs its version, or why there is none.
  */
 export function findRocksDbNode({ rocksDbNode, log }: BenchOptions): string | undefined {
   let binding: string;

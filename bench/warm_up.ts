@@ -1,5 +1,5 @@
 /**
- * The warm-up of every peer before a rate is measured: unreported rounds of the case, until the rate is level.
+ * The warm-up of every peer before a rate is measured: unreported rounds, until the rate is level.
  *
  * V8 compiles a server's code for several seconds, during which the rate can rest on a plateau. So a warm-up
  * also has a minimum length. One whose rate never levels ends at a multiple of that.

@@ -77,7 +77,7 @@ export class KeySet {
   }
 }
 
-function keyText(id: number, kind: KeyKind): string {
+export function keyText(id: number, kind: KeyKind): string {
   if (kind !== 'absent') return `key-${String(id).padStart(DIGITS, '0')}`;
   const tens = String(Math.floor(id / 10)).padStart(DIGITS - 1, '0');
   return `key-${tens}${'abcdefghij'[id % 10]}`;

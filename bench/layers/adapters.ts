@@ -19,7 +19,7 @@ import { startKvorum } from '../kvorum_cluster.ts';
 import { loadCount, loadRound, type Operation } from '../load.ts';
 import { startRedis } from '../redis.ts';
 import type { BenchOptions, Emit } from '../result.ts';
-import { warmUpTurns } from '../warm_up.ts';
+import { type PeerKind, warmUpTurns } from '../warm_up.ts';
 
 const CALLERS = 32;
 const ENTRIES = 100;
@@ -27,7 +27,7 @@ const MAX_KEYS = 10_000;
 const HOUR_MS = 3_600_000;
 const VALUE = { name: 'Ann', cart: ['tea', 'cup'], text: 'x'.repeat(100) };
 
-function comparer(emit: Emit, options: BenchOptions, callers: number, note: string) {
+function comparer(emit: Emit, options: BenchOptions, kind: PeerKind, callers: number, note: string) {
   return async <Peer>(
     name: string,
     peers: Record<string, Peer>,
@@ -36,7 +36,7 @@ function comparer(emit: Emit, options: BenchOptions, callers: number, note: stri
     const turns = Object.entries(peers).map(
       ([peer, one]) => [peer, () => loadRound(callers, options.seconds, operationOf(one))] as const,
     );
-    await warmUpTurns('server', turns);
+    await warmUpTurns(kind, turns);
     await takeTurns(emit, options.rounds, name, note, turns);
   };
 }
@@ -64,7 +64,7 @@ export async function measureLevel(emit: Emit, options: BenchOptions): Promise<v
     limit: ENTRIES,
     highWaterMarkBytes: 1 << 20,
   });
-  const compare = comparer(emit, options, 1, `embedded, ${ENTRIES} entries`);
+  const compare = comparer(emit, options, 'embedded', 1, `embedded, ${ENTRIES} entries`);
   await compare(
     'level all',
     databases,
@@ -92,7 +92,7 @@ export async function measureAdapters(emit: Emit, options: BenchOptions): Promis
     cleanUps.push(() => Promise.all([client.close(), keyvRedis.disconnect()]));
     const keys = Math.min(MAX_KEYS, options.keys);
     const keyOf = (n: number): string => `visitor-${(n * 7_919) % keys}`;
-    const compare = comparer(emit, options, CALLERS, `one node, fsync, ${CALLERS} callers`);
+    const compare = comparer(emit, options, 'server', CALLERS, `one node, fsync, ${CALLERS} callers`);
 
     const caches = {
       kvorum: new Keyv(new KvorumKeyv(store), { throwOnErrors: true }),

@@ -4,7 +4,7 @@
  * The files are in the page cache, so a cold get is one that misses the store's own caches.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { KEY_BYTES, KeySet, makeEngineValues } from '../engine/data.ts';
+import { KEY_BYTES, KeySet, keyText, makeEngineValues } from '../engine/data.ts';
 import { LOAD_BATCH } from '../engine/peer.ts';
 import { CaseRecorder, repeated, type Section } from '../engine/section.ts';
 import { type Operation, type TimedRun, timeOperations, toTimedRun } from '../engine/timed_run.ts';
@@ -19,7 +19,7 @@ const STRIDE = 1_000_003;
 /** Follows every key. */
 const END = 'kez';
 const WARM_UP = 'warm up ';
-const FIRST_COUNT = 'first count';
+const LIST_KEYS = 40_000;
 /** A store counts as idle when it takes less than this much processor time in a pause. */
 const IDLE = { pauseMs: 500, cpuMs: 25, maxPauses: 600 };
 
@@ -98,15 +98,24 @@ export async function openReads(task: ReadsTask): Promise<Section> {
     calls += timedRun.operations;
     return timedRun;
   };
-  /** Times one pass over all keys. Its rate is in keys. */
-  const pass = (countKeys: () => Promise<number>) => async (): Promise<TimedRun> => {
-    const startedMs = performance.now();
-    check((await countKeys()) === keys.count);
-    return toTimedRun(keys.count, startedMs, performance.now());
+  /** Times one pass over `expected` keys. Its rate is in keys. */
+  const pass =
+    (countKeys: () => Promise<number>, expected = keys.count) =>
+    async (): Promise<TimedRun> => {
+      const startedMs = performance.now();
+      check((await countKeys()) === expected);
+      return toTimedRun(expected, startedMs, performance.now());
+    };
+  /** A store remembers its counts, so each round opens it anew. */
+  const firstCount = (length: number) => async (): Promise<TimedRun> => {
+    await store.close();
+    store = await openVersion(library, directory, 'os');
+    await untilIdle();
+    return pass(() => store.count({ start: keyText(0, 'sorted'), end: keyText(length, 'sorted') }), length)();
   };
   const cases: Readonly<Record<string, () => Promise<TimedRun>>> = {
-    [FIRST_COUNT]: pass(() => store.count()),
-    count: pass(() => store.count()),
+    count: firstCount(keys.count),
+    'count of a list': firstCount(Math.min(LIST_KEYS, keys.count)),
     'keys only': pass(async () => {
       let bytes = 0;
       for await (const { key } of store.scan({ keysOnly: true })) bytes += key.length;
@@ -128,11 +137,6 @@ export async function openReads(task: ReadsTask): Promise<Section> {
     async step(step) {
       const name = step.replace(WARM_UP, '');
       const round = cases[name]!;
-      if (name === FIRST_COUNT) {
-        await store.close();
-        store = await openVersion(library, directory, 'os');
-        await untilIdle();
-      }
       await warmPageCache(directory);
       if (step.startsWith(WARM_UP)) await warmUp('embedded', round);
       else await recorder.add(`reads ${name}, ${valueBytes} B`, await round(), note);
