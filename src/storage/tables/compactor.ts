@@ -50,7 +50,7 @@ const HEADROOM_FLUSHES = 3;
 const URGENT_SPACE_FACTOR = 4;
 /** Compressed inputs stay compressed unless the free space is this many times their plain size. */
 const GROWTH_HEADROOM = 4;
-/** A merge separates values only if the free space is this many times its output, because that repeats keys. */
+/** Separating values repeats their keys, so a merge does it only with this many times its output free. */
 const SEPARATION_HEADROOM = 3;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
 const L0_SLOWDOWN_FACTOR = 2;

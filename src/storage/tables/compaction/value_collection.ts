@@ -28,7 +28,7 @@ const REWRITE_TABLE_RATIO = 0.25;
 const REWRITE_VALUES_RATIO = 0.08;
 /** Each collected table takes half a megabyte of the merge's memory. */
 const MAX_COLLECTED = 64;
-/** A merge moves at most this many times the larger of its inputs and the level base, so that it ends soon. */
+/** A merge moves at most this many times the larger of its inputs and the level base, to end soon. */
 const MAX_MOVED_FACTOR = 2;
 /** This many value tables below the table size divided by `SMALL_DIVISOR` are joined. */
 const MIN_FRAGMENTS = 8;

@@ -64,7 +64,7 @@ export interface MergeControl {
 
 export interface JobRunner {
   /**
-   * Returns the tables and value tables, synced and renamed to their final names. Does not sync the directory.
+   * Returns the tables and value tables, synced and under their final names. Does not sync the directory.
    * @throws DiskError, KvError. A failed job may leave files behind.
    */
   flush(job: FlushJob): Promise<TableInfo[]>;

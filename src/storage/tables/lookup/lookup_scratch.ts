@@ -94,8 +94,8 @@ export class LookupScratch {
   }
 
   /**
-   * Looks for the value of a record with a handle. After `NEED_BLOCK`, call again with `entry` and the payload
-   * of its block. Never returns `MISSING`.
+   * Looks for the value of a record with a handle. After `NEED_BLOCK`, call again with `entry` and the
+   * payload of its block. Never returns `MISSING`.
    */
   findValue(table: number, { key, modRevision, value }: StoredRecord, entry = 0, frame = 0): number {
     this.stage(key);
