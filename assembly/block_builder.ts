@@ -34,7 +34,10 @@
 //            +392 u32 values           the builder of the value table; 0: no value is separated
 //            +396 u32 minValueBytes    values of this size or more go there
 //            +400 f64 valueFile        the file number of that table
-//            +408 u64 handle           nonzero: the record's value is added, but not yet this handle
+//            +408 u32 blockNumber      of the open block in its table
+//            +412 u32 lastOffset       of the last record in its block
+//            +416 u32 wholeKeys        nonzero in a value table: no key shares a prefix
+//            +424 handle               nonzero: the record's value is added, but not yet this handle
 //            +448 descriptor           of the record with that handle
 //            +512 last key            MAX_ENTRY_KEY bytes
 //
@@ -89,7 +92,7 @@ export const MAX_BLOCK_ENTRIES: u32 = 1024;
 export const MAX_BLOCK_KEY_BYTES: u32 = 16384;
 const RESTARTS: u32 = 128;
 const HANDLES: u32 = 384;
-const HANDLE: u32 = 408;
+const HANDLE: u32 = 424;
 const HANDLE_RECORD: u32 = 448;
 const LAST_KEY: u32 = 512;
 const TOMBSTONE: u32 = 1;
@@ -143,6 +146,7 @@ export function drained(builder: u32): void {
 export function beginTable(builder: u32): void {
   store<u32>(builder, 0, 76);
   store<u32>(builder, 0, 104);
+  store<u32>(builder, 0, 408);
 }
 
 /** Closes the open block, if any. */
@@ -174,6 +178,7 @@ export function finishBlock(builder: u32): void {
   store<u32>(entry, load<u32>(builder, 60), 52);
   store<u32>(entry, load<u32>(builder, 64), 56);
   store<u32>(builder, count + 1, 20);
+  store<u32>(builder, load<u32>(builder, 408) + 1, 408);
   store<u32>(builder, at + TRAILER, 48);
   store<u32>(builder, 0, 52);
 }
@@ -196,6 +201,8 @@ export function addEntry(builder: u32, descriptor: u32): u32 {
     const status = addToBlock(values, descriptor);
     if (status != ADDED) return status + OF_VALUES;
     store<u64>(builder, makeHandle(load<f64>(builder, 400), length), HANDLE);
+    store<u32>(builder, load<u32>(values, 408), HANDLE + 8);
+    store<u16>(builder, load<u32>(values, 412) as u16, HANDLE + 12);
   }
   const record = builder + HANDLE_RECORD;
   for (let at: u32 = 0; at < DESCRIPTOR_BYTES; at += 16) v128.store(record + at, v128.load(descriptor + at));
@@ -231,7 +238,7 @@ function addToBlock(builder: u32, descriptor: u32): u32 {
   if (load<u32>(builder, 52) != 0) {
     const entries = load<u32>(builder, 56);
     restart = entries % RESTART_INTERVAL == 0;
-    shared = restart ? 0 : common;
+    shared = restart || load<u32>(builder, 416) != 0 ? 0 : common;
     const restartBytes = (load<u32>(builder, 68) + (restart ? 2 : 1)) << 2;
     const bytes =
       load<u32>(builder, 48) - load<u32>(builder, 52) + entryBytes(descriptor, shared) + restartBytes;
@@ -276,6 +283,7 @@ function append(builder: u32, descriptor: u32, shared: u32, restart: bool, isNew
     store<u32>(builder + RESTARTS + (restarts << 2), at - start);
     store<u32>(builder, restarts + 1, 68);
   }
+  store<u32>(builder, at - start, 412);
   const end = writeEntry(at, descriptor, shared);
   store<u32>(builder, end, 48);
   const entries = load<u32>(builder, 56);

@@ -1,13 +1,15 @@
 // A handle stands in a table for a value that lies in a value table (docs/internals/formats/table.md). The
-// value table holds the whole record, and is searched by key and revision, so a handle needs no position.
+// value table holds the whole record, so a reader can check the key and the revision.
 //
-//   handle := u64: fileNumber << 24 | valueLength
+//   handle := (fileNumber << 24 | valueLength):u64  block:u32  offset:u16
+//
+// The functions call the first field `handle`.
 
 import { flagsOf, valueLengthOf, valueOf } from './entry';
 
 /** The flag of a record whose value field is a handle. */
 export const SEPARATED: u32 = 0x20;
-export const HANDLE_BYTES: u32 = 8;
+export const HANDLE_BYTES: u32 = 14;
 const LENGTH_BITS: u64 = 24;
 
 export function isSeparated(descriptor: u32): bool {
@@ -21,6 +23,16 @@ export function makeHandle(fileNumber: f64, length: u32): u64 {
 /** Returns 0, which names no file, for a field of the wrong size. REQUIRES: the record is separated. */
 export function handleOf(descriptor: u32): u64 {
   return valueLengthOf(descriptor) == HANDLE_BYTES ? load<u64>(valueOf(descriptor)) : 0;
+}
+
+/** Returns the number of the value's block. REQUIRES: `handleOf` is not 0. */
+export function blockOfHandle(descriptor: u32): u32 {
+  return load<u32>(valueOf(descriptor), 8);
+}
+
+/** Returns where the record begins in the payload of its block. REQUIRES: `handleOf` is not 0. */
+export function offsetOfHandle(descriptor: u32): u32 {
+  return load<u16>(valueOf(descriptor), 12) as u32;
 }
 
 export function fileOfHandle(handle: u64): f64 {

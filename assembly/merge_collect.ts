@@ -2,7 +2,8 @@
 // snapshots.
 //
 // The output is a list of descriptors (entry.ts) and a region that holds each record's key followed by its
-// value. A separated value stays a handle (handle.ts), and counts against the limit with its own length.
+// value. A separated value that is not cached stays a handle (handle.ts), and counts against the limit with
+// its own length.
 //
 // Invariants:
 // - Calls append to the current page until `collectedTaken` is called. Limits apply per page.
@@ -38,6 +39,7 @@ import {
   rememberKey,
   TOO_LARGE,
 } from './merge';
+import { withCachedValue } from './table_lookup';
 
 export const TOMBSTONE: u32 = 1;
 const SLACK: u32 = 16;
@@ -63,6 +65,15 @@ let lastRevision: f64 = Infinity;
 let superseded: bool = false;
 /** Reverse only: a candidate version of the last key is at list index `count`, with its bytes at `top`. */
 let hasCandidate: bool = false;
+
+/** Nonzero if the merge runs in table memory, where it finds cached values. */
+let cacheVersion: u32 = 0;
+let cacheScratch: u32 = 0;
+
+export function useCachedValues(scratch: u32, version: u32): void {
+  cacheScratch = scratch;
+  cacheVersion = version;
+}
 
 /** Resets the collector for a new merge. */
 export function resetCollect(): void {
@@ -136,6 +147,8 @@ function beginPage(): void {
 
 /** Copies a record to the end of the page without counting it yet. Returns DONE, OUT_FULL or TOO_LARGE. */
 function stageRecord(descriptor: u32, keysOnly: bool): u32 {
+  if (isSeparated(descriptor) && !keysOnly && cacheVersion != 0)
+    descriptor = withCachedValue(cacheScratch, cacheVersion, descriptor);
   const keyLength = keyLengthOf(descriptor);
   const valueLength = keysOnly ? 0 : valueLengthOf(descriptor);
   const length = keyLength + valueLength;

@@ -17,7 +17,8 @@
 //   scratch  +0 descriptor of the record found (entry.ts)
 //            +64 u32 version  +68 u32 level  +72 u32 position  +76 u32 table  +80 u32 entry
 //            +84 u32 keyLength  +88 f64 revision  +96 u64 hash  +104 f64 cacheHits
-//            in a value table: level is IN_VALUES, position the value's length, revision the record's
+//            in a value table: level is IN_VALUES, position the value's length, revision the record's,
+//            and hash its offset in the block
 //            +4096 search key  +73728 key buffer
 //
 // Invariants:
@@ -31,14 +32,26 @@ import { ABSENT, FOUND, MALFORMED, PAST_BLOCK_END, seekInBlock } from './block_r
 import { BLOOM_SEED, bloomMayContainHash } from './bloom';
 import { compareBytes } from './compare';
 import {
+  entrySuffix,
+  keyLengthOf,
+  keyOf,
   MAX_ENTRY_HEADER,
   MAX_ENTRY_KEY,
   MAX_ENTRY_VALUE,
   modRevisionOf,
+  readEntry,
   sharedPrefix,
   valueLengthOf,
 } from './entry';
-import { fileOfHandle, findFile, handleOf, isSeparated, lengthOfHandle } from './handle';
+import {
+  blockOfHandle,
+  fileOfHandle,
+  findFile,
+  handleOf,
+  isSeparated,
+  lengthOfHandle,
+  offsetOfHandle,
+} from './handle';
 import { hashBytes } from './hash';
 
 /**
@@ -254,51 +267,83 @@ function walk(scratch: u32, version: u32, level: u32, position: u32): u32 {
   return MISSING;
 }
 
-/** Accepts from a value table only the very version that a handle stands for. */
-function checkValue(scratch: u32, status: u32): u32 {
-  if (status == NEED_BLOCK) return NEED_BLOCK;
-  if (status != RECORD_FOUND || isSeparated(scratch)) return DAMAGED;
-  const isVersion = modRevisionOf(scratch) == load<f64>(scratch, 88);
-  return isVersion && valueLengthOf(scratch) == load<u32>(scratch, 72) ? RECORD_FOUND : DAMAGED;
-}
-
 /**
- * Finds the version of the key in the scratch area in a value table. Returns RECORD_FOUND, NEED_BLOCK or
- * DAMAGED. After NEED_BLOCK, the caller may call `resume`, or this function with that entry and its payload.
- * Otherwise `entry` and `frame` are 0.
+ * Decodes into the scratch area the record at `offset` in the payload `frame` of a value table's block.
+ * Returns false unless it is the very version that a handle stands for.
  */
-export function findValue(
+export function readValue(
   scratch: u32,
-  table: u32,
+  entry: u32,
+  frame: u32,
+  offset: u32,
+  key: u32,
   keyLength: u32,
   revision: f64,
   length: u32,
-  entry: u32,
-  frame: u32,
-): u32 {
-  store<u32>(scratch, IN_VALUES, 68);
-  store<u32>(scratch, length, 72);
-  store<u32>(scratch, keyLength, 84);
-  store<f64>(scratch, revision, 88);
-  if (entry != 0) return checkValue(scratch, searchFrom(scratch, table, entry, frame));
-  // Names the damage if the index has no block for the key.
-  store<u32>(scratch, table, 76);
-  store<u32>(scratch, load<u32>(table, 24), 80);
-  return checkValue(scratch, searchTable(scratch, table, scratch + KEY, keyLength, revision));
+): bool {
+  if (readEntry(frame + offset, frame + load<u32>(entry, 28), 0, scratch) == 0) return false;
+  if (modRevisionOf(scratch) != revision || valueLengthOf(scratch) != length || isSeparated(scratch))
+    return false;
+  return compareBytes(entrySuffix, keyLengthOf(scratch), key, keyLength) == 0;
+}
+
+/** Returns the value table that a record's handle names, or 0 if it has no such block. */
+function valueTableOf(version: u32, descriptor: u32): u32 {
+  const place = version + 8 + (load<u32>(version) << 3);
+  const first = load<u32>(place);
+  const at = findFile(first + 8, load<u32>(place, 4), TABLE_SLOT_BYTES, fileOfHandle(handleOf(descriptor)));
+  if (at < 0) return 0;
+  const table = load<u32>(first + (at as u32) * TABLE_SLOT_BYTES);
+  return blockOfHandle(descriptor) < load<u32>(table, 28) ? table : 0;
+}
+
+/** Returns a descriptor of a separated record with its value if that is cached, or else the record itself. */
+export function withCachedValue(scratch: u32, version: u32, descriptor: u32): u32 {
+  const table = valueTableOf(version, descriptor);
+  if (table == 0) return descriptor;
+  const entry = load<u32>(table, 24) + blockOfHandle(descriptor) * ENTRY_BYTES;
+  const frame = cachedFrame(scratch, entry);
+  if (frame == 0) return descriptor;
+  const key = keyOf(descriptor);
+  const length = lengthOfHandle(handleOf(descriptor));
+  const offset = offsetOfHandle(descriptor);
+  if (
+    !readValue(scratch, entry, frame, offset, key, keyLengthOf(descriptor), modRevisionOf(descriptor), length)
+  )
+    return descriptor;
+  store<u32>(scratch, key);
+  return scratch;
+}
+
+/** Ends a lookup that is IN_VALUES. */
+function finishInValues(scratch: u32, frame: u32): u32 {
+  const isFound = readValue(
+    scratch,
+    load<u32>(scratch, 80),
+    frame,
+    load<u32>(scratch, 96),
+    scratch + KEY,
+    load<u32>(scratch, 84),
+    load<f64>(scratch, 88),
+    load<u32>(scratch, 72),
+  );
+  return isFound ? RECORD_FOUND : DAMAGED;
 }
 
 /** Passes on the status of a search in the levels, unless it has found a handle. */
 function followHandle(scratch: u32, status: u32): u32 {
   if (status != RECORD_FOUND || !isSeparated(scratch)) return status;
-  const handle = handleOf(scratch);
-  const version = load<u32>(scratch, 64);
-  const place = version + 8 + (load<u32>(version) << 3);
-  const first = load<u32>(place);
-  const at = findFile(first + 8, load<u32>(place, 4), TABLE_SLOT_BYTES, fileOfHandle(handle));
-  if (at < 0) return DAMAGED;
-  const table = load<u32>(first + (at as u32) * TABLE_SLOT_BYTES);
-  const keyLength = load<u32>(scratch, 84);
-  return findValue(scratch, table, keyLength, modRevisionOf(scratch), lengthOfHandle(handle), 0, 0);
+  const table = valueTableOf(load<u32>(scratch, 64), scratch);
+  if (table == 0) return DAMAGED;
+  const entry = load<u32>(table, 24) + blockOfHandle(scratch) * ENTRY_BYTES;
+  store<u32>(scratch, IN_VALUES, 68);
+  store<u32>(scratch, lengthOfHandle(handleOf(scratch)), 72);
+  store<u32>(scratch, table, 76);
+  store<u32>(scratch, entry, 80);
+  store<f64>(scratch, modRevisionOf(scratch), 88);
+  store<u32>(scratch, offsetOfHandle(scratch), 96);
+  const frame = cachedFrame(scratch, entry);
+  return frame == 0 ? NEED_BLOCK : finishInValues(scratch, frame);
 }
 
 /**
@@ -322,9 +367,9 @@ export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64
  * REQUIRES: the lookup state and the key are in the scratch area.
  */
 export function resume(scratch: u32, frame: u32): u32 {
-  let status = searchFrom(scratch, load<u32>(scratch, 76), load<u32>(scratch, 80), frame);
   const level = load<u32>(scratch, 68);
-  if (level == IN_VALUES) return checkValue(scratch, status);
+  if (level == IN_VALUES) return finishInValues(scratch, frame);
+  let status = searchFrom(scratch, load<u32>(scratch, 76), load<u32>(scratch, 80), frame);
   if (status == MISSING) {
     const version = load<u32>(scratch, 64);
     status =

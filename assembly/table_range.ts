@@ -25,7 +25,7 @@ import {
   stopKey,
   stopLength,
 } from './merge';
-import { collectNewest, collectNewestReverse } from './merge_collect';
+import { collectNewest, collectNewestReverse, useCachedValues } from './merge_collect';
 import { cachedFrame, ENTRY_BYTES, findEntry, TABLE_SLOT_BYTES } from './table_lookup';
 
 /** Bounds the time of one merge, which may pass many records that are above its revision. */
@@ -36,7 +36,8 @@ let blocksLeft: u32 = 0;
 let waiting: u32 = 0;
 
 /** Rewinds the inputs. REQUIRES: `beginMerge` was called. */
-export function beginCached(): void {
+export function beginCached(scratch: u32, version: u32): void {
+  useCachedValues(scratch, version);
   blocksLeft = MAX_BLOCKS;
   for (let rank: u32 = 0; rank < inputCount; rank++) {
     const input = inputs + rank * INPUT_BYTES;

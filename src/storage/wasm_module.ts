@@ -70,19 +70,20 @@ const FLUSH_NAMES: readonly (keyof FlushExports)[] = [
 interface LookupExports {
   lookup(scratch: number, version: number, keyLength: number, revision: number): number;
   resume(scratch: number, frame: number): number;
-  findValue(
+  readValue(
     scratch: number,
-    table: number,
+    entry: number,
+    frame: number,
+    offset: number,
+    key: number,
     keyLength: number,
     revision: number,
     length: number,
-    entry: number,
-    frame: number,
   ): number;
   mayHold(scratch: number, version: number, keyLength: number): number;
   seekIndex(scratch: number, table: number, keyLength: number): number;
   prepareIndex(table: number, keysLength: number, dataEnd: number): number;
-  beginCached(): void;
+  beginCached(scratch: number, version: number): void;
   collectCached(
     scratch: number,
     revision: number,
@@ -97,7 +98,7 @@ interface LookupExports {
 const LOOKUP_NAMES: readonly (keyof LookupExports)[] = [
   'lookup',
   'resume',
-  'findValue',
+  'readValue',
   'mayHold',
   'seekIndex',
   'prepareIndex',

@@ -37,6 +37,7 @@ export const BUILDER = {
   values: 392,
   minValueBytes: 396,
   valueFile: 400,
+  wholeKeys: 416,
 } as const;
 
 /** One finished block in a builder's list. */

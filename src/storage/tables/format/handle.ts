@@ -1,7 +1,7 @@
 /**
  * Reads the handles that stand in a table for separated values (assembly/handle.ts).
  *
- *     handle := valueLength:u24 fileNumber:u40
+ *     handle := valueLength:u24 fileNumber:u40 block:u32 offset:u16
  *
  * Invariant: no record leaves the tree with a handle or with `FLAG_SEPARATED`.
  */
@@ -10,7 +10,11 @@ import type { StoredRecord } from '../../../foundation/record.ts';
 
 /** The flag of a record whose value field is a handle. */
 export const FLAG_SEPARATED = 0x20;
-export const HANDLE_BYTES = 8;
+export const HANDLE_BYTES = 14;
+/** The length and the file number, which are all that a reference needs. */
+export const HANDLE_HEAD_BYTES = 8;
+/** Every record of a block this large has an offset that fits. */
+export const MAX_VALUE_BLOCK_BYTES = 64 * 1024;
 export const MAX_VALUE_FILE_NUMBER = 2 ** 40 - 1;
 
 export function isSeparated(record: StoredRecord): boolean {
@@ -23,6 +27,14 @@ export function handleFile(bytes: Uint8Array, at = 0): number {
 
 export function handleLength(bytes: Uint8Array, at = 0): number {
   return u32At(bytes, at) & 0xffffff;
+}
+
+export function handleBlock(handle: Uint8Array): number {
+  return u32At(handle, 8);
+}
+
+export function handleOffset(handle: Uint8Array): number {
+  return handle[12]! | (handle[13]! << 8);
 }
 
 /** Returns the size of a record's key and value, wherever the value lies. */

@@ -4,7 +4,7 @@
  *
  * Invariants:
  * - The records are the first ones of the page that the request selects. They own their bytes, and share one
- *   allocation. Separated values are still handles.
+ *   allocation. Separated values that are not cached are still handles.
  * - A frame that is evicted during the read is not reused until the read has ended.
  */
 import { copyBytes } from '../../../foundation/byte_views.ts';
@@ -161,7 +161,7 @@ export class CachedRanges {
       stop?.length ?? 0,
     );
     wasm.collectInto(area + REGION, REGION_BYTES, area + LIST, LIST_CAPACITY);
-    wasm.beginCached();
+    wasm.beginCached(this.#scratch.address, this.#memory.publishedVersion());
   }
 
   #collect({ revision, tombstones, keysOnly, limit, maxBytes }: ScanRequest): number {
@@ -171,7 +171,7 @@ export class CachedRanges {
       tombstones ? 1 : 0,
       keysOnly ? 1 : 0,
       Math.min(limit, MAX_RECORDS),
-      // Separated values take no room in the region, but would in the cache.
+      // Handles take little room in the region, but their values would in the cache.
       Math.min(maxBytes, REGION_BYTES),
     );
   }

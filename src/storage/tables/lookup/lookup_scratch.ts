@@ -9,7 +9,7 @@
 
 import type { StoredRecord } from '../../../foundation/record.ts';
 import { ValueCopier } from '../../value_copier.ts';
-import { handleLength } from '../format/handle.ts';
+import { handleLength, handleOffset } from '../format/handle.ts';
 import { SCRATCH_KEY, type TableViews } from './table_memory.ts';
 
 /**
@@ -94,13 +94,32 @@ export class LookupScratch {
   }
 
   /**
-   * Looks for the value of a record with a handle. After `NEED_BLOCK`, call again with `entry` and the
-   * payload of its block. Never returns `MISSING`.
+   * Returns a copy of the value of a record with a handle, from the payload `frame` of the block of `entry`.
+   * Returns undefined if that is not where the handle says.
    */
-  findValue(table: number, { key, modRevision, value }: StoredRecord, entry = 0, frame = 0): number {
+  value(
+    { key, modRevision, value: handle }: StoredRecord,
+    entry: number,
+    frame: number,
+  ): Uint8Array | undefined {
+    const { wasm, u32 } = this.#views;
+    const at = this.#address;
+    const length = handleLength(handle);
     this.stage(key);
-    const length = handleLength(value);
-    return this.#views.wasm.findValue(this.#address, table, key.length, modRevision, length, entry, frame);
+    if (
+      wasm.readValue(
+        at,
+        entry,
+        frame,
+        handleOffset(handle),
+        at + SCRATCH_KEY,
+        key.length,
+        modRevision,
+        length,
+      ) === 0
+    )
+      return undefined;
+    return this.#copier.copy(u32[this.#word + 2]!, length);
   }
 
   /** False only when no table has a record of the staged key. */

@@ -70,6 +70,8 @@ export class OpenTable {
   readonly address: number;
   readonly bytes: number;
   readonly index: IndexView;
+  /** Address of the first index entry. */
+  readonly entries: number;
   /** Uncompressed. */
   readonly largestBlockBytes: number;
   /** Number of versions that reference the table. */
@@ -79,7 +81,7 @@ export class OpenTable {
   constructor(
     info: TableInfo,
     file: ReadableFile,
-    place: { address: number; bytes: number },
+    place: { address: number; bytes: number; entries: number },
     index: IndexView,
     onDamage: (damage: TableDamage) => void,
   ) {
@@ -88,6 +90,7 @@ export class OpenTable {
     this.address = place.address;
     this.bytes = place.bytes;
     this.index = index;
+    this.entries = place.entries;
     let largest = 0;
     for (let block = 0; block < index.count; block++) largest = Math.max(largest, index.rawLength(block));
     this.largestBlockBytes = largest;
@@ -184,7 +187,8 @@ async function loadTable(
         INDEX_PROBLEMS[problem & 7] ?? 'invalid block index',
       );
     }
-    return new OpenTable({ ...info, ...properties }, file, { address, bytes: layout.bytes }, view, onDamage);
+    const place = { address, bytes: layout.bytes, entries: address + layout.index + INDEX_HEADER_BYTES };
+    return new OpenTable({ ...info, ...properties }, file, place, view, onDamage);
   } catch (error) {
     // The allocation was never published, so it can be freed immediately.
     memory.free(address, layout.bytes);

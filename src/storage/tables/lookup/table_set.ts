@@ -111,6 +111,7 @@ export class TableSet {
       this.#valueTables,
       this.#scratch,
       this.#source,
+      this.#cache,
       this.budget,
       this.#directory,
     );
@@ -244,7 +245,7 @@ export class TableSet {
   }
 
   /**
-   * Replaces each record that has a handle by one with its value.
+   * Replaces the handles of the records by their values.
    * REQUIRES: the records are from the current version, or from one that stays pinned until the call ends.
    * @throws KvError CORRUPT, or what the meter throws
    */
@@ -276,10 +277,8 @@ export class TableSet {
   }
 
   #tableOf(entry: number): OpenTable | undefined {
-    const { u32 } = this.memory;
     for (const table of this.#tables.values()) {
-      const first = u32[(table.address + 24) >>> 2]!;
-      const at = entry - first;
+      const at = entry - table.entries;
       if (at >= 0 && at < table.info.blockCount * ENTRY_BYTES)
         return at % ENTRY_BYTES === 0 ? table : undefined;
     }
@@ -454,7 +453,7 @@ export class TableSet {
     this.#byAddress.delete(table.address);
     this.#valueTables.delete(fileNumber);
     this.#metaBytes -= table.bytes;
-    this.#cache.drop(this.memory.u32[(table.address + 24) >>> 2]!, table.info.blockCount);
+    this.#cache.drop(table.entries, table.info.blockCount);
     this.memory.retire(table.address, table.bytes);
     this.#pendingOps++;
     const closed = () => {

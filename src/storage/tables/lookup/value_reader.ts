@@ -3,22 +3,31 @@
  * others file by file, neighbouring blocks together.
  *
  * Invariants:
- * - A value is found by its record's key and revision, so a wrong handle is reported as damage.
+ * - A value must lie beside its record's key and revision, so a wrong handle is reported as damage.
  * - The meter is charged before anything is read.
  * - While the files are warm, reads are synchronous, but yield after every `SLICE_BYTES`.
  */
 import { corruptFile } from '../../../foundation/errors.ts';
 import type { ReadMeter, StoredRecord } from '../../../foundation/record.ts';
 import { tablePath } from '../format/format.ts';
-import { HANDLE_BYTES, handleFile, handleLength, isSeparated } from '../format/handle.ts';
+import {
+  FLAG_SEPARATED,
+  HANDLE_BYTES,
+  handleBlock,
+  handleFile,
+  handleLength,
+  isSeparated,
+} from '../format/handle.ts';
+import { type BlockCache, ENTRY_BYTES } from './block_cache.ts';
 import type { BlockSource, BlockSpan, ReadBudget } from './block_source.ts';
-import { FOUND, type LookupScratch, NEED_BLOCK } from './lookup_scratch.ts';
+import type { LookupScratch } from './lookup_scratch.ts';
 import type { OpenTable } from './open_table.ts';
 import { SCRATCH_BLOCK_BYTES } from './table_memory.ts';
 
 /** Reading this many bytes that are not needed costs about as much as another read. */
 const MAX_GAP_BYTES = 8 * 1024;
 const SLICE_BYTES = 1024 * 1024;
+const NO_VALUE = 'the value of a handle is missing';
 
 export interface ValueRead {
   /** Whether the call must return synchronously, and so may block on the disk. */
@@ -28,24 +37,24 @@ export interface ValueRead {
   readonly meter?: ReadMeter | undefined;
 }
 
-/** The record at `at` waits for the block of an index entry. */
+/** A record that waits for the block of an index entry. */
 interface Miss {
-  readonly at: number;
+  readonly record: StoredRecord;
   readonly table: OpenTable;
   readonly entry: number;
 }
 
 /** The state of one call. */
 interface Page extends ValueRead {
-  readonly records: StoredRecord[];
-  /** Ordered by table and block. A search that goes on in another block is appended. */
-  readonly misses: Miss[];
+  /** Ordered by table and block. */
+  readonly misses: readonly Miss[];
 }
 
 export class ValueReader {
   readonly #tables: ReadonlyMap<number, OpenTable>;
   readonly #scratch: LookupScratch;
   readonly #source: BlockSource;
+  readonly #cache: BlockCache;
   readonly #budget: ReadBudget;
   readonly #directory: string;
 
@@ -54,22 +63,24 @@ export class ValueReader {
     tables: ReadonlyMap<number, OpenTable>,
     scratch: LookupScratch,
     source: BlockSource,
+    cache: BlockCache,
     budget: ReadBudget,
     directory: string,
   ) {
     this.#tables = tables;
     this.#scratch = scratch;
     this.#source = source;
+    this.#cache = cache;
     this.#budget = budget;
     this.#directory = directory;
   }
 
   /**
-   * Replaces each record that has a handle by one with its value.
+   * Replaces the handles of the records by their values.
    * REQUIRES: the value tables stay open until the call has ended.
    * @throws KvError CORRUPT, or what the meter throws
    */
-  read(records: StoredRecord[], { isSync, caches, meter }: ValueRead): Promise<void> | undefined {
+  read(records: readonly StoredRecord[], { isSync, caches, meter }: ValueRead): Promise<void> | undefined {
     let bytes = 0;
     let count = 0;
     for (const record of records) {
@@ -79,29 +90,34 @@ export class ValueReader {
     }
     if (count === 0) return undefined;
     meter?.charge(0, bytes);
-    const page: Page = { isSync, caches, records, misses: [] };
-    for (let at = 0; at < records.length; at++)
-      if (isSeparated(records[at]!)) this.#find(page, at, this.#tableOf(records[at]!), 0, 0);
+    const misses: Miss[] = [];
+    for (const record of records) {
+      if (!isSeparated(record)) continue;
+      const table = this.#tableOf(record.value);
+      const miss = { record, table, entry: table.entries + handleBlock(record.value) * ENTRY_BYTES };
+      const frame = this.#cache.frameOf(miss.entry);
+      if (frame === 0) misses.push(miss);
+      else this.#take(miss, frame);
+    }
     // The entries of a table are consecutive in memory.
-    page.misses.sort((a, b) => a.entry - b.entry);
-    return this.#readMisses(page, 0);
+    misses.sort((a, b) => a.entry - b.entry);
+    return this.#readMisses({ isSync, caches, misses }, 0);
   }
 
-  #tableOf({ value }: StoredRecord): OpenTable {
-    const fileNumber = value.length === HANDLE_BYTES ? handleFile(value) : 0;
+  #tableOf(handle: Uint8Array): OpenTable {
+    const fileNumber = handle.length === HANDLE_BYTES ? handleFile(handle) : 0;
     const table = this.#tables.get(fileNumber);
-    if (table !== undefined) return table;
-    const path = tablePath(this.#directory, fileNumber);
-    throw corruptFile(path, 0, 'a record refers to this value table, which the manifest does not list');
+    if (table !== undefined && handleBlock(handle) < table.info.blockCount) return table;
+    throw corruptFile(tablePath(this.#directory, fileNumber), 0, NO_VALUE);
   }
 
-  #find({ records, misses }: Page, at: number, table: OpenTable, entry: number, frame: number): void {
-    const scratch = this.#scratch;
-    const record = records[at]!;
-    const status = scratch.findValue(table.address, record, entry, frame);
-    if (status === FOUND) records[at] = scratch.record(record.key);
-    else if (status === NEED_BLOCK) misses.push({ at, table, entry: scratch.entry });
-    else throw table.damage(this.#source.startOf(scratch.entry), 'the value of a handle is missing');
+  #take({ record, table, entry }: Miss, frame: number): void {
+    const value = this.#scratch.value(record, entry, frame);
+    if (value === undefined) throw table.damage(this.#source.startOf(entry), NO_VALUE);
+    // Nobody else has the record yet.
+    const own: { value: Uint8Array; flags: number } = record;
+    own.value = value;
+    own.flags &= ~FLAG_SEPARATED;
   }
 
   #readMisses(page: Page, from: number): Promise<void> | undefined {
@@ -113,11 +129,11 @@ export class ValueReader {
       const lastEntry = misses[end - 1]!.entry;
       if (!page.isSync && (bytes >= SLICE_BYTES || !this.#budget.warm))
         return source.readSpanAsync(table, entry, lastEntry).then((place) => {
-          this.#findInSpan(page, first, end, place());
+          this.#takeFromSpan(page, first, end, place());
           return this.#readMisses(page, end);
         });
       const span = source.readSpanSync(table, entry, lastEntry);
-      this.#findInSpan(page, first, end, span);
+      this.#takeFromSpan(page, first, end, span);
       bytes += span.bytesRead;
       first = end;
     }
@@ -133,20 +149,20 @@ export class ValueReader {
     for (let last = firstEntry; end < misses.length && misses[end]!.table === table; end++) {
       const { entry } = misses[end]!;
       if (entry === last) continue;
-      const isNear = entry > last && source.startOf(entry) - source.endOf(last) <= MAX_GAP_BYTES;
+      const isNear = source.startOf(entry) - source.endOf(last) <= MAX_GAP_BYTES;
       if (!isNear || source.endOf(entry) > maxEnd) break;
       last = entry;
     }
     return end;
   }
 
-  #findInSpan(page: Page, first: number, end: number, span: BlockSpan): void {
+  #takeFromSpan(page: Page, first: number, end: number, span: BlockSpan): void {
     try {
       for (let i = first, frame = 0; i < end; i++) {
-        const { at, table, entry } = page.misses[i]!;
-        if (i === first || entry !== page.misses[i - 1]!.entry)
-          frame = this.#source.payloadIn(span, table, entry, page.caches);
-        this.#find(page, at, table, entry, frame);
+        const miss = page.misses[i]!;
+        if (i === first || miss.entry !== page.misses[i - 1]!.entry)
+          frame = this.#source.payloadIn(span, miss.table, miss.entry, page.caches);
+        this.#take(miss, frame);
       }
     } finally {
       this.#source.release();

@@ -35,7 +35,7 @@ import {
   TOO_LARGE,
   TRAILER_BYTES,
 } from '../format/block_layout.ts';
-import { HANDLE_BYTES, MAX_VALUE_FILE_NUMBER } from '../format/handle.ts';
+import { HANDLE_HEAD_BYTES, MAX_VALUE_BLOCK_BYTES, MAX_VALUE_FILE_NUMBER } from '../format/handle.ts';
 
 /** Default size of the buffer that holds blocks until they are written. */
 const OUT_BYTES = 256 * 1024;
@@ -147,10 +147,12 @@ export class BlockBuilder {
    * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
   separateValues(minBytes: number): BlockBuilder {
-    const options = { ...this.#options, allocate: this.#allocate };
+    const blockSizeBytes = Math.min(this.#options.blockSizeBytes, MAX_VALUE_BLOCK_BYTES);
+    const options = { ...this.#options, blockSizeBytes, allocate: this.#allocate };
     const at = this.#allocate(BlockBuilder.sizeBytes(options));
     const values = new BlockBuilder(this.memory, this.wasm, at, options);
     this.#refresh();
+    this.#u32[(values.address + BUILDER.wholeKeys) >>> 2] = 1;
     this.#u32[(this.address + BUILDER.values) >>> 2] = values.address;
     this.#u32[(this.address + BUILDER.minValueBytes) >>> 2] = minBytes;
     return values;
@@ -291,9 +293,12 @@ export class BlockBuilder {
     return this.view(this.#hashes, count * HASH_BYTES);
   }
 
-  /** The handles in the finished blocks, as a view. */
+  /** The heads of the handles in the finished blocks, as a view. */
   get handles(): Uint8Array {
-    return this.view(this.#handles, this.#u32[(this.address + BUILDER.handleCount) >>> 2]! * HANDLE_BYTES);
+    return this.view(
+      this.#handles,
+      this.#u32[(this.address + BUILDER.handleCount) >>> 2]! * HANDLE_HEAD_BYTES,
+    );
   }
 
   /** Returns a view of a range of the WebAssembly memory. */
@@ -371,7 +376,7 @@ function computeLayout(at: number, options: BlockBuilderOptions) {
   const list = align(builder + BUILDER_BYTES, 64);
   const hashes = list + LIST_CAPACITY * BLOCK_LIST_BYTES;
   const handles = hashes + HASH_CAPACITY * HASH_BYTES;
-  const keys = handles + HASH_CAPACITY * HANDLE_BYTES;
+  const keys = handles + HASH_CAPACITY * HANDLE_HEAD_BYTES;
   const descriptor = keys + KEYS_BYTES;
   const lz4Table = descriptor + DESCRIPTOR_BYTES;
   const checksum = lz4Table + LZ4_TABLE_BYTES;

@@ -29,7 +29,7 @@ import {
   tablePath,
   temporaryTablePath,
 } from '../format/format.ts';
-import { addReference, HANDLE_BYTES } from '../format/handle.ts';
+import { addReference, HANDLE_HEAD_BYTES } from '../format/handle.ts';
 import { IndexBuilder, lateSeparator, shortSeparator } from '../format/index_section.ts';
 import type { BlockBuilder } from './block_builder.ts';
 
@@ -174,7 +174,8 @@ export class TableWriter {
       );
     this.#collectHashes(builder.hashes);
     const { handles } = builder;
-    for (let at = 0; at < handles.length; at += HANDLE_BYTES) addReference(this.#references, handles, at);
+    for (let at = 0; at < handles.length; at += HANDLE_HEAD_BYTES)
+      addReference(this.#references, handles, at);
     const offset = this.fileBytes;
     this.fileBytes += region.length;
     if (this.#sync) {
