@@ -2,9 +2,11 @@
  * Tests that an audit record contains the user, address, operation and outcome of a call, but never a value,
  * password or token.
  */
+
 import * as assert from 'uvu/assert';
+import { prefixOfQueue } from '../../src/api/queue_names.ts';
 import { KvError } from '../../src/foundation/errors.ts';
-import type { Command, Compare, Operation, PutOp } from '../../src/kv/model/command.ts';
+import type { Command, Compare, Operation, PutOp, TxnOp } from '../../src/kv/model/command.ts';
 import { storedKey } from '../../src/kv/model/keyspace.ts';
 import {
   AuditMiddleware,
@@ -13,6 +15,7 @@ import {
 } from '../../src/security/audit/audit_middleware.ts';
 import { bytesToAuditText, toAuditText } from '../../src/security/audit/audit_text.ts';
 import { MAX_LINE_BYTES } from '../../src/security/audit/chain.ts';
+import { describeCall } from '../../src/security/audit/described_call.ts';
 import { callerOf } from '../../src/service/caller.ts';
 import { certificateUser } from '../../src/service/certificate_user.ts';
 import type { Identity } from '../../src/service/identity.ts';
@@ -20,6 +23,10 @@ import type { ServiceCall } from '../../src/service/pipeline.ts';
 import type { Service } from '../../src/service/service.ts';
 import { actionGrant } from '../../src/wire/commands/actions.ts';
 import { encodeCommand } from '../../src/wire/commands/command_codec.ts';
+import { NO_WRITE_ID } from '../../src/wire/commands/operation_codec.ts';
+import { activeRecordOf, QueueKeys } from '../../src/wire/queue/job_keys.ts';
+import { JobMoves, when } from '../../src/wire/queue/job_moves.ts';
+import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
 import { bytes } from '../bytes.ts';
 import { test } from '../suite.ts';
 
@@ -333,6 +340,24 @@ test('says which jobs a worker has finished and how, within the length of a line
   assert.not.match(log.texts.join(), SECRET);
   const { jobs, more } = report(Array(256).fill({ id: '"'.repeat(256), action: actions[0] }), []);
   assert.ok(jobs.length > 16 && jobs.length + more === 256 && log.texts.at(-1)!.length < MAX_LINE_BYTES);
+});
+
+test('names the job that a transaction acknowledges, but not one that it only removes', () => {
+  const moves = new JobMoves(new QueueKeys(prefixOfQueue('mails')));
+  const claim = { id: 'größe', fence: 7, record: activeRecordOf({}), rules: DEFAULT_RULES };
+  const writes = moves.ack(claim, { storeMs: 1, wallMs: 1 });
+  const jobsOf = (txn: TxnOp, succeeded: boolean) => {
+    const command = { ...txn, id: NO_WRITE_ID };
+    const { fields } = describeCall(
+      { operation: 'write', request: undefined, argument: undefined, command },
+      { succeeded },
+    );
+    return JSON.parse(`{"a":0${fields}}`).jobs;
+  };
+  const ack = when([moves.isHeld(claim.id, claim.fence)], writes);
+  assert.equal(jobsOf(ack, true), [{ how: 'ack', id: 'größe' }]);
+  assert.is(jobsOf(ack, false), undefined);
+  assert.is(jobsOf(when([], writes), true), undefined);
 });
 
 test.run();

@@ -72,6 +72,7 @@ test('names the user in the server log and audit log when a certificate is revok
   const records = denied.match(/127\.0\.0\.1 +certificate +AUTH_FAILED .*CERT_REVOKED/g) ?? [];
   assert.ok(records.length >= 2, `the closed connection and the refused one: ${denied}`);
   assert.match(stderr, 'kvorum certs client NAME');
+  assert.match((await kvorum(['audit', 'show', `${audit}/..`])).stderr, 'holds no audit records');
 });
 
 test('keeps the old certificate for later revocation when it is reissued', async () => {

@@ -68,6 +68,33 @@ async function repeatedCall(store: Store, queue: string) {
   return (await internalsOf(store).core.channel.call!('work', [request], {})).jobs;
 }
 
+scenario(
+  'serves others while many waiting claims get deep payloads at once',
+  async ({ node, store, rest }) => {
+    await rest.json('queues/crowd/pause', POST);
+    for (let job = 0; job < 40; job++) {
+      await rest.json(`queues/crowd/jobs?id=j${job}`, { ...POST, body: '1' });
+      await store.put(['queue', 'crowd', 'value', `j${job}`], nested(250_000));
+    }
+    let left = 40;
+    const claims = times(left, async () => {
+      await (await fetch(`http://${node.addresses.clients}/v1/queues/crowd/claims?wait=1m`, POST)).text();
+      left--;
+    });
+    for (let call = 0; call < 100; call++) await store.get('absent');
+    const startMs = node.busyMs;
+    await rest.json('queues/crowd/resume', POST);
+    let longestMs = node.busyMs - startMs;
+    while (left > 0) {
+      const fromMs = node.busyMs;
+      await store.get('absent');
+      longestMs = Math.max(longestMs, node.busyMs - fromMs);
+    }
+    await Promise.all(claims);
+    assert.ok(longestMs < (node.busyMs - startMs) / 3, `${longestMs} of ${node.busyMs - startMs} ms`);
+  },
+);
+
 scenario('retries dead jobs whose states are huge', async ({ store, rest }) => {
   for (const id of 'abc') await store.put(['queue', 'dead', 'dead', id], HUGE);
   assert.equal(await rest.json('queues/dead/retry', POST), { retried: 3 });
@@ -112,13 +139,16 @@ scenario('gives a repeated call no more jobs than a call can claim', async ({ st
   assert.is((await repeatedCall(store, 'named')).length, MAX_CALL_JOBS);
 });
 
-scenario('shows the next jobs when the notes of lapsed claims exceed the heap', async ({ store, rest }) => {
-  // One such character doubles the memory of a text.
-  const notes = JSON.stringify({ failure: { error: '€'.padEnd(40_000, 'x') } });
-  await putMany(store, 3_500, (at) => ['queue', 'notes', 'active', `j${at}`], '{"attempt":1}');
-  await putMany(store, 3_500, (at) => ['queue', 'notes', 'notes', `j${at}`], notes);
-  assert.is((await rest.json('queues/notes')).waitingJobs.length, 20);
-});
+scenario(
+  'refuses to show the next jobs when the notes of lapsed claims exceed the heap',
+  async ({ store, rest }) => {
+    // One such character doubles the memory of a text.
+    const notes = JSON.stringify({ failure: { error: '€'.padEnd(40_000, 'x') } });
+    await putMany(store, 3_500, (at) => ['queue', 'notes', 'active', `j${at}`], '{"attempt":1}');
+    await putMany(store, 3_500, (at) => ['queue', 'notes', 'notes', `j${at}`], notes);
+    assert.match((await rest.json('queues/notes', {}, 413)).detail, "a quarter of the node's heap");
+  },
+);
 
 const putIndexes = (store: Store, name: string, count: number, more: (at: number) => object) =>
   store.put(

@@ -5,6 +5,7 @@
 
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import type { AuthChange } from '../../src/kv/model/auth_types.ts';
 import type { Command, Operation } from '../../src/kv/model/command.ts';
 import { FEATURES } from '../../src/node/upgrade/features.ts';
 import { signToken } from '../../src/security/tokens.ts';
@@ -188,7 +189,8 @@ test('ends tokens on every node, but no login by certificate, when the secret is
     const { token, identity } = await one.auth.authenticate('ann', 'pa');
     const byCertificate = one.auth.identifyCertificate('ann');
     const { secret } = lab.node(1).node.parts.replication.stateMachine.auth;
-    assert.is(await codeOf(() => one.auth.change({ type: 'rotate' }, { identity })), 'PERMISSION_DENIED');
+    const denial = await one.auth.change({ type: 'rotate' }, { identity }).then(String, String);
+    assert.match(denial, /permission denied(?!.*admin action)/);
     await two.auth.change({ type: 'rotate' }, await two.auth.authenticate('root', 'secret'));
     const next = await one.auth.authenticate('ann', 'pa');
     for (const service of services) {
@@ -199,6 +201,26 @@ test('ends tokens on every node, but no login by certificate, when the secret is
       assert.is((await service.auth.identify(next.token))?.user, 'ann');
     }
     assert.is(await codeOf(() => writeAs(one, byCertificate, put('a', ''))), 'fine');
+  } finally {
+    await lab.stop();
+  }
+});
+
+test('accepts a right password that is being checked while the secret is rotated', async () => {
+  const lab = await ClusterLab.start(1);
+  try {
+    const { node } = lab.node(1);
+    const { auth } = node.service;
+    await applyAuthChanges(node.service, ...ENABLE_AUTH_REQUESTS);
+    const table = node.parts.replication.stateMachine.auth;
+    const during = async (change: AuthChange) => {
+      // The lockout is checked once more right after the password.
+      const checkLockout = () => void table.apply(change, lab.node(1).node.parts.replication.config.limits);
+      return auth.identify((await auth.authenticate('ann', 'pa', { checkLockout })).token);
+    };
+    assert.is((await during({ type: 'rotate', secret: new Uint8Array(32).fill(7) }))?.user, 'ann');
+    const changed = during({ type: 'userChangePassword', user: 'ann', passwordHash: undefined });
+    assert.is(await codeOf(() => changed), 'AUTH_FAILED');
   } finally {
     await lab.stop();
   }

@@ -215,6 +215,7 @@ export const MODULES: readonly Module[] = [
       'src/foundation/settings/config_schema.ts',
       'src/storage/disk/disk.ts',
       'src/wire/commands/actions.ts',
+      'src/wire/queue/job_keys.ts',
       'src/service/pipeline.ts',
       KEYSPACE,
     ],

@@ -16,14 +16,14 @@ import { decodeTextFile } from '../../foundation/text_file.ts';
 import type { ChainedRecord } from '../../security/audit/chain.ts';
 import { HeadVerifier, headText } from '../../security/audit/chain.ts';
 import { isDenial } from '../../security/audit/denials.ts';
-import { type LogLine, logLines, readHead } from '../../security/audit/log_files.ts';
+import { type LogLine, listFileNumbers, logLines, readHead } from '../../security/audit/log_files.ts';
 import type { RecordPosition, VerifyResult } from '../../security/audit/verify_log.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { signingFiles } from '../certificates/folder_layout.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { collect } from '../repeated_flags.ts';
-import { fail, print, printJson } from '../terminal/output.ts';
+import { fail, note, print, printJson } from '../terminal/output.ts';
 import { parseTimestamp } from '../terminal/timestamps.ts';
 
 const EXIT_VERIFY_FAILED = 1;
@@ -117,7 +117,10 @@ export function addAuditCommands(program: Command): void {
         denied,
       };
       try {
-        for await (const record of readRecords(new NodeDisk(), directory, filter))
+        const disk = new NodeDisk();
+        if ((await listFileNumbers(disk, directory)).length === 0)
+          note(`warning: ${directory} holds no audit records: is it the audit log's directory?`);
+        for await (const record of readRecords(disk, directory, filter))
           if (isJson()) print(escapeJson(record.line));
           else print(oneLine(recordText(record.fields)));
       } catch (error) {

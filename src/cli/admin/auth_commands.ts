@@ -182,7 +182,9 @@ export function addAuthCommands(program: Command): void {
             `the permission is ${JSON.stringify(permission)}, allowed: ${PERMISSIONS.join(', ')}`,
           );
         await store.auth.grant(name, kind, await keysOf(store, name, key, flags));
-        reportSuccess(`granted ${kind} on these keys to role ${name}`);
+        // An unset shell variable gives the empty prefix too.
+        const keys = key === '' && flags.prefix === true ? 'ALL keys' : 'these keys';
+        reportSuccess(`granted ${kind} on ${keys} to role ${name}`);
       }),
     );
   withGrantOptions(

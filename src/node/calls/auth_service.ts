@@ -5,7 +5,7 @@
  * - Passwords are hashed before any proposal and never leave this service.
  * - A change is authorized before its password is hashed.
  * - Reads of users and roles are linearizable.
- * - A token is issued only for the user generation whose password was verified, or to renew such a token.
+ * - A token is issued only while the user has the password that was verified, or to renew such a token.
  * - A node that is set to JWTs accepts no simple token by default, because any backup can sign one.
  */
 
@@ -77,9 +77,13 @@ export class NodeAuthService implements AuthService {
     // Withhold the verdict if the logins before this one have used up the limit.
     options?.checkLockout?.();
     if (!auth.enabled) throw notEnabled();
-    if (!passwordMatches || user === undefined || auth.user(name)?.generation !== user.generation)
+    // A rotation changes the generation meanwhile, but not the hash.
+    const current = auth.user(name);
+    const isUnchanged =
+      current?.generation === user?.generation || current?.passwordHash === user?.passwordHash;
+    if (!passwordMatches || current === undefined || !isUnchanged)
       throw new KvError('AUTH_FAILED', 'authentication failed: wrong user or password');
-    return this.#issueToken(name, user.generation);
+    return this.#issueToken(name, current.generation);
   }
 
   async renew(token: string): Promise<LoginResult> {

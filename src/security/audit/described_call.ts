@@ -16,6 +16,7 @@ import type { ServiceCall } from '../../service/pipeline.ts';
 import { writtenCommand } from '../../service/pipeline.ts';
 import { actionOf } from '../../wire/commands/actions.ts';
 import type { AuthRequest } from '../../wire/messages/messages.ts';
+import { jobKeyOf } from '../../wire/queue/job_keys.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 import { jsonBytes, textField } from './audit_text.ts';
 import { MAX_LINE_BYTES } from './chain.ts';
@@ -86,6 +87,8 @@ const AUDIT_NAMES: Readonly<Record<string, string>> = {
 
 export const auditLevelOf = (operation: string): AuditLevel => AUDIT_LEVELS.get(operation) ?? 'always';
 export const auditNameOf = (operation: string): string => AUDIT_NAMES[operation] ?? operation;
+
+type JobResult = Pick<WorkRequest['changes'][number], 'id' | 'action'>;
 
 interface CallDescription {
   readonly operation: string;
@@ -192,26 +195,50 @@ function describeWrite(command: Command | undefined, answer: unknown): CallDescr
 function describeTxn(txn: TxnBody, answer: unknown): CallDescription {
   const keys = new AffectedKeys();
   const readKeys = new AffectedKeys();
-  addTxnKeys(txn, answer, keys, readKeys);
+  const acks: JobResult[] = [];
+  addTxnKeys(txn, answer, keys, readKeys, acks);
   const succeeded = propertyOf(answer, 'succeeded');
   const readFields = readKeys.fields();
   const branch = typeof succeeded === 'boolean' ? `,"succeeded":${succeeded}` : '';
   return {
     operation: 'txn',
-    fields: `${keys.fields()}${readFields === '' ? '' : `,"looked":{${readFields.slice(1)}}`}${branch}`,
+    fields: `${keys.fields()}${readFields === '' ? '' : `,"looked":{${readFields.slice(1)}}`}${branch}${resultFields(acks, undefined, undefined)}`,
   };
 }
 
-function addTxnKeys(txn: TxnBody, result: unknown, keys: AffectedKeys, readKeys: AffectedKeys): void {
+function addTxnKeys(
+  txn: TxnBody,
+  result: unknown,
+  keys: AffectedKeys,
+  readKeys: AffectedKeys,
+  acks: JobResult[],
+): void {
   const [succeeded, results] = [propertyOf(result, 'succeeded'), propertyOf(result, 'results')];
   const operations =
     succeeded === undefined ? [...txn.success, ...txn.failure] : succeeded ? txn.success : txn.failure;
   for (const [at, operation] of operations.entries()) {
-    if (operation.type === 'txn') addTxnKeys(operation, propertyOf(results, at), keys, readKeys);
+    if (operation.type === 'txn') addTxnKeys(operation, propertyOf(results, at), keys, readKeys, acks);
     else if (operation.type === 'range') readKeys.add(operation.key, operation.end);
     else keys.add(operation.key, operation.type === 'delete' ? operation.end : undefined);
   }
   for (const { key, end } of txn.compares) readKeys.add(key, end);
+  if (succeeded === true) for (const id of acknowledgedBy(txn)) acks.push({ id, action: { type: 'ack' } });
+}
+
+/** A program acknowledges a job by deleting its claim and its payload, if the claim is still its own. */
+function acknowledgedBy({ compares, success }: TxnBody): string[] {
+  const jobIn = (section: string, key: Uint8Array): string[] => {
+    const found = jobKeyOf(key, '');
+    return found?.section === section ? [found.job] : [];
+  };
+  const held = compares.flatMap(({ target, key }) =>
+    target === 'createRevision' ? jobIn('active', key) : [],
+  );
+  if (held.length === 0) return [];
+  const deleted = new Set(success.flatMap((one) => (one.type === 'delete' ? jobIn('value', one.key) : [])));
+  return held
+    .filter((job) => deleted.has(job))
+    .map((job) => Buffer.from(job.slice(job.lastIndexOf('\0') + 1), 'latin1').toString());
 }
 
 const AUTH_OPERATIONS: Partial<Record<AuthRequest['type'], string>> = {
@@ -278,7 +305,7 @@ const workFields = ({ prefix, changes }: WorkRequest, answer: unknown): string =
   resultFields(changes, propertyOf(answer, 'applied'), propertyOf(answer, 'dead'));
 
 /** Lists what a worker has reported for each job, except extensions. A job's error is the user's data. */
-function resultFields(changes: WorkRequest['changes'], applied: unknown, dead: unknown): string {
+function resultFields(changes: readonly JobResult[], applied: unknown, dead: unknown): string {
   const listed: string[] = [];
   let [bytes, more] = [0, 0];
   for (const [at, { id, action }] of changes.entries()) {

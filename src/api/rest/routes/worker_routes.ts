@@ -23,6 +23,7 @@ import {
 import type { JobAction, JobChange } from '../../../wire/queue/job_moves.ts';
 import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
 import {
+  type ClaimedJob,
   MAX_CALL_JOBS,
   MAX_ERROR_LENGTH,
   MAX_STACK_LENGTH,
@@ -34,7 +35,7 @@ import { sendBody } from '../../http/body_writer.ts';
 import { prefixOfQueue } from '../../queue_names.ts';
 import { parseRunTime } from '../../run_time.ts';
 import { component, count, flag } from '../routing/components.ts';
-import { boundedPlainView, isParsable } from '../routing/heap_share.ts';
+import { boundedPlainView, isParsable, withHeapShare } from '../routing/heap_share.ts';
 import { jsonBody, jsonDocument } from '../routing/json_body.ts';
 import { duration, nameInPath, pageLimit, wholeNumber } from '../routing/parameters.ts';
 import { storeOf } from '../routing/queue_store.ts';
@@ -229,7 +230,7 @@ export const WORKER_ROUTES: readonly Route[] = [
       const { limit = 1, wait = 0, plain } = call.query;
       const texts: string[] = [];
       const refusals: JobChange[] = [];
-      for (const { id, fence, record, payload } of (await work(call, [], limit, Math.ceil(wait))).jobs) {
+      const add = ({ id, fence, record, payload }: ClaimedJob): void => {
         const head = JSON.stringify({ id, fence, attempt: record.attempt }).slice(0, -1);
         const { bytes, damage } = plain ? boundedPlainView(payload) : { bytes: payload, damage: undefined };
         const text = tryDecodeUtf8(bytes);
@@ -237,7 +238,12 @@ export const WORKER_ROUTES: readonly Route[] = [
         if (damage === undefined && text !== undefined && isJson(bytes))
           texts.push(`${head},"payload":${text}}`);
         else refusals.push({ id, fence, action: { type: 'fail', failure, isFinal: true } });
-      }
+      };
+      const { jobs } = await work(call, [], limit, Math.ceil(wait));
+      // One step of the queue can answer dozens of claims, each with megabytes to parse.
+      await withHeapShare(call, 'ask for a lower limit', async (_, turns) => {
+        for (const job of jobs) await turns.run(() => add(job));
+      });
       if (refusals.length > 0) await work(call, refusals);
       sendBody(
         call.answer,

@@ -56,7 +56,10 @@ export class AuthGate {
         message: `authentication is enabled, but user ${user} of the client certificate does not exist`,
       };
     if (this.auth.user(user)?.generation !== generation)
-      return { code: 'UNAUTHENTICATED', message: 'the user or the password has changed: authenticate again' };
+      return {
+        code: 'UNAUTHENTICATED',
+        message: 'the user, the password or the token secret has changed: authenticate again',
+      };
     if (expiresAtMs !== 0 && expiresAtMs <= this.#clock.wallMs())
       return { code: 'UNAUTHENTICATED', message: 'the token has expired: authenticate again' };
     if (isKeyWithdrawn?.())
@@ -127,7 +130,8 @@ export class AuthGate {
    * @throws the errors of `checkKeys`
    */
   checkChange(identity: Identity | undefined, change: AuthChange | AuthRequest): void {
-    this.checkCall(identity, 'auth.change');
+    // No action is enough for a rotation, so its denial must not name one.
+    if (change.type !== 'rotate') this.checkCall(identity, 'auth.change');
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
     if (user !== '') throwIfRefused(refuseEscalation(this.auth, user, change));
