@@ -343,4 +343,24 @@ test('opens despite a corrupt snapshot, and leaves a snapshot of a later release
   await store.close();
 });
 
+test('syncs a large snapshot in steps while it is created and while it is received', async () => {
+  const megabytes = 20;
+  const value = new Uint8Array(1024 * 1024);
+  let pages = 0;
+  const next = (): StoredRecord[] =>
+    pages < megabytes ? [plainRecord(`\u0001${100 + pages++}`, 1, value)] : [];
+  const syncsOf = (disk: MemoryDisk): number => disk.counts.get('sync') ?? 0;
+  const [sourceDisk, targetDisk] = [new MemoryDisk(), new MemoryDisk()];
+  const [source, target] = [await open(sourceDisk), await open(targetDisk)];
+  const file = await source.create({ ...viewAt(5), next });
+  for (let offset = 0; offset < file.sizeBytes; await turns(1))
+    offset = target.receive(file, offset, source.readSync(5, offset, value.length)!);
+  await target.finishIncoming();
+  assert.equal(
+    [sourceDisk, targetDisk].map((disk) => syncsOf(disk) >= megabytes / 4),
+    [true, true],
+  );
+  await Promise.all([source.close(), target.close()]);
+});
+
 test.run();

@@ -20,7 +20,7 @@ import { type Disk, DiskError, type DiskFile, makeDurableDirectory } from '../di
 import { SerialLock } from '../serial_lock.ts';
 import type { TreeSnapshot } from '../tree.ts';
 import { openSnapshot, type SnapshotReader, verifyBlocks } from './snapshot_reader.ts';
-import { writeSnapshot } from './snapshot_writer.ts';
+import { endsSyncStep, writeSnapshot } from './snapshot_writer.ts';
 
 const NAME = /^snapshot-(\d{16})-(\d{16})\.kvsnap$/;
 const PAGE_BYTES = 256 * 1024;
@@ -430,7 +430,9 @@ class IncomingSnapshot {
     this.#enqueue(async () => {
       try {
         // Skip writes after a failure, so that the file length never covers a gap.
-        if (this.#failure === undefined) await this.#file?.write([bytes], offset);
+        if (this.#failure !== undefined) return;
+        await this.#file?.write([bytes], offset);
+        if (endsSyncStep(offset + bytes.length, bytes.length)) await this.#file?.sync();
       } finally {
         this.#pendingBytes -= bytes.length;
       }

@@ -26,6 +26,8 @@ import {
   sealBlock,
 } from './snapshot_format.ts';
 
+/** A snapshot file is synced in steps of this size, so that a log sync never waits for all of it. */
+const SYNC_STEP_BYTES = 4 * 1024 * 1024;
 const WRITE_BYTES = 512 * 1024;
 const BUFFER_BYTES = WRITE_BYTES + 4 * BLOCK_TARGET_BYTES;
 
@@ -116,6 +118,11 @@ export async function writeSnapshot(
   return sizeBytes;
 }
 
+/** Whether a write of `sizeBytes` that ended at `endOffset` has completed a step. */
+export function endsSyncStep(endOffset: number, sizeBytes: number): boolean {
+  return endOffset % SYNC_STEP_BYTES < sizeBytes;
+}
+
 async function writeTo(
   file: DiskFile,
   applied: AppliedState,
@@ -134,6 +141,7 @@ async function writeTo(
     if (bytes.length > 0) await file.write([bytes], offset);
     offset += bytes.length;
     if (records.length === 0) break;
+    if (endsSyncStep(offset, bytes.length)) await file.sync();
   }
   const sizeBytes = offset + FOOTER_BYTES;
   const footer = encodeFooter({ recordCount: packer.recordCount, sizeBytes, blocksCrc: packer.blocksCrc });
