@@ -101,6 +101,7 @@ export function makeHousekeeping(
     config: config.storage,
     clock,
     isLowOnSpace: () => reserve.released,
+    spareBytes: () => reserve.spareBytes,
     archivedUpTo: () => hold.retainAfterIndex(),
     hasReplicas: () => hold.hasReplicas,
     followersNeedAfter: () => retention.lowest(raft, snapshots.latest()?.index ?? 0),

@@ -11,7 +11,7 @@
  * - The log is never truncated past the tree's durable index.
  * - Truncation never waits for a checkpoint: on a full disk, the flush needs the space that it frees.
  * - Entries are retained for followers that are replicating or loading a snapshot, up to
- *   `MAX_FOLLOWER_LOG_BYTES`, or two segments when disk space is low. Beyond that, the follower gets a
+ *   `#maxFollowerLogBytes`, or two segments when disk space is low. Beyond that, the follower gets a
  *   snapshot.
  * - No entries are retained for absent followers on a single node or when disk space is low.
  */
@@ -23,7 +23,15 @@ import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { Engine } from '../../storage/engine/engine_port.ts';
 import type { Applier } from '../replication/applier.ts';
 
-const MAX_FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
+/** The log may always grow to this size for a follower, unless disk space is low. */
+const FOLLOWER_LOG_BYTES = 1024 * 1024 * 1024;
+/**
+ * It may also grow to this multiple of the tree. The time to create, send and install a snapshot grows with
+ * the tree, and under full load about as much is logged meanwhile as the snapshot holds.
+ */
+const FOLLOWER_LOG_TREE_FACTOR = 3;
+/** For that, it takes at most the space that it could use divided by this. */
+const FOLLOWER_LOG_SPACE_DIVISOR = 3;
 /** Force a flush when it would make this many memtables' worth of history reclaimable. */
 const RECLAIMED_MEMTABLES = 2;
 /** A node is quiet once it has applied nothing for this long. */
@@ -63,6 +71,8 @@ export interface HousekeepingOptions {
   readonly clock: Clock;
   /** Whether the disk is full and the node is using its disk reserve to free space (disk_reserve.ts). */
   readonly isLowOnSpace?: () => boolean;
+  /** Returns the bytes that can be written before disk space is low. */
+  readonly spareBytes: () => number;
   /** Returns the lowest match index among active followers, or undefined if none depends on this log. */
   readonly followersNeedAfter: () => number | undefined;
   /**
@@ -225,13 +235,22 @@ export class Housekeeping {
     const durable = engine.durable?.index ?? 0;
     let index = Math.min(durable, this.#retainedFrom());
     const needed = followersNeedAfter();
-    const maxLogBytes = lowOnSpace ? 2 * config.segmentSizeBytes : MAX_FOLLOWER_LOG_BYTES;
-    if (needed !== undefined && log.sizeBytes() < maxLogBytes) index = Math.min(index, needed);
+    if (needed !== undefined && needed < index) {
+      const maxLogBytes = lowOnSpace ? 2 * config.segmentSizeBytes : this.#maxFollowerLogBytes;
+      if (log.sizeBytes() < maxLogBytes) index = needed;
+    }
     if (!lowOnSpace) index = Math.min(index, this.#options.archivedUpTo?.() ?? index);
     if (index < log.firstIndex()) return;
     const applied = engine.durable;
     if (applied !== undefined) await this.#options.beforeCut?.(index, applied);
     await log.cut(index);
+  }
+
+  get #maxFollowerLogBytes(): number {
+    const { engine, log, spareBytes } = this.#options;
+    const wantedBytes = FOLLOWER_LOG_TREE_FACTOR * engine.stats().tree.sizeBytes;
+    const affordableBytes = (spareBytes() + log.sizeBytes()) / FOLLOWER_LOG_SPACE_DIVISOR;
+    return Math.max(FOLLOWER_LOG_BYTES, Math.min(wantedBytes, affordableBytes));
   }
 
   /** Returns the newest index with at least `logRetainBytes` applied after it. */
