@@ -76,13 +76,17 @@ export class Health {
     return hasFreeSpace;
   }
 
-  /** Whether queued proposals must wait, because flushes are behind or the log may yet get space for them. */
-  isStalled(queuedBytes: number): boolean {
+  /**
+   * Whether queued proposals must wait, because flushes are behind or the log may yet get space for them.
+   * @param writesNoKeys The proposals add nothing to a memtable, and need not wait for flushes.
+   */
+  isStalled(queuedBytes: number, writesNoKeys = false): boolean {
     const { config, ports } = this.#options;
     const { log, engine } = this.#storage;
     const largestEntry = Math.max(config.raft.maxAppendBytes, config.limits.maxCommandBytes);
     const bytes = Math.min(queuedBytes, largestEntry) + ENTRY_OVERHEAD_BYTES;
-    if ((engine.behind && !engine.noSpace) || (!log.diskFull && !log.hasSpace(bytes))) return true;
+    const awaitsEngine = engine.behind && !engine.noSpace && !(writesNoKeys && engine.hasHeadroom);
+    if (awaitsEngine || (!log.diskFull && !log.hasSpace(bytes))) return true;
     if (this.state !== 'ok' || !(engine.noSpace || (log.diskFull && !log.hasSpace(bytes)))) return false;
     // A merge or a log cut may free space. On a disk that stays full, proposals are rejected instead.
     const nowMs = ports.clock.monotonicMs();

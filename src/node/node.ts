@@ -339,9 +339,10 @@ export class KvorumNode {
   }
 
   #maintain(): void {
-    const { readyLoop, clockCheck, health, snapshots } = this.#replicator;
+    const { readyLoop, clockCheck, health, snapshots, catchUpThrottle, applier } = this.#replicator;
     if (readyLoop.failed) return;
     clockCheck.run();
+    catchUpThrottle.update(applier.appliedBytes);
     this.#diskReserve.run();
     this.#checks.run();
     this.features.run();

@@ -131,7 +131,8 @@ export class NodeLeaseService implements LeaseService {
     const { raft, readyLoop, stateMachine } = this.#replicator;
     const { forwarding } = this.#options;
     if (raft.role !== 'leader') return forwarding.leaseRenew(leases, deadlineMs);
-    await readyLoop.propose(encodeCommand({ type: 'leaseRenew', leases }), deadlineMs);
+    const command = { type: 'leaseRenew', leases } as const;
+    await readyLoop.propose(encodeCommand(command), deadlineMs, undefined, command);
     return leases.map((id) => stateMachine.leases.get(id)?.ttlMs ?? 0);
   }
 }

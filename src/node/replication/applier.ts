@@ -58,7 +58,8 @@ interface ApplierOptions {
   readonly storage: Pick<NodeStorage, 'appliedIndex' | 'appliedTerm' | 'appliedConfiguration'> & {
     readonly lineage: Pick<LineageRecord, 'beginTerm'>;
   };
-  readonly proposals: Pick<Proposals, 'commandsOf' | 'hasWaiters' | 'resolveApplied'>;
+  readonly proposals: Pick<Proposals, 'commandsOf' | 'hasWaiters' | 'resolveApplied'> &
+    Partial<Pick<Proposals, 'renewalIndex'>>;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly listener: ApplyListener;
@@ -87,6 +88,8 @@ export class Applier {
   #term: number;
   #configuration: Configuration;
   #idleWaiters: (() => void)[] = [];
+  /** Ends the current wait for the engine. */
+  #interrupt: (() => void) | undefined;
   /** The duration of each synchronously applied batch of entries. */
   readonly runSeconds = new Histogram(APPLY_BOUNDS);
 
@@ -126,6 +129,13 @@ export class Applier {
       this.#backlogBytes += entry.data.length;
     }
     if (!this.#busy) this.#run();
+    else if (this.#isUrgent) this.#interrupt?.();
+  }
+
+  /** Whether a lease renewal waits for the next entry, which then need not wait for the engine. */
+  get #isUrgent(): boolean {
+    const { proposals, engine } = this.#options;
+    return this.#index < (proposals.renewalIndex ?? 0) && engine.hasHeadroom;
   }
 
   /** True when an entry may be given to `applySync`. */
@@ -235,7 +245,7 @@ export class Applier {
         this.#dropped++;
         continue;
       }
-      if (engine.behind) return this.#waitFor(engine.caughtUp());
+      if (engine.behind && !this.#isUrgent) return this.#waitForEngine();
       const loading = this.#load(entry, proposals.commandsOf(entry));
       if (loading !== undefined) return this.#waitFor(loading.then(() => this.#applyQueued(entry)));
       this.#applyQueued(entry);
@@ -247,6 +257,15 @@ export class Applier {
         }
       }
     }
+  }
+
+  #waitForEngine(): void {
+    this.#waitFor(
+      new Promise((resolve, reject) => {
+        this.#interrupt = resolve;
+        this.#options.engine.caughtUp().then(resolve, reject);
+      }),
+    );
   }
 
   #waitFor(done: Promise<void>): void {

@@ -6,6 +6,8 @@
  * an entry of another term is applied at that index, the command was never committed and definitely had no
  * effect.
  *
+ * Lease renewals overtake writes that are throttled or stalled, because a late renewal loses its lease.
+ *
  * Invariants:
  * - Every waiter is settled exactly once.
  * - Queued and in-flight bytes stay below `maxPendingBytes`.
@@ -28,6 +30,7 @@ import {
 } from '../../wire/commands/entry_codec.ts';
 import type { Health } from '../health.ts';
 import { STOPPING, type StopReason } from '../stop_reason.ts';
+import type { CatchUpThrottle } from './catch_up_throttle.ts';
 
 interface Waiter {
   readonly command: Uint8Array;
@@ -66,6 +69,7 @@ interface ProposalsOptions {
   readonly health: Pick<Health, 'hasSpace' | 'isStalled' | 'spaceError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
+  readonly throttle?: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'>;
 }
 
 export class Proposals {
@@ -82,6 +86,9 @@ export class Proposals {
   #tracedQueued = false;
   /** The number of in-flight batches that contain a traced write. */
   #tracedBatches = 0;
+  #renewalQueued = false;
+  /** The index of the last lease renewal that this node has proposed. */
+  renewalIndex = 0;
   readonly #builder = new EntryBuilder();
   /**
    * Command counters since startup: `committed` counts applied commands, `failed` rejected or timed-out ones.
@@ -141,6 +148,7 @@ export class Proposals {
     if (this.#turnMs === 0) this.#turnMs = this.#options.clock.monotonicMs();
     const queuedMs = this.#turnMs;
     if (call?.request?.span !== undefined) this.#tracedQueued = true;
+    if (decoded?.type === 'leaseRenew') this.#renewalQueued = true;
     const kept = call?.borrowed === true ? undefined : decoded;
     return new Promise((resolve, reject) => {
       this.#queue.push({
@@ -184,19 +192,44 @@ export class Proposals {
     return this.#queue.length > 0;
   }
 
+  /** How much longer the queued commands wait for a follower that is catching up. */
+  get delayMs(): number {
+    const { throttle, clock } = this.#options;
+    const delayMs = throttle?.delayMs ?? 0;
+    if (delayMs === 0 || this.#queue.length === 0) return 0;
+    return Math.max(0, this.#queue[0]!.queuedMs + delayMs - clock.monotonicMs());
+  }
+
   /**
    * Proposes the queued commands as log entries.
    * REQUIRES: this node is the leader. Otherwise all queued commands are rejected as not applied.
    */
   flush(timeMs: number): void {
     this.#turnMs = 0;
-    if (this.#queue.length === 0 || this.#options.health.isStalled(this.#queuedBytes)) return;
+    if (this.#queue.length === 0) return;
+    if (this.#renewalQueued) this.#flushRenewals(timeMs);
+    if (this.#queue.length === 0 || this.delayMs > 0 || this.#options.health.isStalled(this.#queuedBytes))
+      return;
     const queue = this.#queue;
     this.#queue = [];
     this.#queuedBytes = 0;
     let from = 0;
     while (from < queue.length) from = this.#proposeBatch(queue, from, timeMs);
+    this.#renewalQueued = false;
     this.#tracedQueued = false;
+  }
+
+  /** Proposes the queued lease renewals in an entry of their own, if the other commands must wait. */
+  #flushRenewals(timeMs: number): void {
+    const { health } = this.#options;
+    if (this.delayMs === 0 && !health.isStalled(this.#queuedBytes)) return;
+    const renewals = this.#queue.filter(isRenewal);
+    const bytes = renewals.reduce((sum, { command }) => sum + command.length, 0);
+    if (health.isStalled(bytes, true)) return;
+    this.#queue = this.#queue.filter((waiter) => !isRenewal(waiter));
+    this.#queuedBytes -= bytes;
+    for (let from = 0; from < renewals.length; ) from = this.#proposeBatch(renewals, from, timeMs);
+    this.#renewalQueued = false;
   }
 
   /**
@@ -233,6 +266,7 @@ export class Proposals {
       return to;
     }
     this.#rejectOverwritten(result.index);
+    if (this.#renewalQueued && waiters.some(isRenewal)) this.renewalIndex = result.index;
     this.#inFlight.set(result.index, {
       term: result.term,
       waiters,
@@ -306,6 +340,7 @@ export class Proposals {
     const { waiters } = batch;
     this.committed += waiters.length;
     const nowMs = this.#options.clock.monotonicMs();
+    this.#options.throttle?.recordCommit(nowMs - batch.proposedMs);
     for (let i = 0; i < waiters.length; i++) {
       const waiter = waiters[i]!;
       if (!waiter.overdue) this.#reportTimings(waiter, nowMs, nowMs, batch, index);
@@ -425,6 +460,10 @@ export class Proposals {
     this.#inFlightBytes -= batch.bytes;
     if (batch.acknowledged !== undefined) this.#tracedBatches--;
   }
+}
+
+function isRenewal({ decoded }: Waiter): boolean {
+  return decoded?.type === 'leaseRenew';
 }
 
 function proposeError(result: Extract<ProposeResult, { ok: false }>): KvError {

@@ -101,6 +101,7 @@ export class ReadyLoop {
   #scheduled = false;
   #running = false;
   #isStalled = false;
+  #delayTimer: TimerHandle | undefined;
   #turns = 0;
   #reads = 0;
   #appendsInFlight = 0;
@@ -289,9 +290,17 @@ export class ReadyLoop {
     if (this.#knownPeers.size > 0 || this.#unlistedPeers.size > 0) this.#options.transport.flush();
   }
 
-  /** Schedules a turn once the engine has caught up with its flushes or the log has allocated space. */
+  /** Schedules a turn once the throttle's delay is over, the engine has caught up or the log has space. */
   #scheduleWhenWritable(): void {
-    const { engine, log } = this.#options;
+    const { engine, log, proposals, timers } = this.#options;
+    const { delayMs } = proposals;
+    if (delayMs > 0) {
+      this.#delayTimer ??= timers.after(delayMs, () => {
+        this.#delayTimer = undefined;
+        this.schedule();
+      });
+      return;
+    }
     // On a full disk there is nothing to await, and the next tick retries.
     if (this.#isStalled || log.diskFull || engine.noSpace) return;
     this.#isStalled = true;
@@ -474,6 +483,7 @@ export class ReadyLoop {
 
   /** Stops the loop immediately and suppresses further failure reports. */
   halt(): void {
+    this.#delayTimer?.cancel();
     this.outbox.close();
     this.#stopped = true;
     this.#failed = true;
@@ -481,6 +491,7 @@ export class ReadyLoop {
 
   /** Stops the loop. Resolves when in-flight appends have finished. */
   async stop(): Promise<void> {
+    this.#delayTimer?.cancel();
     this.#stopped = true;
     this.outbox.close();
     await this.#lastAppend;

@@ -27,6 +27,7 @@ import type { NodeOptions } from '../node_options.ts';
 import { GuardedTransport } from '../upgrade/guarded_transport.ts';
 import { Waiters } from '../waiters.ts';
 import type { Applier } from './applier.ts';
+import { CatchUpThrottle } from './catch_up_throttle.ts';
 import { ClockCheck } from './clock_check.ts';
 import { PinnedRevisions } from './pinned_revisions.ts';
 import { Proposals, SlowWrites } from './proposals.ts';
@@ -61,6 +62,7 @@ export class Replicator {
   readonly snapshots: Snapshots;
   readonly raft: Raft;
   readonly health: Health;
+  readonly catchUpThrottle: CatchUpThrottle;
   readonly proposals: Proposals;
   readonly reads: ReadBarrier;
   readonly pinnedRevisions: PinnedRevisions;
@@ -138,7 +140,17 @@ export class Replicator {
       termMark: () => ports.random.bytes(MARK_BYTES),
     });
     this.health = new Health(options, storage, this.raft);
+    this.catchUpThrottle = new CatchUpThrottle({
+      raft: this.raft,
+      log,
+      levelBytes: config.raft.maxInflightBytes,
+    });
+    this.health.metrics.push(() => {
+      const { delayMs } = this.catchUpThrottle;
+      return delayMs > 0 ? { catch_up_write_delay_ms: delayMs } : {};
+    });
     this.proposals = new Proposals({
+      throttle: this.catchUpThrottle,
       maxEntryBytes: config.raft.maxAppendBytes,
       maxPendingBytes: config.node.maxPendingBytes,
       limits: config.limits,

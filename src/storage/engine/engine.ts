@@ -143,6 +143,11 @@ export class StorageEngine implements Engine {
     return this.#throttle.limited && this.#throttle.delayMs(this.#clock.monotonicMs()) > 0;
   }
 
+  get hasHeadroom(): boolean {
+    if (this.noSpace || this.spaceGate.held !== undefined) return false;
+    return this.#layers.awaitingFlush.length <= this.#maxFrozenMemtables;
+  }
+
   get noSpace(): boolean {
     return this.#queue.noSpace;
   }

@@ -134,6 +134,8 @@ export interface Engine extends KvEngine {
    * delay.
    */
   readonly behind: boolean;
+  /** Whether urgent entries may be applied despite `behind`. They can fill one more memtable. */
+  readonly hasHeadroom: boolean;
   /** True while flushes are being retried because the disk is full, or for a `memoryShortage`. */
   readonly noSpace: boolean;
   /** The error of the flush, if `noSpace` is due to a lack of memory for tables. */

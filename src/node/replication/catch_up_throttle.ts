@@ -1,0 +1,114 @@
+/**
+ * Slows a leader's writers while a returning follower replays the log. A follower that is no faster than the
+ * leader would otherwise never close the gap.
+ *
+ * A batch of writes waits for a multiple of the time that recent batches took to commit. The multiple rises
+ * while the follower takes less than twice what is written, and falls otherwise. This needs no estimate of
+ * the cluster's capacity, and limits no rate: writes that arrive during the delay join the batch.
+ *
+ * Invariants:
+ * - A write is delayed by at most `MAX_FACTOR` commit times, and by at most `MAX_DELAY_MS`.
+ * - Only a follower that is new to this leader, was silent or needed a snapshot can cause a delay, and only
+ *   while it acknowledges entries. It loses that right once it stays level, or its lag stops shrinking.
+ */
+
+import type { NodeId, RaftCore, RaftStatus } from '../../raft/types.ts';
+
+const MAX_FACTOR = 3;
+const FACTOR_RISE = 1;
+/** Smaller than the rise, because a follower acknowledges in bursts. */
+const FACTOR_FALL = 0.5;
+const MAX_DELAY_MS = 100;
+const SMOOTHING = 0.1;
+/** A follower was away after this many silent rounds. One is too few: quorum checks reset Raft's flags. */
+const AWAY_ROUNDS = 2;
+/** A follower has caught up after this many level rounds. Until then it may have entries left to apply. */
+const LEVEL_ROUNDS = 10;
+/** A follower is given up after this many rounds without a new lowest lag. */
+const PATIENCE_ROUNDS = 30;
+
+interface CatchUpThrottleOptions {
+  readonly raft: Pick<RaftCore, 'status'>;
+  readonly log: { bytesAfter(index: number): number };
+  /** A follower that lacks no more committed bytes than this is level. */
+  readonly levelBytes: number;
+}
+
+/** The progress of a returning follower as of the last round. */
+interface CatchUp {
+  match: number;
+  lagBytes: number;
+  lowestLagBytes: number;
+  levelRounds: number;
+  futileRounds: number;
+}
+
+export class CatchUpThrottle {
+  readonly #options: CatchUpThrottleOptions;
+  readonly #silentRounds = new Map<NodeId, number>();
+  readonly #returning = new Map<NodeId, CatchUp>();
+  #term = 0;
+  #appliedBytes = 0;
+  #commitMs = 0;
+  #factor = 0;
+
+  constructor(options: CatchUpThrottleOptions) {
+    this.#options = options;
+  }
+
+  /** How long the oldest queued write waits before its batch is proposed. */
+  get delayMs(): number {
+    return Math.min(MAX_DELAY_MS, this.#factor * this.#commitMs);
+  }
+
+  /** Records the time from the proposal of a batch to its result. */
+  recordCommit(ms: number): void {
+    this.#commitMs += SMOOTHING * (Math.min(ms, MAX_DELAY_MS) - this.#commitMs);
+  }
+
+  /** Runs one round. Called about once a second, with the bytes applied since startup. */
+  update(appliedBytes: number): void {
+    const { raft, log } = this.#options;
+    const { term, commit, progress } = raft.status();
+    const writtenBytes = appliedBytes - this.#appliedBytes;
+    this.#appliedBytes = appliedBytes;
+    if (term !== this.#term || progress.length === 0) {
+      this.#term = term;
+      this.#factor = 0;
+      this.#silentRounds.clear();
+      this.#returning.clear();
+    }
+    let needsHelp = false;
+    for (const peer of progress) {
+      const lagBytes = Math.max(0, log.bytesAfter(peer.match) - log.bytesAfter(commit));
+      if (this.#track(peer, lagBytes, writtenBytes)) needsHelp = true;
+    }
+    const factor = this.#factor + (needsHelp ? FACTOR_RISE : -FACTOR_FALL);
+    this.#factor = Math.max(0, Math.min(MAX_FACTOR, factor));
+  }
+
+  /** Returns whether the follower is catching up, but too slowly. */
+  #track(peer: RaftStatus['progress'][number], lagBytes: number, writtenBytes: number): boolean {
+    const { id, match } = peer;
+    const isNew = !this.#silentRounds.has(id);
+    const silentRounds = peer.recentlyActive ? 0 : (this.#silentRounds.get(id) ?? 0) + 1;
+    this.#silentRounds.set(id, silentRounds);
+    if (isNew || silentRounds >= AWAY_ROUNDS || peer.state === 'snapshot') {
+      const lowestLagBytes = Number.POSITIVE_INFINITY;
+      this.#returning.set(id, { match, lagBytes, lowestLagBytes, levelRounds: 0, futileRounds: 0 });
+      return false;
+    }
+    const catchUp = this.#returning.get(id);
+    if (catchUp === undefined) return false;
+    const isLevel = lagBytes <= this.#options.levelBytes;
+    const isSlow = match > catchUp.match && catchUp.lagBytes - lagBytes < writtenBytes;
+    if (isLevel) catchUp.levelRounds++;
+    else catchUp.futileRounds = lagBytes < catchUp.lowestLagBytes ? 0 : catchUp.futileRounds + 1;
+    catchUp.lowestLagBytes = Math.min(catchUp.lowestLagBytes, lagBytes);
+    catchUp.match = match;
+    catchUp.lagBytes = lagBytes;
+    if (catchUp.levelRounds >= LEVEL_ROUNDS || catchUp.futileRounds >= PATIENCE_ROUNDS)
+      this.#returning.delete(id);
+    return isSlow && !isLevel;
+  }
+}
