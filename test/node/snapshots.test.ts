@@ -18,7 +18,7 @@ const CONFIGURATION: Configuration = {
  * Creates a fixture that records the chunk acknowledgements passed to Raft. Its repair blocks until the test
  * ends it.
  */
-function createFixture() {
+function createFixture(isBufferFull = false) {
   const ports = new SteppedPorts();
   const answers: [index: number, nextOffset: number][] = [];
   const raft = {
@@ -37,7 +37,7 @@ function createFixture() {
     store: {
       receive: ({ index }: { index: number }, offset: number, data: Uint8Array) => {
         stored.push(index);
-        return offset + data.length;
+        return isBufferFull ? offset : offset + data.length;
       },
     },
     log: { lastIndex: () => 10 },
@@ -67,6 +67,16 @@ test('defers the answer to a snapshot chunk that arrives during a repair', async
   );
   snapshots.receive([chunk], raft, applier, () => undefined);
   assert.equal([stored, answers.at(-1)], [[20], [20, 4]]);
+});
+
+test('pauses before it asks again for a chunk that the disk was too slow for', async () => {
+  const { ports, answers, raft, applier, snapshots } = createFixture(true);
+  const snapshot = { index: 20, term: 2, sizeBytes: 12, configuration: CONFIGURATION };
+  const chunk = { from: 2, snapshot, offset: 4, data: new Uint8Array(4), last: false };
+  snapshots.receive([chunk], raft, applier, () => undefined);
+  assert.equal(answers, []);
+  await ports.advance(100);
+  assert.equal(answers, [[20, 4]]);
 });
 
 test.run();

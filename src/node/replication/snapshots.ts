@@ -32,6 +32,8 @@ import type { Applier } from './applier.ts';
 
 /** The delay before retrying a chunk that was rejected because the disk was full or a repair was running. */
 const RETRY_MS = 1_000;
+/** The delay before retrying a chunk that found the write buffer full. The leader resends it at once. */
+const BUSY_RETRY_MS = 20;
 
 export interface SnapshotsOptions {
   readonly store: SnapshotStore;
@@ -194,15 +196,20 @@ export class Snapshots implements SnapshotSource {
         this.#restartTransferLater(index, raft);
         return;
       }
-      if (next < sizeBytes) raft.snapshotChunkStored(index, next);
+      if (next === chunk.offset && next < sizeBytes) this.#requestLater(index, next, BUSY_RETRY_MS, raft);
+      else if (next < sizeBytes) raft.snapshotChunkStored(index, next);
       else this.#startInstall(chunk.snapshot, raft, applier, restore);
     }
   }
 
   /** Asks the leader, after a delay, to restart the transfer. Until then Raft accepts no other chunk. */
   #restartTransferLater(index: number, raft: RaftCore): void {
+    this.#requestLater(index, 0, RETRY_MS, raft);
+  }
+
+  #requestLater(index: number, offset: number, delayMs: number, raft: RaftCore): void {
     this.#retry?.cancel();
-    this.#retry = this.#options.timers.after(RETRY_MS, () => raft.snapshotChunkStored(index, 0));
+    this.#retry = this.#options.timers.after(delayMs, () => raft.snapshotChunkStored(index, offset));
   }
 
   #startInstall(
