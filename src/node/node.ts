@@ -339,10 +339,10 @@ export class KvorumNode {
   }
 
   #maintain(): void {
-    const { readyLoop, clockCheck, health, snapshots, catchUpThrottle, applier } = this.#replicator;
+    const { readyLoop, clockCheck, health, snapshots } = this.#replicator;
     if (readyLoop.failed) return;
     clockCheck.run();
-    catchUpThrottle.update(applier.appliedBytes);
+    this.#replicator.updateThrottle();
     this.#diskReserve.run();
     this.#checks.run();
     this.features.run();

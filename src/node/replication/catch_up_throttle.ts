@@ -56,6 +56,10 @@ export class CatchUpThrottle {
     this.#options = options;
   }
 
+  get isActive(): boolean {
+    return this.#factor > 0;
+  }
+
   /** How long the oldest queued write waits before its batch is proposed. */
   get delayMs(): number {
     return Math.min(MAX_DELAY_MS, this.#factor * this.#commitMs);

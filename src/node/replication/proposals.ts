@@ -69,7 +69,6 @@ interface ProposalsOptions {
   readonly health: Pick<Health, 'hasSpace' | 'isStalled' | 'spaceError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
-  readonly throttle?: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'>;
 }
 
 export class Proposals {
@@ -89,6 +88,8 @@ export class Proposals {
   #renewalQueued = false;
   /** The index of the last lease renewal that this node has proposed. */
   renewalIndex = 0;
+  /** Set while writes are delayed for a follower that is catching up. */
+  throttle: Pick<CatchUpThrottle, 'delayMs' | 'recordCommit'> | undefined;
   readonly #builder = new EntryBuilder();
   /**
    * Command counters since startup: `committed` counts applied commands, `failed` rejected or timed-out ones.
@@ -194,10 +195,8 @@ export class Proposals {
 
   /** How much longer the queued commands wait for a follower that is catching up. */
   get delayMs(): number {
-    const { throttle, clock } = this.#options;
-    const delayMs = throttle?.delayMs ?? 0;
-    if (delayMs === 0 || this.#queue.length === 0) return 0;
-    return Math.max(0, this.#queue[0]!.queuedMs + delayMs - clock.monotonicMs());
+    if (this.throttle === undefined || this.#queue.length === 0) return 0;
+    return Math.max(0, this.#queue[0]!.queuedMs + this.throttle.delayMs - this.#options.clock.monotonicMs());
   }
 
   /**
@@ -340,7 +339,7 @@ export class Proposals {
     const { waiters } = batch;
     this.committed += waiters.length;
     const nowMs = this.#options.clock.monotonicMs();
-    this.#options.throttle?.recordCommit(nowMs - batch.proposedMs);
+    this.throttle?.recordCommit(nowMs - batch.proposedMs);
     for (let i = 0; i < waiters.length; i++) {
       const waiter = waiters[i]!;
       if (!waiter.overdue) this.#reportTimings(waiter, nowMs, nowMs, batch, index);

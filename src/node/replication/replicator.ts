@@ -150,7 +150,6 @@ export class Replicator {
       return delayMs > 0 ? { catch_up_write_delay_ms: delayMs } : {};
     });
     this.proposals = new Proposals({
-      throttle: this.catchUpThrottle,
       maxEntryBytes: config.raft.maxAppendBytes,
       maxPendingBytes: config.node.maxPendingBytes,
       limits: config.limits,
@@ -207,6 +206,13 @@ export class Replicator {
     const { lastIndex } = this.raft;
     const isApplied = (): boolean => this.applier.appliedIndex >= lastIndex && !this.pendingInstall();
     await this.waiters.until(() => isPointless() || isApplied(), deadlineMs, timedOut);
+  }
+
+  /** Adjusts the delay of writes to the followers' progress. Called about once a second. */
+  updateThrottle(): void {
+    const { catchUpThrottle, proposals, applier } = this;
+    catchUpThrottle.update(applier.appliedBytes);
+    proposals.throttle = catchUpThrottle.isActive ? catchUpThrottle : undefined;
   }
 
   status(): NodeStatus {
