@@ -342,6 +342,7 @@ export class KvorumNode {
     const { readyLoop, clockCheck, health, snapshots } = this.#replicator;
     if (readyLoop.failed) return;
     clockCheck.run();
+    this.#replicator.updateThrottle();
     this.#diskReserve.run();
     this.#checks.run();
     this.features.run();
