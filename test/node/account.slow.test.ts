@@ -18,10 +18,11 @@ import { startSingleNode } from './single_node.ts';
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const ACCOUNT = { maxVisitedKeys: 4_000, maxReadBytes: 4 * MIB };
-const CONFIG = {
+const SEPARATING = {
   limits: { maxValueBytes: 256 * KIB, maxCommandBytes: MIB, maxDeleteRangeKeys: 1_000, ...ACCOUNT },
   storage: { memtableSizeBytes: 16 * MIB },
 };
+const CONFIG = { ...SEPARATING, storage: { ...SEPARATING.storage, minSeparatedBytes: 16 * MIB } };
 const LARGE = new Uint8Array(256 * KIB).map((_, at) => (at * at) >>> 7);
 const MARK = { type: 'put', key: 'mark', value: 'x' } as const;
 
@@ -35,6 +36,7 @@ interface Subject {
   /** In a cluster, the store of a follower. */
   readonly store: Store;
   readonly leader: KvorumNode;
+  readonly separates: boolean;
   /** Moves the leader's data into its tables, if the test is about tables. */
   settle(): Promise<void>;
 }
@@ -45,25 +47,32 @@ function flush({ parts }: KvorumNode): Promise<void> {
 }
 
 /** The election timeout is long, so that costly work causes no election. Node 1 campaigns at once. */
-async function startCluster(): Promise<ClusterLab> {
-  const lab = ClusterLab.create(3, { ...CONFIG, raft: { electionTicks: 100 } }, 1);
+async function startCluster(config: typeof SEPARATING = CONFIG): Promise<ClusterLab> {
+  const lab = ClusterLab.create(3, { ...config, raft: { electionTicks: 100 } }, 1);
   const nodes = await Promise.all([1, 2, 3].map((id) => lab.startNode(id)));
   await until(() => nodes.every(({ node }) => node.parts.checks.start.passed), 'the start checks');
   lab.node(1).node.parts.replication.raft.campaign();
   return lab;
 }
 
-/** Runs a test on a single node and in a cluster, with the data in memtables and in tables. */
+/** Runs a test on a single node and in a cluster, with the data in memtables and in both kinds of tables. */
 function everywhere(title: string, work: (subject: Subject) => Promise<void>): void {
-  for (const place of ['memtables', 'tables']) {
+  for (const place of ['memtables', 'tables', 'value tables']) {
+    const separates = place === 'value tables';
+    const config = separates ? SEPARATING : CONFIG;
     const run = (store: Store, leader: KvorumNode) =>
-      work({ store, leader, settle: async () => (place === 'tables' ? flush(leader) : undefined) });
+      work({
+        store,
+        leader,
+        separates,
+        settle: async () => (place === 'memtables' ? undefined : flush(leader)),
+      });
     test(`${title} (single node, ${place})`, async () => {
-      const { store, node } = await startSingleNode(new MemoryDisk(), CONFIG, 'io');
+      const { store, node } = await startSingleNode(new MemoryDisk(), config, 'io');
       await run(store, node).finally(() => store.close());
     });
     test(`${title} (cluster, ${place})`, async () => {
-      const lab = await startCluster();
+      const lab = await startCluster(config);
       const leader = await lab.leader();
       await run(lab.follower(leader).store, leader.node).finally(() => lab.stop());
     });
@@ -79,44 +88,53 @@ async function bury(store: Store, prefix: string, thousands: number): Promise<nu
   return revision;
 }
 
-everywhere('refuses costly transactions without logging them', async ({ store, leader, settle }) => {
-  const { revision: empty } = await store.put('a', '');
-  await store.batch(puts('k/', 900));
-  const buried = await bury(store, 'd/', 1);
-  const { revision: first } = await store.put('history', '');
-  for (let n = 0; n < 8; n++) await store.put('history', LARGE);
-  await store.put('large', LARGE);
-  await settle();
-  const costly: Record<string, TxnOperation[]> = {
-    'keys that did not exist yet': times(500, () => ({ type: 'range', prefix: 'k/', revision: empty })),
-    'deleted keys': times(9, (n) => ({ type: 'range', prefix: 'd/', limit: 1 + n, revision: buried })),
-    'newer versions': times(9, () => ({ type: 'range', prefix: 'history', revision: first })),
-    'values that are not returned': times(50, () => ({ type: 'range', prefix: 'large', keysOnly: true })),
-    'old revisions of one key': times(50, (n) => ({
-      type: 'get',
-      key: 'history',
-      revision: first + 1 + (n % 8),
-    })),
-    'overlapping deletes': times(500, () => ({ type: 'deleteRange', prefix: 'k/' })),
-    'its own puts': [
-      ...puts('own/', 200),
-      ...times(200, () => ({ type: 'range' as const, prefix: 'own/', limit: 1, revision: empty })),
-    ],
-  };
-  const { raft } = leader.parts.replication;
-  const { lastIndex } = raft;
-  for (const [kind, operations] of Object.entries(costly)) {
-    for (const body of [
-      { then: [...operations, MARK] },
-      { then: [MARK], else: [{ type: 'txn' as const, then: operations }] },
-    ]) {
-      assert.is(await codeOf(store.txn(body)), 'REQUEST_TOO_LARGE', kind);
-      assert.is(raft.lastIndex, lastIndex, kind);
+everywhere(
+  'refuses costly transactions without logging them',
+  async ({ store, leader, separates, settle }) => {
+    const { revision: empty } = await store.put('a', '');
+    await store.batch(puts('k/', 900));
+    const buried = await bury(store, 'd/', 1);
+    const { revision: first } = await store.put('history', '');
+    for (let n = 0; n < 8; n++) await store.put('history', LARGE);
+    await store.put('large', LARGE);
+    await settle();
+    const costly: Record<string, TxnOperation[]> = {
+      'keys that did not exist yet': times(500, () => ({ type: 'range', prefix: 'k/', revision: empty })),
+      'deleted keys': times(9, (n) => ({ type: 'range', prefix: 'd/', limit: 1 + n, revision: buried })),
+      'newer versions': times(9, () => ({ type: 'range', prefix: 'history', revision: first })),
+      'values that are not returned': times(50, () => ({ type: 'range', prefix: 'large', keysOnly: true })),
+      'old revisions of one key': times(50, (n) => ({
+        type: 'get',
+        key: 'history',
+        revision: first + 1 + (n % 8),
+      })),
+      'overlapping deletes': times(500, () => ({ type: 'deleteRange', prefix: 'k/' })),
+      'its own puts': [
+        ...puts('own/', 200),
+        ...times(200, () => ({ type: 'range' as const, prefix: 'own/', limit: 1, revision: empty })),
+      ],
+    };
+    // Passing a separated value costs nothing, but reading it does.
+    if (separates) {
+      delete costly['newer versions'];
+      delete costly['values that are not returned'];
+      costly['values of ranges'] = times(50, () => ({ type: 'range', prefix: 'large', limit: 1 }));
     }
-  }
-  const error = await rejects(store.txn({ then: costly['deleted keys']! }), 'REQUEST_TOO_LARGE');
-  assert.match(error.message, 'limits.maxVisitedKeys');
-});
+    const { raft } = leader.parts.replication;
+    const { lastIndex } = raft;
+    for (const [kind, operations] of Object.entries(costly)) {
+      for (const body of [
+        { then: [...operations, MARK] },
+        { then: [MARK], else: [{ type: 'txn' as const, then: operations }] },
+      ]) {
+        assert.is(await codeOf(store.txn(body)), 'REQUEST_TOO_LARGE', kind);
+        assert.is(raft.lastIndex, lastIndex, kind);
+      }
+    }
+    const error = await rejects(store.txn({ then: costly['deleted keys']! }), 'REQUEST_TOO_LARGE');
+    assert.match(error.message, 'limits.maxVisitedKeys');
+  },
+);
 
 everywhere('charges a transaction for the writes that are still in flight', async ({ store }) => {
   const { revision } = await store.put('a', '');

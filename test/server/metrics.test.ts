@@ -132,7 +132,10 @@ test('a flush advances the storage metrics, including their deprecated names', a
   assert.is(now.value('kvorum_storage_flushed_bytes'), now.value('kvorum_storage_flushed_bytes_total'));
   assert.is(now.sum('kvorum_storage_level_tables'), 1);
   assert.is(now.value('kvorum_storage_level0_tables'), now.value('kvorum_storage_level_tables{level="0"}'));
-  assert.is(now.sum('kvorum_storage_level_bytes'), now.value('kvorum_storage_tree_bytes'));
+  assert.is(
+    now.sum('kvorum_storage_level_bytes') + now.sum('kvorum_storage_value_bytes'),
+    now.value('kvorum_storage_tree_bytes'),
+  );
 });
 
 test('exports process metrics for CPU time, memory and file descriptors', async () => {

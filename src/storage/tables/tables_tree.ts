@@ -665,15 +665,17 @@ function treeMetrics(stats: TablesTreeStats): Record<string, number> {
     pending_compaction_bytes: stats.pendingCompactionBytes,
     pressure: stats.pressure,
     damaged_tables: stats.damagedTables,
-    value_tables: stats.values.tables,
-    value_bytes: stats.values.sizeBytes,
-    value_garbage_bytes: stats.values.garbageBytes,
     open_tables: cache.openTables,
     table_meta_bytes: cache.metaBytes,
     block_cache_bytes: cache.cacheBytes,
     block_cache_hits: cache.cacheHits,
     block_cache_misses: cache.cacheMisses,
   };
+  if (stats.values.tables > 0) {
+    metrics['value_tables'] = stats.values.tables;
+    metrics['value_bytes'] = stats.values.sizeBytes;
+    metrics['value_garbage_bytes'] = stats.values.garbageBytes;
+  }
   for (const { level, tables, sizeBytes } of stats.levels) {
     if (tables === 0) continue;
     metrics[`level${level}_tables`] = tables;
