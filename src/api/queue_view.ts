@@ -15,20 +15,15 @@ import { invalidArgument, shortened } from '../foundation/errors.ts';
 import { copyWithValue, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
 import type { TurnShare } from '../foundation/turn_share.ts';
 import { userKey } from '../kv/model/keyspace.ts';
-import { countJsonParts, spanOfField } from '../wire/bytes/json_outline.ts';
+import { spanOfField } from '../wire/bytes/json_outline.ts';
+import { fitsSection, MAX_STATE_BYTES } from '../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES } from '../wire/queue/schedule_rule.ts';
 import { MAX_PAYLOAD_LENGTH } from './queue_names.ts';
 
 /** Enough of each end of a payload for the shortened text, at up to 3 bytes a character. */
 const PREVIEW_END_BYTES = 2 * MAX_PAYLOAD_LENGTH;
-/** The largest state is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */
-const MAX_STATE_BYTES = 40 * 1024;
-/** For the records without an error's text, which are read by the thousand. */
-const MAX_BRIEF_BYTES = 4 * 1024;
-const BRIEF_SECTIONS: readonly unknown[] = ['active', 'delayed', 'ready', 'schedule'];
 /** A damaged record of these spoils one job or schedule, and not its queue. */
-const ITEM_SECTIONS: readonly unknown[] = [...BRIEF_SECTIONS, 'dead', 'notes', 'ran'];
-const MAX_STATE_PARTS = 100;
+const ITEM_SECTIONS: readonly unknown[] = ['active', 'dead', 'delayed', 'notes', 'ran', 'ready', 'schedule'];
 const NULL = Buffer.from('null');
 const TYPES_START = ',"meta":{"values":';
 const TYPES_END = ',"v":1}}';
@@ -81,19 +76,14 @@ function shown(record: StoredRecord): StoredRecord {
 
 const sectionOf = ({ key }: StoredRecord): unknown => decodeTuple(userKey(key))?.[2];
 const orNull = (record: StoredRecord, section: unknown): StoredRecord =>
-  fits(record.value, section) ? record : copyWithValue(record, NULL);
-
-const fits = (state: Uint8Array, section: unknown): boolean =>
-  state.length <= (BRIEF_SECTIONS.includes(section) ? MAX_BRIEF_BYTES : MAX_STATE_BYTES) &&
-  // A list of lapsed claims grows with the attempts.
-  (section === 'lapsed' || countJsonParts(state) <= MAX_STATE_PARTS);
+  fitsSection(record.value, section) ? record : copyWithValue(record, NULL);
 
 function shownSchedule(value: Uint8Array): Uint8Array {
   // The leader adds its times to a schedule.
   const span = value.length <= MAX_SCHEDULE_BYTES + MAX_STATE_BYTES && spanOfField(value, 'payload');
   if (!span) return NULL;
   const [head, tail] = [value.subarray(0, span[0]), value.subarray(span[1])];
-  if (!fits(Buffer.concat([head, tail]), 'schedule')) return NULL;
+  if (!fitsSection(Buffer.concat([head, tail]), 'schedule')) return NULL;
   return Buffer.concat([head, previewJson(value.subarray(...span)), tail]);
 }
 

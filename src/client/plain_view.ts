@@ -52,20 +52,31 @@ export interface PlainView {
 const textOf = (value: unknown): string => JSON.stringify(split(value).json);
 
 export function plainView(stored: Uint8Array): PlainView {
-  const wrapper = wrapperIn(stored);
-  if (wrapper === undefined) return { bytes: stored };
+  const { value, damage } = unwrapped(stored);
+  if (value === undefined) return damage === undefined ? { bytes: stored } : { bytes: stored, damage };
   try {
-    const value = revived(wrapper);
     return { bytes: bytesOf(textOf(value)), value };
-  } catch (damage) {
-    if (damage instanceof KvError) return { bytes: stored, damage };
-    // Only a wrapper that was written by hand can be deeper than the stack.
-    if (damage instanceof RangeError) return { bytes: stored, damage: tooDeep() };
-    throw damage;
+  } catch (error) {
+    return { bytes: stored, damage: damageOf(error) };
   }
 }
 
-const tooDeep = (): KvError => invalidArgument('the value is nested too deeply');
+/** As `plainView`, without the text, which takes most of the time. */
+function unwrapped(stored: Uint8Array): Omit<PlainView, 'bytes'> {
+  try {
+    return { value: revived(wrapperIn(stored)) };
+  } catch (error) {
+    return { damage: damageOf(error) };
+  }
+}
+
+/** @throws the error, unless the value has caused it */
+function damageOf(error: unknown): KvError {
+  if (error instanceof KvError) return error;
+  // Only a wrapper that was written by hand can be deeper than the stack.
+  if (error instanceof RangeError) return invalidArgument('the value is nested too deeply');
+  throw error;
+}
 
 /** @throws KvError INVALID_ARGUMENT if a wrapper contradicts its content */
 export function plainBytes(stored: Uint8Array): Uint8Array {
@@ -109,10 +120,11 @@ export interface Edit {
  * @throws KvError INVALID_ARGUMENT if that wrapper contradicts its content, or the result cannot be stored
  */
 export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edit {
-  const old = stored && plainView(stored).value;
+  const old = stored && unwrapped(stored).value;
   const json = old === undefined ? undefined : parsed(written);
   if (old === undefined || (isWrapped(json) && !isWrapped(old))) {
-    plainBytes(written);
+    const { damage } = unwrapped(written);
+    if (damage !== undefined) throw damage;
     return { bytes: written, losses: [] };
   }
   if (json === undefined)
@@ -122,7 +134,7 @@ export function edited(stored: Uint8Array | undefined, written: Uint8Array): Edi
   try {
     result = wrapped(typedLike(json, [old], [], losses));
   } catch (error) {
-    throw error instanceof RangeError ? tooDeep() : error;
+    throw damageOf(error);
   }
   if (!isWrapped(result)) return { bytes: written, losses };
   for (const [token] of utf8.decode(written).matchAll(TEXT_OR_NUMBER))

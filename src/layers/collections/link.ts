@@ -182,7 +182,7 @@ export class Link {
   /**
    * Commits batches until one returns false. A batch that is too large or too contested is halved.
    * @param step Gets the number of keys to take. Its `done` runs once the batch is committed.
-   * @param most The number of keys, if it is known. A single one is then not tried again in a smaller batch.
+   * @param most Limits the first batch, so that a refused batch of one key is not halved and sent again.
    * @param joined The application's transaction, which then takes all batches.
    */
   async inBatches(

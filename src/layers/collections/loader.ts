@@ -188,7 +188,9 @@ export class Loader {
         if (item.value === undefined) return 'written';
         try {
           const before = item.written === 'edit' ? facts.read(nameOf(item.key))?.value : undefined;
-          const { bytes } = item.written ? edited(before, item.value) : { bytes: item.value };
+          const isChecked =
+            !item.written || (before === undefined && changes[at]!.stored?.value !== undefined);
+          const { bytes } = isChecked ? { bytes: item.value } : edited(before, item.value);
           if (bytes !== changes[at]!.stored?.bytes)
             changes[at] = { ...changes[at]!, stored: storedOf(bytes) };
         } catch (error) {

@@ -20,6 +20,7 @@ import {
 } from '../../wire/queue/job_keys.ts';
 import { type HeldClaim, hasOwnId, JobMoves } from '../../wire/queue/job_moves.ts';
 import { lapsedClaimsOf, nextJobOf, notesOf, type QueueRules } from '../../wire/queue/job_notes.ts';
+import { fitsSection } from '../../wire/queue/record_sizes.ts';
 import { MAX_SCHEDULE_BYTES, runOfId } from '../../wire/queue/schedule_rule.ts';
 import type { CommandSubmitter } from '../calls/command_submitter.ts';
 import type { Replicator } from '../replication/replicator.ts';
@@ -30,11 +31,8 @@ const PAGE_RECORDS = 256;
 const PAGE_BYTES = 256 * 1024;
 export const MAX_BATCH_MOVES = 512;
 const MAX_BATCH_BYTES = 256 * 1024;
-/** The largest is a schedule, with the times that the leader adds. */
-const MAX_RECORD_BYTES = MAX_SCHEDULE_BYTES + 1_024;
-/** These hold neither a payload nor an error's text, and are read by the thousand. */
-const BRIEF_SECTIONS = ['active', 'delayed', 'due', 'place', 'ready', 'rules', 'slot'];
-const MAX_BRIEF_BYTES = 4 * 1024;
+/** With the times that the leader adds. */
+const MAX_STORED_SCHEDULE_BYTES = MAX_SCHEDULE_BYTES + 1_024;
 const MAX_TIMED_BATCH_MS = 10;
 
 export interface Entry {
@@ -151,7 +149,7 @@ export class QueueStore {
     const again = await this.get(['again', id]);
     const bytes = again && (await this.bytes(again.parts));
     const name = runOfId(id)?.name;
-    const schedule = name === undefined ? undefined : await this.get(['schedule', name]);
+    const schedule = name === undefined ? undefined : await this.bytes(['schedule', name]);
     const guards = [this.moves.unchanged(['again', id], again?.modRevision ?? 0)];
     return { ...claim, next: bytes && nextJobOf(bytes), isRun: schedule !== undefined, guards };
   }
@@ -237,8 +235,9 @@ export class QueueStore {
 
 /** Returns undefined for what is no JSON, or larger than any record of its section. */
 export function recordIn([section]: Parts, value: Uint8Array): unknown {
-  const maxBytes = BRIEF_SECTIONS.includes(section!) ? MAX_BRIEF_BYTES : MAX_RECORD_BYTES;
-  return value.length > maxBytes ? undefined : parseRecord(value);
+  const fits =
+    section === 'schedule' ? value.length <= MAX_STORED_SCHEDULE_BYTES : fitsSection(value, section);
+  return fits ? parseRecord(value) : undefined;
 }
 
 function entryOf(parts: Parts, { value, modRevision, createRevision }: StoredRecord): Entry {

@@ -5,6 +5,7 @@
 import * as z from 'zod';
 import { internalsOf } from '../../../client/internals.ts';
 import { edited } from '../../../client/plain_view.ts';
+import { MARK } from '../../../client/stored_value.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
@@ -154,11 +155,15 @@ function plainRecord(record: StoredRecord): StoredRecord {
 async function withKeptTypes(
   { api, request, options }: Pick<RoutedRequest, 'api' | 'request' | 'options'>,
   key: Uint8Array,
+  keepsIndexes: boolean | undefined,
 ): Promise<Uint8Array> {
   const { record } = await api.service.get(
     { key, ...readOptionsOf({ level: undefined, revision: undefined, at: undefined }) },
     options,
   );
+  // Without types to keep, only the check of the body is left, which a collection makes itself.
+  const hasTypes = record !== undefined && bufferOf(record.value).includes(MARK);
+  if (!hasTypes && keepsIndexes && collectionKeyOf(key)?.section === 'record') return request.body;
   const { bytes, losses } = await withHeapShare({ api, options }, WITHOUT_RULES, async (hold) => {
     hold('values', parsedBytesOf(request.body) + (record === undefined ? 0 : parsedBytesOf(record.value)));
     return edited(record?.value, request.body);
@@ -344,7 +349,10 @@ function writeRoutes({ name, path, inPath, inQuery }: KeyLocation): Route[] {
             'appendRevision creates a new key and cannot be combined with a condition',
           );
         const life = { ttlMs, keepsTtl: keepTtl, lease };
-        const value = query.keepTypes && !appendRevision ? await withKeptTypes(call, key) : request.body;
+        const value =
+          query.keepTypes && !appendRevision
+            ? await withKeptTypes(call, key, query.keepIndexes)
+            : request.body;
         const record = query.keepIndexes && !appendRevision && (await writeRecord(call, key, value, life));
         if (record) return record;
         const operation = {

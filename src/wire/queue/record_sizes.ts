@@ -1,0 +1,23 @@
+/** Tells, without parsing it, whether a stored value can be a record that a queue has written. */
+import { countJsonParts } from '../bytes/json_outline.ts';
+
+/** The largest is a dead job's, whose texts have 6,000 characters of up to 6 bytes. */
+export const MAX_STATE_BYTES = 40 * 1024;
+/** These hold no error's text, and are read by the thousand. */
+const BRIEF_SECTIONS: readonly unknown[] = [
+  'active',
+  'delayed',
+  'due',
+  'place',
+  'ready',
+  'rules',
+  'schedule',
+  'slot',
+];
+const MAX_BRIEF_BYTES = 4 * 1024;
+const MAX_PARTS = 100;
+
+/** REQUIRES: the record has no payload. */
+export const fitsSection = (record: Uint8Array, section: unknown): boolean =>
+  record.length <= (BRIEF_SECTIONS.includes(section) ? MAX_BRIEF_BYTES : MAX_STATE_BYTES) &&
+  countJsonParts(record) <= MAX_PARTS;
