@@ -9,6 +9,9 @@
  */
 import type { MaybePromise } from '../../foundation/record.ts';
 
+/** Large files are synced in steps of this size, so that a sync of the log never waits for a whole one. */
+export const SYNC_STEP_BYTES = 4 * 1024 * 1024;
+
 export type DiskErrorCode = 'NOT_FOUND' | 'EXISTS' | 'NO_SPACE' | 'IO' | 'LOCKED' | 'PERMISSION';
 
 export class DiskError extends Error {

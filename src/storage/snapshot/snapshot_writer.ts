@@ -13,7 +13,7 @@ import {
   type MaybePromise,
   type StoredRecord,
 } from '../../foundation/record.ts';
-import type { Disk, DiskFile } from '../disk/disk.ts';
+import { type Disk, type DiskFile, SYNC_STEP_BYTES } from '../disk/disk.ts';
 import {
   BLOCK_HEADER_BYTES,
   BLOCK_TARGET_BYTES,
@@ -26,8 +26,6 @@ import {
   sealBlock,
 } from './snapshot_format.ts';
 
-/** A snapshot file is synced in steps of this size, so that a log sync never waits for all of it. */
-const SYNC_STEP_BYTES = 4 * 1024 * 1024;
 const WRITE_BYTES = 512 * 1024;
 const BUFFER_BYTES = WRITE_BYTES + 4 * BLOCK_TARGET_BYTES;
 

@@ -327,24 +327,17 @@ export class TablesTree implements Tree {
 
   stats(): TreeStats {
     const { levels } = this.#store;
-    const files = levels.files();
-    const recordCount = levels.all().reduce((sum, { info }) => sum + info.recordCount, 0);
-    const sizeBytes = totalFileBytes(files);
-    const largestFileBytes = files.reduce((most, info) => Math.max(most, info.fileBytes), 0);
-    const liveBytes = liveBytesOf(levels);
-    const { compactionTempBytes, running: isCompacting } = this.#compactor;
-    const metrics = treeMetrics(this.tableStats());
-    const { commitSeconds } = this.#store;
+    const stats = this.tableStats();
     return {
-      recordCount,
-      sizeBytes,
-      liveBytes,
-      garbageBytes: valueGarbageBytes(levels),
-      largestFileBytes,
-      compactionTempBytes,
-      isCompacting,
-      commitSeconds,
-      metrics,
+      recordCount: stats.levels.reduce((sum, level) => sum + level.recordCount, 0),
+      sizeBytes: stats.sizeBytes,
+      liveBytes: stats.liveBytes,
+      garbageBytes: stats.values.garbageBytes,
+      largestFileBytes: levels.files().reduce((most, info) => Math.max(most, info.fileBytes), 0),
+      compactionTempBytes: this.#compactor.compactionTempBytes,
+      isCompacting: this.#compactor.running,
+      commitSeconds: this.#store.commitSeconds,
+      metrics: treeMetrics(stats),
     };
   }
 
@@ -568,6 +561,8 @@ interface LevelStats {
 }
 
 interface TablesTreeStats {
+  readonly sizeBytes: number;
+  readonly liveBytes: number;
   readonly levels: readonly LevelStats[];
   readonly values: { readonly tables: number; readonly sizeBytes: number; readonly garbageBytes: number };
   /** Flushes in level 0 that were not compacted yet. */
@@ -622,8 +617,10 @@ function treeStats(
   const { levels } = store;
   const bytesWritten = bytesFlushed + compactor.bytesWritten;
   const sizeBytes = totalFileBytes(levels.files());
-  const live = liveBytesOf(levels);
+  const liveBytes = liveBytesOf(levels);
   return {
+    sizeBytes,
+    liveBytes,
     levels: levels.levels.map((tables, level) => ({
       level,
       tables: tables.length,
@@ -640,7 +637,7 @@ function treeStats(
     bytesCompacted: compactor.bytesWritten,
     bytesWritten,
     writeAmplification: bytesFlushed === 0 ? 1 : bytesWritten / bytesFlushed,
-    spaceAmplification: live === 0 ? 1 : sizeBytes / live,
+    spaceAmplification: liveBytes === 0 ? 1 : sizeBytes / liveBytes,
     compactionsRunning: compactor.running ? 1 : 0,
     compactions: compactor.compactions,
     tablesMoved: compactor.tablesMoved,

@@ -86,7 +86,7 @@ async function followHandles(
   levels: Levels,
   { pace }: VerifyOptions,
 ): Promise<TreeFinding[]> {
-  // With a clock that stands still, reads are never taken for slow.
+  // The clock only chooses between ways to read, and all reads here are synchronous.
   const set = TableSet.create({ disk, directory, ports: { clock: { monotonicMs: () => 0 } }, cacheBytes: 0 });
   let snapshot: TablesSnapshot | undefined;
   try {
@@ -95,7 +95,7 @@ async function followHandles(
       pinned: new RunPins(set).pinRuns(),
       applied: { index: 0, term: 0, state: new Uint8Array(0) },
       compactRevision: 0,
-      readValues: (records) => set.readValues(records, { isSync: false, caches: false }),
+      readValues: (records) => set.readValues(records, { isSync: true, caches: false }),
     });
     while ((await snapshot.next(PAGE_BYTES)).length > 0) await pace?.step(PAGE_BYTES);
     return [];

@@ -12,7 +12,6 @@
 import { copyBytes, u32At } from '../../../foundation/byte_views.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
-import { crc32 } from '../../crc32.ts';
 import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';
@@ -47,7 +46,7 @@ export class BlockSource {
   /** (address, bytes) pairs allocated for blocks too large for the scratch area. */
   #tempAllocations: number[] = [];
   /** In-flight block reads, keyed by index entry address. */
-  readonly #pendingReads = new Map<number, Promise<Uint8Array>>();
+  readonly #pendingReads = new Map<number, Promise<() => BlockSpan>>();
 
   constructor(memory: TableMemory, scratch: number, cache: BlockCache, budget: ReadBudget) {
     this.#memory = memory;
@@ -65,38 +64,13 @@ export class BlockSource {
     return this.payloadIn(this.readSpanSync(table, entry, entry), table, entry, true);
   }
 
-  /**
-   * Reads an index entry's block through the thread pool and returns its verified on-disk bytes. Concurrent
-   * callers share one read.
-   * REQUIRES: the caller keeps the table open.
-   * @throws KvError CORRUPT
-   */
-  readAsync(table: OpenTable, entry: number): Promise<Uint8Array> {
-    const pending = this.#pendingReads.get(entry);
-    if (pending !== undefined) return pending;
-    this.asyncReads++;
-    const read = this.#read(table, entry).finally(() => this.#pendingReads.delete(entry));
+  /** As `readSpanAsync`, for one block. Concurrent callers share one read. */
+  readAsync(table: OpenTable, entry: number): Promise<() => BlockSpan> {
+    const read =
+      this.#pendingReads.get(entry) ??
+      this.readSpanAsync(table, entry, entry).finally(() => this.#pendingReads.delete(entry));
     this.#pendingReads.set(entry, read);
     return read;
-  }
-
-  async #read(table: OpenTable, entry: number): Promise<Uint8Array> {
-    const stored = Buffer.allocUnsafeSlow(this.#field(entry, INDEX_ENTRY.length));
-    const bytesRead = await table.file.read(stored, this.#field(entry, INDEX_ENTRY.offset));
-    if (bytesRead !== stored.length) throw this.#damage(table, entry, 'truncated block');
-    this.#check(table, entry, u32At(stored, stored.length - 4), crc32(stored.subarray(0, -4)));
-    return stored;
-  }
-
-  /** Copies a block returned by `readAsync` into table memory and returns its payload address. */
-  place(table: OpenTable, entry: number, stored: Uint8Array): number {
-    this.release();
-    // Another caller that shared the read may have cached the block already.
-    const frame = this.#cache.frameOf(entry);
-    if (frame !== 0) return frame;
-    const place = this.#bufferFor(SCRATCH_STORED, stored.length);
-    this.#memory.u8.set(stored, place);
-    return this.#unpack(table, entry, place, stored.length, true);
   }
 
   /** Returns the file offset at which an entry's block starts, and that at which it ends. */
@@ -152,12 +126,11 @@ export class BlockSource {
     const place = span.place + start;
     const length = this.#field(entry, INDEX_ENTRY.length);
     if (start + length > span.bytesRead) throw this.#damage(table, entry, 'truncated block');
-    this.#check(
-      table,
-      entry,
-      u32At(this.#memory.u8, place + length - 4),
-      this.#checksum.of(place, length - 4),
-    );
+    const recorded = u32At(this.#memory.u8, place + length - 4);
+    if (this.#checksum.of(place, length - 4) !== recorded)
+      throw this.#damage(table, entry, 'block checksum mismatch');
+    if (recorded !== this.#field(entry, INDEX_ENTRY.blockCrc))
+      throw this.#damage(table, entry, 'the block checksum does not match the index');
     return this.#unpack(table, entry, place, length, caches);
   }
 
@@ -181,12 +154,6 @@ export class BlockSource {
     const address = this.#memory.mustAllocate(bytes);
     this.#tempAllocations.push(address, bytes);
     return address;
-  }
-
-  #check(table: OpenTable, entry: number, recorded: number, crc: number): void {
-    if (crc !== recorded) throw this.#damage(table, entry, 'block checksum mismatch');
-    if (recorded !== this.#field(entry, INDEX_ENTRY.blockCrc))
-      throw this.#damage(table, entry, 'the block checksum does not match the index');
   }
 
   /** Decompresses a stored block if needed, caches it if admitted, and returns its payload address. */

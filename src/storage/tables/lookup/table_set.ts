@@ -19,7 +19,7 @@ import {
 } from '../../../foundation/record.ts';
 import type { Disk } from '../../disk/disk.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
-import { isValueTable, type TableInfo } from '../format/format.ts';
+import type { TableInfo } from '../format/format.ts';
 import { INDEX_ENTRY, type IndexView } from '../format/index_section.ts';
 import { runsOf } from '../format/levels.ts';
 import type { ReadableFile } from '../format/table_file.ts';
@@ -83,7 +83,6 @@ export class TableSet {
   readonly #source: BlockSource;
   readonly #ranges: CachedRanges;
   readonly #values: ValueReader;
-  readonly #valueTables = new Map<number, OpenTable>();
   readonly #tables = new Map<number, OpenTable>();
   readonly #byAddress = new Map<number, OpenTable>();
   readonly #opening = new Set<number>();
@@ -108,7 +107,7 @@ export class TableSet {
       damage: (problem) => this.#damageOfBlock(problem),
     });
     this.#values = new ValueReader(
-      this.#valueTables,
+      this.#tables,
       this.#scratch,
       this.#source,
       this.#cache,
@@ -146,7 +145,6 @@ export class TableSet {
       );
       this.#tables.set(fileNumber, table);
       this.#byAddress.set(table.address, table);
-      if (isValueTable(info)) this.#valueTables.set(fileNumber, table);
       this.#metaBytes += table.bytes;
       this.#cache.reserveForMetadata(this.#metaBytes);
       if (this.#closed) this.#closeTable(table);
@@ -429,11 +427,11 @@ export class TableSet {
         const saved = scratch.save();
         const { entry } = scratch;
         const table = this.#lookupTable();
-        const stored = await this.#source.readAsync(table, entry);
+        const place = await this.#source.readAsync(table, entry);
         // Other lookups may have overwritten the scratch area during the await.
         scratch.stage(key);
         scratch.restore(saved);
-        status = scratch.resume(this.#source.place(table, entry, stored));
+        status = scratch.resume(this.#source.payloadIn(place(), table, entry, true));
       }
       return this.#finishLookup(status, key);
     } finally {
@@ -451,7 +449,6 @@ export class TableSet {
     const { fileNumber } = table.info;
     this.#tables.delete(fileNumber);
     this.#byAddress.delete(table.address);
-    this.#valueTables.delete(fileNumber);
     this.#metaBytes -= table.bytes;
     this.#cache.drop(table.entries, table.info.blockCount);
     this.memory.retire(table.address, table.bytes);

@@ -9,7 +9,7 @@
  */
 import { corruptFile } from '../../../foundation/errors.ts';
 import type { ReadMeter, StoredRecord } from '../../../foundation/record.ts';
-import { tablePath } from '../format/format.ts';
+import { isValueTable, tablePath } from '../format/format.ts';
 import {
   FLAG_SEPARATED,
   HANDLE_BYTES,
@@ -58,7 +58,7 @@ export class ValueReader {
   readonly #budget: ReadBudget;
   readonly #directory: string;
 
-  /** @param tables A live view of the open value tables, by file number. */
+  /** @param tables A live view of the open tables, by file number. */
   constructor(
     tables: ReadonlyMap<number, OpenTable>,
     scratch: LookupScratch,
@@ -107,7 +107,8 @@ export class ValueReader {
   #tableOf(handle: Uint8Array): OpenTable {
     const fileNumber = handle.length === HANDLE_BYTES ? handleFile(handle) : 0;
     const table = this.#tables.get(fileNumber);
-    if (table !== undefined && handleBlock(handle) < table.info.blockCount) return table;
+    if (table !== undefined && isValueTable(table.info) && handleBlock(handle) < table.info.blockCount)
+      return table;
     throw corruptFile(tablePath(this.#directory, fileNumber), 0, NO_VALUE);
   }
 

@@ -10,7 +10,7 @@
  */
 import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
-import type { Disk, DiskFile } from '../../disk/disk.ts';
+import { type Disk, type DiskFile, SYNC_STEP_BYTES } from '../../disk/disk.ts';
 import { BLOCK, TRAILER_BYTES } from '../format/block_layout.ts';
 import {
   encodeFilter,
@@ -40,11 +40,6 @@ import type { BlockBuilder } from './block_builder.ts';
 const MAX_COMPRESSED_FRACTION = 0.88;
 const RAW_LENGTH_BYTES = 4;
 const LARGE_BLOCK_BYTES = 32 * 1024;
-/**
- * Sync interval within a table. Syncing a whole table at once would stall log syncs, and therefore all
- * writes.
- */
-const SYNC_STEP_BYTES = 4 * 1024 * 1024;
 const NO_BYTES = new Uint8Array(0);
 
 /** A block whose index entry waits for the next block's first key. */
