@@ -42,6 +42,9 @@ const { values: flags } = parseArgs({
   },
 });
 
+for (const name of ['away', 'limit', 'keys', 'callers'] as const)
+  if (!(Number(flags[name]) > 0)) throw new Error(`--${name} is ${flags[name]}, allowed: a number above 0`);
+
 cleanUpAtExit();
 const directory = makeDirectory();
 const ports = await freePorts(2 * IDS.length);

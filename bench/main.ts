@@ -85,7 +85,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
   --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
-  --chart                  engine: draw the rows into build/bench_engine.svg
+  --chart                  engine, steady: draw the results into build/bench_GROUP.svg
   --progress               engine: print every step on standard error
   --hold N                 steady: seconds for which a load is held, five times that in overwrite-large (60)
   --system NAME            steady: single systems (may be repeated): ${SYSTEMS.join(', ')}

@@ -64,7 +64,7 @@ export interface BenchOptions {
   readonly etcd: boolean;
   /** The other engines to compare with Kvorum's. */
   readonly peers: 'none' | 'lmdb' | 'all';
-  /** Write the chart of the engine benchmark into build/. */
+  /** Write the chart of the engine or steady benchmark into build/. */
   readonly chart: boolean;
   /** Print each engine benchmark step to standard error, because results appear only when a section ends. */
   readonly progress: boolean;

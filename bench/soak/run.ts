@@ -13,8 +13,8 @@ import { startKvorum } from '../kvorum_cluster.ts';
 import { median } from '../latency.ts';
 import { cpuTimeMs, directoryBytes, forkChild, residentMb, TICK_MS } from '../processes.ts';
 import type { BenchOptions, Emit } from '../result.ts';
+import { drawOverTime } from '../time_chart.ts';
 import { REQUESTS_PER_SECOND, serveRequests } from './application.ts';
-import { drawSoak } from './chart.ts';
 
 const EMBEDDED = fileURLToPath(new URL('./embedded_process.js', import.meta.url));
 const CHART = fileURLToPath(new URL('../../bench_soak.svg', import.meta.url));
@@ -100,7 +100,7 @@ export async function run(emit: Emit, options: BenchOptions): Promise<void> {
             for (const one of observed)
               lines.get(one.name)!.push(measure(one, sampleSeconds * REQUESTS_PER_SECOND));
           others.push(sampleOthers());
-          writeFileSync(CHART, drawSoak(drawn, second));
+          writeFileSync(CHART, drawOverTime(drawn, second));
         }
         second++;
         // A script that connects for one call.

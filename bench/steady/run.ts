@@ -5,7 +5,7 @@
  * Invariant: while a load is held, no other system runs or has data, because the block device counts the
  * writes of all. A system that fails makes the run fail, after all others are measured.
  */
-import { mkdtempSync } from 'node:fs';
+import { mkdtempSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { messageOf } from '../../src/foundation/errors.ts';
@@ -18,12 +18,14 @@ import { startKvorum } from '../kvorum_cluster.ts';
 import { VALUE_BYTES } from '../load.ts';
 import { findRocksDbNode } from '../peer_programs.ts';
 import { removeDirectory } from '../processes.ts';
-import type { BenchOptions, Emit } from '../result.ts';
+import type { BenchOptions, BenchResult, Emit } from '../result.ts';
+import { drawRates } from './chart.ts';
 import { holdLoad, type Pace } from './held_load.ts';
 import { ENDLESS_KEYS, randomKey, randomValues } from './random_puts.ts';
 import type { ReadsTask, WritesTask } from './tasks.ts';
 
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
+const CHART = fileURLToPath(new URL('../../bench_steady.svg', import.meta.url));
 const THIS_BUILD: UnpackedProgram = {
   main: fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url)),
   index: fileURLToPath(new URL('../../esm/index.js', import.meta.url)),
@@ -167,9 +169,14 @@ const CASES: Readonly<
 export const STEADY_SECTIONS = Object.keys(CASES);
 
 export async function run(emit: Emit, options: BenchOptions): Promise<void> {
-  const steady = new SteadyRun(emit, options);
+  const results: BenchResult[] = [];
+  const steady = new SteadyRun((result) => {
+    results.push(result);
+    emit(result);
+  }, options);
   for (const [name, measure] of Object.entries(CASES))
     if (options.sections.length === 0 || options.sections.includes(name))
       await measure(steady, name, options);
+  if (options.chart) writeFileSync(CHART, drawRates(results, options.holdSeconds));
   if (steady.failures.length > 0) throw new Error(steady.failures.join('\n'));
 }

@@ -2,6 +2,7 @@
 import { tmpdir } from 'node:os';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
+import { drawRates } from '../../bench/steady/chart.ts';
 import { groupCommit } from '../../bench/steady/group_commit.ts';
 import { dueTimesMs, holdLoad, ratesBetween } from '../../bench/steady/held_load.ts';
 import { isWarm } from '../../bench/warm_up.ts';
@@ -55,6 +56,18 @@ test('samples both halves of a held load, and fails when a call fails', async ()
       failure,
     );
   }
+});
+
+test('draws a panel for each held case, with a line for each system', () => {
+  const held = (peer: string, name: string, seconds: number) => ({
+    peer,
+    case: name,
+    samples: [0.5, 1].map((share) => ({ atSeconds: share * seconds, opsPerSecond: 10, longestWaitMs: 1 })),
+  });
+  const results = [held('a', 'grow', 60), held('b', 'grow', 60), held('a', 'large', 300)];
+  const svg = drawRates([...results, { peer: 'a', case: 'reads' }], 60);
+  assert.is(svg.match(/<polyline/g)?.length, 2);
+  assert.equal(svg.match(/\w+(?=: puts a second)/g), ['grow']);
 });
 
 test.run();

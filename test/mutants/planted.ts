@@ -356,9 +356,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     settings: { kinds: ['crash', 'stop'], config: SEPARATING },
     edits: [
       {
-        find: 'return new Set(levels.files().map((info) => info.fileNumber));',
+        find: 'this.onPublished();',
         replace:
-          'return new Set(levels.files().filter((info) => (levels.values.get(info.fileNumber)?.liveBytes ?? 0) === (info.valueBytes ?? 0)).map((info) => info.fileNumber));',
+          'this.onPublished(); for (const { info, liveBytes } of levels.values.values()) if (liveBytes < info.valueBytes) void this.#remove(info.fileNumber);',
       },
     ],
   },

@@ -1,5 +1,5 @@
-/** Draws the soak's samples as an SVG: one panel for each measure, and one line for each process. */
-import { escapeXml, shortNumber } from '../engine/chart.ts';
+/** Draws samples over time as an SVG: one panel for each measure, and one line for each process or system. */
+import { escapeXml, shortNumber } from './engine/chart.ts';
 
 export interface Panel {
   readonly title: string;
@@ -14,7 +14,7 @@ const COLOURS = ['#0072b2', '#e69f00', '#009e73', '#cc79a7'];
 const text = (x: number, y: number, content: string, more = ''): string =>
   `<text x="${x}" y="${y}" ${more}>${escapeXml(content)}</text>`;
 
-export function drawSoak(panels: readonly Panel[], seconds: number): string {
+export function drawOverTime(panels: readonly Panel[], seconds: number): string {
   const drawn = panels.map(
     (panel, at) => `<g transform="translate(0 ${at * PANEL_HEIGHT})">${drawPanel(panel, seconds)}</g>`,
   );
@@ -39,7 +39,12 @@ function drawPanel({ title, lines }: Panel, seconds: number): string {
     `<path d="M${left} ${top}V${bottom}H${right}" fill="none" stroke="#888"/>`,
     text(left - 6, top + 4, shortNumber(highest), 'text-anchor="end"'),
     text(left - 6, bottom + 4, '0', 'text-anchor="end"'),
-    text(right, bottom + 15, `${(seconds / 60).toFixed(0)} minutes`, 'text-anchor="end"'),
+    text(
+      right,
+      bottom + 15,
+      seconds < 120 ? `${seconds} s` : `${(seconds / 60).toFixed(0)} minutes`,
+      'text-anchor="end"',
+    ),
     ...drawn,
   ].join('');
 }
