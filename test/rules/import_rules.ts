@@ -1,40 +1,31 @@
 /**
- * Checks the imports of the sources, type imports included: modules, packages, cycles, and unused files and
+ * Checks the imports of the sources, type imports included: their order, packages, cycles, and unused files and
  * folders. Each check returns its violations as text.
  */
 
 import { isBuiltin } from 'node:module';
-import { FOLDERS, importProblem, moduleOf, packageOf, packageProblem } from './modules.ts';
+import { FOLDERS, isAmong, isProduct, packageOf, packageProblem } from './modules.ts';
 import { resolveImport, type SourceFile } from './source_file.ts';
 
-/** Returns imports that the module table forbids, and relative imports of missing files. */
-export function moduleProblems(files: readonly SourceFile[]): string[] {
+/** Returns forbidden imports of packages and Node modules, and relative imports of missing files. */
+export function importProblems(files: readonly SourceFile[]): string[] {
   const known = new Set(files.map((file) => file.path));
-  const problems: string[] = [];
-  for (const file of files) {
-    if (moduleOf(file.path) === undefined)
-      problems.push(`${file.path}: in no module of test/rules/modules.ts`);
-    for (const { specifier, typeOnly, line } of file.imports) {
-      const target = resolveImport(file.path, specifier);
-      if (target !== undefined && !known.has(target)) {
-        // The build generates this file. The sources hold only its declaration.
-        if (target.endsWith('_code.js')) continue;
-        problems.push(`${file.path}:${line}: imports ${specifier}, which is no source of the project`);
-        continue;
-      }
+  return files.flatMap(({ path, imports }) =>
+    imports.flatMap(({ specifier, line }) => {
+      const target = resolveImport(path, specifier);
+      // The build generates the `_code.js` files. The sources hold only their declarations.
+      if (target !== undefined && (known.has(target) || target.endsWith('_code.js'))) return [];
       const problem =
         target === undefined
-          ? packageProblem(file.path, specifier)
-          : importProblem(file.path, target, typeOnly);
-      if (problem !== undefined) problems.push(`${problem} (line ${line})`);
-    }
-  }
-  return problems;
+          ? packageProblem(path, specifier)
+          : `imports ${specifier}, which is no source of the project`;
+      return problem === undefined ? [] : [`${path}:${line}: ${problem}`];
+    }),
+  );
 }
 
 /**
- * Returns the imports of `product` that would fail once the package is installed. This also binds the modules
- * that may import everything.
+ * Returns the imports of `product` that would fail once the package is installed.
  * @param packages The packages that an installation has.
  */
 export function unshippedImports(product: readonly SourceFile[], packages: readonly string[]): string[] {
@@ -44,7 +35,7 @@ export function unshippedImports(product: readonly SourceFile[], packages: reado
       const isShipped =
         target === undefined
           ? isBuiltin(specifier) || packages.includes(packageOf(specifier))
-          : /^(src|transports)\//.test(target);
+          : isProduct(target);
       return isShipped ? [] : [`${path}:${line}: imports ${specifier}, which an installation lacks`];
     }),
   );
@@ -116,18 +107,14 @@ function cyclesIn(edges: ReadonlyMap<string, Iterable<string>>): string[] {
 /** Returns the product files that no file imports, not even a test. `roots` are exempt. */
 export function orphans(files: readonly SourceFile[], roots: readonly string[]): string[] {
   const imported = new Set([...edgesOf(files).values()].flat());
-  const isRoot = (path: string): boolean =>
-    roots.some((root) => (root.endsWith('/') ? path.startsWith(root) : path === root));
-  return files.map((file) => file.path).filter((path) => !imported.has(path) && !isRoot(path));
+  return files.map((file) => file.path).filter((path) => !imported.has(path) && !isAmong(path, roots));
 }
 
 /** Returns the folders that have no file reachable from the roots. Such folders ship dead code. */
 export function unreachableFolders(files: readonly SourceFile[], roots: readonly string[]): string[] {
   const edges = edgesOf(files);
   const reached = new Set<string>();
-  const queue = [...edges.keys()].filter((path) =>
-    roots.some((root) => (root.endsWith('/') ? path.startsWith(root) : path === root)),
-  );
+  const queue = [...edges.keys()].filter((path) => isAmong(path, roots));
   for (let path = queue.pop(); path !== undefined; path = queue.pop()) {
     if (reached.has(path)) continue;
     reached.add(path);

@@ -1,4 +1,4 @@
-/** Tests that the sources respect the import, and that each check flags a violating sample. */
+/** Tests that the sources respect the import rules, and that each check flags a violating sample. */
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,13 +7,13 @@ import { test } from '../suite.ts';
 import {
   cycles,
   folderCycles,
-  moduleProblems,
+  importProblems,
   orphans,
   unreachableFolders,
   unshippedImports,
   upwardImports,
 } from './import_rules.ts';
-import { FOLDERS, importProblem, MODULES, moduleOf, packageProblem } from './modules.ts';
+import { FOLDERS } from './modules.ts';
 import { projectRoot, readSources, type SourceFile, sourceFile } from './source_file.ts';
 
 const product = readSources(['src', 'transports']);
@@ -42,7 +42,7 @@ const sample = (files: Record<string, string>): SourceFile[] =>
   Object.entries(files).map(([path, text]) => sourceFile(path, text));
 
 test('every import follows the import rules', () => {
-  assert.equal(moduleProblems(everything), []);
+  assert.equal(importProblems(everything), []);
 });
 
 test('production code imports no tests, and only packages that are either installed or bundled', () => {
@@ -62,7 +62,7 @@ test('production code imports no tests, and only packages that are either instal
   assert.match(notices, /^zod .*\n\nMIT License\n\nCopyright/m);
 });
 
-test('flags an import of an uninstalled package, even in an unrestricted module', () => {
+test('flags an import of an uninstalled package', () => {
   const shipped = ['../../transports/tcp.ts', 'node:fs', 'zod/mini'];
   const lacking = ['../../test/x.ts', '../../bench/x.ts', 'uvu/assert', 'node:gone'];
   const text = [...lacking, ...shipped].map((specifier) => `import '${specifier}';`).join('\n');
@@ -122,27 +122,21 @@ test('the package ships no unused directory', () => {
   assert.equal(unreachableFolders(product, ROOTS), []);
 });
 
-test('the import checker detects a forbidden import, including a type import', () => {
-  const problems = moduleProblems(
+test('the import checker detects a forbidden package, a Node module in a pure folder and a missing file', () => {
+  const problems = importProblems(
     sample({
-      'src/raft/a.ts': "import type { Clock } from '../foundation/ports.ts';",
-      'src/kv/b.ts': "import type { A } from '../raft/a.ts';\nimport { readFile } from 'node:fs';",
-      'src/node/c.ts': "import { tcp } from '../../transports/tcp.ts';\nimport pino from 'pino';",
-      'src/client/d.ts': "import { apply } from '../kv/b.ts';\nimport type { Kv } from '../kv/b.ts';",
-      'src/elsewhere/e.ts': 'export const e = 1;',
+      'src/kv/b.ts': "import { readFile } from 'node:fs';",
+      'src/node/c.ts': "import * as z from 'zod';\nimport type pino from 'pino';",
+      'src/storage/d.ts': "import 'level-rocksdb/binding';\nimport 'lmdb';",
       'src/wire/f.ts': "import { gone } from './gone.ts';",
-      'src/foundation/ports.ts': '',
       'transports/tcp.ts': "const net = await import('node:net');",
+      'test/g.ts': "import 'lmdb';",
     }),
   );
   assert.equal(problems, [
-    'src/raft/a.ts: raft may not import src/foundation/ports.ts (line 1)',
-    'src/kv/b.ts: kv may not import src/raft/a.ts (line 1)',
-    'src/kv/b.ts: kv is pure and may not import node:fs (line 2)',
-    'src/node/c.ts: node may not import transports/tcp.ts (line 1)',
-    'src/node/c.ts: node may not import package pino (line 2)',
-    'src/client/d.ts: client may import src/kv/b.ts by `import type` only (line 1)',
-    'src/elsewhere/e.ts: in no module of test/rules/modules.ts',
+    'src/kv/b.ts:1: is pure and may not import node:fs',
+    'src/node/c.ts:2: may not import package pino',
+    'src/storage/d.ts:2: may not import package lmdb',
     'src/wire/f.ts:1: imports ./gone.ts, which is no source of the project',
   ]);
 });
@@ -171,22 +165,6 @@ test('the import checker detects unused files and directories', () => {
   });
   assert.equal(orphans(files, ROOTS), ['src/kv/lost.ts', 'src/backup/c.ts']);
   assert.equal(unreachableFolders(files, ROOTS), ['src/backup']);
-});
-
-test('the import checker applies the most specific import rule', () => {
-  assert.is(moduleOf('src/service/service.ts')?.name, 'service');
-  assert.is(moduleOf('src/api/tcp/listener.ts')?.name, 'api');
-  assert.is(moduleOf('src/nowhere.ts'), undefined);
-  assert.is(importProblem('src/api/tcp/listener.ts', 'src/node/node.ts', false), undefined);
-  assert.ok(importProblem('src/service/service.ts', 'src/node/node.ts', true));
-  assert.ok(importProblem('src/node/node.ts', 'src/foundation/real_ports.ts', false));
-  assert.is(packageProblem('src/storage/rocksdb/tree.ts', 'level-rocksdb/binding'), undefined);
-  assert.ok(packageProblem('src/storage/log.ts', 'lmdb'));
-});
-
-test('the import rules list each path once', () => {
-  const paths = MODULES.flatMap((module) => module.paths);
-  assert.is(new Set(paths).size, paths.length);
 });
 
 test.run();

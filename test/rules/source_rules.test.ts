@@ -6,7 +6,6 @@ import { readSources, type SourceFile, sourceFile } from './source_file.ts';
 import {
   ASSEMBLY_RULES,
   commentWidth,
-  deterministicOnly,
   fileNames,
   lineLimit,
   MAX_LINES,
@@ -167,15 +166,15 @@ test('lint flags code that would make simulations nondeterministic', () => {
     'const now = Date.now();',
   ];
   for (const path of ['src/node/x.ts', 'src/storage/x.ts', 'src/client/x.ts', 'src/sim/x.ts'])
-    assertFlags(deterministicOnly, path, bad);
+    assertFlags(portsOnly, path, bad);
   for (const path of [
     'src/cli/x.ts',
     'src/foundation/real_ports.ts',
     'src/sim/core/scheduler.ts',
     'test/x.ts',
   ])
-    assertAllows(deterministicOnly, path, bad);
-  assertAllows(deterministicOnly, 'src/sim/x.ts', [
+    assertAllows(portsOnly, path, bad);
+  assertAllows(portsOnly, 'src/sim/x.ts', [
     "import type { Socket } from 'node:net';",
     "import { crc32 } from 'node:zlib';",
     'this.process.kill();',

@@ -2,7 +2,7 @@
  * Source rules that the compiler and the linter do not enforce. Each rule takes one source and returns its
  * violations as `path:line: why`. source_rules.test.ts tests each rule and runs them all over the project.
  */
-import { moduleOf } from './modules.ts';
+import { isAmong, isProduct, isPure } from './modules.ts';
 import { lineAt, type SourceFile } from './source_file.ts';
 
 export const MAX_LINES = 800;
@@ -15,41 +15,103 @@ function findAll(file: SourceFile, view: string, pattern: RegExp, why: (match: s
   );
 }
 
-const isProduct = (path: string): boolean => path.startsWith('src/') || path.startsWith('transports/');
-
 /** Matches globals that involve time, randomness, I/O or asynchrony. Ignores methods of the same name. */
 const IMPURE =
   /(?<![.\w$])(?:Date|performance|crypto|setTimeout|setInterval|setImmediate|queueMicrotask|Promise|async|await|process|console|globalThis|fetch|Atomics)\b(?!\s*[?:]\s)|\bMath\.random\b/g;
 
 /** Consensus and the state machine must be pure, synchronous functions of their inputs. */
 export const pureFolders: Rule = (file) =>
-  moduleOf(file.path)?.pure === true
+  isPure(file.path)
     ? findAll(file, file.code, IMPURE, (name) => `${name} in a pure folder`)
     : [];
 
 const TIME_AND_RANDOMNESS =
-  /\bDate\.now\b|\bnew Date\(\s*\)|\bMath\.random\b|\bperformance\.now\b|\bAbortSignal\.timeout\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID)\s*\(/g;
+  /\bDate\.now\b|\bnew Date\(\s*\)|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(/g;
 
-/** Files that implement ports. The real disk is one, so it may use random names for temporary files. */
-const REAL_PORTS = new Set([
-  'src/foundation/observability/pino_logger.ts',
-  'src/foundation/real_ports.ts',
-  'src/storage/disk/node_disk.ts',
-  'src/storage/disk/directory_lock.ts',
+/** The process, threads, the garbage collector and the locale. */
+const ENVIRONMENT =
+  /(?<![.\w$])process\.(?:nextTick|hrtime|memoryUsage|cpuUsage|resourceUsage|uptime|env|on|once|emit|exit|version|versions|platform|arch)\b|\bnew (?:Worker|MessageChannel|WeakRef|FinalizationRegistry)\b|\bAtomics\.(?:wait|waitAsync)\b|\b(?:localeCompare|toLocale\w+)\s*\(|(?<![.\w$])Intl\b/g;
+
+/** For loading WebAssembly, for hashing, and for the contexts of handlers. */
+const HARMLESS_MODULES = new Set([
+  'node:zlib',
+  'node:fs',
+  'node:path',
+  'node:url',
+  'node:crypto',
+  'node:async_hooks',
 ]);
 
-const IN_BROWSER = 'src/console/';
+/** These implement the ports, hand the real ones to other code, or run in a browser. */
+const WITHOUT_PORTS = [
+  'src/cli/',
+  'src/client/connect.ts',
+  'src/console/',
+  'src/embedded/embedded_backup.ts',
+  'src/embedded/embedded_node.ts',
+  'src/embedded/open.ts',
+  'src/embedded/open_alone.ts',
+  'src/embedded/processes/',
+  'src/embedded/replica/open_replica.ts',
+  'src/foundation/close_on_exit.ts',
+  'src/foundation/observability/pino_logger.ts',
+  'src/foundation/real_ports.ts',
+  'src/index.ts',
+  'src/server/metrics/process_metrics.ts',
+  'src/server/probes.ts',
+  'src/server/security/client_tls.ts',
+  'src/server/start_server.ts',
+  'src/sim/core/scheduler.ts',
+  'src/sim/main.ts',
+  'src/sim/run_many.ts',
+  'src/storage/disk/directory_lock.ts',
+  'src/storage/disk/node_disk.ts',
+];
 
-/** Product code must get time and randomness through ports, so that the simulator can run it unchanged. */
+/** These need threads, sockets or other processes, so the simulator never runs them. */
+const NOT_SIMULATED = [
+  'src/api/http/http1.ts',
+  'src/backup/',
+  'src/embedded/threads/',
+  'src/foundation/nats/nats_bus.ts',
+  'src/foundation/nats/nats_connection.ts',
+  'src/foundation/streams/net_streams.ts',
+  'src/readers.ts',
+  'src/security/bcrypt.ts',
+  'src/security/bcrypt_worker.ts',
+  'src/security/certificates/',
+  'src/security/jwt/',
+  'src/security/tls/',
+  'src/storage/disk/node_retries.ts',
+  'src/storage/process_memory.ts',
+  'src/storage/rocksdb/',
+  'src/storage/tables/jobs/job_worker.ts',
+  'src/storage/tables/jobs/thread_output.ts',
+  'src/storage/tables/jobs/worker_runner.ts',
+  'src/transfer/etcd/etcd_client.ts',
+  'src/transfer/etcd/live_import.ts',
+  'src/transfer/files/text_input.ts',
+  'transports/',
+];
+
+/**
+ * Product code takes time and randomness from ports, so that tests can replace them. Simulated code reaches
+ * no other part of its environment either, so that a seed always gives the same run.
+ */
 export const portsOnly: Rule = (file) => {
-  if (!isProduct(file.path) || moduleOf(file.path)?.mayImport === 'everything') return [];
-  if (REAL_PORTS.has(file.path) || file.path.startsWith(IN_BROWSER)) return [];
-  return findAll(
-    file,
-    file.code,
-    TIME_AND_RANDOMNESS,
-    (name) => `${name}: take it from src/foundation/ports.ts`,
+  const { path, code, imports } = file;
+  if (!isProduct(path) || isAmong(path, WITHOUT_PORTS)) return [];
+  const why = (name: string): string => `${name}: take it from a port (src/foundation/ports.ts)`;
+  const problems = findAll(file, code, TIME_AND_RANDOMNESS, why);
+  if (isAmong(path, NOT_SIMULATED)) return problems;
+  const modules = imports.filter(
+    ({ specifier, typeOnly }) => !typeOnly && specifier.startsWith('node:') && !HARMLESS_MODULES.has(specifier),
   );
+  return [
+    ...problems,
+    ...findAll(file, code, ENVIRONMENT, why),
+    ...modules.map(({ specifier, line }) => `${path}:${line}: ${why(specifier)}`),
+  ];
 };
 
 /** Applications tell Kvorum's warnings by their type, so one function emits them all. */
@@ -73,89 +135,6 @@ export const noObjectCast: Rule = (file) =>
         () => '`Object(x)` gives the type up: use src/foundation/is_object.ts',
       )
     : [];
-
-const NONDETERMINISTIC =
-  /\bnew Date\(\s*\)|\bDate\.now\b|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(|(?<![.\w$])process\.(?:nextTick|hrtime|memoryUsage|cpuUsage|resourceUsage|uptime|env|on|once|emit|exit|version|versions|platform|arch)\b|\bnew (?:Worker|MessageChannel|WeakRef|FinalizationRegistry)\b|\bAtomics\.(?:wait|waitAsync)\b|\b(?:localeCompare|toLocale\w+)\s*\(|(?<![.\w$])Intl\b/g;
-
-const HARMLESS_MODULES = new Set([
-  'node:zlib',
-  'node:fs',
-  'node:path',
-  'node:url',
-  'node:crypto',
-  'node:async_hooks',
-]);
-
-/**
- * Code that the simulator never runs: entry points, the real ports, and code that needs threads, sockets or
- * other processes.
- */
-const NOT_SIMULATED = [
-  IN_BROWSER,
-  'src/backup/',
-  'src/security/certificates/',
-  'src/cli/',
-  'src/client/connect.ts',
-  'src/embedded/embedded_backup.ts',
-  'src/embedded/embedded_node.ts',
-  'src/embedded/open.ts',
-  'src/embedded/open_alone.ts',
-  'src/embedded/replica/open_replica.ts',
-  'src/foundation/close_on_exit.ts',
-  'src/embedded/processes/',
-  'src/index.ts',
-  'src/api/http/http1.ts',
-  'src/foundation/nats/nats_bus.ts',
-  'src/foundation/nats/nats_connection.ts',
-  'src/foundation/streams/net_streams.ts',
-  'src/foundation/observability/pino_logger.ts',
-  'src/readers.ts',
-  'src/foundation/real_ports.ts',
-  'src/security/bcrypt.ts',
-  'src/security/bcrypt_worker.ts',
-  'src/security/jwt/',
-  'src/server/start_server.ts',
-  'src/server/security/client_tls.ts',
-  'src/server/metrics/process_metrics.ts',
-  'src/server/probes.ts',
-  'src/transfer/etcd/etcd_client.ts',
-  'src/transfer/etcd/live_import.ts',
-  'src/sim/main.ts',
-  'src/sim/run_many.ts',
-  'src/storage/disk/directory_lock.ts',
-  'src/storage/disk/node_disk.ts',
-  'src/storage/disk/node_retries.ts',
-  'src/storage/process_memory.ts',
-  'src/transfer/files/text_input.ts',
-  'src/storage/rocksdb/',
-  'src/storage/tables/jobs/job_worker.ts',
-  'src/storage/tables/jobs/thread_output.ts',
-  'src/storage/tables/jobs/worker_runner.ts',
-  'src/embedded/threads/',
-  'src/security/tls/',
-  // The only simulator file that uses the real event loop.
-  'src/sim/core/scheduler.ts',
-];
-
-/**
- * Simulated code must be deterministic. It may reach the environment only through ports, and must not depend
- * on GC timing or the locale. Type imports are allowed. So are `node:fs` and the path modules for loading
- * WebAssembly, `node:crypto` for hashing, and `node:async_hooks` for the contexts of handlers.
- */
-export const deterministicOnly: Rule = (file) => {
-  if (!file.path.startsWith('src/')) return [];
-  if (NOT_SIMULATED.some((path) => (path.endsWith('/') ? file.path.startsWith(path) : file.path === path)))
-    return [];
-  const why = 'a simulated run would differ from time to time';
-  const imports = file.imports.filter(
-    ({ specifier, typeOnly }) =>
-      !typeOnly && specifier.startsWith('node:') && !HARMLESS_MODULES.has(specifier),
-  );
-  return [
-    ...findAll(file, file.code, NONDETERMINISTIC, (name) => `${name}: ${why}`),
-    ...imports.map(({ specifier, line }) => `${file.path}:${line}: ${specifier}: ${why}`),
-  ];
-};
 
 const ANY_TYPE = /(?:(?::|\bas\b|<|\|)\s*any\b(?=\s*(?:[;,)=[\]>|&{]|$)))|,\s*any\s*>/gm;
 
@@ -271,7 +250,6 @@ export const SOURCE_RULES: readonly Rule[] = [
   pureFolders,
   portsOnly,
   oneWayToWarn,
-  deterministicOnly,
   noAny,
   noObjectCast,
   noBarrel,
