@@ -4,9 +4,9 @@
  * Invariant: what is encoded reads back equal, and anything else is refused with its path.
  */
 
+import { tryParseJson } from '../foundation/stored_json.ts';
 import { invalidArgument, type KvError, messageOf } from '../foundation/errors.ts';
 import { propertyOf } from '../foundation/is_object.ts';
-import { parseRecord } from '../wire/queue/job_keys.ts';
 import { isRich, jsonCodec, parseJson, RICH } from './codecs.ts';
 import type { ValueRule } from './requests/known_options.ts';
 import { escaped, isPlain, revived, typeName, wrapped } from './stored_value.ts';
@@ -106,7 +106,7 @@ export class Storable {
 /** Returns undefined for a missing key, and for bytes that this codec has not written. */
 export function storedValueOf(stored: { readonly value: Uint8Array } | undefined): unknown {
   try {
-    return stored && revived(parseRecord(stored.value));
+    return stored && revived(tryParseJson(stored.value));
   } catch {
     // Anybody may have written to the key, and the caller must still be able to list or delete it.
     return undefined;

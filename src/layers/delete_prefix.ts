@@ -1,4 +1,5 @@
 /** Deletes the keys of a prefix for a tool: however many they are, and through the rules of a collection. */
+import { below } from '../foundation/tuple_layout.ts';
 import { internalsOf } from '../client/internals.ts';
 import { prefixRange } from '../client/requests/key_range.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
@@ -63,13 +64,8 @@ async function deleteRecords(store: Store, prefix: AnyKey): Promise<DeletePrefix
     const registry = await link.value(keys.registry, {});
     if (registry === undefined || parseRegistry(registry) === undefined) continue;
     if (section !== 'record') throw derivedKeys(keys);
-    // A tuple prefix selects only longer tuples.
-    const result = await clear(
-      link,
-      { start: nameOf(start) + (Array.isArray(prefix) ? '\0' : ''), end: nameOf(end) },
-      {},
-      true,
-    );
+    const range = Array.isArray(prefix) ? below(nameOf(start)) : { start: nameOf(start), end: nameOf(end) };
+    const result = await clear(link, range, {}, true);
     return { ...result, revision: result.revision || core.seen.highest };
   }
   return undefined;

@@ -11,6 +11,7 @@
  * - The keys of a collection go through its rules. Its index keys are read even if they are skipped.
  */
 
+import { STRING_TAG } from '../foundation/tuple_layout.ts';
 import { internalsOf } from '../client/internals.ts';
 import { checkKey, keyText, storedPrefixOf } from '../client/requests/key_range.ts';
 import { checkValue } from '../client/requests/operations.ts';
@@ -176,7 +177,7 @@ export class RecordWriter {
   private unitOf(record: TransferRecord): Unit | undefined {
     const { job, section } = jobKeyOf(record.key, record.value) ?? {};
     if (job === undefined) {
-      const mayBeTuple = typeof record.key !== 'string' || record.key.includes('\x02');
+      const mayBeTuple = typeof record.key !== 'string' || record.key.includes(STRING_TAG);
       const place = mayBeTuple ? collectionKeyOf(this.storedKey(record.key)) : undefined;
       return place === undefined ? record : { ...record, place };
     }

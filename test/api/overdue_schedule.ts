@@ -1,13 +1,13 @@
 /** Makes a schedule overdue without a wait. */
+import { tryParseJson } from '../../src/foundation/stored_json.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { QueueLink } from '../../src/layers/queue/link.ts';
-import { parseRecord } from '../../src/wire/queue/job_keys.ts';
 import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
 import { scheduleOf } from '../../src/wire/queue/schedule_rule.ts';
 
 /** Moves the next run of a schedule into the past, as if no worker had asked for a job since then. */
 export async function makeOverdue(store: Store, queue: string, name: string, byMs: number): Promise<void> {
   const link = new QueueLink(store, queue, DEFAULT_RULES);
-  const old = scheduleOf(parseRecord((await store.get(['queue', queue, 'schedule', name]))!))!;
+  const old = scheduleOf(tryParseJson((await store.get(['queue', queue, 'schedule', name]))!))!;
   await link.commit(link.moves.schedule(name, old, { ...old, nextRunMs: link.time.nowMs() - byMs }));
 }

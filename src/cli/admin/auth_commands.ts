@@ -4,6 +4,7 @@
  * Invariant: a new root has no password, but only once the caller's certificate has been seen to act as root.
  */
 
+import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
 import { flatKey } from '../../client/requests/key_range.ts';
@@ -298,8 +299,7 @@ async function newPassword(): Promise<string> {
 async function keysOf(store: Store, role: string, key: string, flags: GrantFlags): Promise<GrantKeys> {
   if (flags.queue === true) return { prefix: encodeTuple(['queue', key]) };
   const { prefix, to, fromKey } = flags;
-  const bytesOf = (one: AnyKey, ...more: number[]): Buffer =>
-    Buffer.from([...Buffer.from(flatKey(one)), ...more]);
+  const bytesOf = (one: AnyKey): Buffer => Buffer.from(flatKey(one));
   let grants: readonly RoleGrant[] | undefined;
   const hasGrant = async (start: Buffer, end?: Uint8Array): Promise<boolean> => {
     grants ??= (await store.auth.role(role)).grants;
@@ -312,7 +312,7 @@ async function keysOf(store: Store, role: string, key: string, flags: GrantFlags
     prefix || fromKey || to !== undefined ? { prefixes: [key, to] } : { keys: [key] },
     flags,
     async (one, isPrefix) =>
-      (await hasGrant(bytesOf(one))) || (await hasGrant(bytesOf(one, 0))) || inStore(store)(one, isPrefix),
+      (await hasGrant(bytesOf(one))) || (await hasGrant(bytesBelow(bytesOf(one)).start)) || inStore(store)(one, isPrefix),
   );
   const typed = parse(key);
   const first = flatKey(typed);
@@ -323,7 +323,7 @@ async function keysOf(store: Store, role: string, key: string, flags: GrantFlags
   // A grant of --queue has the range of a prefix of bytes.
   if (!isTuple(typed) || (await hasGrant(bytesOf(first), prefixEnd(bytesOf(first)))))
     return { prefix: first };
-  return { start: bytesOf(first, 0), end: bytesOf(first, 0xff) };
+  return bytesBelow(bytesOf(first));
 }
 
 function grantJson({ permission, key, end }: RoleGrant): Record<string, unknown> {
@@ -335,7 +335,8 @@ function rangeText({ key, end }: RoleGrant): string {
   if (end === undefined) return from;
   if (end.length === 0) return `${from} and all after it`;
   const [start, stem] = [Buffer.from(key), Buffer.from(end.subarray(0, -1))];
-  const isLonger = end.at(-1) === 0xff && start.equals(Buffer.concat([stem, Buffer.of(0)]));
+  const longer = bytesBelow(stem);
+  const isLonger = start.equals(longer.start) && longer.end.equals(end);
   const tuple = isLonger ? stem : Buffer.from(end).equals(prefixEnd(key) ?? key) ? start : undefined;
   const isShownAsTuple = tuple !== undefined && decodeTuple(tuple) && readableKey(tuple).startsWith('[');
   return isShownAsTuple ? `the prefix ${readableKey(tuple)}` : `${from} to ${readableKey(end)}`;

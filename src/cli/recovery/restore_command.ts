@@ -5,6 +5,8 @@
  * restore point, asks for confirmation and restores them.
  */
 
+import { rangeContains } from '../../kv/model/keyspace.ts';
+import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { statSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -248,7 +250,8 @@ async function restorePrefixCommand(
     try {
       const prefix = await prefixOf(store, past, flags);
       if (moment.timeMs !== undefined && flags.from === undefined) {
-        const key = Buffer.concat([Buffer.from(flatKey(prefix)), Buffer.alloc(isTuple(prefix) ? 1 : 0)]);
+        const bytes = Buffer.from(flatKey(prefix));
+        const key = isTuple(prefix) ? bytesBelow(bytes).start : bytes;
         await assertWithinHistory(globals, key, moment.timeMs, clock.wallMs());
       }
       const options = { store, prefix, mode, clock, past: () => past.read(prefix) };
@@ -339,9 +342,9 @@ async function openPastKeys(
     return {
       async *read(prefix) {
         const bytes = Buffer.from(flatKey(prefix));
-        // A tuple selects only longer tuples.
+        const { start, end } = bytesBelow(bytes);
         for await (const entry of scanPrefix(past, bytes))
-          if (!isTuple(prefix) || (entry.key[bytes.length] ?? 0xff) < 0xff) yield entry;
+          if (!isTuple(prefix) || rangeContains(start, end, entry.key)) yield entry;
       },
       close: async () => {
         await past.close();

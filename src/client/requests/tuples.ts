@@ -18,13 +18,14 @@
  * - Only canonical encodings are decoded, so no two keys decode to the same tuple.
  * - It runs in the web console too, so it needs nothing of Node.js.
  */
+import { STRING_TAG } from '../../foundation/tuple_layout.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { KeyPart, Tuple } from '../types/key_types.ts';
 
 export type { KeyPart, Tuple };
 
 const BYTES = 0x01;
-const STRING = 0x02;
+const STRING = STRING_TAG.charCodeAt(0);
 const LONG_NEGATIVE = 0x0b;
 const ZERO = 0x14;
 const LONG_POSITIVE = 0x1d;

@@ -2,6 +2,7 @@
  * The view of the collections: their records, by id or by an index, and the state of their indexes. It reads
  * their keys (docs/internals/formats/collection.md), and edits a record as the Keys view does.
  */
+import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { useState } from 'preact/hooks';
 import { plainView } from '../../client/plain_view.ts';
 import { parseRegistry, type Registered } from '../../layers/collections/registered.ts';
@@ -87,14 +88,14 @@ const readOne = async (key: Key, signal: AbortSignal): Promise<Stored | undefine
 
 /** Skips from collection to collection, among the keys that the user may read. */
 async function readCollections(view: Key, from: Key, signal: AbortSignal) {
-  const prefix = `${view}${COLLECTION}\x02`;
+  const prefix = `${view}${COLLECTION}${STRING_TAG}`;
   const found: Listed[] = [];
   for (let start = from; ; ) {
     const query = { prefixBase64: btoa(prefix), startBase64: btoa(start), delimiter: '', limit: 1 };
     const [item] = (await rest<Listing>('GET', 'tree', { query, signal })).items;
     if (item === undefined || found.length === PAGE_ROWS) return { found, next: item && start };
     const part = /^.*?\0(?!\xff)/s.exec(keyOf(item).slice(prefix.length - 1))?.[0];
-    start = part === undefined ? `${keyOf(item)}\0` : `${view}${COLLECTION}${part}\xff`;
+    start = part === undefined ? `${keyOf(item)}\0` : `${view}${COLLECTION}${part}${AFTER_PARTS}`;
     if (part === undefined) continue;
     const records = await countOf(sectionOf({ view, part }, 'record'), signal).catch((error: unknown) => {
       if (!hasCode(error, 'RATE_LIMITED')) throw error;
@@ -442,7 +443,7 @@ export function CollectionsView({ params }: ViewProps) {
   return (
     <OneCollection
       key={JSON.stringify([view, name])}
-      place={{ view, part: `\x02${name}\0` }}
+      place={{ view, part: stringParts([name]) }}
       record={record}
     />
   );

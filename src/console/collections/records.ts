@@ -1,4 +1,5 @@
 /** How the records of a collection are shown and sought (docs/internals/formats/collection.md). */
+import { AFTER_PARTS, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import { dateOf } from '../../client/stored_value.ts';
 import { hexByte, type Key, keyOfParts, parseKey, tupleParts } from '../bytes.ts';
 import { JSON_TOKEN, jsonProblem } from '../value_formats.ts';
@@ -44,7 +45,6 @@ export function readingsOf(typed: string): Key[] {
 const DAY_MS = 86_400_000;
 /** Smaller numbers are not taken for milliseconds since 1970. This is in 1973. */
 const MIN_TIME_MS = 1e11;
-const AFTER_PARTS = '\xff';
 const hexOf = (key: Key): string => Array.from(key, (char) => hexByte(char.charCodeAt(0))).join('');
 const bytesPart = (bytes: Key): Key => parseKey(`[0x${hexOf(bytes)}]`);
 const datePart = (ms: number): Key => bytesPart(`D${keyOfParts(ms).slice(1)}`);
@@ -135,7 +135,7 @@ export function spansOf({ typed, from, to }: Question): Span[] {
 
 /** Whether encoded parts begin with a date, or with the ISO text of one. */
 export const beginsWithDate = (encoded: Key): boolean =>
-  encoded.startsWith('\x01D') || (encoded[0] === '\x02' && /^\d{4}-\d\d-\d\d/.test(encoded.slice(1)));
+  encoded.startsWith('\x01D') || (encoded[0] === STRING_TAG && /^\d{4}-\d\d-\d\d/.test(encoded.slice(1)));
 
 /** Counts the parts of the value in an entry's key, which may end with an id as one part. */
 export function valueParts(encoded: Key, isUnique: boolean): number {

@@ -1,4 +1,5 @@
 /** What the Keys view needs to know about the folders of its tree. */
+import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { type Key, tupleParts } from '../bytes.ts';
 
 /** Returns the delimiter that comes first in most of the keys. A dot counts only if nothing else does. */
@@ -13,6 +14,6 @@ export function guessDelimiter(keys: readonly Key[]): string {
 
 /** Deleting a section of a queue would leave jobs without their payloads, or payloads without jobs. */
 export function isPartOfQueue(prefix: Key): boolean {
-  const at = prefix.indexOf('\x02queue\0\x02');
+  const at = prefix.indexOf(stringParts(['queue']) + STRING_TAG);
   return at >= 0 && (tupleParts(prefix.slice(at))?.length ?? 0) > 2;
 }

@@ -1,4 +1,5 @@
 /** Converts a role's grants, which are ranges, from and to what a person selects. */
+import { below } from '../../foundation/tuple_layout.ts';
 import { type Key, type KeyName, keyOf, looksLikeTuple, parseKey, tupleParts } from '../bytes.ts';
 
 export interface Grant extends KeyName {
@@ -29,7 +30,7 @@ export function typedSelection(scope: Selection['scope'], key: string, end: stri
 
 export function selectionOfRange(key: Key, end: Key): Selection {
   const tuple = key.slice(0, -1);
-  if (key.endsWith('\0') && end === `${tuple}\xff` && tupleParts(tuple))
+  if (key === below(tuple).start && end === below(tuple).end && tupleParts(tuple))
     return { scope: 'tuples', key: tuple, end };
   const prefixEnd = key
     .replace(/\xff+$/, '')
@@ -40,7 +41,7 @@ export function selectionOfRange(key: Key, end: Key): Selection {
 /** Returns the query parameters that select the keys. */
 export function queryOf({ scope, key, end }: Selection): Record<string, string> {
   if (scope === 'all') return { prefixBase64: '' };
-  if (scope === 'tuples') return { startBase64: btoa(`${key}\0`), endBase64: btoa(`${key}\xff`) };
+  if (scope === 'tuples') return { startBase64: btoa(below(key).start), endBase64: btoa(below(key).end) };
   if (scope !== 'range') return { [`${scope}Base64`]: btoa(key) };
   return { startBase64: btoa(key), ...(end !== '' && { endBase64: btoa(end) }) };
 }

@@ -4,6 +4,8 @@
  * Invariant: a batch of a migration commits together with its progress, so no record is changed twice in one
  * run, whatever crashes and however many programs take part.
  */
+import { below } from '../../foundation/tuple_layout.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { nothingReturned } from '../../client/internals.ts';
 import { checkCount } from '../../client/requests/operations.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
@@ -11,8 +13,7 @@ import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { countJsonParts } from '../../wire/bytes/json_outline.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
-import { below, bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
+import { bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
 import { evenIfFull, type Link } from './link.ts';
 import type { Change } from './rules.ts';
 import { stoppedAt } from './stopped_at.ts';
@@ -150,7 +151,7 @@ async function runMigration(
   let hasBegun = false;
   await link.inBatches(async (tx, size) => {
     const stored = await tx.read(bytesOf(progressKey));
-    const progress = stored && parseRecord(stored.value);
+    const progress = stored && tryParseJson(stored.value);
     // Another program has finished this run.
     if (progress === true || (hasBegun && stored === undefined)) return { more: false };
     hasBegun ||= stored !== undefined;

@@ -3,13 +3,14 @@
  *
  * Invariant: each finding and its repair belong to one transaction, so writers beside it cause no false one.
  */
+import { below } from '../../foundation/tuple_layout.ts';
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { entriesOf } from './indexes.ts';
-import { below, idAfter, type RecordId } from './keys.ts';
+import { idAfter, type RecordId } from './keys.ts';
 import type { Link } from './link.ts';
 import type { LiveIndex } from './registry.ts';
 import { type Facts, ownerOf, Plan } from './rules.ts';

@@ -9,6 +9,7 @@
  * - An entry counts only if its record exists and implies it. One that was added to an expiring record
  *   outlives it briefly, because the store takes only relative expiries.
  */
+import { AFTER_STRINGS, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import { typeName } from '../../client/codecs.ts';
 import { decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
@@ -42,7 +43,7 @@ const DATE = 0x44;
 const MISSING = encodedPart(new Uint8Array(0));
 /** The encoded parts of each type (tuples.ts). */
 const TYPE_RANGES: Readonly<Record<string, KeyRange>> = {
-  String: { start: '\x02', end: '\x03' },
+  String: { start: STRING_TAG, end: AFTER_STRINGS },
   Number: { start: '\x21', end: '\x22' },
   Boolean: { start: '\x26', end: '\x28' },
   BigInt: { start: '\x0b', end: '\x1e' },

@@ -12,6 +12,7 @@
  *
  * Keys are Latin-1 text here, one character for each byte, which sorts as the keys do.
  */
+import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { borrowEncodedTuple, decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
@@ -23,8 +24,6 @@ export const MAX_PARTS = 8;
 const MAX_TEXT_BYTES = 1024;
 const PLAIN_TEXT = /^[ -~]*$/;
 const double = new DataView(new ArrayBuffer(8));
-/** Sorts after every part that can follow a tuple. */
-export const AFTER_PARTS = '\xff';
 
 export interface KeyRange {
   readonly start: string;
@@ -33,8 +32,6 @@ export interface KeyRange {
 
 export const bytesOf = (key: string): Uint8Array => Buffer.from(key, 'latin1');
 export const partsOf = (encoded: string): KeyPart[] | undefined => decodeTuple(bytesOf(encoded));
-/** The keys that extend a tuple. */
-export const below = (key: string): KeyRange => ({ start: `${key}\0`, end: key + AFTER_PARTS });
 
 export const encodedPart = (part: KeyPart): string =>
   encodedIfPlain(part) ?? nameOf(borrowEncodedTuple([part]));
@@ -42,7 +39,7 @@ export const encodedPart = (part: KeyPart): string =>
 /** Encodes the usual id or value, which needs no further check. Returns undefined for any other. */
 export function encodedIfPlain(part: unknown): string | undefined {
   if (typeof part === 'string')
-    return part.length <= MAX_TEXT_BYTES && PLAIN_TEXT.test(part) ? `\x02${part}\0` : undefined;
+    return part.length <= MAX_TEXT_BYTES && PLAIN_TEXT.test(part) ? `${STRING_TAG}${part}\0` : undefined;
   if (typeof part !== 'number' || !(part > 0 && part < Number.POSITIVE_INFINITY)) return undefined;
   double.setFloat64(0, part);
   const [a, b] = [double.getUint32(0) | 0x80000000, double.getUint32(4)];
@@ -160,7 +157,7 @@ export type CollectionKey = { readonly keys: CollectionKeys } & (
   | { readonly section: 'index' | 'pending' | 'backfill'; readonly index: string; readonly rest: KeyPart[] }
 );
 
-const START = Buffer.from('\x02collection\0\x02');
+const START = Buffer.from(stringParts(['collection']) + STRING_TAG);
 
 /** Yields each collection that a stored key may lie in, with the parts that follow its name. */
 export function* collectionsAround(key: Uint8Array): Generator<readonly [CollectionKeys, KeyPart[]]> {

@@ -3,6 +3,7 @@
  *
  * Invariant: a plan is buffered whole after all checks, so a caught error leaves nothing behind.
  */
+import { below } from '../../foundation/tuple_layout.ts';
 import { type AnyStore, internalsOf, type TransactionInternals } from '../../client/internals.ts';
 import { prefixRange } from '../../client/requests/key_range.ts';
 import type { StoreLimits } from '../../client/requests/operations.ts';
@@ -20,7 +21,7 @@ import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import type { Declaration } from './indexes.ts';
-import { below, bytesOf, CollectionKeys, type KeyRange } from './keys.ts';
+import { bytesOf, CollectionKeys, type KeyRange } from './keys.ts';
 import { type Indexes, isLive, MAX_INDEXES, Registry, registered, withChanged } from './registry.ts';
 import { type Facts, Plan } from './rules.ts';
 

@@ -13,13 +13,13 @@
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { checkCount, type StoreLimits } from '../../client/requests/operations.ts';
 import { revived, storedValueOf } from '../../client/rich_codec.ts';
 import type { Write } from '../../client/transactions/write_buffer.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
 import {
   type Computable,
   detailOf,
@@ -85,13 +85,13 @@ const MAX_EXACT_DIGITS = 15;
 
 /** `before` is the record as the index last saw it, and may be any value. */
 function markOf(mark: StoredRecord | undefined): { readonly sweep: boolean; readonly before: unknown } {
-  const { sweep, before } = fieldsOf(mark && parseRecord(mark.value));
+  const { sweep, before } = fieldsOf(mark && tryParseJson(mark.value));
   return { sweep: sweep === true, before };
 }
 
 export const needsSweep = (mark: StoredRecord | undefined): boolean => markOf(mark).sweep;
 export const ownerOf = (entry: { readonly value: Uint8Array } | undefined): RecordId | undefined =>
-  entry && RecordId.stored(wholeNumberOf(entry.value) ?? parseRecord(entry.value));
+  entry && RecordId.stored(wholeNumberOf(entry.value) ?? tryParseJson(entry.value));
 
 /** Reads the usual id without the cost of parsing JSON. Returns undefined for any other. */
 function wholeNumberOf(text: Uint8Array): number | undefined {

@@ -1,4 +1,5 @@
 /** Turns a value, a prefix or bounds into the ranges of keys that a list or a find reads, and its cursors. */
+import { AFTER_PARTS, below } from '../../foundation/tuple_layout.ts';
 import { typeName } from '../../client/codecs.ts';
 import { continuedRequest, cursorAfter } from '../../client/requests/cursors.ts';
 import { selectionOf } from '../../client/requests/ranges.ts';
@@ -7,7 +8,7 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest } from '../../wire/messages/messages.ts';
 import { type Computable, encodedValue, isMissing, typeRangeOf } from './indexes.ts';
-import { AFTER_PARTS, below, bytesOf, type CollectionKeys, type KeyRange, RecordId } from './keys.ts';
+import { bytesOf, type CollectionKeys, type KeyRange, RecordId } from './keys.ts';
 import { LATEST } from './link.ts';
 
 export interface Bounds {

@@ -6,6 +6,8 @@
  * - A unique index becomes ready in a transaction that finds no marks.
  */
 
+import { below } from '../../foundation/tuple_layout.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { cancelled } from '../../client/requests/call_options.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
@@ -15,9 +17,8 @@ import { MAX_TIMER_MS } from '../../foundation/ports.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { Warnings } from '../../foundation/warnings.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
 import { removeExtraEntries } from './check.ts';
-import { below, bytesOf, idAfter, RecordId } from './keys.ts';
+import { bytesOf, idAfter, RecordId } from './keys.ts';
 import { FULL, type Link, type Tx } from './link.ts';
 import { type Indexes, isDeclaredAs, isLive, type LiveIndex, withChanged } from './registry.ts';
 import { needsSweep, type Plan } from './rules.ts';
@@ -135,7 +136,7 @@ export class Upkeep {
       begunAt = progress?.createRevision ?? 0;
       const index = liveIndex(indexes, name);
       if (index?.isReady !== false) return { more: false };
-      const last = progress && RecordId.stored(parseRecord(progress.value));
+      const last = progress && RecordId.stored(tryParseJson(progress.value));
       const start = `${last === undefined ? keys.records : keys.record(last)}\0`;
       const { records, more } = await link.list({ start, end: below(keys.records).end }, size);
       // Records that were written since then have their entries or a mark. The transaction does not read

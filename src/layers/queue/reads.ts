@@ -5,6 +5,7 @@
  * - Each call reads one revision.
  * - A delayed job that is due counts as ready, whether or not the leader has moved it.
  */
+import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { decodeTuple, encodeTuple } from '../../client/requests/tuples.ts';
 import type { KeyEntry, Page, Store, Transaction } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
@@ -81,8 +82,7 @@ async function countStates(
   return length;
 }
 
-/** No part of a tuple begins with 0xff. */
-const afterAll = (...parts: string[]): Buffer => Buffer.concat([encodeTuple(parts), Buffer.of(0xff)]);
+const afterAll = (...parts: string[]): Uint8Array => bytesBelow(encodeTuple(parts)).end;
 
 /** Unlike a range, this scan is not charged to the quotas of the queues that it might reach. */
 async function firstKeyIn(store: Store, gte: Uint8Array, lt: Uint8Array) {

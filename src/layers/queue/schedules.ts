@@ -4,11 +4,12 @@
  * Invariant: a change reads the leader's clocks after the schedule, so it neither drops a run that is due nor
  * repeats one that has just fired.
  */
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { transactionInternalsOf } from '../../client/internals.ts';
 import { revived } from '../../client/rich_codec.ts';
 import type { Page } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
-import { type Clocks, isValidId, parseRecord, partsOfText } from '../../wire/queue/job_keys.ts';
+import { type Clocks, isValidId, partsOfText } from '../../wire/queue/job_keys.ts';
 import {
   clockOf,
   duePartsOf,
@@ -43,7 +44,7 @@ export async function schedule(
   if (timeZone !== undefined && cron === undefined) throw invalidArgument('timeZone needs cron');
   if ((everyMs === undefined) === (cron === undefined))
     throw invalidArgument('a schedule takes either everyMs or cron');
-  const payload = parseRecord(queue.encode(given));
+  const payload = tryParseJson(queue.encode(given));
   const rule = { everyMs, cron, timeZone };
   await queue.view.transaction(async (tx) => {
     const old = scheduleOf(await tx.get(['schedule', name]));

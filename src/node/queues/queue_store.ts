@@ -3,6 +3,7 @@
  *
  * Invariant: a read sees the newest applied revision, and returns nothing that refers to the engine's memory.
  */
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { keyAfter, type StoredRecord } from '../../foundation/record.ts';
@@ -13,7 +14,6 @@ import {
   type Clocks,
   isValidId,
   type Parts,
-  parseRecord,
   partsOfText,
   QueueKeys,
   type Range,
@@ -237,7 +237,7 @@ export class QueueStore {
 export function recordIn([section]: Parts, value: Uint8Array): unknown {
   const fits =
     section === 'schedule' ? value.length <= MAX_STORED_SCHEDULE_BYTES : fitsSection(value, section);
-  return fits ? parseRecord(value) : undefined;
+  return fits ? tryParseJson(value) : undefined;
 }
 
 function entryOf(parts: Parts, { value, modRevision, createRevision }: StoredRecord): Entry {

@@ -7,6 +7,7 @@
  * - Fields keep their source, so no number is rounded.
  */
 
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { plainView } from '../../client/plain_view.ts';
 import { storedPrefixOf, tupleKey } from '../../client/requests/key_range.ts';
 import type { KeyEntry, Store } from '../../client/types/store_types.ts';
@@ -14,7 +15,6 @@ import { counted } from '../../foundation/counted.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { RecordId } from '../../layers/collections/keys.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
 import type { Format } from '../formats.ts';
 import { type KeyColumns, keyColumnsOf, quoted } from '../record_parser.ts';
 import type { ExportCounts } from './export_text.ts';
@@ -70,7 +70,7 @@ function withId(row: Row, { id, json }: RecordId, keyColumn: KeyColumns): Row {
 /** @throws KvError INVALID_ARGUMENT */
 function rowOf({ key, value }: KeyEntry, keyColumn: KeyColumns): { row: Row; isRich: boolean } {
   const id = RecordId.checked(tupleKey(storedPrefixOf(key)), 'the id of a stored record');
-  const record = parseRecord(value);
+  const record = tryParseJson(value);
   if (record === undefined)
     throw invalidArgument(`the record ${id.json} is not JSON: export without --collection`);
   const { bytes, damage } = plainView(value);

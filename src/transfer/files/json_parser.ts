@@ -12,9 +12,9 @@
  * - The scanner only finds where a value ends. `JSON.parse` checks all that is imported.
  * - The start of an export must be followed by its end, with that many records between them.
  */
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { messageOf } from '../../foundation/errors.ts';
 import { MAX_VALUE_BYTES } from '../../kv/model/limits.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
 import {
   badLine,
   COLUMNS_HINT,
@@ -65,7 +65,7 @@ function isMap(text: string, isLast: boolean): boolean | undefined {
   if (next === '{') return false;
   if (next === undefined && !isLast && text.length <= MAX_RECORD_LENGTH) return undefined;
   // Read as a record, an invalid object is reported before any of it is imported.
-  if (end <= MAX_VALUE_BYTES && parseRecord(Buffer.from(text.slice(start, end))) === undefined) return false;
+  if (end <= MAX_VALUE_BYTES && tryParseJson(Buffer.from(text.slice(start, end))) === undefined) return false;
   const fields = new Map(fieldsOf(text));
   const isRecord = ['key', 'value'].every((name) => fields.has(`"${name}"`) || fields.has(`"${name}Base64"`));
   return !isRecord && !/^\{\s*"\$(oid|uuid|binary|type)"/.test(fields.get('"_id"') ?? '');

@@ -7,11 +7,11 @@
  *
  * Invariant: only a value of the library's form is moved, because other keys may have the same prefix.
  */
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { counted } from '../../foundation/counted.ts';
 import { isObject } from '../../foundation/is_object.ts';
-import { parseRecord } from '../../wire/queue/job_keys.ts';
 import { listed, quoted } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 
@@ -27,7 +27,7 @@ const SESSION_MS = 86_400_000;
 const MAX_NAMED = 5;
 
 const isSession = (value: Buffer): boolean => {
-  const session = value.includes('"cookie"') ? parseRecord(value) : undefined;
+  const session = value.includes('"cookie"') ? tryParseJson(value) : undefined;
   return isObject(session) && isObject(session['cookie']);
 };
 const isKeyvEntry = (value: Buffer): boolean => value.toString('latin1', 0, 9) === '{"value":';

@@ -25,6 +25,8 @@
  * - A place is only a hint, because those workers move a job without it.
  */
 
+import { AFTER_STRINGS, STRING_BREAK, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
+import { tryParseJson, utf8Slice } from '../../foundation/stored_json.ts';
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
 
@@ -42,8 +44,6 @@ const DATE_MARK = '.';
 const SKEW_TOLERANCE_MS = 100;
 /** Prefixes of a ready key's order. Priority 0 has none: its digits sort between HIGH and LOW. */
 const [SUSPECT, HIGH, LOW] = [' ', '!', '~'];
-/** Works on any bytes, without a Buffer's view of them. */
-const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 const GENERATED_ID = /^[0-9a-z]{15}[\w-]{12}$/;
 
 export type Parts = readonly string[];
@@ -204,18 +204,19 @@ export class QueueKeys {
   }
 
   key(parts: Parts): Uint8Array {
-    return this.#below(`\x02${parts.join('\0\x02')}\0`);
+    return this.#below(stringParts(parts));
   }
 
   /** The keys of a section whose second part is at least `from`, and below `to`. */
   range(section: string, from = '', to?: string): Range {
-    const end = to === undefined ? `\x02${section}\0\x03` : `\x02${section}\0\x02${to}`;
-    return { start: this.#below(`\x02${section}\0\x02${from}`), end: this.#below(end) };
+    const head = stringParts([section]);
+    const end = to === undefined ? head + AFTER_STRINGS : head + STRING_TAG + to;
+    return { start: this.#below(head + STRING_TAG + from), end: this.#below(end) };
   }
 
   /** The schedules of one clock whose next run is at least `from`. */
   due(clock: ClockName, from = ''): Range {
-    return this.range(`due\0\x02${clock}`, from);
+    return this.range(`due${STRING_BREAK}${clock}`, from);
   }
 
   get all(): Range {
@@ -243,17 +244,7 @@ export class QueueKeys {
 }
 
 /** The parts of a key below its queue's prefix. */
-export const partsOfText = (text: string): string[] => text.slice(1, -1).split('\0\x02');
-
-/** Returns undefined for bytes that are no JSON. Anybody may have written to a queue's keys. */
-export function parseRecord(bytes: Uint8Array): unknown {
-  try {
-    return JSON.parse(utf8Slice.call(bytes, 0, bytes.length));
-  } catch {
-    // The caller uses defaults.
-    return undefined;
-  }
-}
+export const partsOfText = (text: string): string[] => text.slice(1, -1).split(STRING_BREAK);
 
 export const wholeIn = (value: unknown, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined =>
   typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max ? value : undefined;
@@ -277,7 +268,7 @@ export function activeRecordOf(value: unknown): ActiveRecord {
   };
 }
 
-const QUEUE_START = '\x02queue\0\x02';
+const QUEUE_START = stringParts(['queue']) + STRING_TAG;
 /** A job has exactly one of these. */
 export const STATE_SECTIONS: readonly string[] = ['active', 'dead', 'delayed', 'ready'];
 const JOB_SECTIONS = [...STATE_SECTIONS, 'again', 'lapsed', 'notes', 'place', 'slot', 'value'];
@@ -295,12 +286,12 @@ export function jobKeyOf(key: Uint8Array | string, value: Uint8Array | string): 
   const text = latin1(key);
   // The name of a queue or a job may be "queue", too.
   for (let at = text.indexOf(QUEUE_START); at >= 0; at = text.indexOf(QUEUE_START, at + 1)) {
-    const nameEnd = text.indexOf('\0\x02', at + QUEUE_START.length) + 1;
-    const [section = '', ...rest] = text.slice(nameEnd + 1, -1).split('\0\x02', 6);
+    const nameEnd = text.indexOf(STRING_BREAK, at + QUEUE_START.length) + 1;
+    const [section = '', ...rest] = text.slice(nameEnd + 1, -1).split(STRING_BREAK, 6);
     const isWaiting = section === 'ready' || section === 'delayed';
     if (nameEnd === 0 || !JOB_SECTIONS.includes(section)) continue;
     if (isWaiting ? rest.length < 2 || rest.length > 4 : rest.length !== 1) continue;
-    const id = section === 'slot' ? latin1(textIn(parseRecord(Buffer.from(value))) ?? '') : rest.at(-1);
+    const id = section === 'slot' ? latin1(textIn(tryParseJson(Buffer.from(value))) ?? '') : rest.at(-1);
     return { section, job: text.slice(0, nameEnd) + id };
   }
   return undefined;

@@ -4,6 +4,7 @@
  * Invariant: the readers take any value, because anybody may have written to a queue's keys.
  */
 
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
 import {
@@ -13,7 +14,6 @@ import {
   MAX_CONCURRENCY,
   MAX_DURATION_MS,
   MAX_PRIORITY,
-  parseRecord,
   textIn,
   wholeIn,
 } from './job_keys.ts';
@@ -115,7 +115,7 @@ export function nextJobOf(bytes: Uint8Array): NextJob | undefined {
   const start = bufferOf(bytes).toString('latin1', 0, MAX_NEXT_HEAD_BYTES);
   const at = start.indexOf(PAYLOAD_FIELD);
   if (at < 0) return undefined;
-  const { priority, delayMs, rules } = fieldsOf(parseRecord(Buffer.from(`${start.slice(0, at)}}`)));
+  const { priority, delayMs, rules } = fieldsOf(tryParseJson(Buffer.from(`${start.slice(0, at)}}`)));
   return {
     payload: bytes.subarray(at + PAYLOAD_FIELD.length, -1),
     priority: wholeIn(priority, -MAX_PRIORITY, MAX_PRIORITY) ?? 0,

@@ -11,6 +11,7 @@
  *
  * Invariant: what a decoder returns does not refer to its input.
  */
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import type { Random } from '../../foundation/ports.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import {
@@ -19,8 +20,7 @@ import {
   isValidId,
   MAX_CONCURRENCY,
   MAX_DURATION_MS,
-  parseRecord,
-} from './job_keys.ts';
+  } from './job_keys.ts';
 import type { JobAction, JobChange } from './job_moves.ts';
 import type { QueueRules } from './job_notes.ts';
 
@@ -174,7 +174,7 @@ export function readWorkResponse(reader: ByteReader): WorkResponse {
     jobs.push({
       id: reader.string(),
       fence: reader.varint(),
-      record: activeRecordOf(parseRecord(reader.byteString())),
+      record: activeRecordOf(tryParseJson(reader.byteString())),
       payload: Buffer.from(reader.byteString()),
     });
   return { nowMs, applied, jobs };

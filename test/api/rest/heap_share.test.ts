@@ -1,10 +1,10 @@
 /** Tests how requests share the heap, and how JSON is measured without parsing it. */
+import { tryParseJson } from '../../../src/foundation/stored_json.ts';
 import * as assert from 'uvu/assert';
 import { withHeapShare } from '../../../src/api/rest/routing/heap_share.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { heapLimitBytes } from '../../../src/storage/process_memory.ts';
 import { countJsonParts, isJsonByTokens, spanOfField } from '../../../src/wire/bytes/json_outline.ts';
-import { parseRecord } from '../../../src/wire/queue/job_keys.ts';
 import { test } from '../../suite.ts';
 
 const USER_BYTES = Math.floor(heapLimitBytes() / 4);
@@ -73,7 +73,7 @@ test('accepts by tokens exactly what JSON.parse accepts', () => {
   const tokens = [...'[]{},:" 0-\\\n', '"a"', '"é":', '1.5e3', 'null', '"\\u12"'];
   const visit = (text: string, left: number): void => {
     const bytes = Buffer.from(text);
-    if (isJsonByTokens(bytes) !== (parseRecord(bytes) !== undefined)) assert.unreachable(text);
+    if (isJsonByTokens(bytes) !== (tryParseJson(bytes) !== undefined)) assert.unreachable(text);
     if (left > 0) for (const token of tokens) visit(text + token, left - 1);
   };
   visit('', 3);

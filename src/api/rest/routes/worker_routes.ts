@@ -4,6 +4,7 @@
  *
  * Invariant: a payload passes through as text, unless `plain` unwraps it, so numbers keep all their digits.
  */
+import { tryParseJson } from '../../../foundation/stored_json.ts';
 import * as z from 'zod';
 import { checkValue } from '../../../client/requests/operations.ts';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
@@ -18,8 +19,7 @@ import {
   MAX_ID_LENGTH,
   MAX_PRIORITY,
   NOT_JSON,
-  parseRecord,
-} from '../../../wire/queue/job_keys.ts';
+  } from '../../../wire/queue/job_keys.ts';
 import type { JobAction, JobChange } from '../../../wire/queue/job_moves.ts';
 import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
 import {
@@ -86,7 +86,7 @@ function isDead(inUrl: boolean | undefined, inBody: unknown): boolean {
 }
 
 const isJson = (bytes: Uint8Array): boolean =>
-  isParsable(bytes) ? parseRecord(bytes) !== undefined : isJsonByTokens(bytes);
+  isParsable(bytes) ? tryParseJson(bytes) !== undefined : isJsonByTokens(bytes);
 
 interface WorkerCall extends Omit<RoutedRequest, 'path'> {
   readonly path: { readonly queue: string };

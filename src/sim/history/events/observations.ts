@@ -10,6 +10,7 @@
  * - An `ok` operation carries its response's revision and one result for each step of the executed branch.
  * - `fail` means that the operation definitely did not happen. `info` means that the outcome is unknown.
  */
+import { stringParts } from '../../../foundation/tuple_layout.ts';
 import type { ModelTxn, ModelTxnResult } from './reference_txn.ts';
 
 /**
@@ -22,7 +23,7 @@ export const COUNTER_PREFIX = 'i/';
 /** The key prefix for transactions, collections and queues, which application_check.ts checks. */
 export const APPLICATION_PREFIX = 'y/';
 /** The tuple `['queue']` below it. */
-export const QUEUES_PREFIX = `${APPLICATION_PREFIX}\x02queue\0`;
+export const QUEUES_PREFIX = APPLICATION_PREFIX + stringParts(['queue']);
 
 /** Returns true if the key's values do not come from recorded puts. */
 export function hasOwnChecker(key: string): boolean {

@@ -1,0 +1,14 @@
+/** Parses stored values that should be JSON, although any user may have written other bytes there. */
+
+/** Works on any bytes, without a Buffer's view of them. */
+export const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
+
+/** Returns undefined for bytes that are no JSON. */
+export function tryParseJson(bytes: Uint8Array): unknown {
+  try {
+    return JSON.parse(utf8Slice.call(bytes, 0, bytes.length));
+  } catch {
+    // The caller uses defaults, or reports the value as damaged.
+    return undefined;
+  }
+}
