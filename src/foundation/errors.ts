@@ -190,6 +190,10 @@ export function isCorruptionError(error: unknown): boolean {
 }
 
 /** The error for an argument that the caller must correct. */
+/** For a state that only a bug can cause, and in which going on could lose or fork data. It stops the node. */
+export const brokenInvariant = (problem: string): KvError =>
+  new KvError('INTERNAL', `broken invariant: ${problem}`);
+
 export const invalidArgument = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);
 
 /** The error for an address that a server could not bind. */

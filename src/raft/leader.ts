@@ -11,6 +11,7 @@
  * votes. A sole voter elects itself without that step. Its messages therefore wait until the first entry of
  * its term is durable, so that a crash cannot produce two different logs for one term.
  */
+import { brokenInvariant } from '../foundation/errors.ts';
 import {
   configurationProblem,
   encodeConfiguration,
@@ -57,6 +58,8 @@ const NO_DATA = new Uint8Array(0);
  * an entry of its own term (section 8).
  */
 export function becomeLeader(state: RaftState): void {
+  if (state.role !== 'candidate' || state.vote !== state.id)
+    throw brokenInvariant(`a ${state.role} with vote ${state.vote} becomes the leader of term ${state.term}`);
   let otherVotes = false;
   for (const [id, granted] of state.votes) if (granted && id !== state.id) otherVotes = true;
   enterRole(state, 'leader', state.id);

@@ -6,6 +6,7 @@
  * - All methods are synchronous.
  * - The core sends and writes only through `ready()`. types.ts documents the contract of `Ready`.
  */
+import { brokenInvariant } from '../foundation/errors.ts';
 import {
   campaign,
   countVote,
@@ -135,7 +136,7 @@ export class Raft implements RaftCore {
   commitSingleNode(entry: Entry): void {
     const state = this.#state;
     if (state.role !== 'leader' || entry.term !== state.term)
-      throw new Error("single-node commit on a node that is not the leader of the entry's term");
+      throw brokenInvariant("single-node commit on a node that is not the leader of the entry's term");
     state.view.commitSingleNode(entry);
   }
 
@@ -296,6 +297,9 @@ function takeHardState(state: RaftState): HardState | undefined {
   ) {
     return undefined;
   }
+  const old = submittedHardState;
+  if (term < old.term || (term === old.term && old.vote !== 0 && vote !== old.vote))
+    throw brokenInvariant(`term ${term} with vote ${vote} follows term ${old.term} with vote ${old.vote}`);
   state.submittedHardState = { term, vote, commit };
   return state.submittedHardState;
 }

@@ -6,11 +6,13 @@
  * - A leader that steps down rejects all pending reads, so that they are retried.
  * - A leader change rejects forwarded reads in the same way.
  */
+import { brokenInvariant } from '../foundation/errors.ts';
 import type { RaftState, WaitingRead } from './state/state.ts';
 import type { NodeId, ReadIndexResponse, Role } from './types.ts';
 
-/** Becomes a follower of `leader` (0 if unknown) in `term`, which must not be below the current term. */
+/** Becomes a follower of `leader` (0 if unknown) in `term`. */
 export function becomeFollower(state: RaftState, term: number, leader: NodeId): void {
+  if (term < state.term) throw brokenInvariant(`the term goes back from ${state.term} to ${term}`);
   if (term > state.term) {
     state.term = term;
     state.vote = 0;

@@ -18,6 +18,7 @@
  * far. Comparing terms is not enough: an entry that was truncated and appended again would be mistaken for
  * durable.
  */
+import { brokenInvariant } from '../../foundation/errors.ts';
 import type { Entry, RaftLog } from '../types.ts';
 
 /** The size charged per entry on top of its data, so that byte limits also bound empty entries. */
@@ -122,8 +123,10 @@ export class RaftLogView {
     return at;
   }
 
-  /** Adds one entry at the end. REQUIRES: entry.index is lastIndex + 1. */
+  /** Adds one entry at the end. */
   append(entry: Entry): void {
+    if (entry.index !== this.lastIndex + 1)
+      throw brokenInvariant(`entry ${entry.index} is appended after entry ${this.lastIndex}`);
     this.#window.push(entry);
     const size = entryBytes(entry);
     this.#windowBytes += size;
@@ -154,7 +157,7 @@ export class RaftLogView {
   commitSingleNode(entry: Entry): void {
     const { index, term } = entry;
     if (index !== this.lastIndex + 1 || !this.isQuiescent)
-      throw new Error(
+      throw brokenInvariant(
         `single-node commit of entry ${index}: out of sequence, or earlier entries are pending`,
       );
     this.lastIndex = index;
@@ -167,8 +170,10 @@ export class RaftLogView {
     this.#slice = NO_ENTRIES;
   }
 
-  /** Removes the entries above `lastIndex`, which must not be below commit. */
+  /** Removes the entries above `lastIndex`. */
   truncateAfter(lastIndex: number): void {
+    if (lastIndex < this.commitIndex)
+      throw brokenInvariant(`the log is truncated to ${lastIndex}, below the commit index ${this.commitIndex}`);
     this.uncommittedBytes -= this.#sizeOf(lastIndex + 1, this.lastIndex);
     const term = this.term(lastIndex) ?? 0;
     if (lastIndex + 1 >= this.#offset) {
@@ -191,6 +196,8 @@ export class RaftLogView {
 
   /** Resets the view after a snapshot install: the log is empty and continues after `index`. */
   restore(index: number, term: number): void {
+    if (index < this.commitIndex)
+      throw brokenInvariant(`a snapshot at ${index} replaces a log committed up to ${this.commitIndex}`);
     this.#window = [];
     this.#windowBytes = 0;
     this.#offset = index + 1;
@@ -259,12 +266,11 @@ export class RaftLogView {
     return bytes;
   }
 
-  /**
-   * Advances the commit index to `index`. Returns false if it is already there or beyond.
-   * REQUIRES: index <= lastIndex.
-   */
+  /** Advances the commit index to `index`. Returns false if it is already there or beyond. */
   commitTo(index: number): boolean {
     if (index <= this.commitIndex) return false;
+    if (index > this.lastIndex)
+      throw brokenInvariant(`entry ${index} is committed, but the log ends at ${this.lastIndex}`);
     this.uncommittedBytes -= this.#sizeOf(this.commitIndex + 1, index);
     this.commitIndex = index;
     return true;
@@ -305,6 +311,8 @@ export class RaftLogView {
 
   #durableTo(durable: number): boolean {
     if (durable === this.durableIndex) return false;
+    if (durable > this.#submittedIndex)
+      throw brokenInvariant(`entry ${durable} counts as durable, but was never written`);
     this.durableIndex = durable;
     this.#shrink();
     return true;
@@ -326,6 +334,8 @@ export class RaftLogView {
     let sizeBytes = 0;
     for (const entry of entries) sizeBytes += entryBytes(entry);
     this.deliveredIndex += entries.length;
+    if (entries.at(-1)?.index !== this.deliveredIndex || this.deliveredIndex > last)
+      throw brokenInvariant(`the log returned other entries than those committed up to ${last}`);
     this.#deliveries.push({ lastIndex: this.deliveredIndex, sizeBytes });
     this.#unappliedBytes += sizeBytes;
     this.#shrink();

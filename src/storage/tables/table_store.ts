@@ -12,7 +12,7 @@
  * - If a change has an unknown outcome on disk, such as a failed sync, all later changes are rejected: a
  *   retry could hide lost data. Reads continue.
  */
-import { KvError, messageOf } from '../../foundation/errors.ts';
+import { brokenInvariant, KvError, messageOf } from '../../foundation/errors.ts';
 import { Histogram, SYNC_BOUNDS } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Ports } from '../../foundation/ports.ts';
 import type { AppliedState } from '../../foundation/record.ts';
@@ -189,6 +189,7 @@ export class TableStore {
       });
     }
     const levels = change.levels(this.levels);
+    this.#checkFiles(levels, added);
     const opened = await this.#open(added);
     const applied = change.applied ?? this.applied;
     const compactRevision = change.compactRevision ?? this.#compactRevision;
@@ -215,6 +216,14 @@ export class TableStore {
       if (!this.#liveFiles.has(fileNumber)) this.#obsoleteFiles.add(fileNumber);
     publish(this.set, levels);
     this.onPublished();
+  }
+
+  /** A manifest may name only files that are live or newly synced, under numbers that are not given again. */
+  #checkFiles(levels: Levels, added: readonly TableInfo[]): void {
+    const known = new Set([...this.#liveFiles, ...added.map((info) => info.fileNumber)]);
+    for (const { fileNumber } of levels.files())
+      if (!known.has(fileNumber) || fileNumber >= this.#nextFileNumber)
+        throw brokenInvariant(`the manifest would name table ${fileNumber}, which was not written for it`);
   }
 
   /**

@@ -14,7 +14,7 @@
  *   never gets a valid checksum.
  */
 
-import { isCorruptionError, KvError } from '../../foundation/errors.ts';
+import { brokenInvariant, isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import {
   type AppliedState,
@@ -252,6 +252,8 @@ export class TablesTree implements Tree {
   flush(run: Run, applied: AppliedState): Promise<void> {
     return this.#writeLock.run(async () => {
       this.#assertUsable();
+      if (applied.index < (this.durable?.index ?? 0))
+        throw brokenInvariant(`a flush at index ${applied.index} follows one at ${this.durable?.index}`);
       const { tableSizeBytes } = this.#tableOptions;
       const numbers = this.#store.reserve(fileNumbersFor(run.dataBytes, run.recordCount, tableSizeBytes));
       const compactRevision = run.source?.compactRevision ?? 0;
