@@ -2,7 +2,7 @@
  * Tests every door with clients that request large responses and do not read them. Response memory stays
  * within its limit and is fully released, and other clients are still served.
  *
- * The tests run a node's read path (node/range_reads.ts) over an in-memory store. The budget shared by the
+ * The tests run a node's read path (range_reads.ts) over an in-memory store. The budget shared by the
  * doors counts the bytes.
  */
 import { type ClientHttp2Session, connect as connectHttp2, constants } from 'node:http2';

@@ -4,6 +4,7 @@
  */
 // needs: nats-server
 import { connect, createInbox, headers, type NatsConnection } from '@nats-io/transport-node';
+import * as assert from 'uvu/assert';
 import { subjectsOf } from '../../src/foundation/nats/subjects.ts';
 import { requireBinaries } from '../binaries.ts';
 import { killAll } from '../end_to_end/processes.ts';
@@ -141,8 +142,15 @@ if (binaries !== undefined) {
   test('handles malformed byte-stream packets over NATS', () => checkRows(PACKETS, ask));
 
   test('logs only a few lines for 1,000 invalid NATS packets', async () => {
+    const loggedLines = (): number => target.command.stderr.split('\n').length;
+    const before = loggedLines();
     for (let i = 0; i < 1_000; i++) client.publish(SUBJECTS.call('stream'), `${i}`, { reply: createInbox() });
-    await client.flush();
+    // The node takes the packets of a subject in order, so this answer follows all of them.
+    const [, packet, answer] = PACKETS.find(([, , expected]) => expected === 'reset')!;
+    assert.is(await ask(packet, answer), answer);
+    // The round trip lets the node's log arrive.
+    await (await fetch(`http://${target.clients}/livez`)).text();
+    assert.ok(loggedLines() - before <= 5, target.command.stderr);
   });
 
   test('keeps its data and serves other clients after malformed NATS messages', () => target.checkUnharmed());

@@ -141,7 +141,7 @@ async function damagedTreeNumbers(disk: Disk, path: string): Promise<number[]> {
   }
 }
 
-/** Matches the names that salvage gives to corrupt log directories (salvage_log.ts). */
+/** Matches the names that salvage gives to corrupt log directories (offline/salvage.ts). */
 export const DAMAGED_LOG_PATTERN = /^log\.damaged-(\d{1,6})$/;
 
 /**

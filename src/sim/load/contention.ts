@@ -1,5 +1,5 @@
 /**
- * Workload for check/contention_check.ts. Clients contend for locks and elections through the real recipes
+ * Workload for contention_check.ts. Clients contend for locks and elections through the real recipes
  * (`store.lock`, `store.election`), write with their fencing tokens, and lose ownership.
  *
  * Key prefixes: `LOCK_QUEUE_PREFIX` (c/) holds the queue entries, which only the recipes write. g/ holds one

@@ -1,5 +1,5 @@
 /**
- * Records client requests and responses in the format of check/observations.ts.
+ * Records client requests and responses in the format of observations.ts.
  *
  * Clients use the public Store. Details that it hides (response revisions, write IDs, watch batch boundaries)
  * are captured on its channel.

@@ -17,7 +17,7 @@ const RETRY_TIMEOUT_MS = 7_000;
 /** Error codes for a leader that is unreachable, unknown or has changed. */
 const NO_LEADER_CODES: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'NO_LEADER', 'NOT_LEADER']);
 /**
- * Reads are not retried here. They already wait for a leader (node/read_barrier.ts), and their responses may
+ * Reads are not retried here. They already wait for a leader (read_barrier.ts), and their responses may
  * be short-lived views.
  */
 const READ_METHODS: ReadonlySet<string> = new Set(['Range']);

@@ -3,7 +3,7 @@
  *
  * From `fromMs` until its next setting, a node's wall clock reads `trueMs + offsetMs + (trueMs - fromMs) *
  * (rate - 1)`. Its monotonic clock runs at the same rate but never jumps. Store time follows the monotonic
- * clocks (node/store_clock.ts). It equals true time if all wall clocks are correct, and is otherwise bounded
+ * clocks (store_clock.ts). It equals true time if all wall clocks are correct, and is otherwise bounded
  * only by their rates.
  *
  * Invariants:
