@@ -4,9 +4,9 @@
  * Invariant: what is encoded reads back equal, and anything else is refused with its path.
  */
 
-import { tryParseJson } from '../foundation/stored_json.ts';
 import { invalidArgument, type KvError, messageOf } from '../foundation/errors.ts';
 import { propertyOf } from '../foundation/is_object.ts';
+import { tryParseJson } from '../foundation/stored_json.ts';
 import { isRich, jsonCodec, parseJson, RICH } from './codecs.ts';
 import type { ValueRule } from './requests/known_options.ts';
 import { escaped, isPlain, revived, typeName, wrapped } from './stored_value.ts';

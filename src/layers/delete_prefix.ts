@@ -1,11 +1,12 @@
 /** Deletes the keys of a prefix for a tool: however many they are, and through the rules of a collection. */
-import { below } from '../foundation/tuple_layout.ts';
+
 import { internalsOf } from '../client/internals.ts';
 import { prefixRange } from '../client/requests/key_range.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, Store } from '../client/types/store_types.ts';
 import { BatchSize } from '../foundation/batch_size.ts';
 import { hasCode } from '../foundation/errors.ts';
+import { below } from '../foundation/tuple_layout.ts';
 import { collectionsAround } from './collections/keys.ts';
 
 const INITIAL_BATCH_KEYS = 10_000;

@@ -11,7 +11,6 @@
  * - The keys of a collection go through its rules. Its index keys are read even if they are skipped.
  */
 
-import { STRING_TAG } from '../foundation/tuple_layout.ts';
 import { internalsOf } from '../client/internals.ts';
 import { checkKey, keyText, storedPrefixOf } from '../client/requests/key_range.ts';
 import { checkValue } from '../client/requests/operations.ts';
@@ -19,6 +18,7 @@ import { decodeTuple, encodeTuple } from '../client/requests/tuples.ts';
 import type { Key, Store, Value } from '../client/types/store_types.ts';
 import { tryDecodeUtf8 } from '../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
+import { STRING_TAG } from '../foundation/tuple_layout.ts';
 import { type CollectionKey, collectionKeyOf, RecordId } from '../layers/collections/keys.ts';
 import { type Item, Loader } from '../layers/collections/loader.ts';
 import { jobKeyOf } from '../wire/queue/job_keys.ts';

@@ -1,6 +1,7 @@
 /** Makes a schedule overdue without a wait. */
-import { tryParseJson } from '../../src/foundation/stored_json.ts';
+
 import type { Store } from '../../src/client/types/store_types.ts';
+import { tryParseJson } from '../../src/foundation/stored_json.ts';
 import { QueueLink } from '../../src/layers/queue/link.ts';
 import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
 import { scheduleOf } from '../../src/wire/queue/schedule_rule.ts';

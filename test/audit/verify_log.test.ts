@@ -2,9 +2,10 @@
  * Tests that `verifyLog` detects and locates any tampering with an audit log line, and reports the ranges
  * that are still intact.
  */
-import { tryParseJson } from '../../src/foundation/stored_json.ts';
+
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
+import { tryParseJson } from '../../src/foundation/stored_json.ts';
 import {
   type ChainedRecord,
   chainedLine,
@@ -12,7 +13,7 @@ import {
   HeadSigner,
   HeadVerifier,
   headText,
-  } from '../../src/security/audit/chain.ts';
+} from '../../src/security/audit/chain.ts';
 import { readHead } from '../../src/security/audit/log_files.ts';
 import { verifyLog } from '../../src/security/audit/verify_log.ts';
 import { firstSeed } from '../budget.ts';

@@ -94,15 +94,24 @@ test('finds every source file that a page names', () => {
 
 /** Returns the names of source files in the comments of a source, or in the prose of a page. */
 function fileNamesIn(path: string, text: string): string[] {
-  const prose = path.endsWith('.md') ? withoutBlocks(text) : (text.match(/^\s*(\/\/|\/?\*).*/gm) ?? []).join('\n');
-  const names = prose.matchAll(/(?<![\w*/.-])(?:\.\.?\/)*((?:[\w-]+\/)*[a-z]\w*(?:\.slow)?(?:\.test)?\.tsx?)\b/g);
+  const prose = path.endsWith('.md')
+    ? withoutBlocks(text)
+    : (text.match(/^\s*(\/\/|\/?\*).*/gm) ?? []).join('\n');
+  const names = prose.matchAll(
+    /(?<![\w*/.-])(?:\.\.?\/)*((?:[\w-]+\/)*[a-z]\w*(?:\.slow)?(?:\.test)?\.tsx?)\b/g,
+  );
   return Array.from(names, ([, name]) => name!);
 }
 
 test('finds a file for every name in a comment or a page', () => {
-  assert.equal(fileNamesIn('a.ts', "/** As in kv/b.ts (../c.test.ts). */\nimport './d.ts';"), ['kv/b.ts', 'c.test.ts']);
+  assert.equal(fileNamesIn('a.ts', "/** As in kv/b.ts (../c.test.ts). */\nimport './d.ts';"), [
+    'kv/b.ts',
+    'c.test.ts',
+  ]);
   const endings = new Set(
-    FOLDERS.flatMap(pathsBelow).flatMap((path) => path.split('/').map((_, at, parts) => parts.slice(at).join('/'))),
+    FOLDERS.flatMap(pathsBelow).flatMap((path) =>
+      path.split('/').map((_, at, parts) => parts.slice(at).join('/')),
+    ),
   );
   const unknown = FILES.filter((path) => /\.(tsx?|md)$/.test(path)).flatMap((path) =>
     fileNamesIn(path, textOf(path))

@@ -56,7 +56,10 @@ export const packageOf = (specifier: string): string =>
 
 /** Returns why a file may not import an npm package or a `node:` module, or undefined if it may. */
 export function packageProblem(from: string, specifier: string): string | undefined {
-  if (specifier.startsWith('node:')) return isPure(from) ? `is pure and may not import ${specifier}` : undefined;
+  if (specifier.startsWith('node:'))
+    return isPure(from) ? `is pure and may not import ${specifier}` : undefined;
   const name = packageOf(specifier);
-  return !isProduct(from) || isAmong(from, PACKAGES[name] ?? []) ? undefined : `may not import package ${name}`;
+  return !isProduct(from) || isAmong(from, PACKAGES[name] ?? [])
+    ? undefined
+    : `may not import package ${name}`;
 }

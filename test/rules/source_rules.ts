@@ -21,9 +21,7 @@ const IMPURE =
 
 /** Consensus and the state machine must be pure, synchronous functions of their inputs. */
 export const pureFolders: Rule = (file) =>
-  isPure(file.path)
-    ? findAll(file, file.code, IMPURE, (name) => `${name} in a pure folder`)
-    : [];
+  isPure(file.path) ? findAll(file, file.code, IMPURE, (name) => `${name} in a pure folder`) : [];
 
 const TIME_AND_RANDOMNESS =
   /\bDate\.now\b|\bnew Date\(\s*\)|\bMath\.random\b|(?<![.\w$])(?:performance|AbortSignal)\.(?:now|timeout|timeOrigin)\b|(?<![.\w$])(?:setTimeout|setInterval|setImmediate|queueMicrotask|randomBytes|randomInt|randomUUID|getRandomValues)\s*\(/g;
@@ -105,7 +103,8 @@ export const portsOnly: Rule = (file) => {
   const problems = findAll(file, code, TIME_AND_RANDOMNESS, why);
   if (isAmong(path, NOT_SIMULATED)) return problems;
   const modules = imports.filter(
-    ({ specifier, typeOnly }) => !typeOnly && specifier.startsWith('node:') && !HARMLESS_MODULES.has(specifier),
+    ({ specifier, typeOnly }) =>
+      !typeOnly && specifier.startsWith('node:') && !HARMLESS_MODULES.has(specifier),
   );
   return [
     ...problems,

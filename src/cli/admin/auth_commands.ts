@@ -4,7 +4,6 @@
  * Invariant: a new root has no password, but only once the caller's certificate has been seen to act as root.
  */
 
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { randomUUID } from 'node:crypto';
 import { type Command, Option } from 'commander';
 import { flatKey } from '../../client/requests/key_range.ts';
@@ -13,6 +12,7 @@ import type { GrantKeys, RoleGrant } from '../../client/types/auth_types.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
+import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { ROOT } from '../../kv/model/auth_types.ts';
 import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
@@ -312,7 +312,9 @@ async function keysOf(store: Store, role: string, key: string, flags: GrantFlags
     prefix || fromKey || to !== undefined ? { prefixes: [key, to] } : { keys: [key] },
     flags,
     async (one, isPrefix) =>
-      (await hasGrant(bytesOf(one))) || (await hasGrant(bytesBelow(bytesOf(one)).start)) || inStore(store)(one, isPrefix),
+      (await hasGrant(bytesOf(one))) ||
+      (await hasGrant(bytesBelow(bytesOf(one)).start)) ||
+      inStore(store)(one, isPrefix),
   );
   const typed = parse(key);
   const first = flatKey(typed);

@@ -5,8 +5,6 @@
  * restore point, asks for confirmation and restores them.
  */
 
-import { rangeContains } from '../../kv/model/keyspace.ts';
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import { statSync } from 'node:fs';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -20,6 +18,8 @@ import type { AnyKey, Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
+import { bytesBelow } from '../../foundation/tuple_layout.ts';
+import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { ParentHistory } from '../../node/directory/lineage_record.ts';
 import type { PointInTimeSource, ReplayProgress, ReplayTarget } from '../../node/offline/past_store.ts';
 import type { NewDirectoryOptions } from '../../node/offline/restore.ts';

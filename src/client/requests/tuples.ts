@@ -18,8 +18,9 @@
  * - Only canonical encodings are decoded, so no two keys decode to the same tuple.
  * - It runs in the web console too, so it needs nothing of Node.js.
  */
-import { STRING_TAG } from '../../foundation/tuple_layout.ts';
+
 import { invalidArgument } from '../../foundation/errors.ts';
+import { STRING_TAG } from '../../foundation/tuple_layout.ts';
 import type { KeyPart, Tuple } from '../types/key_types.ts';
 
 export type { KeyPart, Tuple };

@@ -2,9 +2,10 @@
  * The view of the collections: their records, by id or by an index, and the state of their indexes. It reads
  * their keys (docs/internals/formats/collection.md), and edits a record as the Keys view does.
  */
-import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
+
 import { useState } from 'preact/hooks';
 import { plainView } from '../../client/plain_view.ts';
+import { AFTER_PARTS, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import { parseRegistry, type Registered } from '../../layers/collections/registered.ts';
 import {
   escapeKey,

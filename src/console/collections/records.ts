@@ -1,6 +1,7 @@
 /** How the records of a collection are shown and sought (docs/internals/formats/collection.md). */
-import { AFTER_PARTS, STRING_TAG } from '../../foundation/tuple_layout.ts';
+
 import { dateOf } from '../../client/stored_value.ts';
+import { AFTER_PARTS, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import { hexByte, type Key, keyOfParts, parseKey, tupleParts } from '../bytes.ts';
 import { JSON_TOKEN, jsonProblem } from '../value_formats.ts';
 

@@ -4,14 +4,15 @@
  * Invariant: a batch of a migration commits together with its progress, so no record is changed twice in one
  * run, whatever crashes and however many programs take part.
  */
-import { below } from '../../foundation/tuple_layout.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import { nothingReturned } from '../../client/internals.ts';
 import { checkCount } from '../../client/requests/operations.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
+import { below } from '../../foundation/tuple_layout.ts';
 import { countJsonParts } from '../../wire/bytes/json_outline.ts';
 import { bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
 import { evenIfFull, type Link } from './link.ts';

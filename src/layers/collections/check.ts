@@ -3,12 +3,13 @@
  *
  * Invariant: each finding and its repair belong to one transaction, so writers beside it cause no false one.
  */
-import { below } from '../../foundation/tuple_layout.ts';
+
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { below } from '../../foundation/tuple_layout.ts';
 import { entriesOf } from './indexes.ts';
 import { idAfter, type RecordId } from './keys.ts';
 import type { Link } from './link.ts';

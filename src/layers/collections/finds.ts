@@ -5,7 +5,7 @@
  * - A page or a scan shows one revision, at which it equals a filter over the records.
  * - A find needs no write to be right: it computes the entries of marked records itself.
  */
-import { below } from '../../foundation/tuple_layout.ts';
+
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, TRANSIENT } from '../../client/store_core.ts';
 import { PageItems } from '../../client/store_streams.ts';
@@ -14,6 +14,7 @@ import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions, Page } from '../../client/types/store_types.ts';
 import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import { below } from '../../foundation/tuple_layout.ts';
 import { type Computable, storedEntriesOf } from './indexes.ts';
 import { bytesOf, idAfter, type KeyRange } from './keys.ts';
 import { type Link, scanOf, type Tx } from './link.ts';

@@ -9,11 +9,12 @@
  * - An entry counts only if its record exists and implies it. One that was added to an expiring record
  *   outlives it briefly, because the store takes only relative expiries.
  */
-import { AFTER_STRINGS, STRING_TAG } from '../../foundation/tuple_layout.ts';
+
 import { typeName } from '../../client/codecs.ts';
 import { decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
 import { invalidArgument, KvError, messageOf } from '../../foundation/errors.ts';
+import { AFTER_STRINGS, STRING_TAG } from '../../foundation/tuple_layout.ts';
 import { checkParts, encodedIfPlain, encodedPart, type KeyRange, partsOf, type RecordId } from './keys.ts';
 
 export type By = (record: unknown) => unknown;

@@ -12,11 +12,12 @@
  *
  * Keys are Latin-1 text here, one character for each byte, which sorts as the keys do.
  */
-import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
+
 import { borrowEncodedTuple, decodeTuple, encodeTuple, type KeyPart } from '../../client/requests/tuples.ts';
 import { describe } from '../../client/rich_codec.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 import type { AnyId, Id } from './types.ts';
 
 /** These keep the key of an entry within the default limit. */

@@ -3,7 +3,7 @@
  *
  * Invariant: a plan is buffered whole after all checks, so a caught error leaves nothing behind.
  */
-import { below } from '../../foundation/tuple_layout.ts';
+
 import { type AnyStore, internalsOf, type TransactionInternals } from '../../client/internals.ts';
 import { prefixRange } from '../../client/requests/key_range.ts';
 import type { StoreLimits } from '../../client/requests/operations.ts';
@@ -19,6 +19,7 @@ import type { CallOptions } from '../../client/types/store_types.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import { below } from '../../foundation/tuple_layout.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import type { Declaration } from './indexes.ts';
 import { bytesOf, CollectionKeys, type KeyRange } from './keys.ts';

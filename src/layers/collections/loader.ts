@@ -7,13 +7,14 @@
  *
  * Invariant: a record that the rules refuse is not written, and is counted with its reason.
  */
-import { below } from '../../foundation/tuple_layout.ts';
+
 import { edited, plainView } from '../../client/plain_view.ts';
 import { storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
+import { below } from '../../foundation/tuple_layout.ts';
 import { check } from './check.ts';
 import { bytesOf, type CollectionKey, type CollectionKeys, type RecordId } from './keys.ts';
 import { evenIfFull, Link, scanOf, type Tx } from './link.ts';

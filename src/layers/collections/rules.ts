@@ -13,13 +13,14 @@
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import { checkCount, type StoreLimits } from '../../client/requests/operations.ts';
 import { revived, storedValueOf } from '../../client/rich_codec.ts';
 import type { Write } from '../../client/transactions/write_buffer.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import {
   type Computable,
   detailOf,

@@ -1,10 +1,11 @@
 /** Turns a value, a prefix or bounds into the ranges of keys that a list or a find reads, and its cursors. */
-import { AFTER_PARTS, below } from '../../foundation/tuple_layout.ts';
+
 import { typeName } from '../../client/codecs.ts';
 import { continuedRequest, cursorAfter } from '../../client/requests/cursors.ts';
 import { selectionOf } from '../../client/requests/ranges.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
+import { AFTER_PARTS, below } from '../../foundation/tuple_layout.ts';
 import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest } from '../../wire/messages/messages.ts';
 import { type Computable, encodedValue, isMissing, typeRangeOf } from './indexes.ts';

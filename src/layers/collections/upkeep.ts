@@ -6,8 +6,6 @@
  * - A unique index becomes ready in a transaction that finds no marks.
  */
 
-import { below } from '../../foundation/tuple_layout.ts';
-import { tryParseJson } from '../../foundation/stored_json.ts';
 import { cancelled } from '../../client/requests/call_options.ts';
 import { NO_OPTIONS } from '../../client/store_core.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
@@ -16,6 +14,8 @@ import { hasCode, KvError } from '../../foundation/errors.ts';
 import { MAX_TIMER_MS } from '../../foundation/ports.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
+import { below } from '../../foundation/tuple_layout.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { removeExtraEntries } from './check.ts';
 import { bytesOf, idAfter, RecordId } from './keys.ts';

@@ -5,11 +5,12 @@
  * - Each call reads one revision.
  * - A delayed job that is due counts as ready, whether or not the leader has moved it.
  */
-import { bytesBelow } from '../../foundation/tuple_layout.ts';
+
 import { decodeTuple, encodeTuple } from '../../client/requests/tuples.ts';
 import type { KeyEntry, Page, Store, Transaction } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
+import { bytesBelow } from '../../foundation/tuple_layout.ts';
 import {
   activeRecordOf,
   attemptsOf,

@@ -4,11 +4,12 @@
  * Invariant: a change reads the leader's clocks after the schedule, so it neither drops a run that is due nor
  * repeats one that has just fired.
  */
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import { transactionInternalsOf } from '../../client/internals.ts';
 import { revived } from '../../client/rich_codec.ts';
 import type { Page } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { type Clocks, isValidId, partsOfText } from '../../wire/queue/job_keys.ts';
 import {
   clockOf,

@@ -3,10 +3,11 @@
  *
  * Invariant: a read sees the newest applied revision, and returns nothing that refers to the engine's memory.
  */
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { keyAfter, type StoredRecord } from '../../foundation/record.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import type { Compare, OperationResult, TxnOp } from '../../kv/model/command.ts';
 import { maxTxnBytes } from '../../wire/commands/operation_codec.ts';
 import {

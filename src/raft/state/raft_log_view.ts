@@ -173,7 +173,9 @@ export class RaftLogView {
   /** Removes the entries above `lastIndex`. */
   truncateAfter(lastIndex: number): void {
     if (lastIndex < this.commitIndex)
-      throw brokenInvariant(`the log is truncated to ${lastIndex}, below the commit index ${this.commitIndex}`);
+      throw brokenInvariant(
+        `the log is truncated to ${lastIndex}, below the commit index ${this.commitIndex}`,
+      );
     this.uncommittedBytes -= this.#sizeOf(lastIndex + 1, this.lastIndex);
     const term = this.term(lastIndex) ?? 0;
     if (lastIndex + 1 >= this.#offset) {

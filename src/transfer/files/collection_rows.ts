@@ -7,13 +7,13 @@
  * - Fields keep their source, so no number is rounded.
  */
 
-import { tryParseJson } from '../../foundation/stored_json.ts';
 import { plainView } from '../../client/plain_view.ts';
 import { storedPrefixOf, tupleKey } from '../../client/requests/key_range.ts';
 import type { KeyEntry, Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { RecordId } from '../../layers/collections/keys.ts';
 import type { Format } from '../formats.ts';
 import { type KeyColumns, keyColumnsOf, quoted } from '../record_parser.ts';

@@ -12,8 +12,9 @@
  * - The scanner only finds where a value ends. `JSON.parse` checks all that is imported.
  * - The start of an export must be followed by its end, with that many records between them.
  */
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import { messageOf } from '../../foundation/errors.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { MAX_VALUE_BYTES } from '../../kv/model/limits.ts';
 import {
   badLine,

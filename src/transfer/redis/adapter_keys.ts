@@ -7,11 +7,12 @@
  *
  * Invariant: only a value of the library's form is moved, because other keys may have the same prefix.
  */
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import { encodeTuple } from '../../client/requests/tuples.ts';
 import { tryDecodeUtf8 } from '../../foundation/byte_views.ts';
 import { counted } from '../../foundation/counted.ts';
 import { isObject } from '../../foundation/is_object.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { listed, quoted } from '../record_parser.ts';
 import type { TransferRecord } from '../records.ts';
 

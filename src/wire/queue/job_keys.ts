@@ -25,10 +25,10 @@
  * - A place is only a hint, because those workers move a job without it.
  */
 
-import { AFTER_STRINGS, STRING_BREAK, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
-import { tryParseJson, utf8Slice } from '../../foundation/stored_json.ts';
 import { bufferOf } from '../../foundation/byte_views.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
+import { tryParseJson, utf8Slice } from '../../foundation/stored_json.ts';
+import { AFTER_STRINGS, STRING_BREAK, STRING_TAG, stringParts } from '../../foundation/tuple_layout.ts';
 
 export const MAX_PRIORITY = 1_000;
 export const MAX_ID_LENGTH = 256;

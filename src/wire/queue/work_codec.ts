@@ -11,8 +11,9 @@
  *
  * Invariant: what a decoder returns does not refer to its input.
  */
-import { tryParseJson } from '../../foundation/stored_json.ts';
+
 import type { Random } from '../../foundation/ports.ts';
+import { tryParseJson } from '../../foundation/stored_json.ts';
 import { type ByteReader, type ByteWriter, malformed } from '../bytes/varint.ts';
 import {
   type ActiveRecord,
@@ -20,7 +21,7 @@ import {
   isValidId,
   MAX_CONCURRENCY,
   MAX_DURATION_MS,
-  } from './job_keys.ts';
+} from './job_keys.ts';
 import type { JobAction, JobChange } from './job_moves.ts';
 import type { QueueRules } from './job_notes.ts';
 

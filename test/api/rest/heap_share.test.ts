@@ -1,8 +1,9 @@
 /** Tests how requests share the heap, and how JSON is measured without parsing it. */
-import { tryParseJson } from '../../../src/foundation/stored_json.ts';
+
 import * as assert from 'uvu/assert';
 import { withHeapShare } from '../../../src/api/rest/routing/heap_share.ts';
 import { realPorts } from '../../../src/foundation/real_ports.ts';
+import { tryParseJson } from '../../../src/foundation/stored_json.ts';
 import { heapLimitBytes } from '../../../src/storage/process_memory.ts';
 import { countJsonParts, isJsonByTokens, spanOfField } from '../../../src/wire/bytes/json_outline.ts';
 import { test } from '../../suite.ts';

@@ -4,12 +4,13 @@
  *
  * Invariant: a payload passes through as text, unless `plain` unwraps it, so numbers keep all their digits.
  */
-import { tryParseJson } from '../../../foundation/stored_json.ts';
+
 import * as z from 'zod';
 import { checkValue } from '../../../client/requests/operations.ts';
 import { tryDecodeUtf8 } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError, shortened } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
+import { tryParseJson } from '../../../foundation/stored_json.ts';
 import { isJsonByTokens } from '../../../wire/bytes/json_outline.ts';
 import {
   isOwnId,
@@ -19,7 +20,7 @@ import {
   MAX_ID_LENGTH,
   MAX_PRIORITY,
   NOT_JSON,
-  } from '../../../wire/queue/job_keys.ts';
+} from '../../../wire/queue/job_keys.ts';
 import type { JobAction, JobChange } from '../../../wire/queue/job_moves.ts';
 import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
 import {
