@@ -101,7 +101,9 @@ export class PagePrograms {
     // Both slow down every start, and the bundles are not measured.
     const env = { ...process.env, NODE_V8_COVERAGE: undefined, NODE_EXTRA_CA_CERTS: undefined };
     const options = { cwd: this.#directory, env, timeout: LIMIT_MS };
-    const { stderr } = await promisify(execFile)(process.execPath, [file], options);
+    // Node 20 calls its mock timers experimental.
+    const flags = text.includes('mock.timers') ? ['--disable-warning=ExperimentalWarning'] : [];
+    const { stderr } = await promisify(execFile)(process.execPath, [...flags, file], options);
     assert.is(stderr, '', `${page}:${line}`);
   }
 }
