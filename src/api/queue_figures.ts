@@ -5,7 +5,7 @@
  */
 import type { Store } from '../client/types/store_types.ts';
 import { type ErrorCode, hasCode } from '../foundation/errors.ts';
-import { QueueLink } from '../layers/queue/link.ts';
+import { QueueContext } from '../layers/queue/context.ts';
 import { countOverdueSchedules } from '../layers/queue/next_jobs.ts';
 import { queue } from '../layers/queue.ts';
 import { DEFAULT_RULES } from '../wire/queue/job_notes.ts';
@@ -33,7 +33,7 @@ export async function figuresOf(store: Store, name: string) {
     ...(await jobs.length()),
     lagMs: await jobs.lagMs(),
     paused: await jobs.isPaused(),
-    overdueSchedules: await countOverdueSchedules(new QueueLink(store, name, DEFAULT_RULES)),
+    overdueSchedules: await countOverdueSchedules(new QueueContext(store, name, DEFAULT_RULES)),
   };
 }
 

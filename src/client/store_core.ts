@@ -21,8 +21,8 @@ import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { StoreTime } from './store_time.ts';
+import type { KeyLocks } from './transactions/key_locks.ts';
 import type { NestedWrites } from './transactions/nested_writes.ts';
-import type { Turns } from './transactions/turns.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
 import { SeenRevisions } from './types/seen_revisions.ts';
 import type { CallOptions } from './types/store_types.ts';
@@ -78,7 +78,7 @@ export class StoreCore implements ReadSource {
   /** Created on the first increment. */
   counters: Counters | undefined;
   /** Created on the first conflict of a transaction. */
-  turns: Turns | undefined;
+  keyLocks: KeyLocks | undefined;
   /** Created on the first conflict of a transaction over a collection. */
   nestedWrites: NestedWrites | undefined;
   /** Created by the first layer that needs the store's time. */

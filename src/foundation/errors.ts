@@ -190,7 +190,7 @@ export function isCorruptionError(error: unknown): boolean {
 }
 
 /** The error for an argument that the caller must correct. */
-/** For a state that only a bug can cause, and in which going on could lose or fork data. It stops the node. */
+/** For a state that only a bug can cause, and that could lose or fork data. It stops the node. */
 export const brokenInvariant = (problem: string): KvError =>
   new KvError('INTERNAL', `broken invariant: ${problem}`);
 

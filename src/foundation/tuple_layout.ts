@@ -22,6 +22,6 @@ export const below = (tuple: string): { readonly start: string; readonly end: st
 });
 
 /** As `below`, in bytes. */
-export function bytesBelow(tuple: Uint8Array): { readonly start: Buffer; readonly end: Buffer } {
-  return { start: Buffer.concat([tuple, Buffer.of(0)]), end: Buffer.concat([tuple, Buffer.of(0xff)]) };
+export function bytesBelow(tuple: Uint8Array): { readonly start: Uint8Array; readonly end: Uint8Array } {
+  return { start: Uint8Array.from([...tuple, 0]), end: Uint8Array.from([...tuple, 0xff]) };
 }

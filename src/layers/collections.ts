@@ -20,11 +20,12 @@ import { invalidArgument } from '../foundation/errors.ts';
 import { isObject, propertyOf } from '../foundation/is_object.ts';
 import { clear, drop, migrate } from './collections/bulk.ts';
 import { check } from './collections/check.ts';
+import { CollectionContext, keysOf } from './collections/context.ts';
 import { Finds } from './collections/finds.ts';
+import { IndexBuilder, waitFor } from './collections/index_builder.ts';
 import type { PartsByIndex } from './collections/index_types.ts';
 import { byFields, type Declaration } from './collections/indexes.ts';
 import { bytesOf, MAX_PARTS, RecordId } from './collections/keys.ts';
-import { keysOf, Link } from './collections/link.ts';
 import { fieldsOf, MAX_INDEXES } from './collections/registry.ts';
 import {
   type Bounds,
@@ -44,7 +45,6 @@ import type {
   RecordEvent,
   RecordScanOptions,
 } from './collections/types.ts';
-import { Upkeep, waitFor } from './collections/upkeep.ts';
 import { decodeRecord, RECORD_CODEC, Validator } from './collections/validator.ts';
 import { Writes } from './collections/writes.ts';
 
@@ -172,7 +172,7 @@ interface Inferred<Out, By, Fields> {
 }
 
 interface Parts {
-  readonly link: Link;
+  readonly context: CollectionContext;
   /** The records, by their ids. */
   readonly view: Store<unknown, unknown, Tuple>;
   readonly validator: Validator;
@@ -204,16 +204,20 @@ export function collection(
   const { core, form } = internalsOf(store);
   // Always strict, because an ignored option here would be a constraint that is not enforced.
   const { schema, codec = form, indexes = {} } = COLLECTION.check(options, true);
-  const link = new Link(core, keysOf(store, checkedName(name, 'a collection')), declarationsOf(indexes));
+  const context = new CollectionContext(
+    core,
+    keysOf(store, checkedName(name, 'a collection')),
+    declarationsOf(indexes),
+  );
   const view = store.withPrefix(['collection', name, 'record']).withCodec(RECORD_CODEC).withTupleKeys();
   const validator = new Validator(name, schema, isRich(codec), core.limits.maxValueBytes);
-  const upkeep = new Upkeep(link);
+  const builder = new IndexBuilder(context);
   const parts = {
-    link,
+    context,
     view,
     validator,
-    writes: new Writes(link, upkeep, validator),
-    finds: new Finds(link, upkeep),
+    writes: new Writes(context, builder, validator),
+    finds: new Finds(context, builder),
   };
   /** For a call whose every option changes its result. */
   const exact = <O extends object>(known: KnownOptions, input: O): O => {
@@ -223,9 +227,9 @@ export function collection(
   const handle: Untyped = {
     ...callsOf(parts, undefined),
     ready: async (input = {}) =>
-      waitFor(link, () => upkeep.ready(), core.checked(ALONE.plain, input, undefined)),
+      waitFor(context, () => builder.ready(), core.checked(ALONE.plain, input, undefined)),
     async indexes(input = {}) {
-      const { all } = await link.transaction((tx) => link.indexes(tx), exact(ALONE.plain, input));
+      const { all } = await context.transaction((tx) => context.indexes(tx), exact(ALONE.plain, input));
       return all.flatMap((one) =>
         one.state === 'dropped'
           ? []
@@ -234,14 +238,14 @@ export function collection(
     },
     async dropIndex(index, input = {}) {
       const call = core.checked(ALONE.plain, input, undefined);
-      return { dropped: await upkeep.drop(checkedName(index, 'an index'), call) };
+      return { dropped: await builder.drop(checkedName(index, 'an index'), call) };
     },
     async check(input = {}) {
       const { repair, schema: comparesSchema, ...call } = exact(ALONE.check, input);
       if (comparesSchema && schema === undefined)
         throw invalidArgument(`this program has no schema for ${name} to check the records against`);
       return check(
-        link,
+        context,
         Boolean(repair),
         call,
         comparesSchema ? (one) => validator.problemOf(one) : undefined,
@@ -268,11 +272,11 @@ export function collection(
       if (unset !== undefined)
         throw invalidArgument(`${unset} is empty: omit it to clear without that bound`);
       let deleted = 0;
-      for (const range of selectIds(link.keys, known).ranges)
-        deleted += (await clear(link, range, known)).deleted;
+      for (const range of selectIds(context.keys, known).ranges)
+        deleted += (await clear(context, range, known)).deleted;
       return { deleted };
     },
-    drop: async (input = {}) => ({ deleted: await drop(link, upkeep, exact(ALONE.plain, input)) }),
+    drop: async (input = {}) => ({ deleted: await drop(context, builder, exact(ALONE.plain, input)) }),
     in(tx: AnyTransaction) {
       transactionInternalsOf(tx).hasCollections = true;
       return callsOf(parts, tx.join(view));
@@ -322,10 +326,10 @@ async function* recordEvents(
 
 /** @param tx The application's transaction. Without it, each call is atomic by itself. */
 function callsOf(
-  { link, view, validator, writes, finds }: Parts,
+  { context, view, validator, writes, finds }: Parts,
   tx: Transaction<unknown, unknown, Tuple> | undefined,
 ): Calls {
-  const { core, keys } = link;
+  const { core, keys } = context;
   const joined = tx && transactionInternalsOf(tx);
   const known = tx === undefined ? ALONE : IN_TRANSACTION;
   const reader = tx ?? view;
@@ -385,7 +389,7 @@ function callsOf(
         const decoded = (value: Uint8Array | undefined): unknown =>
           value && decodeRecord({ key: bytesOf(key), value });
         if (joined !== undefined) return Promise.resolve(joined.read(bytesOf(key))).then(decodeRecord);
-        const value = link.value(key, options);
+        const value = context.value(key, options);
         return value instanceof Promise ? value.then(decoded) : decoded(value);
       }),
     getEntry: (id, input = NO_OPTIONS) =>

@@ -55,18 +55,18 @@ async function deleteRecords(store: Store, prefix: AnyKey): Promise<DeletePrefix
   const { start, end } = prefixRange(prefix, limits);
   for (const [keys, [section]] of collectionsAround(start)) {
     if (!['record', 'index', 'indexes', 'pending'].includes(String(section))) continue;
-    const [{ clear }, { Link }, { derivedKeys }, { parseRegistry }] = await Promise.all([
+    const [{ clear }, { CollectionContext }, { derivedKeys }, { parseRegistry }] = await Promise.all([
       import('./collections/bulk.ts'),
-      import('./collections/link.ts'),
+      import('./collections/context.ts'),
       import('./collections/loader.ts'),
       import('./collections/registered.ts'),
     ]);
-    const link = new Link(core, keys);
-    const registry = await link.value(keys.registry, {});
+    const context = new CollectionContext(core, keys);
+    const registry = await context.value(keys.registry, {});
     if (registry === undefined || parseRegistry(registry) === undefined) continue;
     if (section !== 'record') throw derivedKeys(keys);
     const range = Array.isArray(prefix) ? below(nameOf(start)) : { start: nameOf(start), end: nameOf(end) };
-    const result = await clear(link, range, {}, true);
+    const result = await clear(context, range, {}, true);
     return { ...result, revision: result.revision || core.seen.highest };
   }
   return undefined;

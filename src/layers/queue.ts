@@ -13,8 +13,8 @@ import { isValidId } from '../wire/queue/job_keys.ts';
 import { DEFAULT_RULES, rulesOf } from '../wire/queue/job_notes.ts';
 import * as admin from './queue/admin.ts';
 import { Claim, claimOne } from './queue/claim.ts';
+import { QueueContext } from './queue/context.ts';
 import { addInTransaction, additionOf, addJobs, addNow } from './queue/enqueue.ts';
-import { QueueLink } from './queue/link.ts';
 import { lagOf, peek } from './queue/next_jobs.ts';
 import { OPTIONS, shown, wholeRulesOf } from './queue/options.ts';
 import * as reads from './queue/reads.ts';
@@ -68,12 +68,12 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     return known.check(given, true);
   };
   const { codec = form, ...rules } = checked(OPTIONS.queue, options);
-  const link = new QueueLink(store, name, { ...DEFAULT_RULES, ...wholeRulesOf(rules) }, isRich(codec));
-  const { view } = link;
+  const context = new QueueContext(store, name, { ...DEFAULT_RULES, ...wholeRulesOf(rules) }, isRich(codec));
+  const { view } = context;
   const addition = (payload: unknown, given: EnqueueOptions) => {
     if (fieldsOf(given)['jobId'] !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
     const known = checked(OPTIONS.enqueue, given);
-    return additionOf(link, link.encode(payload), known);
+    return additionOf(context, context.encode(payload), known);
   };
   /** No job has an id that is not valid. */
   const mayExist = (id: unknown, subject = 'the id of a job'): boolean => {
@@ -85,12 +85,12 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
   const handle: Queue<unknown> = {
     async enqueue(payload, given = {}) {
       const one = addition(payload, given);
-      await addJobs(link, [one]);
+      await addJobs(context, [one]);
       return one.id;
     },
     async add(payload, given = {}) {
       const one = addition(payload, given);
-      return { id: one.id, outcome: await addJobs(link, [one]) };
+      return { id: one.id, outcome: await addJobs(context, [one]) };
     },
     async enqueueMany(jobs, ...more: unknown[]) {
       core.checkOpen();
@@ -100,9 +100,9 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
         throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
       const additions = jobs.map((job) => {
         const known = exact(OPTIONS.enqueueMany, job);
-        return additionOf(link, link.encode(known.payload), known);
+        return additionOf(context, context.encode(known.payload), known);
       });
-      await addJobs(link, additions);
+      await addJobs(context, additions);
       return additions.map(({ id }) => id);
     },
     in(tx) {
@@ -112,53 +112,55 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
         enqueue(payload, given = {}) {
           attempt.checkOpen();
           const one = addition(payload, given);
-          addInTransaction(link, attempt, one);
+          addInTransaction(context, attempt, one);
           return one.id;
         },
         add: (payload, given = {}) =>
           attempt.exclusively(async () => {
             const one = addition(payload, given);
-            return { id: one.id, outcome: await addNow(link, joined, one) };
+            return { id: one.id, outcome: await addNow(context, joined, one) };
           }),
-        cancel: (id) => attempt.exclusively(async () => mayExist(id) && admin.cancelIn(link, joined, id)),
+        cancel: (id) => attempt.exclusively(async () => mayExist(id) && admin.cancelIn(context, joined, id)),
         ack(job) {
           attempt.checkOpen();
-          Claim.ackInTransaction(link, attempt, job);
+          Claim.ackInTransaction(context, attempt, job);
         },
       };
     },
-    claim: async (given = {}) => claimOne(link, checked(OPTIONS.claim, given)),
+    claim: async (given = {}) => claimOne(context, checked(OPTIONS.claim, given)),
     work(handler, given = {}) {
       if (typeof handler !== 'function')
         throw invalidArgument(`work takes a function as its first argument; got ${shown(handler)}`);
-      return new WorkLoop(link, handler, { ...checked(OPTIONS.work, given) });
+      return new WorkLoop(context, handler, { ...checked(OPTIONS.work, given) });
     },
-    length: () => reads.lengthOf(link),
-    lagMs: () => lagOf(link),
-    peek: async (given = {}) => peek(link, Number(checked(OPTIONS.peek, given).limit ?? 10)),
-    get: async (id) => (mayExist(id) ? reads.get(link, id) : undefined),
-    list: async (given) => reads.list(link, exact(OPTIONS.list, given ?? {})),
-    cancel: async (id) => mayExist(id) && view.transaction((tx) => admin.cancelIn(link, tx, id)),
-    runNow: async (id) => mayExist(id) && admin.runNow(link, id),
-    clear: async (given = {}) => admin.clear(link, exact(OPTIONS.clear, given)),
+    length: () => reads.lengthOf(context),
+    lagMs: () => lagOf(context),
+    peek: async (given = {}) => peek(context, Number(checked(OPTIONS.peek, given).limit ?? 10)),
+    get: async (id) => (mayExist(id) ? reads.get(context, id) : undefined),
+    list: async (given) => reads.list(context, exact(OPTIONS.list, given ?? {})),
+    cancel: async (id) => mayExist(id) && view.transaction((tx) => admin.cancelIn(context, tx, id)),
+    runNow: async (id) => mayExist(id) && admin.runNow(context, id),
+    clear: async (given = {}) => admin.clear(context, exact(OPTIONS.clear, given)),
     pause: async () => void (await view.put(['paused'], true)),
     resume: async () => void (await view.delete(['paused'])),
     isPaused: async () => (await view.getEntry(['paused'])) !== undefined,
     async setRules(given) {
       const stored = wholeRulesOf(exact(OPTIONS.setRules, given));
-      await link.commit([
-        Object.keys(stored).length > 0 ? link.moves.put(['rules'], stored) : link.moves.remove(['rules']),
+      await context.commit([
+        Object.keys(stored).length > 0
+          ? context.moves.put(['rules'], stored)
+          : context.moves.remove(['rules']),
       ]);
     },
     rules: async () => rulesOf(await view.get(['rules'])),
-    deadLetters: async (given = {}) => reads.deadLetters(link, checked(OPTIONS.deadLetters, given)),
-    retryDead: async (id) => mayExist(id) && admin.retryDead(link, id),
-    retryAllDead: () => admin.retryAllDead(link),
-    deleteDead: async (id) => mayExist(id) && admin.deleteDead(link, id),
+    deadLetters: async (given = {}) => reads.deadLetters(context, checked(OPTIONS.deadLetters, given)),
+    retryDead: async (id) => mayExist(id) && admin.retryDead(context, id),
+    retryAllDead: () => admin.retryAllDead(context),
+    deleteDead: async (id) => mayExist(id) && admin.deleteDead(context, id),
     schedule: async (name, payload, given) =>
-      schedule(link, name, payload, exact(OPTIONS.schedule, given ?? {})),
-    unschedule: async (name) => mayExist(name, 'the name of a schedule') && unschedule(link, name),
-    schedules: () => schedules(link),
+      schedule(context, name, payload, exact(OPTIONS.schedule, given ?? {})),
+    unschedule: async (name) => mayExist(name, 'the name of a schedule') && unschedule(context, name),
+    schedules: () => schedules(context),
   };
   // Payloads are not validated when they are read, as with `jsonCodec`.
   return handle as Queue<T>;

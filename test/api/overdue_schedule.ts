@@ -2,13 +2,13 @@
 
 import type { Store } from '../../src/client/types/store_types.ts';
 import { tryParseJson } from '../../src/foundation/stored_json.ts';
-import { QueueLink } from '../../src/layers/queue/link.ts';
+import { QueueContext } from '../../src/layers/queue/context.ts';
 import { DEFAULT_RULES } from '../../src/wire/queue/job_notes.ts';
 import { scheduleOf } from '../../src/wire/queue/schedule_rule.ts';
 
 /** Moves the next run of a schedule into the past, as if no worker had asked for a job since then. */
 export async function makeOverdue(store: Store, queue: string, name: string, byMs: number): Promise<void> {
-  const link = new QueueLink(store, queue, DEFAULT_RULES);
+  const context = new QueueContext(store, queue, DEFAULT_RULES);
   const old = scheduleOf(tryParseJson((await store.get(['queue', queue, 'schedule', name]))!))!;
-  await link.commit(link.moves.schedule(name, old, { ...old, nextRunMs: link.time.nowMs() - byMs }));
+  await context.commit(context.moves.schedule(name, old, { ...old, nextRunMs: context.time.nowMs() - byMs }));
 }

@@ -2,10 +2,8 @@
  * Tests that `verifyLog` detects and locates any tampering with an audit log line, and reports the ranges
  * that are still intact.
  */
-
 import { generateKeyPairSync } from 'node:crypto';
 import * as assert from 'uvu/assert';
-import { tryParseJson } from '../../src/foundation/stored_json.ts';
 import {
   type ChainedRecord,
   chainedLine,
@@ -13,6 +11,7 @@ import {
   HeadSigner,
   HeadVerifier,
   headText,
+  parseRecord,
 } from '../../src/security/audit/chain.ts';
 import { readHead } from '../../src/security/audit/log_files.ts';
 import { verifyLog } from '../../src/security/audit/verify_log.ts';
@@ -49,8 +48,8 @@ const DAMAGES: Readonly<Record<string, Damage>> = {
     lines[index] = lines[index]!.slice(0, Math.floor(random() * lines[index]!.length));
   },
   'changed together with its hash': (lines, index) => {
-    const before = index === 0 ? FIRST_HASH : tryParseJson(Buffer.from(lines[index - 1]!))!.hash;
-    const { sequence } = tryParseJson(Buffer.from(lines[index]!))!;
+    const before = index === 0 ? FIRST_HASH : parseRecord(Buffer.from(lines[index - 1]!))!.hash;
+    const { sequence } = parseRecord(Buffer.from(lines[index]!))!;
     lines[index] = chainedLine(
       sequence,
       '"time":"2026-12-24T08:00:00.000Z","event":"stop"',

@@ -51,7 +51,7 @@ test("serves a second user's queue when the first stores what it likes", async (
 });
 
 if (binaries !== undefined) {
-  test('answers like the model or refuses, within its account, when requests are at the limits', async () => {
+  test('answers like the model or refuses, within its budget, when requests are at the limits', async () => {
     const nats = await NatsServer.start(binaries['nats-server'], NATS_CONFIG);
     const round: Round = new Round({
       ...{ nats: nats.address, ports: await freePorts(3), seed: firstSeed(), scale: 0.2 },

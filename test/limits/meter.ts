@@ -1,6 +1,6 @@
 /**
  * Preloaded into the node under test. Counts the records that commands visit and the bytes that they copy,
- * without using the product's own account, and serves the counts on a loopback port.
+ * without using the product's own budget, and serves the counts on a loopback port.
  *
  * A visit is a lookup of one key, or a record that a memtable or the tree returns to a scan, tombstones
  * included. A copy is one that JavaScript makes of a typed array. What WebAssembly skips or copies on its

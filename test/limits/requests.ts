@@ -241,7 +241,7 @@ export class Requests extends SeededRandom {
   /** The largest count leaves space for what `#wrap` adds. */
   #count({ keyBytes }: Region): number {
     const most = Math.min(MAX_OPERATIONS - MAX_DEPTH, Math.floor(MAX_PAYLOAD_BYTES / (2 * keyBytes)));
-    // The costliest requests are those that just fit their account, at any count.
+    // The costliest requests are those that just fit their budget, at any count.
     return this.chance(0.4) ? most : Math.floor(most ** this.next());
   }
 

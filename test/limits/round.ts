@@ -6,7 +6,7 @@
  * A round fails if:
  * - an answer, an event or the content differs from the model's
  * - an ordinary request is refused, or a refusal has another code or changes the store
- * - a command visits or copies more than its account allows
+ * - a command visits or copies more than its budget allows
  * - the node ends, stalls or logs an error
  */
 import { rmSync } from 'node:fs';
@@ -38,7 +38,7 @@ const NOT_IN_ETCD: readonly Kind[] = ['touches', 'increments'];
 const PROTOCOL_NAMES = Object.keys(PROTOCOLS) as Protocol[];
 
 const { maxVisitedKeys, maxReadBytes } = parseConfig({}).limits;
-/** A scan is charged after each page, so it may pass the account by one page of each source. */
+/** A scan is charged after each page, so it may pass the budget by one page of each source. */
 const PAGE_VISITS = 10_000;
 /** The steps after this one meet empty caches and sessions that were restored. */
 const RESTART_STEP = 4 * KINDS.length;
@@ -197,12 +197,12 @@ export class Round {
       ...work,
     });
     await this.#checkRevision();
-    // Reads outside a transaction have no account.
-    if (work.submissions > 0) this.#checkAccount(work, kind === 'touches' || kind === 'rewrites');
+    // Reads outside a transaction have no budget.
+    if (work.submissions > 0) this.#checkBudget(work, kind === 'touches' || kind === 'rewrites');
     return isRefused ? undefined : answer;
   }
 
-  #checkAccount(work: Work, rewrites: boolean): void {
+  #checkBudget(work: Work, rewrites: boolean): void {
     const allowances = [
       // The first pass over deleted keys is free. It may meet a key in a memtable and in the tree.
       ['checkVisits', work.submissions * (maxVisitedKeys + PAGE_VISITS) + 2 * work.newDeadKeys],

@@ -1,6 +1,6 @@
 /**
- * Checks the imports of the sources, type imports included: their order, packages, cycles, and unused files and
- * folders. Each check returns its violations as text.
+ * Checks the imports of the sources, type imports included: their order, packages, cycles, and unused
+ * files and folders. Each check returns its violations as text.
  */
 
 import { isBuiltin } from 'node:module';

@@ -301,11 +301,12 @@ async function keysOf(store: Store, role: string, key: string, flags: GrantFlags
   const { prefix, to, fromKey } = flags;
   const bytesOf = (one: AnyKey): Buffer => Buffer.from(flatKey(one));
   let grants: readonly RoleGrant[] | undefined;
-  const hasGrant = async (start: Buffer, end?: Uint8Array): Promise<boolean> => {
+  const hasGrant = async (start: Uint8Array, end?: Uint8Array): Promise<boolean> => {
     grants ??= (await store.auth.role(role)).grants;
     return grants.some(
       (grant) =>
-        start.equals(grant.key) && (end === undefined || Buffer.from(end).equals(grant.end ?? start)),
+        Buffer.from(start).equals(grant.key) &&
+        (end === undefined || Buffer.from(end).equals(grant.end ?? start)),
     );
   };
   const parse = await keyParser(
@@ -338,7 +339,7 @@ function rangeText({ key, end }: RoleGrant): string {
   if (end.length === 0) return `${from} and all after it`;
   const [start, stem] = [Buffer.from(key), Buffer.from(end.subarray(0, -1))];
   const longer = bytesBelow(stem);
-  const isLonger = start.equals(longer.start) && longer.end.equals(end);
+  const isLonger = start.equals(longer.start) && Buffer.from(end).equals(longer.end);
   const tuple = isLonger ? stem : Buffer.from(end).equals(prefixEnd(key) ?? key) ? start : undefined;
   const isShownAsTuple = tuple !== undefined && decodeTuple(tuple) && readableKey(tuple).startsWith('[');
   return isShownAsTuple ? `the prefix ${readableKey(tuple)}` : `${from} to ${readableKey(end)}`;

@@ -34,8 +34,8 @@ import type { ReadSource, StoreCore } from '../store_core.ts';
 import { KeyRequest } from '../store_reads.ts';
 import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
+import type { Footprint } from './key_locks.ts';
 import { type CallOptionsOf, LATEST, Snapshot } from './snapshot.ts';
-import type { Footprint } from './turns.ts';
 import { mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
 
 const IGNORE = (): void => undefined;

@@ -13,8 +13,8 @@ import { streamSignal } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import type { TransactionOptions } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
+import { type KeyLock, KeyLocks } from './key_locks.ts';
 import { findRead, NestedWrites } from './nested_writes.ts';
-import { type Turn, Turns } from './turns.ts';
 
 const DEFAULT_ATTEMPTS = 64;
 const MAX_PAUSE_MS = 500;
@@ -23,11 +23,11 @@ const MAX_COMPACTED_ATTEMPTS = 3;
 /** An embedded store needs no timer for these, so they also work where a test has stopped the timers. */
 const PROMPT_ATTEMPTS = 8;
 /**
- * A turn lasts at most this long, plus a multiple of the first attempt's time. Its function may be waiting
- * for another transaction, which waits for the turn.
+ * A lock lasts at most this long, plus a multiple of the first attempt's time. Its function may be waiting
+ * for another transaction, which waits for the lock.
  */
-const TURN_MS = 250;
-const TURN_FACTOR = 4;
+const LOCK_MS = 250;
+const LOCK_FACTOR = 4;
 
 /** @throws KvError CONFLICT, COMPACTED, TIMEOUT, CANCELLED, any error of a write, or what `work` throws */
 export async function runAttempts<T>(
@@ -44,8 +44,8 @@ export async function runAttempts<T>(
     if (leftMs <= 0) throw new KvError('TIMEOUT', `the transaction did not commit within ${timeoutMs} ms`);
     return { signal, ...own, timeoutMs: Math.min(leftMs, own.timeoutMs ?? leftMs) };
   };
-  let turn: Turn | undefined;
-  let turnMs: number | undefined;
+  let lock: KeyLock | undefined;
+  let lockMs: number | undefined;
   const enclosing = core.nestedWrites?.enclosing;
   /** The keys that the function has written through other transactions, if it is being followed. */
   let nested: Uint8Array[] | undefined;
@@ -54,20 +54,20 @@ export async function runAttempts<T>(
     let limit: { cancel(): void } | undefined;
     let gaveWay = false;
     try {
-      if (turn?.ready !== undefined) await waitFor(core, turn.ready, callOptions());
-      limit = turn && timers.after(turnMs!, turn.end);
+      if (lock?.ready !== undefined) await waitFor(core, lock.ready, callOptions());
+      limit = lock && timers.after(lockMs!, lock.end);
       core.checkOpen();
       callOptions();
       const result = await (nested === undefined
         ? attempt.resultOf(work(attempt))
         : core.nestedWrites!.follow(nested, () => attempt.resultOf(work(attempt))));
       attempt.end();
-      const { turns } = core;
-      // The enclosing transaction holds a turn, and waits for this one.
-      if (turn === undefined && enclosing === undefined && turns !== undefined && !turns.isEmpty) {
+      const { keyLocks: locks } = core;
+      // The enclosing transaction holds a lock, and waits for this one.
+      if (lock === undefined && enclosing === undefined && locks !== undefined && !locks.isEmpty) {
         const { footprint } = attempt;
-        const others = turns.spoiledBy(footprint.writes);
-        gaveWay = others !== undefined && attempts < maxAttempts && turns.overwrites(footprint);
+        const others = locks.conflictsWith(footprint.writes);
+        gaveWay = others !== undefined && attempts < maxAttempts && locks.overwrites(footprint);
         if (others !== undefined && !gaveWay) await waitFor(core, others, callOptions());
       }
       if (!gaveWay && (await attempt.commit())) {
@@ -81,36 +81,36 @@ export async function runAttempts<T>(
       } else if (!attempt.isOutdated) throw error;
     } finally {
       limit?.cancel();
-      turn?.end();
+      lock?.end();
     }
     const spoiled = nested && findRead(nested, attempt.footprint);
     if (spoiled !== undefined) throw conflictWithItself(spoiled, attempts);
     if (attempts >= maxAttempts) throw await conflict(attempt, attempts);
     nested = attempt.hasCollections ? [] : undefined;
     if (nested !== undefined) core.nestedWrites ??= new NestedWrites();
-    turnMs ??= TURN_MS + TURN_FACTOR * (clock.monotonicMs() - startMs);
-    // A turn does not hold back other processes, or writes outside transactions.
-    if (turn !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
+    lockMs ??= LOCK_MS + LOCK_FACTOR * (clock.monotonicMs() - startMs);
+    // A lock does not hold back other processes, or writes outside transactions.
+    if (lock !== undefined && ++losses > (core.isRemote ? 0 : PROMPT_ATTEMPTS)) {
       const pauseMs = backoffMs(1, MAX_PAUSE_MS, attempts) * random.next();
       const delayMs = Math.min(pauseMs, callOptions().timeoutMs ?? pauseMs);
       await sleep(core.ports, delayMs, streamSignal(core, signal));
     }
-    core.turns ??= new Turns();
-    turn = core.turns.take(attempt.footprint);
+    core.keyLocks ??= new KeyLocks();
+    lock = core.keyLocks.take(attempt.footprint);
   }
 }
 
 /** Returns early if the call ends. */
 async function waitFor(
   { ports }: StoreCore,
-  turn: Promise<unknown>,
+  lock: Promise<unknown>,
   { signal, timeoutMs }: ChannelOptions,
 ): Promise<unknown> {
-  if (signal === undefined && timeoutMs === undefined) return turn;
+  if (signal === undefined && timeoutMs === undefined) return lock;
   const done = new AbortController();
   const stop = signal === undefined ? done.signal : AbortSignal.any([signal, done.signal]);
   const givenUp = sleep(ports, timeoutMs ?? Number.MAX_SAFE_INTEGER, stop);
-  return Promise.race([turn, givenUp]).finally(() => done.abort());
+  return Promise.race([lock, givenUp]).finally(() => done.abort());
 }
 
 async function conflict(attempt: Attempt, attempts: number): Promise<KvError> {

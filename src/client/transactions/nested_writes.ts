@@ -6,7 +6,7 @@
  */
 import type { AsyncLocalStorage } from 'node:async_hooks';
 import { rangeContains } from '../../kv/model/keyspace.ts';
-import type { Footprint } from './turns.ts';
+import type { Footprint } from './key_locks.ts';
 import { nameOf } from './write_buffer.ts';
 
 export class NestedWrites {

@@ -14,12 +14,12 @@ import { compareKeys } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { countJsonParts } from '../../wire/bytes/json_outline.ts';
+import { type CollectionContext, evenIfFull } from './context.ts';
+import type { IndexBuilder } from './index_builder.ts';
 import { bytesOf, idAfter, type KeyRange, RecordId } from './keys.ts';
-import { evenIfFull, type Link } from './link.ts';
 import type { Change } from './rules.ts';
 import { stoppedAt } from './stopped_at.ts';
 import type { AnyId, MigrateOptions, MigrateResult } from './types.ts';
-import type { Upkeep } from './upkeep.ts';
 import { decodeRecord, type Validator } from './validator.ts';
 import type { Writes } from './writes.ts';
 
@@ -31,30 +31,30 @@ const MAX_TOOL_PARTS = 500_000;
  * @param isTool It may run in a node, so the bytes and the entries of a batch are bounded too.
  */
 export async function clear(
-  link: Link,
+  context: CollectionContext,
   range: KeyRange,
   options: CallOptions,
   isTool = false,
 ): Promise<{ deleted: number; revision: number }> {
   const result = { deleted: 0, revision: 0 };
-  const [last] = (await link.list(range, 1, options, true)).records;
+  const [last] = (await context.list(range, 1, options, true)).records;
   if (last === undefined) return result;
   await evenIfFull((withoutMarks) =>
-    link.walk(
+    context.walk(
       { start: range.start, end: `${nameOf(last.key)}\0` },
       async (tx, records) => {
-        const count = await link.plan(tx, (plan, facts) => {
-          const indexes = link.indexesIn(facts);
-          const present = records.filter(({ key }) => facts.read(nameOf(key)) !== undefined);
+        const count = await context.plan(tx, (plan, reads) => {
+          const indexes = context.indexesIn(reads);
+          const present = records.filter(({ key }) => reads.read(nameOf(key)) !== undefined);
           let entries = 0;
           const onEntries = (_: string, { length }: readonly string[]): void => {
             entries += length;
           };
           for (const { key, value } of present) {
             // This halves the batch before it has cost much.
-            if (isTool) checkCount(entries, link.limits);
+            if (isTool) checkCount(entries, context.limits);
             entries += indexes.live.length;
-            const id = idAfter(link.keys.records, key);
+            const id = idAfter(context.keys.records, key);
             const isUnread = isTool && countJsonParts(value) > MAX_TOOL_PARTS;
             if (id === undefined) plan.delete(nameOf(key));
             else plan.change(indexes, { id, stored: undefined, withoutMarks, isUnread, onEntries })();
@@ -75,24 +75,29 @@ export async function clear(
 }
 
 /** The indexes go first, which spares the deletes their work. */
-export async function drop(link: Link, upkeep: Upkeep, options: CallOptions): Promise<number> {
-  const { keys } = link;
-  const { all } = await link.transaction((tx) => link.indexes(tx), options);
-  for (const { name } of all) await upkeep.drop(name, options);
-  const { deleted } = await clear(link, below(keys.records), options);
-  await link.walk(
+export async function drop(
+  context: CollectionContext,
+  builder: IndexBuilder,
+  options: CallOptions,
+): Promise<number> {
+  const { keys } = context;
+  const { all } = await context.transaction((tx) => context.indexes(tx), options);
+  for (const { name } of all) await builder.drop(name, options);
+  const { deleted } = await clear(context, below(keys.records), options);
+  await context.walk(
     below(keys.key('migration')),
     (tx, progress) =>
-      link.plan(tx, (plan) => {
+      context.plan(tx, (plan) => {
         for (const { key } of progress) plan.delete(nameOf(key));
         return undefined;
       }),
     options,
   );
-  await link.transaction(
+  await context.transaction(
     (tx) =>
-      link.plan(tx, (plan, facts) => {
-        if (link.indexesIn(facts).all.every(({ state }) => state === 'dropped')) plan.delete(keys.registry);
+      context.plan(tx, (plan, reads) => {
+        if (context.indexesIn(reads).all.every(({ state }) => state === 'dropped'))
+          plan.delete(keys.registry);
       }),
     options,
   );
@@ -100,7 +105,7 @@ export async function drop(link: Link, upkeep: Upkeep, options: CallOptions): Pr
 }
 
 interface MigrationParts {
-  readonly link: Link;
+  readonly context: CollectionContext;
   readonly writes: Writes;
   readonly validator: Validator;
 }
@@ -110,8 +115,12 @@ type Migration = (value: unknown, id: AnyId) => unknown;
  * The unnamed migration that each collection handle started last, when it may begin, and when all have ended.
  */
 const unnamedRuns = new WeakMap<
-  Link,
-  { readonly change: Migration; readonly turn: Promise<void> | undefined; readonly ended: Promise<void> }
+  CollectionContext,
+  {
+    readonly change: Migration;
+    readonly startsAfter: Promise<void> | undefined;
+    readonly ended: Promise<void>;
+  }
 >();
 
 /** Without a name, a function is known by its text, and resumes only the run of one with the same text. */
@@ -127,12 +136,12 @@ export async function migrate(
   const { createHash } = process.getBuiltinModule('node:crypto');
   const name = `#${createHash('sha256').update(text).digest('hex').slice(0, 16)}`;
   // Closures of one text differ, so they must not share a run.
-  const earlier = unnamedRuns.get(parts.link);
-  const turn = earlier?.change === change ? earlier.turn : earlier?.ended;
-  const run = Promise.resolve(turn).then(() => runMigration(parts, change, name, options));
-  unnamedRuns.set(parts.link, {
+  const earlier = unnamedRuns.get(parts.context);
+  const startsAfter = earlier?.change === change ? earlier.startsAfter : earlier?.ended;
+  const run = Promise.resolve(startsAfter).then(() => runMigration(parts, change, name, options));
+  unnamedRuns.set(parts.context, {
     change,
-    turn,
+    startsAfter,
     ended: Promise.allSettled([earlier?.ended, run]).then(ignore),
   });
   return run;
@@ -141,16 +150,16 @@ export async function migrate(
 function ignore(): void {}
 
 async function runMigration(
-  { link, writes, validator }: MigrationParts,
+  { context, writes, validator }: MigrationParts,
   change: Migration,
   name: string,
   options: MigrateOptions,
 ): Promise<MigrateResult> {
-  const { keys } = link;
+  const { keys } = context;
   const progressKey = keys.key('migration', name);
   const result = { changed: 0, unchanged: 0 };
   let hasBegun = false;
-  await link.inBatches(async (tx, size) => {
+  await context.inBatches(async (tx, size) => {
     const stored = await tx.read(bytesOf(progressKey));
     const progress = stored && tryParseJson(stored.value);
     // Another program has finished this run.
@@ -158,7 +167,7 @@ async function runMigration(
     hasBegun ||= stored !== undefined;
     const last = RecordId.stored(progress);
     const start = `${last === undefined ? keys.records : keys.record(last)}\0`;
-    const page = await link.list({ start, end: below(keys.records).end }, size, options);
+    const page = await context.list({ start, end: below(keys.records).end }, size, options);
     const ids = page.records.flatMap(({ key }) => idAfter(keys.records, key) ?? []);
     const olds = await Promise.all(ids.map((id) => tx.read(bytesOf(keys.record(id)))));
     const changes: Change[] = [];
@@ -173,7 +182,7 @@ async function runMigration(
       if (compareKeys(next.bytes, old.value) !== 0) changes.push({ id, stored: next, keepsTtl: true });
     }
     await writes.apply(tx, changes);
-    await link.plan(tx, (plan) => {
+    await context.plan(tx, (plan) => {
       if (page.more)
         plan.putJson(
           progressKey,

@@ -10,11 +10,11 @@ import type { CallOptions } from '../../client/types/store_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';
+import type { CollectionContext } from './context.ts';
 import { entriesOf } from './indexes.ts';
 import { idAfter, type RecordId } from './keys.ts';
-import type { Link } from './link.ts';
 import type { LiveIndex } from './registry.ts';
-import { type Facts, ownerOf, Plan } from './rules.ts';
+import { ownerOf, Plan, type Reads } from './rules.ts';
 import type { CheckResult, IndexProblem } from './types.ts';
 
 const MAX_LISTED_PROBLEMS = 1_000;
@@ -24,13 +24,13 @@ type Report = (findings: readonly Finding[]) => void;
 
 /** @param problemOf Compares a record with the schema. */
 export async function check(
-  link: Link,
+  context: CollectionContext,
   repair: boolean,
   options: CallOptions,
   problemOf?: (record: StoredRecord) => Promise<string | undefined>,
 ): Promise<CheckResult> {
-  const { keys } = link;
-  const { live } = await link.transaction((tx) => link.indexes(tx), options);
+  const { keys } = context;
+  const { live } = await context.transaction((tx) => context.indexes(tx), options);
   const checked = live.filter(({ isReady, computable }) => isReady && computable !== undefined);
   const problems: IndexProblem[] = [];
   const counts = { records: 0, found: 0, repaired: 0 };
@@ -42,18 +42,20 @@ export async function check(
       if (problems.length < MAX_LISTED_PROBLEMS) problems.push({ ...finding, repaired });
     }
   };
-  for (const { name } of checked) await findExtraEntries(link, name, repair, report, options);
-  await link.walk(
+  for (const { name } of checked) await findExtraEntries(context, name, repair, report, options);
+  await context.walk(
     below(keys.records),
     async (tx, records) => {
-      const findings = await link.plan(tx, (real, facts) => {
+      const findings = await context.plan(tx, (real, reads) => {
         const plan = repair
           ? real
-          : new Plan(keys, { read: (key) => facts.read(key), ttlOf: () => 0 }, link.limits);
-        const ready = link.indexesIn(facts).live.filter(({ isReady, computable }) => isReady && computable);
+          : new Plan(keys, { read: (key) => reads.read(key), ttlOf: () => 0 }, context.limits);
+        const ready = context
+          .indexesIn(reads)
+          .live.filter(({ isReady, computable }) => isReady && computable);
         return records.flatMap(({ key }) => {
-          const [id, record] = [idAfter(keys.records, key), facts.read(nameOf(key))];
-          return record === undefined ? [] : checkRecord(plan, facts, ready, id, record);
+          const [id, record] = [idAfter(keys.records, key), reads.read(nameOf(key))];
+          return record === undefined ? [] : checkRecord(plan, reads, ready, id, record);
         });
       });
       for (const record of problemOf ? await Promise.all(records.map(({ key }) => tx.read(key))) : []) {
@@ -80,7 +82,7 @@ export async function check(
 
 function checkRecord(
   plan: Plan,
-  facts: Facts,
+  reads: Reads,
   indexes: readonly LiveIndex[],
   id: RecordId | undefined,
   record: StoredRecord,
@@ -97,8 +99,8 @@ function checkRecord(
   return indexes.flatMap((index): Finding[] => {
     const about = { index: index.name, id: id.id };
     try {
-      const entries = [...entriesOf(index.computable!, id, value).keys()].map((key) => facts.read(key));
-      if (entries.every(isRight) || facts.read(index.pending + id.encoded) !== undefined) return [];
+      const entries = [...entriesOf(index.computable!, id, value).keys()].map((key) => reads.read(key));
+      if (entries.every(isRight) || reads.read(index.pending + id.encoded) !== undefined) return [];
       plan.reindex(index, id);
       return [{ kind: 'missing', ...about, message: `the index ${index.name} lacks the record ${id.json}` }];
     } catch (error) {
@@ -114,32 +116,32 @@ function checkRecord(
   });
 }
 
-export const removeExtraEntries = (link: Link, name: string): Promise<void> =>
-  findExtraEntries(link, name, true, () => undefined, {});
+export const removeExtraEntries = (context: CollectionContext, name: string): Promise<void> =>
+  findExtraEntries(context, name, true, () => undefined, {});
 
 function findExtraEntries(
-  link: Link,
+  context: CollectionContext,
   name: string,
   repair: boolean,
   report: Report,
   options: CallOptions,
 ): Promise<void> {
-  return link.walk(
-    below(link.keys.key('index', name)),
+  return context.walk(
+    below(context.keys.key('index', name)),
     async (tx, listed) => {
-      const findings = await link.plan(tx, (plan, facts) => {
-        const index = link.indexesIn(facts).live.find((one) => one.name === name);
+      const findings = await context.plan(tx, (plan, reads) => {
+        const index = context.indexesIn(reads).live.find((one) => one.name === name);
         return listed.flatMap((one): Finding[] => {
           const key = nameOf(one.key);
-          const entry = facts.read(key);
+          const entry = reads.read(key);
           const id = ownerOf(entry);
           if (index?.computable === undefined || entry === undefined || (id && plan.counts(index, key, id)))
             return [];
           if (repair) plan.delete(key);
           // The repair of a mark removes such an entry, and one with an expiry may outlive its record
           // briefly.
-          const isGone = id !== undefined && entry.expiresAtMs !== 0 && !facts.read(link.keys.record(id));
-          if (isGone || (id && facts.read(index.pending + id.encoded))) return [];
+          const isGone = id !== undefined && entry.expiresAtMs !== 0 && !reads.read(context.keys.record(id));
+          if (isGone || (id && reads.read(index.pending + id.encoded))) return [];
           const message = `the index ${name} has an entry that ${id ? `the record ${id.json} does not imply` : 'names no record'}`;
           return [{ kind: 'extra', index: name, id: id?.id, message }];
         });

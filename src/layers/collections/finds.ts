@@ -15,15 +15,15 @@ import type { CallOptions, Page } from '../../client/types/store_types.ts';
 import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';
+import { type CollectionContext, scanOf, type Tx } from './context.ts';
+import { CANNOT_WRITE, type IndexBuilder, waitFor } from './index_builder.ts';
 import { type Computable, storedEntriesOf } from './indexes.ts';
 import { bytesOf, idAfter, type KeyRange } from './keys.ts';
-import { type Link, scanOf, type Tx } from './link.ts';
 import { allOf, MAX_READS_IN_FLIGHT, Match, Matches, type Reader, readerOf, readRecords } from './matches.ts';
 import { isLive, type LiveIndex } from './registry.ts';
 import { ownerOf } from './rules.ts';
 import { cursorOf, rangesAfter, requestOf, type Selection } from './selection.ts';
 import type { AnyId, CollectionRecord, ListOptions, RecordScanOptions } from './types.ts';
-import { CANNOT_WRITE, type Upkeep, waitFor } from './upkeep.ts';
 
 type Found = CollectionRecord<unknown, AnyId>;
 /** Gets the reader with its first batch, and the snapshot unless it is the application's transaction. */
@@ -38,14 +38,14 @@ const NOT_READY = Symbol('not ready');
 const foundOf = ({ id, value }: Match): Found => ({ id: id.id, value });
 
 export class Finds {
-  readonly #link: Link;
-  readonly #upkeep: Upkeep;
+  readonly #context: CollectionContext;
+  readonly #builder: IndexBuilder;
   readonly #declared: ReadonlyMap<string, Computable>;
 
-  constructor(link: Link, upkeep: Upkeep) {
-    const { registry } = link;
-    this.#link = link;
-    this.#upkeep = upkeep;
+  constructor(context: CollectionContext, builder: IndexBuilder) {
+    const { registry } = context;
+    this.#context = context;
+    this.#builder = builder;
     this.#declared = new Map([...registry.declared].map(([name, own]) => [name, registry.computable(own)]));
   }
 
@@ -54,7 +54,7 @@ export class Finds {
     const index = this.#declared.get(name);
     if (index !== undefined) return index;
     const names = [...this.#declared.keys()].join(', ') || 'none';
-    throw invalidArgument(`${this.#link.keys.name} declares no index ${String(name)}, allowed: ${names}`);
+    throw invalidArgument(`${this.#context.keys.name} declares no index ${String(name)}, allowed: ${names}`);
   }
 
   /**
@@ -66,8 +66,8 @@ export class Finds {
     { whole: { start: key } }: Selection,
     options: CallOptions,
   ): MaybePromise<Found | undefined> {
-    const link = this.#link;
-    const known = link.registry.remembered?.indexes.live.find(({ name }) => name === index.name);
+    const context = this.#context;
+    const known = context.registry.remembered?.indexes.live.find(({ name }) => name === index.name);
     const isComplete = index.unique && known?.isReady && known.isDeclared;
     if (!isComplete) return undefined;
     const withEntry = (entry: Uint8Array | undefined): MaybePromise<Found | undefined> => {
@@ -77,10 +77,10 @@ export class Finds {
         const value = bytes && storedValueOf({ value: bytes });
         return storedEntriesOf(index, id, value).get(key) ? { id: id.id, value } : undefined;
       };
-      const record = link.value(link.keys.record(id), options);
+      const record = context.value(context.keys.record(id), options);
       return record instanceof Promise ? record.then(withRecord) : withRecord(record);
     };
-    const entry = link.value(key, options);
+    const entry = context.value(key, options);
     return entry instanceof Promise ? entry.then(withEntry) : withEntry(entry);
   }
 
@@ -104,7 +104,7 @@ export class Finds {
     selection: Selection,
     options: RecordScanOptions & CallOptions,
   ): AsyncIterable<Found> {
-    const { core } = this.#link;
+    const { core } = this.#context;
     return new PageItems(this.#batches(joined, selection, options), (match) => {
       (joined ?? core).checkOpen();
       return foundOf(match);
@@ -116,7 +116,7 @@ export class Finds {
     selection: Selection,
     options: RecordScanOptions & CallOptions,
   ): AsyncGenerator<Match[], void, undefined> {
-    const { core, keys } = this.#link;
+    const { core, keys } = this.#context;
     const { signal, timeoutMs } = options;
     const beganMs = core.ports.clock.wallMs();
     let left = options.limit ?? Number.POSITIVE_INFINITY;
@@ -131,7 +131,7 @@ export class Finds {
     const limited = signal || timeoutMs !== undefined ? { signal, timeoutMs } : undefined;
     if (snapshot)
       matches.reader = readerOf(
-        this.#link,
+        this.#context,
         new Snapshot(core, (own = NO_OPTIONS) => limited ?? own, snapshot.at),
         beganMs,
       );
@@ -165,7 +165,7 @@ export class Finds {
   }
 
   async #countKeys(joined: Tx | undefined, ranges: readonly KeyRange[], options: CallOptions) {
-    const { core } = this.#link;
+    const { core } = this.#context;
     let [count, at] = [0, LATEST];
     for (const range of ranges) {
       const page = await (joined ?? core.channel).range(
@@ -186,7 +186,7 @@ export class Finds {
     { ranges, shorter, isOnce }: Selection,
     options: CallOptions,
   ): Promise<number | undefined> {
-    const { core, keys, registry } = this.#link;
+    const { core, keys, registry } = this.#context;
     // A writer without the function leaves entries behind when it deletes in a full store.
     if (isOnce || shorter !== undefined || index.fields === undefined) return undefined;
     const { count, at } = await this.#countKeys(undefined, ranges, options);
@@ -206,15 +206,15 @@ export class Finds {
     options: ListOptions & CallOptions,
     read: Read<T>,
   ): Promise<T> {
-    const link = this.#link;
+    const context = this.#context;
     const { index } = selection;
     const reverse = Boolean(options.reverse);
     const ranges = options.cursor ? rangesAfter(selection, reverse, options.cursor) : selection.ranges;
     for (let maxMarks = joined === undefined ? MAX_OVERLAID_MARKS : Number.POSITIVE_INFINITY; ; ) {
       let isReady = false;
       const run = async (tx: Tx, snapshot?: Snapshot): Promise<T | typeof NOT_READY> => {
-        const reader = snapshot ? readerOf(link, snapshot, link.core.ports.clock.wallMs()) : tx;
-        const matches = new Matches(reader, link.keys, selection, reverse, ranges);
+        const reader = snapshot ? readerOf(context, snapshot, context.core.ports.clock.wallMs()) : tx;
+        const matches = new Matches(reader, context.keys, selection, reverse, ranges);
         const [extra, scanned] = await Promise.all([
           index ? this.#marked(tx, reader, index, maxMarks, () => (isReady = true)) : [],
           matches.scan(size),
@@ -222,20 +222,20 @@ export class Finds {
         if (extra === undefined) return NOT_READY;
         matches.extra = extra;
         // The node counts the entries of such an index, stale ones too.
-        if (index?.fields) matches.onStale = () => this.#upkeep.sweepInBackground(index.name);
+        if (index?.fields) matches.onStale = () => this.#builder.sweepInBackground(index.name);
         return read(matches, await matches.resolve(scanned), snapshot);
       };
       const result = await (joined === undefined
-        ? link.transaction((attempt) => run(attempt, attempt.snapshot), options)
+        ? context.transaction((attempt) => run(attempt, attempt.snapshot), options)
         : joined.exclusively(() => run(joined)));
       if (result !== NOT_READY) return result;
       const { name } = index!;
-      await waitFor(link, () => this.#upkeep.complete(name), options).catch((error: unknown) => {
+      await waitFor(context, () => this.#builder.complete(name), options).catch((error: unknown) => {
         if (!isReady || !hasCode(error, ...CANNOT_WRITE)) throw error;
       });
       maxMarks = Number.POSITIVE_INFINITY;
       if (joined === undefined) continue;
-      const problem = `the transaction began before the index ${name} of ${link.keys.name} was ready`;
+      const problem = `the transaction began before the index ${name} of ${context.keys.name} was ready`;
       throw new KvError('CONFLICT', `${problem}: run it again, or await ready() first`);
     }
   }
@@ -248,14 +248,14 @@ export class Finds {
     maxMarks: number,
     onReady: () => void,
   ): Promise<readonly Match[] | undefined> {
-    const link = this.#link;
-    const { keys, registry } = link;
+    const context = this.#context;
+    const { keys, registry } = context;
     const pending = keys.key('pending', index.name);
     const reads = allOf([reader.read(bytesOf(keys.registry), TRANSIENT), reader.read(bytesOf(pending))]);
     const [stored, flag] = reads instanceof Promise ? await reads : reads;
     const isOwn = ({ name }: { readonly name: string }): boolean => name === index.name;
     let indexes = registry.indexesOf(stored);
-    if (!indexes.all.some(isOwn)) indexes = await link.register(tx);
+    if (!indexes.all.some(isOwn)) indexes = await context.register(tx);
     const registered = indexes.all.find(isOwn)!;
     if (!isLive(registered))
       throw invalidArgument(`the index ${index.name} of ${keys.name} was dropped: ready() rebuilds it`);
@@ -264,7 +264,7 @@ export class Finds {
     if (!isReady) return undefined;
     onReady();
     if (flag === undefined) return [];
-    this.#upkeep.completeInBackground(index.name);
+    this.#builder.completeInBackground(index.name);
     const matches: Match[] = [];
     for (let range = below(pending), count = 0; ; ) {
       const limit = Math.min(MAX_READS_IN_FLIGHT, maxMarks + 1);

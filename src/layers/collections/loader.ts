@@ -16,11 +16,11 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { check } from './check.ts';
+import { CollectionContext, evenIfFull, scanOf, type Tx } from './context.ts';
 import { bytesOf, type CollectionKey, type CollectionKeys, type RecordId } from './keys.ts';
-import { evenIfFull, Link, scanOf, type Tx } from './link.ts';
 import { parseRegistry, type Registered } from './registered.ts';
 import { type Indexes, isLive } from './registry.ts';
-import { type Change, type Facts, type Hint, ownerOf, type Plan } from './rules.ts';
+import { type Change, type Hint, ownerOf, type Plan, type Reads } from './rules.ts';
 
 /** One key of the source. */
 export interface Item extends Pick<Change, 'ttlMs' | 'keepsTtl' | 'lease' | 'onEntries'> {
@@ -51,7 +51,7 @@ const keptOutcome = ({ value }: Item, old: StoredRecord | undefined): Outcome =>
 
 /** One collection of the store, and what the source has said about it. */
 class Target {
-  readonly link: Link;
+  readonly context: CollectionContext;
   source: readonly Registered[] = [];
   /** The revision of the registry, if it was copied after all entries and before all records. */
   copiedAt: number | undefined;
@@ -62,7 +62,7 @@ class Target {
   readonly marked = new Set<string>();
 
   constructor(core: StoreCore, keys: CollectionKeys) {
-    this.link = new Link(core, keys);
+    this.context = new CollectionContext(core, keys);
   }
 
   noteEntry(index: string, key: string, entry: { readonly value: Uint8Array }): void {
@@ -73,7 +73,7 @@ class Target {
   }
 
   hintOf(id: RecordId, name: string): Hint | undefined {
-    const { remembered } = this.link.registry;
+    const { remembered } = this.context.registry;
     const [there, here] = [this.source, remembered!.indexes.all].map((all) =>
       all.find((one) => one.name === name),
     );
@@ -82,7 +82,7 @@ class Target {
     return {
       entries: this.entries.has(name) ? new Map(keys.map((key) => [key, there.unique])) : undefined,
       isCopied: remembered!.modRevision === this.copiedAt,
-      isMarked: this.marked.has(this.link.keys.key('pending', name) + id.encoded),
+      isMarked: this.marked.has(this.context.keys.key('pending', name) + id.encoded),
     };
   }
 }
@@ -114,7 +114,7 @@ export class Loader {
       const target = this.#targets.get(keys.prefix) ?? new Target(this.#core, keys);
       this.#targets.set(keys.prefix, target);
       await evenIfFull((isFull) =>
-        target.link.inBatches(
+        target.context.inBatches(
           async (tx, size) => {
             const batch = batchOf(items, outcomes.length, size);
             const withoutMarks = isFull && batch.every(({ value }) => value === undefined);
@@ -146,8 +146,8 @@ export class Loader {
    * those written.
    */
   async finish(): Promise<Item[]> {
-    for (const { link, source } of this.#targets.values())
-      if (source.length > 0 && !this.#isDryRun) await check(link, true, NO_OPTIONS);
+    for (const { context, source } of this.#targets.values())
+      if (source.length > 0 && !this.#isDryRun) await check(context, true, NO_OPTIONS);
     const written: Item[] = [];
     for (let before = -1; written.length > before && this.refusals.length > 0; ) {
       before = written.length;
@@ -167,7 +167,7 @@ export class Loader {
     items: readonly Item[],
     withoutMarks: boolean,
   ): Promise<() => Outcome[]> {
-    const { link } = target;
+    const { context } = target;
     const changes = items.map(({ place, value: bytes, ttlMs, keepsTtl, lease, onEntries }): Change => {
       const { id } = place as { readonly id: RecordId };
       return {
@@ -181,15 +181,15 @@ export class Loader {
         hintOf: (name) => target.hintOf(id, name),
       };
     });
-    const outcomes = await link.plan(tx, (plan, facts) => {
-      const indexes = indexesOf(link, facts);
+    const outcomes = await context.plan(tx, (plan, reads) => {
+      const indexes = indexesOf(context, reads);
       const results = items.map((item, at): Outcome => {
-        const old = item.accepts && facts.read(nameOf(item.key));
+        const old = item.accepts && reads.read(nameOf(item.key));
         if (item.accepts?.(old) === false) return keptOutcome(item, old);
         const { id } = changes[at]!;
         if (item.value === undefined) return 'written';
         try {
-          const before = item.written === 'edit' ? facts.read(nameOf(item.key))?.value : undefined;
+          const before = item.written === 'edit' ? reads.read(nameOf(item.key))?.value : undefined;
           const isChecked =
             !item.written || (before === undefined && changes[at]!.stored?.value !== undefined);
           const { bytes } = isChecked ? { bytes: item.value } : edited(before, item.value);
@@ -197,13 +197,15 @@ export class Loader {
             changes[at] = { ...changes[at]!, stored: storedOf(bytes) };
         } catch (error) {
           if (!(error instanceof KvError)) throw error;
-          return invalidArgument(`cannot write the record ${id.json} of ${link.keys.name}: ${error.message}`);
+          return invalidArgument(
+            `cannot write the record ${id.json} of ${context.keys.name}: ${error.message}`,
+          );
         }
         if (indexes.live.length === 0 || changes[at]!.stored?.value !== undefined) return 'written';
         // The copy of a damaged record stays repairable. It has no entries, and `check` reports it.
         if (plainView(item.value).damage !== undefined) return 'written';
         return invalidArgument(
-          `the record ${id.json} of ${link.keys.name} is not JSON, which its indexes need`,
+          `the record ${id.json} of ${context.keys.name} is not JSON, which its indexes need`,
         );
       });
       // A refused record may have left writes behind, so the others are planned again.
@@ -229,22 +231,22 @@ export class Loader {
   }
 
   async #others(target: Target, tx: Tx, items: readonly Item[]): Promise<(revision: number) => Outcome[]> {
-    const { link } = target;
-    const registry = await tx.read(bytesOf(link.keys.registry));
+    const { context } = target;
+    const registry = await tx.read(bytesOf(context.keys.registry));
     const isRegistered = registry !== undefined && parseRegistry(registry.value) !== undefined;
-    const indexes = link.registry.indexesOf(isRegistered ? registry : undefined);
+    const indexes = context.registry.indexesOf(isRegistered ? registry : undefined);
     const [first] = items;
     const source =
       first!.place.section === 'indexes' && first!.value ? parseRegistry(first!.value) : undefined;
     const { records } =
       source && !isRegistered
-        ? await tx.scan(scanOf(below(link.keys.records), 1, true), NO_OPTIONS)
+        ? await tx.scan(scanOf(below(context.keys.records), 1, true), NO_OPTIONS)
         : { records: [] };
     if (source !== undefined) await this.#noteRegistry(target, source, isRegistered ? indexes.all : source);
-    const outcomes = await link.plan(tx, (plan, facts) => {
+    const outcomes = await context.plan(tx, (plan, reads) => {
       const results = items.map((item): Outcome => {
         const key = nameOf(item.key);
-        const old = facts.read(key);
+        const old = reads.read(key);
         const isAccepted = item.accepts?.(old) !== false;
         if (isRegistered) {
           if (keptOutcome(item, old) === 'same') return 'same';
@@ -261,7 +263,8 @@ export class Loader {
             key,
             source.map((one) => (isLive(one) ? { ...one, state: 'filling' } : one)),
           );
-          for (const { name } of source.filter(isLive)) plan.putJson(link.keys.key('backfill', name), null);
+          for (const { name } of source.filter(isLive))
+            plan.putJson(context.keys.key('backfill', name), null);
         }
         return 'written';
       });
@@ -293,7 +296,7 @@ export class Loader {
     source: readonly Registered[],
     here: readonly Registered[],
   ): Promise<void> {
-    const { core, keys } = target.link;
+    const { core, keys } = target.context;
     target.source = source;
     for (const { name } of here.filter(({ computed, unique, marks }) => computed && (unique || !marks))) {
       if (!target.entries.has(name)) target.entries.set(name, new Map());
@@ -309,9 +312,11 @@ export class Loader {
 }
 
 /** A key of that name which no collection has written is just a key. */
-function indexesOf(link: Link, facts: Facts): Indexes {
-  const stored = facts.read(link.keys.registry);
-  return stored && !parseRegistry(stored.value) ? link.registry.indexesOf(undefined) : link.indexesIn(facts);
+function indexesOf(context: CollectionContext, reads: Reads): Indexes {
+  const stored = reads.read(context.keys.registry);
+  return stored && !parseRegistry(stored.value)
+    ? context.registry.indexesOf(undefined)
+    : context.indexesIn(reads);
 }
 
 /** The store lacks an entry of the source. If its record is there, that may need it. */
@@ -360,7 +365,7 @@ export async function writeOne(
 }> {
   const { place } = item;
   if (!isRecord(item)) {
-    const registry = await new Link(core, place.keys).value(place.keys.registry, NO_OPTIONS);
+    const registry = await new CollectionContext(core, place.keys).value(place.keys.registry, NO_OPTIONS);
     if (registry !== undefined && parseRegistry(registry) !== undefined) throw derivedKeys(place.keys);
   }
   let old: StoredRecord | undefined;

@@ -8,8 +8,8 @@ import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { hasProperty } from '../../foundation/is_object.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
+import { type CollectionContext, evenIfFull, FULL, type Tx } from './context.ts';
 import { RecordId } from './keys.ts';
-import { evenIfFull, FULL, type Link, type Tx } from './link.ts';
 import type { Change } from './rules.ts';
 import { stoppedAt } from './stopped_at.ts';
 
@@ -31,7 +31,11 @@ export interface ManyCall<Item> {
 }
 
 /** Returns the number of items. */
-export async function writeMany<Item>(link: Link, items: Items<Item>, call: ManyCall<Item>): Promise<number> {
+export async function writeMany<Item>(
+  context: CollectionContext,
+  items: Items<Item>,
+  call: ManyCall<Item>,
+): Promise<number> {
   const { name, joined, options } = call;
   if (
     typeof items !== 'object' ||
@@ -61,10 +65,11 @@ export async function writeMany<Item>(link: Link, items: Items<Item>, call: Many
       return { more: left.length > size, done: onCommit };
     };
     if (left.length === 0) return;
-    if (left[0]!.stored !== undefined) return link.inBatches(step, options, { joined, halvesOn: REFUSALS });
+    if (left[0]!.stored !== undefined)
+      return context.inBatches(step, options, { joined, halvesOn: REFUSALS });
     await evenIfFull((withoutMarks) => {
       left = left.map((change) => ({ ...change, withoutMarks }));
-      return link.inBatches(step, options, { joined });
+      return context.inBatches(step, options, { joined });
     });
   };
   try {

@@ -10,9 +10,9 @@ import type { Snapshot } from '../../client/transactions/snapshot.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { copyRecord, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import type { ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
+import { type CollectionContext, scanOf, type Tx } from './context.ts';
 import { storedEntriesOf } from './indexes.ts';
 import { bytesOf, type CollectionKeys, idAfter, type KeyRange, RecordId } from './keys.ts';
-import { type Link, scanOf, type Tx } from './link.ts';
 import { ownerOf } from './rules.ts';
 import { type Selection, selects } from './selection.ts';
 import { decodeRecord } from './validator.ts';
@@ -52,7 +52,7 @@ export const allOf = <T>(items: readonly MaybePromise<T>[]): MaybePromise<readon
   items.some((item) => item instanceof Promise) ? Promise.all(items) : (items as readonly T[]);
 
 /** Leaves out the keys that had expired by `wallMs`. */
-export function readerOf({ core, keys }: Link, snapshot: Snapshot, wallMs: number): Reader {
+export function readerOf({ core, keys }: CollectionContext, snapshot: Snapshot, wallMs: number): Reader {
   const isDue = ({ expiresAtMs }: StoredRecord): boolean => expiresAtMs !== 0 && expiresAtMs <= wallMs;
   const live = (record: StoredRecord | undefined): MaybePromise<StoredRecord | undefined> =>
     record && isDue(record) ? unlessGone(copyRecord(record)) : record;

@@ -34,7 +34,7 @@ export interface Indexes {
   /** The registry lacks a declared index, or the note that its function's programs heed marks. */
   readonly isIncomplete: boolean;
   /** An index that this program's puts could not keep right. */
-  readonly obstacle: Registered | undefined;
+  readonly conflicting: Registered | undefined;
 }
 
 export const MAX_INDEXES = 64;
@@ -119,12 +119,12 @@ export class Registry {
     });
     const isComplete = (own: Declaration): boolean =>
       all.some((one) => one.name === own.name && !this.needsMarksNote(one));
-    const isObstacle = ({ name, isReady, isDeclared, needsEntries, computable }: LiveIndex): boolean =>
+    const isConflicting = ({ name, isReady, isDeclared, needsEntries, computable }: LiveIndex): boolean =>
       !isDeclared &&
       ((needsEntries && computable === undefined) || (isReady && this.declared.get(name)?.unique === true));
-    const blocking = live.find(isObstacle);
-    const obstacle = blocking && all.find(({ name }) => name === blocking.name);
-    return { all, live, isIncomplete: ![...this.declared.values()].every(isComplete), obstacle };
+    const blocking = live.find(isConflicting);
+    const conflicting = blocking && all.find(({ name }) => name === blocking.name);
+    return { all, live, isIncomplete: ![...this.declared.values()].every(isComplete), conflicting };
   }
 
   needsMarksNote(one: Registered): boolean {

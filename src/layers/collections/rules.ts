@@ -33,8 +33,8 @@ import {
 import { bytesOf, type CollectionKeys, RecordId } from './keys.ts';
 import type { Indexes, LiveIndex } from './registry.ts';
 
-/** Reads for the rules. An answer may be provisional, and the plan is then made again (link.ts). */
-export interface Facts {
+/** Reads for the rules. An answer may be provisional, and the plan is then made again (context.ts). */
+export interface Reads {
   read(key: string): StoredRecord | undefined;
   /** Returns a TTL that ends no sooner than the record's. */
   ttlOf(record: StoredRecord): number;
@@ -109,7 +109,7 @@ function wholeNumberOf(text: Uint8Array): number | undefined {
 /** The writes of some changes. It is thrown away if one of them is refused. */
 export class Plan {
   readonly #keys: CollectionKeys;
-  readonly #facts: Facts;
+  readonly #reads: Reads;
   readonly #limits: StoreLimits;
   readonly #writes = new Map<string, Write>();
   /** What the present change may still spend on removals and marks, so that it fits into a transaction. */
@@ -121,9 +121,9 @@ export class Plan {
     { readonly value: unknown; readonly entries: Map<Computable, Entries> }
   >();
 
-  constructor(keys: CollectionKeys, facts: Facts, limits: StoreLimits) {
+  constructor(keys: CollectionKeys, reads: Reads, limits: StoreLimits) {
     this.#keys = keys;
-    this.#facts = facts;
+    this.#reads = reads;
     this.#limits = limits;
   }
 
@@ -138,7 +138,7 @@ export class Plan {
   /** Reads a key as the plan leaves it. */
   read(key: string): { readonly value: Uint8Array } | undefined {
     const write = this.#writes.get(key);
-    if (write === undefined) return this.#facts.read(key);
+    if (write === undefined) return this.#reads.read(key);
     return write.type === 'put' ? write : undefined;
   }
 
@@ -173,7 +173,7 @@ export class Plan {
   change({ live }: Indexes, change: Change): () => void {
     const { id, stored, ttlMs = 0, lease = 0n, keepsTtl, check } = change;
     const key = this.#keys.record(id);
-    const old = live.length > 0 || keepsTtl || check ? this.#facts.read(key) : undefined;
+    const old = live.length > 0 || keepsTtl || check ? this.#reads.read(key) : undefined;
     check?.(old);
     const kept = keepsTtl ? old : undefined;
     if (stored === undefined) this.delete(key);
@@ -181,7 +181,7 @@ export class Plan {
     // The TTL applies if the record expires just before the commit.
     else this.put(key, stored.bytes, { ttlMs: kept.expiresAtMs && 1, lease }, kept.expiresAtMs !== 0);
     const keepsLife = old?.lease === lease && (keepsTtl || (ttlMs === 0 && old.expiresAtMs === 0));
-    const life = (): Life => ({ ttlMs: kept === undefined ? ttlMs : this.#facts.ttlOf(kept), lease });
+    const life = (): Life => ({ ttlMs: kept === undefined ? ttlMs : this.#reads.ttlOf(kept), lease });
     const before = live.length > 0 && !change.isUnread ? storedValueOf(old) : undefined;
     this.#roomBytes = this.#limits.maxValueBytes - (stored?.bytes.length ?? 0);
     this.#roomOperations = this.#limits.maxTxnOperations / 2;
@@ -213,7 +213,7 @@ export class Plan {
     tally: { added: number },
   ): () => void {
     const { id } = change;
-    const mark = index.fields === undefined ? this.#facts.read(index.pending + id.encoded) : undefined;
+    const mark = index.fields === undefined ? this.#reads.read(index.pending + id.encoded) : undefined;
     let entries = NO_ENTRIES;
     const orMark = (step: () => void): void => {
       try {
@@ -265,7 +265,7 @@ export class Plan {
     }
     const isRight = old === undefined && (stored === undefined || (hint?.isCopied && !hint.isMarked));
     if (!isRight && !change.withoutMarks) {
-      const isMarked = (this.#facts.read(index.pending + id.encoded)?.value.length ?? 0) > BARE_MARK.length;
+      const isMarked = (this.#reads.read(index.pending + id.encoded)?.value.length ?? 0) > BARE_MARK.length;
       this.#roomBytes -= old === undefined ? 0 : old.value.length + OVERHEAD_BYTES;
       const isUnknown = hint?.isMarked || (isMarked ? entries !== undefined : old && this.#roomBytes < 0);
       const remains = old === undefined || isMarked ? BARE_MARK : Buffer.concat([BEFORE, old.value, END]);
@@ -358,19 +358,19 @@ export class Plan {
    * @throws KvError UNIQUE_VIOLATION, INVALID_ARGUMENT, KEY_TOO_LARGE; the plan is then still usable
    */
   reindex(index: LiveIndex, id: RecordId, remedy = ''): void {
-    const record = this.#facts.read(this.#keys.record(id));
+    const record = this.#reads.read(this.#keys.record(id));
     if (record === undefined) return;
     if (index.computable === undefined) {
       this.#mark(index, id, BARE_MARK);
       return;
     }
-    const life = (): Life => ({ ttlMs: this.#facts.ttlOf(record), lease: record.lease });
+    const life = (): Life => ({ ttlMs: this.#reads.ttlOf(record), lease: record.lease });
     this.#add(index, id, entriesOf(index.computable, id, storedValueOf(record)), NO_ENTRIES, life, remedy);
   }
 
   /** Removes a mark and the entries that it names. REQUIRES: the plan reindexes the record too. */
   unmark(index: LiveIndex, computable: Computable, id: RecordId, mark: StoredRecord): void {
-    const current = storedEntriesOf(computable, id, storedValueOf(this.#facts.read(this.#keys.record(id))));
+    const current = storedEntriesOf(computable, id, storedValueOf(this.#reads.read(this.#keys.record(id))));
     this.#roomBytes = this.#limits.maxValueBytes;
     this.#roomOperations = this.#limits.maxTxnOperations / 2;
     if (this.#remove(id, this.#markedEntries(computable, id, mark), current))

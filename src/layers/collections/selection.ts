@@ -8,9 +8,9 @@ import { invalidArgument } from '../../foundation/errors.ts';
 import { AFTER_PARTS, below } from '../../foundation/tuple_layout.ts';
 import { rangeRequestOf } from '../../wire/commands/selection_codec.ts';
 import type { RangeRequest } from '../../wire/messages/messages.ts';
+import { LATEST } from './context.ts';
 import { type Computable, encodedValue, isMissing, typeRangeOf } from './indexes.ts';
 import { bytesOf, type CollectionKeys, type KeyRange, RecordId } from './keys.ts';
-import { LATEST } from './link.ts';
 
 export interface Bounds {
   readonly prefix?: unknown;

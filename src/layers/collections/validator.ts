@@ -117,12 +117,12 @@ export class Validator {
     // A part that comes out the same when it is fed back is derived, or its transform settles.
     const fedBack = isSame(fedInput, input) ? { value: output } : await unlessThrown(parts.parse(fedInput));
     const isFed = fedBack !== undefined && !fedBack.issues;
-    const doubtful: Redone[] = [];
+    const uncertain: Redone[] = [];
     const result = mapped(output, (part) => {
       const settles = isSame(partAt(fedBack, part.path), part.output);
       if (part.stored === undefined || isReproduced(part)) {
         if (settles || !isFed) return part.output;
-        doubtful.push(part);
+        uncertain.push(part);
         return part.stored ?? part.output;
       }
       if (isFinal(part)) return part.output;
@@ -132,12 +132,12 @@ export class Validator {
       if (isUnaffected)
         return isMigration && isSafe && !isErased(part.stored, part.output) ? part.output : part.stored;
       if (isSafe) return part.output;
-      if (again && !again.issues) doubtful.push(part);
+      if (again && !again.issues) uncertain.push(part);
       return part.stored;
     });
     // Such a part is random, like a salted hash, or depends both on the change and on a second transform.
-    const rerun = doubtful.length > 0 ? await parts.parse(input) : undefined;
-    const underivable = doubtful.filter((part) => isSame(partAt(rerun, part.path), part.output));
+    const rerun = uncertain.length > 0 ? await parts.parse(input) : undefined;
+    const underivable = uncertain.filter((part) => isSame(partAt(rerun, part.path), part.output));
     if (underivable.length === 0) return result;
     throw this.#violation(underivable.map(({ path }) => ({ path, message: NOT_DERIVABLE })));
   }

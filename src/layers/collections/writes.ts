@@ -12,14 +12,14 @@ import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
+import { type CollectionContext, evenIfFull, type Tx } from './context.ts';
+import type { IndexBuilder } from './index_builder.ts';
 import { bytesOf, type RecordId } from './keys.ts';
-import { evenIfFull, type Link, type Tx } from './link.ts';
 import { type Items, writeMany } from './many.ts';
 import { readRecords } from './matches.ts';
 import type { Indexes } from './registry.ts';
-import { type Change, type Facts, Plan } from './rules.ts';
+import { type Change, Plan, type Reads } from './rules.ts';
 import type { RecordInput, RecordPutOptions } from './types.ts';
-import type { Upkeep } from './upkeep.ts';
 import { decodeRecord, type Validator } from './validator.ts';
 
 type Condition = Pick<RecordPutOptions, 'ifAbsent' | 'ifRevision'>;
@@ -30,15 +30,15 @@ const isSameVersion = (a: StoredRecord | undefined, b: StoredRecord | undefined)
   a === undefined || b === undefined ? a === b : compareKeys(a.value, b.value) === 0;
 
 export class Writes {
-  readonly #link: Link;
-  readonly #upkeep: Upkeep;
+  readonly #context: CollectionContext;
+  readonly #builder: IndexBuilder;
   readonly #validator: Validator;
   /** Replacements come in runs, and an insert that fails on one has still gone through the log. */
   #expectsInsert = true;
 
-  constructor(link: Link, upkeep: Upkeep, validator: Validator) {
-    this.#link = link;
-    this.#upkeep = upkeep;
+  constructor(context: CollectionContext, builder: IndexBuilder, validator: Validator) {
+    this.#context = context;
+    this.#builder = builder;
     this.#validator = validator;
   }
 
@@ -52,7 +52,7 @@ export class Writes {
     const change = { id, stored, ttlMs: options.ttlMs, check: this.#checkOf(id, options) };
     if (joined !== undefined) return joined.exclusively(async () => this.apply(joined, [change]));
     let mayGuess = !options.ifRevision && (this.#expectsInsert || options.ifAbsent === true);
-    return this.#link.transaction((attempt) => {
+    return this.#context.transaction((attempt) => {
       const isGuessed = mayGuess && this.#insert(attempt, [change]);
       mayGuess = false;
       return isGuessed ? undefined : this.apply(attempt, [change]);
@@ -65,7 +65,7 @@ export class Writes {
     options: RecordPutOptions & CallOptions,
   ): Promise<number> {
     const { ttlMs, ifAbsent } = options;
-    return writeMany(this.#link, records, {
+    return writeMany(this.#context, records, {
       name: 'putMany',
       joined,
       options,
@@ -96,9 +96,9 @@ export class Writes {
 
   /** Returns how many of the records existed. */
   async deleteMany(joined: Tx | undefined, ids: Items<unknown>, options: CallOptions): Promise<number> {
-    const { keys } = this.#link;
+    const { keys } = this.#context;
     let deleted = 0;
-    await writeMany(this.#link, ids, {
+    await writeMany(this.#context, ids, {
       name: 'deleteMany',
       joined,
       options,
@@ -119,12 +119,12 @@ export class Writes {
 
   /** Writes without reading: the remembered registry holds, and every other key that matters is missing. */
   #insert(attempt: Attempt, changes: readonly Change[]): boolean {
-    const { core, keys, limits, registry } = this.#link;
+    const { core, keys, limits, registry } = this.#context;
     const { remembered } = registry;
     if (remembered === undefined || !isSettled(remembered.indexes)) return false;
     const missing = new Set<string>();
-    const facts: Facts = { read: (key) => void missing.add(key), ttlOf: () => 0 };
-    const plan = new Plan(keys, facts, limits);
+    const reads: Reads = { read: (key) => void missing.add(key), ttlOf: () => 0 };
+    const plan = new Plan(keys, reads, limits);
     try {
       for (const change of changes) plan.change(remembered.indexes, change)();
     } catch {
@@ -157,7 +157,7 @@ export class Writes {
       return existed;
     };
     if (joined !== undefined) return joined.exclusively(() => run(joined, false));
-    return evenIfFull((withoutMarks) => this.#link.transaction((tx) => run(tx, withoutMarks), options));
+    return evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), options));
   }
 
   update(
@@ -166,8 +166,8 @@ export class Writes {
     change: (value: unknown) => unknown,
     options: Condition & CallOptions,
   ): Promise<unknown> {
-    const link = this.#link;
-    const key = bytesOf(link.keys.record(id));
+    const context = this.#context;
+    const key = bytesOf(context.keys.record(id));
     const check = this.#checkOf(id, options);
     const run = async (tx: Tx): Promise<unknown> => {
       tx.hasCollections = true;
@@ -193,7 +193,7 @@ export class Writes {
           'an update: await its updates one by one, and do not write the record within change',
       );
     };
-    return joined === undefined ? link.transaction(run, options) : run(joined);
+    return joined === undefined ? context.transaction(run, options) : run(joined);
   }
 
   /**
@@ -206,15 +206,15 @@ export class Writes {
     olds?: readonly (StoredRecord | undefined)[],
     mayRegister = true,
   ): MaybePromise<unknown> {
-    const link = this.#link;
+    const context = this.#context;
     const hasPut = changes.some(({ stored }) => stored !== undefined);
-    const known = link.facts(tx);
-    for (const [at, old] of olds?.entries() ?? []) known.note(link.keys.record(changes[at]!.id), old);
-    const planned = link.plan(
+    const known = context.reads(tx);
+    for (const [at, old] of olds?.entries() ?? []) known.note(context.keys.record(changes[at]!.id), old);
+    const planned = context.plan(
       tx,
-      (plan, facts) => {
-        const indexes = link.indexesIn(facts);
-        if (hasPut && indexes.obstacle !== undefined) throw link.registry.mismatch(indexes.obstacle);
+      (plan, reads) => {
+        const indexes = context.indexesIn(reads);
+        if (hasPut && indexes.conflicting !== undefined) throw context.registry.mismatch(indexes.conflicting);
         if (hasPut && mayRegister && indexes.isIncomplete) return undefined;
         const [first] = changes;
         // Only a migration lets its records exchange unique values. Other batches act like single writes.
@@ -222,19 +222,19 @@ export class Writes {
         else for (const change of changes) plan.change(indexes, change)();
         if (hasPut && !first!.keepsTtl)
           this.#expectsInsert =
-            indexes.live.length === 0 || facts.read(link.keys.record(first!.id)) === undefined;
+            indexes.live.length === 0 || reads.read(context.keys.record(first!.id)) === undefined;
         return indexes;
       },
       known,
     );
     const finish = (indexes: Indexes | undefined): MaybePromise<unknown> => {
       if (indexes === undefined)
-        return link
+        return context
           .register(tx)
-          .then(() => link.noteMarks(tx))
+          .then(() => context.noteMarks(tx))
           .then(() => this.apply(tx, changes, olds, false));
       for (const { name, isDeclared, isReady } of indexes.live)
-        if (isDeclared && !isReady) this.#upkeep.completeInBackground(name);
+        if (isDeclared && !isReady) this.#builder.completeInBackground(name);
       return undefined;
     };
     return planned instanceof Promise ? planned.then(finish) : finish(planned);
@@ -253,7 +253,7 @@ export class Writes {
     return (old) => {
       const revision = old?.modRevision ?? 0;
       if (revision === expected && (old === undefined) === (expected === 0)) return;
-      const { name } = this.#link.keys;
+      const { name } = this.#context.keys;
       const state = old === undefined ? 'does not exist' : `is at revision ${revision}`;
       const message =
         expected === 0
@@ -264,5 +264,7 @@ export class Writes {
   }
 }
 
-const isSettled = ({ live, isIncomplete, obstacle }: Indexes): boolean =>
-  !isIncomplete && obstacle === undefined && live.every(({ isReady, isDeclared }) => isReady || !isDeclared);
+const isSettled = ({ live, isIncomplete, conflicting }: Indexes): boolean =>
+  !isIncomplete &&
+  conflicting === undefined &&
+  live.every(({ isReady, isDeclared }) => isReady || !isDeclared);

@@ -9,24 +9,28 @@ import { hasCode } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, TxnOp } from '../../kv/model/command.ts';
 import { activeRecordOf, attemptsOf, isReady, partsOfText, placeOfParts } from '../../wire/queue/job_keys.ts';
 import { when } from '../../wire/queue/job_moves.ts';
+import type { QueueContext } from './context.ts';
 import { writeDeferred } from './enqueue.ts';
-import type { QueueLink } from './link.ts';
 import { boundsOf, type Entry, hasState, locate, type Reader, rangesOf } from './reads.ts';
 import type { ClearOptions, JobState } from './types.ts';
 
 const BATCH_JOBS = 200;
 
-function ifUnchanged({ moves }: QueueLink, { key, modRevision }: Entry, writes: readonly Operation[]): TxnOp {
+function ifUnchanged(
+  { moves }: QueueContext,
+  { key, modRevision }: Entry,
+  writes: readonly Operation[],
+): TxnOp {
   return when([moves.unchanged(partsOfText(key), modRevision)], writes);
 }
 
-function deletion({ moves }: QueueLink, { key }: Entry): DeleteOp[] {
+function deletion({ moves }: QueueContext, { key }: Entry): DeleteOp[] {
   const parts = partsOfText(key);
   const id = parts.at(-1)!;
   return [...moves.leave(parts), ...moves.erase(id), moves.remove(['seen', id])];
 }
 
-function revival(queue: QueueLink, entry: Entry, withPlace = true): TxnOp {
+function revival(queue: QueueContext, entry: Entry, withPlace = true): TxnOp {
   const id = partsOfText(entry.key).at(-1)!;
   const { priority = 0 } = activeRecordOf(entry.value);
   const writes = queue.moves.revive(id, priority, 0, queue.time.nowMs()).slice(0, withPlace ? undefined : 2);
@@ -35,7 +39,7 @@ function revival(queue: QueueLink, entry: Entry, withPlace = true): TxnOp {
 
 /** @param mayCancel Sees the key that holds the job's state. */
 export async function cancelIn(
-  queue: QueueLink,
+  queue: QueueContext,
   tx: Reader,
   id: string,
   mayCancel = (_state: Entry): boolean => true,
@@ -51,7 +55,7 @@ export async function cancelIn(
 }
 
 /** Returns false unless the job waits. */
-export async function runNow(queue: QueueLink, id: string): Promise<boolean> {
+export async function runNow(queue: QueueContext, id: string): Promise<boolean> {
   const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const entry = await locate(tx, id);
@@ -68,7 +72,7 @@ export async function runNow(queue: QueueLink, id: string): Promise<boolean> {
   });
 }
 
-export function deleteDead(queue: QueueLink, id: string): Promise<boolean> {
+export function deleteDead(queue: QueueContext, id: string): Promise<boolean> {
   const { moves } = queue;
   const isDead = { ...moves.unchanged(['dead', id], 0), result: '>' } as const;
   return queue.commitOne(
@@ -76,13 +80,13 @@ export function deleteDead(queue: QueueLink, id: string): Promise<boolean> {
   );
 }
 
-export async function retryDead(queue: QueueLink, id: string): Promise<boolean> {
+export async function retryDead(queue: QueueContext, id: string): Promise<boolean> {
   const [entry] = await Promise.all([queue.view.getEntry(['dead', id]), queue.time.sync()]);
   return entry !== undefined && (await revive(queue, [entry]))[0] === true;
 }
 
 /** A queue at its quota has no room for places, which are only hints. */
-function revive(queue: QueueLink, entries: readonly Entry[]): Promise<boolean[]> {
+function revive(queue: QueueContext, entries: readonly Entry[]): Promise<boolean[]> {
   const commit = async (withPlace: boolean): Promise<boolean[]> => {
     const moves = entries.map((entry) => revival(queue, entry, withPlace));
     // `limits.maxTxnDepth` may forbid nesting.
@@ -94,11 +98,11 @@ function revive(queue: QueueLink, entries: readonly Entry[]): Promise<boolean[]>
   });
 }
 
-export function retryAllDead(queue: QueueLink): Promise<number> {
+export function retryAllDead(queue: QueueContext): Promise<number> {
   return moveAll(queue, ['dead'], (entries) => revive(queue, entries));
 }
 
-export function clear(queue: QueueLink, { state }: ClearOptions): Promise<number> {
+export function clear(queue: QueueContext, { state }: ClearOptions): Promise<number> {
   // The delayed jobs go first, because they may become ready meanwhile.
   return moveAll(queue, state ? [state] : ['delayed', 'ready'], (entries) =>
     queue.commit(entries.map((entry) => ifUnchanged(queue, entry, deletion(queue, entry)))),
@@ -107,7 +111,7 @@ export function clear(queue: QueueLink, { state }: ClearOptions): Promise<number
 
 /** Goes up to the key that is last when it reaches a range, so that producers cannot keep it running. */
 async function moveAll(
-  { view, time }: QueueLink,
+  { view, time }: QueueContext,
   states: readonly JobState[],
   move: (entries: readonly Entry[]) => Promise<boolean[]>,
 ): Promise<number> {

@@ -17,8 +17,8 @@ import {
   MAX_STACK_LENGTH,
   singleCall,
 } from '../../wire/queue/work_codec.ts';
+import { type Change, LONG_POLL_MS, type QueueContext, type WorkResult } from './context.ts';
 import { defer } from './enqueue.ts';
-import { type Change, LONG_POLL_MS, type QueueLink, type WorkResult } from './link.ts';
 import { checkArgument, duration, MIN_TIME_MS, OPTIONS } from './options.ts';
 import type { ClaimOptions, FailOptions, Job } from './types.ts';
 
@@ -32,7 +32,7 @@ const CLAIM = Symbol.for('kvorum.claim');
 const warnings = new Warnings('KVORUM_QUEUE_ERROR');
 
 export class Claim {
-  readonly queue: QueueLink;
+  readonly queue: QueueContext;
   readonly id: string;
   readonly fence: number;
   readonly record: ActiveRecord;
@@ -45,15 +45,19 @@ export class Claim {
   untilMs: number;
   /** The application has ended the job itself. */
   isEnded = false;
-  /** A write that ends the job is on its way, or has an unknown outcome. */
-  doubts = 0;
+  /** Counts the writes that end the job and are on their way, or have an unknown outcome. */
+  unconfirmedEnds = 0;
   /** Resolves when the application's own attempts to end the job have settled. */
   ending: Promise<void> | undefined;
   #controller: AbortController | undefined;
   /** When the call was sent that has last confirmed the claim. */
   #confirmedAtMs: number;
 
-  constructor(queue: QueueLink, { id, fence, record, payload }: ClaimedJob, { nowMs, sentAtMs }: WorkResult) {
+  constructor(
+    queue: QueueContext,
+    { id, fence, record, payload }: ClaimedJob,
+    { nowMs, sentAtMs }: WorkResult,
+  ) {
     this.queue = queue;
     this.id = id;
     this.fence = fence;
@@ -156,22 +160,22 @@ export class Claim {
   }
 
   #ends(outcome: Promise<boolean>): void {
-    this.doubts++;
+    this.unconfirmedEnds++;
     const ending = outcome.then(
       (hasEnded) => {
-        this.doubts--;
+        this.unconfirmedEnds--;
         this.isEnded ||= hasEnded;
       },
       // The caller gets the error.
       (error: unknown) => {
-        if (!(error instanceof KvError && error.maybeApplied)) this.doubts--;
+        if (!(error instanceof KvError && error.maybeApplied)) this.unconfirmedEnds--;
       },
     );
     this.ending = Promise.all([this.ending, ending]).then(() => undefined);
   }
 
   /** @throws KvError INVALID_ARGUMENT */
-  static ackInTransaction(queue: QueueLink, tx: TransactionInternals, job: unknown): void {
+  static ackInTransaction(queue: QueueContext, tx: TransactionInternals, job: unknown): void {
     const claim = propertyOf(job, CLAIM) as Claim | undefined;
     if (claim === undefined || compareKeys(claim.queue.keys.prefix, queue.keys.prefix) !== 0)
       throw invalidArgument(`ack takes a claimed job of the queue ${JSON.stringify(queue.name)}`);
@@ -263,7 +267,10 @@ class HeldJob implements Job<unknown> {
 }
 
 /** The signal does not cancel a claim that the node has made, which would leave a job with nobody. */
-export async function claimOne(queue: QueueLink, options: ClaimOptions): Promise<Job<unknown> | undefined> {
+export async function claimOne(
+  queue: QueueContext,
+  options: ClaimOptions,
+): Promise<Job<unknown> | undefined> {
   const { core } = queue;
   const { waitMs = 0, signal } = options;
   const endMs = core.ports.clock.monotonicMs() + waitMs;

@@ -9,7 +9,7 @@ import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
 import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
 import { hasOwnId, when } from '../../wire/queue/job_moves.ts';
 import { jobRulesOf } from '../../wire/queue/job_notes.ts';
-import type { QueueLink } from './link.ts';
+import type { QueueContext } from './context.ts';
 import { wholeRulesOf } from './options.ts';
 import { locate, type Reader } from './reads.ts';
 import type { AddOutcome, EnqueueOptions } from './types.ts';
@@ -37,7 +37,7 @@ const deferred = new WeakMap<TransactionInternals, Set<() => Promise<() => void>
  * @throws KvError INVALID_ARGUMENT
  */
 export function additionOf(
-  queue: QueueLink,
+  queue: QueueContext,
   payload: Uint8Array,
   options: EnqueueOptions,
   producer: object = queue.core,
@@ -89,7 +89,7 @@ export function additionOf(
 const readsState = ({ replaces, asNext }: Addition): boolean => replaces || asNext !== undefined;
 
 /** Adds the jobs in one transaction, and returns what became of the last one. */
-export async function addJobs(queue: QueueLink, additions: readonly Addition[]): Promise<AddOutcome> {
+export async function addJobs(queue: QueueContext, additions: readonly Addition[]): Promise<AddOutcome> {
   if (additions.some(readsState))
     return queue.view.transaction(async (tx) => {
       let outcome: AddOutcome = 'kept';
@@ -108,7 +108,7 @@ export async function addJobs(queue: QueueLink, additions: readonly Addition[]):
 }
 
 /** Reads the id's state within a transaction, and buffers the job. */
-export async function addNow(queue: QueueLink, tx: Reader, addition: Addition): Promise<AddOutcome> {
+export async function addNow(queue: QueueContext, tx: Reader, addition: Addition): Promise<AddOutcome> {
   const { id, hasOwnId, isTimed, replaces, writes, asNext } = addition;
   const attempt = transactionInternalsOf(tx);
   if (isTimed) await queue.time.sync();
@@ -135,7 +135,7 @@ export async function addNow(queue: QueueLink, tx: Reader, addition: Addition): 
   return 'replaced';
 }
 
-export function addInTransaction(queue: QueueLink, tx: TransactionInternals, addition: Addition): void {
+export function addInTransaction(queue: QueueContext, tx: TransactionInternals, addition: Addition): void {
   if (readsState(addition))
     throw invalidArgument('in a transaction, replace and runAgain need a read: await add instead');
   const { id, hasOwnId, isTimed, writes } = addition;

@@ -24,7 +24,7 @@ import {
 import { placeAfterTimeout } from '../../wire/queue/job_moves.ts';
 import { notesOf, rulesOf } from '../../wire/queue/job_notes.ts';
 import { clockOf, runIdOf, scheduleOf } from '../../wire/queue/schedule_rule.ts';
-import type { QueueLink } from './link.ts';
+import type { QueueContext } from './context.ts';
 import { boundsOf, KEYS, type Reader, rangesOf } from './reads.ts';
 import type { WaitingJob } from './types.ts';
 
@@ -114,7 +114,7 @@ async function dueRuns(tx: Reader, now: Clocks, limit: number): Promise<Candidat
 }
 
 /** Checks the first `due` keys of each clock and trusts the rest, so idle schedules cost nothing. */
-export async function countOverdueSchedules({ view, time }: QueueLink): Promise<number> {
+export async function countOverdueSchedules({ view, time }: QueueContext): Promise<number> {
   const now = await time.sync();
   const counts = await Promise.all(dueRanges(now).map((range) => view.count(boundsOf(range))));
   const checked = await view.transaction((tx) => dueRuns(tx, now, MAX_STALE_RUNS));
@@ -122,7 +122,7 @@ export async function countOverdueSchedules({ view, time }: QueueLink): Promise<
 }
 
 /** Reads the first job of each priority, so the number of waiting jobs does not matter. */
-export async function lagOf(queue: QueueLink): Promise<number> {
+export async function lagOf(queue: QueueContext): Promise<number> {
   const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     let oldestMs = now.storeMs;
@@ -166,7 +166,7 @@ class FirstJobs {
   }
 }
 
-export async function peek(queue: QueueLink, limit: number): Promise<WaitingJob<unknown>[]> {
+export async function peek(queue: QueueContext, limit: number): Promise<WaitingJob<unknown>[]> {
   const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const first = new FirstJobs(limit);

@@ -25,7 +25,7 @@ import {
   timeText,
 } from '../../wire/queue/job_keys.ts';
 import { deadRecordOf, notesOf } from '../../wire/queue/job_notes.ts';
-import type { QueueLink } from './link.ts';
+import type { QueueContext } from './context.ts';
 import type { DeadLetter, DeadLetterOptions, JobInfo, JobState, ListOptions, QueueLength } from './types.ts';
 
 export type Entry = KeyEntry<unknown, string>;
@@ -50,7 +50,7 @@ export function hasState({ key }: Pick<Entry, 'key'>, state: JobState, now: Cloc
   return parts[0] !== 'delayed' || isReady(placeOfParts(parts), now) === (state === 'ready');
 }
 
-export async function lengthOf(queue: QueueLink): Promise<QueueLength> {
+export async function lengthOf(queue: QueueContext): Promise<QueueLength> {
   const { view, core } = queue;
   const now = await queue.time.sync();
   // The store of a reader thread has no `range`, so it scans the keys. Otherwise the node counts them.
@@ -119,7 +119,10 @@ export async function queueNames(
   return { names };
 }
 
-export function deadLetters(queue: QueueLink, paging: DeadLetterOptions): Promise<Page<DeadLetter<unknown>>> {
+export function deadLetters(
+  queue: QueueContext,
+  paging: DeadLetterOptions,
+): Promise<Page<DeadLetter<unknown>>> {
   return queue.view.transaction(async (tx) => {
     const { entries, cursor } = await tx.page({ prefix: ['dead'], ...paging });
     const payloads = await payloadsOf(tx, entries);
@@ -128,7 +131,7 @@ export function deadLetters(queue: QueueLink, paging: DeadLetterOptions): Promis
 }
 
 /** A cursor is the last key of its page. */
-export async function list(queue: QueueLink, options: ListOptions): Promise<Page<JobInfo<unknown>>> {
+export async function list(queue: QueueContext, options: ListOptions): Promise<Page<JobInfo<unknown>>> {
   const { state, limit = 100, cursor } = options;
   if (!state) throw invalidArgument('list needs a state: ready, delayed, active or dead');
   const after = Buffer.from(cursor ?? '', 'base64url');
@@ -152,7 +155,7 @@ export async function list(queue: QueueLink, options: ListOptions): Promise<Page
   });
 }
 
-export async function get(queue: QueueLink, id: string): Promise<JobInfo<unknown> | undefined> {
+export async function get(queue: QueueContext, id: string): Promise<JobInfo<unknown> | undefined> {
   const now = await queue.time.sync();
   return queue.view.transaction(async (tx) => {
     const entry = await locate(tx, id);

@@ -24,7 +24,7 @@ import {
   scheduleOf,
 } from '../../wire/queue/schedule_rule.ts';
 import { cancelIn } from './admin.ts';
-import type { QueueLink } from './link.ts';
+import type { QueueContext } from './context.ts';
 import { checkArgument } from './options.ts';
 import type { Schedule, ScheduleOptions } from './types.ts';
 
@@ -36,7 +36,7 @@ const SCHEDULE_NAME = {
 
 /** REQUIRES: each option is valid. */
 export async function schedule(
-  queue: QueueLink,
+  queue: QueueContext,
   name: string,
   given: unknown,
   { everyMs, cron, timeZone, priority }: ScheduleOptions,
@@ -66,7 +66,7 @@ export async function schedule(
 }
 
 /** Also deletes the last run, unless it has begun. */
-export function unschedule(queue: QueueLink, name: string): Promise<boolean> {
+export function unschedule(queue: QueueContext, name: string): Promise<boolean> {
   return queue.view.transaction(async (tx) => {
     const entry = await tx.getEntry(['schedule', name]);
     if (entry === undefined) return false;
@@ -78,7 +78,7 @@ export function unschedule(queue: QueueLink, name: string): Promise<boolean> {
   });
 }
 
-export async function schedules({ view, time }: QueueLink): Promise<Schedule<unknown>[]> {
+export async function schedules({ view, time }: QueueContext): Promise<Schedule<unknown>[]> {
   const now = await time.sync();
   const ends = new Map<string, unknown>();
   for await (const { key, value } of view.scan({ prefix: ['ran'] }))
@@ -92,7 +92,7 @@ export async function schedules({ view, time }: QueueLink): Promise<Schedule<unk
 }
 
 export async function schedulePage(
-  { view, time }: QueueLink,
+  { view, time }: QueueContext,
   paging: { readonly limit: number; readonly cursor: string | undefined },
 ): Promise<Page<Schedule<unknown>>> {
   const now = await time.sync();

@@ -19,7 +19,7 @@ import { emitWarning } from '../../foundation/warnings.ts';
 import { GIVE_BACK, type JobAction } from '../../wire/queue/job_moves.ts';
 import { MAX_CALL_JOBS, newWorkerId } from '../../wire/queue/work_codec.ts';
 import { Claim, failureOf, UPGRADE_POLL_MS } from './claim.ts';
-import { LONG_POLL_MS, type QueueLink, type WorkCall, type WorkResult } from './link.ts';
+import { LONG_POLL_MS, type QueueContext, type WorkCall, type WorkResult } from './context.ts';
 import { OPTIONS } from './options.ts';
 import type { CloseOptions, Job, QueueWorker, WorkOptions } from './types.ts';
 
@@ -48,7 +48,7 @@ interface Call {
 }
 
 export class WorkLoop implements QueueWorker {
-  readonly #queue: QueueLink;
+  readonly #queue: QueueContext;
   readonly #handler: (job: Job<unknown>) => unknown;
   readonly #options: WorkOptions<unknown>;
   readonly #id: string;
@@ -73,7 +73,7 @@ export class WorkLoop implements QueueWorker {
   /** The time of `close` has run out. */
   #isOverdue = false;
 
-  constructor(queue: QueueLink, handler: (job: Job<unknown>) => unknown, options: WorkOptions<unknown>) {
+  constructor(queue: QueueContext, handler: (job: Job<unknown>) => unknown, options: WorkOptions<unknown>) {
     this.#queue = queue;
     this.#handler = handler;
     this.#options = options;
@@ -244,7 +244,7 @@ export class WorkLoop implements QueueWorker {
       else if (!claim.mayBeLost) this.#begin(held);
     } else if (this.#held.delete(held) && !isApplied && held.hasBegun && !held.isReported) {
       const mayBeOwn =
-        claim.isEnded || claim.doubts > 0 || (response.wasRepeated && action.type !== 'extend');
+        claim.isEnded || claim.unconfirmedEnds > 0 || (response.wasRepeated && action.type !== 'extend');
       if (!mayBeOwn) this.#report(claim.lose(), claim.job);
     }
   }

@@ -61,7 +61,7 @@ export class MemberReplacement {
   #replacing = false;
   #lastAttemptMs = Number.NEGATIVE_INFINITY;
   /** The last logged reason why a replacement is blocked. */
-  #obstacle = '';
+  #lastProblem = '';
   #lastWarnedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: MemberReplacementOptions) {
@@ -93,17 +93,17 @@ export class MemberReplacement {
     const status = raft.status();
     const dead = this.#longestSilent(status);
     if (dead === undefined || this.#dueInMs(silence.silentMsOf(dead.id)) > 0) {
-      this.#obstacle = '';
+      this.#lastProblem = '';
       return;
     }
     const nowMs = clock.monotonicMs();
     if (nowMs - this.#lastAttemptMs < RETRY_MS) return;
     const [spareId] = this.#spares(status);
     const spare = status.configuration.members.find(({ id }) => id === spareId);
-    const obstacle =
-      this.#quorumObstacle(status) ?? (spare === undefined ? 'no learner has caught up with the leader' : '');
-    this.#warnBlocked(dead, obstacle);
-    if (spare === undefined || obstacle !== '') return;
+    const problem =
+      this.#quorumProblem(status) ?? (spare === undefined ? 'no learner has caught up with the leader' : '');
+    this.#warnBlocked(dead, problem);
+    if (spare === undefined || problem !== '') return;
     this.#lastAttemptMs = nowMs;
     this.#replacing = true;
     void this.#replace(dead, spare).finally(() => {
@@ -142,7 +142,7 @@ export class MemberReplacement {
   }
 
   /** Returns the reason why a membership change is unsafe now, or undefined if it is safe. */
-  #quorumObstacle(status: RaftStatus): string | undefined {
+  #quorumProblem(status: RaftStatus): string | undefined {
     const { voters, votersOutgoing } = status.configuration;
     if (votersOutgoing.length > 0) return 'another membership change is in progress';
     const healthy = voters.filter((id) => {
@@ -154,13 +154,13 @@ export class MemberReplacement {
   }
 
   /** Logs a rate-limited warning, because an operator may need to intervene. */
-  #warnBlocked({ id, peerAddress }: Member, obstacle: string): void {
+  #warnBlocked({ id, peerAddress }: Member, problem: string): void {
     const nowMs = this.#options.clock.monotonicMs();
-    if (obstacle === '' || obstacle === this.#obstacle || nowMs - this.#lastWarnedMs < WARN_INTERVAL_MS)
+    if (problem === '' || problem === this.#lastProblem || nowMs - this.#lastWarnedMs < WARN_INTERVAL_MS)
       return;
-    this.#obstacle = obstacle;
+    this.#lastProblem = problem;
     this.#lastWarnedMs = nowMs;
-    const fields = { node: id, address: peerAddress, reason: obstacle };
+    const fields = { node: id, address: peerAddress, reason: problem };
     this.#options.logger.warn('cannot replace an unresponsive member', fields);
   }
 

@@ -11,9 +11,9 @@
 
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import { type CommandShape, shapeOf, withWholeGets } from '../../kv/account.ts';
 import { cannotGrowStore } from '../../kv/alarms.ts';
 import { allowingEmptyRanges } from '../../kv/auth/auth_check.ts';
+import { type CommandShape, shapeOf, withWholeGets } from '../../kv/command_budget.ts';
 import type { Command, CommandResult, PlainCommand, TxnCommand, TxnOp } from '../../kv/model/command.ts';
 import type { ImportCommand } from '../../kv/model/import_types.ts';
 import { type Identity, INTERNAL_IDENTITY } from '../../service/identity.ts';

@@ -1,14 +1,20 @@
 /**
  * What the leader does before it logs a write. It reads what the write will read, and refuses a write that
- * exceeds its account (kv/account.ts) or deletes too many keys. A single node also deletes the expired keys
- * that the write would see, and proves that the data is readable.
+ * exceeds its budget (kv/command_budget.ts) or deletes too many keys. A single node also deletes the
+ * expired keys that the write would see, and proves that the data is readable.
  *
  * Invariants:
  * - Later writes wait meanwhile (command_submitter.ts).
  * - The retry of a write that was applied is never refused.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
-import { Account, type CommandShape, chargeOwnWrites, onlyReplaces, txnOf } from '../../kv/account.ts';
+import {
+  CommandBudget,
+  type CommandShape,
+  chargeOwnWrites,
+  onlyReplaces,
+  txnOf,
+} from '../../kv/command_budget.ts';
 import type { Command } from '../../kv/model/command.ts';
 import { tooManyDeletes } from '../../kv/txn_plan.ts';
 import type { LoadRequest } from '../../storage/engine/engine_port.ts';
@@ -67,7 +73,7 @@ export class Preflight<W extends PendingWrite> {
     });
   }
 
-  /** Whether the command cannot exceed its account, whichever keys it names. */
+  /** Whether the command cannot exceed its budget, whichever keys it names. */
   #isCheap(command: Command, shape: CommandShape): boolean {
     const { engine, config } = this.#replicator;
     if (shape.ranges > 0 || shape.hasPastGet) return false;
@@ -106,7 +112,7 @@ export class Preflight<W extends PendingWrite> {
   ): Promise<void> | undefined {
     const replicator = this.#replicator;
     const { engine, stateMachine, config } = replicator;
-    const account = new Account(config.limits, onlyReplaces(command, shape));
+    const budget = new CommandBudget(config.limits, onlyReplaces(command, shape));
     const knownDead = engine.knownDeadKeys;
     let deletesLeft = config.limits.maxDeleteRangeKeys;
     // Apply would hold the event loop while it finds the same.
@@ -118,17 +124,17 @@ export class Preflight<W extends PendingWrite> {
     const onError = (error: unknown): Promise<void> | undefined => {
       if (deletesLeft < 0) return onRefusal(error, isBusy);
       // The next read skips the runs of deleted keys that this one has found.
-      const hasLearned = engine.knownDeadKeys - knownDead > account.keys / 8;
-      if (account.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
+      const hasLearned = engine.knownDeadKeys - knownDead > budget.keys / 8;
+      if (budget.isExceeded) return onRefusal(error, hasLearned && shape.ranges <= MAX_RANGES_BESIDE_WRITES);
       replicator.checkOpen();
       // The engine has reported the damage, and a member with peers repairs it before it applies the write.
       if (isCorruptionError(error) && !replicator.isSingleNode()) return undefined;
       throw error;
     };
     try {
-      if (shape.ranges > MAX_RANGES_BESIDE_WRITES) chargeOwnWrites(command, account);
+      if (shape.ranges > MAX_RANGES_BESIDE_WRITES) chargeOwnWrites(command, budget);
       const reads = withDeleteCounter(stateMachine.reads(command), command, countDelete);
-      return engine.checkReadable(reads, account)?.catch(onError);
+      return engine.checkReadable(reads, budget)?.catch(onError);
     } catch (error) {
       return onError(error);
     }

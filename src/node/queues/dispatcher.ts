@@ -21,9 +21,9 @@ import type { Watches } from '../calls/reads/watches.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { DueMoves, isRefusal } from './due_moves.ts';
 import { settleLostClaims } from './lost_claims.ts';
+import { type EndedCalls, PendingCall, WorkerCalls } from './pending_call.ts';
 import { MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
 import { Step } from './step.ts';
-import { type EndedCalls, Turn, WorkerCalls } from './turn.ts';
 
 const MAX_STEP_CALLS = 256;
 const MAX_STEP_WAITERS = 64;
@@ -48,7 +48,7 @@ export interface DispatcherOptions {
   readonly warn: (message: string, error: unknown) => void;
 }
 
-type Call = Turn & Caller;
+type Call = PendingCall & Caller;
 interface Caller {
   readonly deadlineMs: number;
   readonly resolve: (response: WorkResponse) => void;
@@ -72,7 +72,7 @@ export class Dispatcher {
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
   #isRunning = false;
   /** Whether the keys may hold a job that the last step has not seen or not reached. */
-  #hasNews = false;
+  #hasUnseenJobs = false;
   /** False at first and after an error, when writes of this queue may be in the log but not applied. */
   #isSettled = false;
   readonly #batchSize = new BatchSize(MAX_BATCH_MOVES);
@@ -110,16 +110,16 @@ export class Dispatcher {
 
   serve(request: WorkRequest, deadlineMs: number): Promise<WorkResponse> {
     const { ended } = this.#options;
-    const turn = new Turn(request);
-    const { name } = turn;
-    turn.isStopped = ended.has(name);
+    const pending = new PendingCall(request);
+    const { name } = pending;
+    pending.isStopped = ended.has(name);
     // A stop may overtake its call.
     if (request.isRetry || (request.stops && !this.#byName.has(name))) ended.add(name);
     this.#stop(name);
     if (request.stops) return Promise.resolve({ nowMs: this.#store.nowMs(), applied: [], jobs: [] });
-    this.#stop(this.#workers.admit(turn));
+    this.#stop(this.#workers.admit(pending));
     return new Promise((resolve, reject) => {
-      const call: Call = Object.assign(turn, {
+      const call: Call = Object.assign(pending, {
         deadlineMs,
         resolve,
         reject,
@@ -194,10 +194,10 @@ export class Dispatcher {
       const [section] = parts;
       if (isPut) this.#due.observe(parts, record.value);
       else if (section === 'active') attempts.noteEnd(parts.at(-1)!, this.#store.nowMs());
-      this.#hasNews ||=
+      this.#hasUnseenJobs ||=
         section === 'rules' || (isPut ? section === 'ready' : section === 'slot' || section === 'paused');
     }
-    if (this.#hasNews) this.#wake();
+    if (this.#hasUnseenJobs) this.#wake();
     else if (!this.#isRunning) this.#setTimer();
     return true;
   }
@@ -217,7 +217,7 @@ export class Dispatcher {
   #onDue(): void {
     this.#timer?.handle.cancel();
     this.#timer = undefined;
-    this.#hasNews = true;
+    this.#hasUnseenJobs = true;
     this.#wake();
   }
 
@@ -227,7 +227,7 @@ export class Dispatcher {
   }
 
   get #hasWork(): boolean {
-    return !this.isClosed && (this.#arrived.length > 0 || (this.#hasNews && this.#waiting.size > 0));
+    return !this.isClosed && (this.#arrived.length > 0 || (this.#hasUnseenJobs && this.#waiting.size > 0));
   }
 
   #wake(): void {
@@ -247,7 +247,7 @@ export class Dispatcher {
         if (calls.length > 0) isPaused = await this.#step(calls);
       } catch (error) {
         this.#isSettled = false;
-        this.#hasNews = true;
+        this.#hasUnseenJobs = true;
         for (const call of calls) this.#fail(call, error);
       }
     }
@@ -258,12 +258,12 @@ export class Dispatcher {
   /** The calls that have waited come first. */
   #takeCalls(): Call[] {
     const calls: Call[] = [];
-    for (const call of this.#hasNews ? this.#waiting : []) {
+    for (const call of this.#hasUnseenJobs ? this.#waiting : []) {
       if (calls.length === MAX_STEP_WAITERS) break;
       this.#waiting.delete(call);
       calls.push(call);
     }
-    this.#hasNews = false;
+    this.#hasUnseenJobs = false;
     return [...calls, ...this.#arrived.splice(0, MAX_STEP_CALLS)].filter(({ hasEnded }) => !hasEnded);
   }
 
@@ -285,7 +285,7 @@ export class Dispatcher {
       const reported = new Set(changes.map(({ id }) => id));
       for (const call of this.#waiting) call.rules = { ...call.request.rules, ...stored };
       hasBacklog = await this.#due.run({
-        turns: [...takers, ...this.#waiting],
+        calls: [...takers, ...this.#waiting],
         isReported: (id) => reported.has(id),
       });
       step.isIncomplete = hasBacklog || this.#due.isChecking;
@@ -296,7 +296,7 @@ export class Dispatcher {
     if (!hasBacklog || this.#backlogSteps > MAX_BACKLOG_STEPS)
       await step.addClaims(takers.filter((call) => call.wantsJobs && !reporting.has(call)));
     await this.#commit(step);
-    this.#hasNews ||= step.hasLeftJobs && this.#waiting.size > 0;
+    this.#hasUnseenJobs ||= step.hasLeftJobs && this.#waiting.size > 0;
     this.#arrived.unshift(...calls.filter((call) => !call.hasEnded && !this.#finish(call, step)));
     return isPaused;
   }

@@ -18,9 +18,9 @@ import {
 } from '../../wire/queue/job_keys.ts';
 import { TIMED_OUT, when } from '../../wire/queue/job_moves.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
+import type { PendingCall } from './pending_call.ts';
 import { type Batch, type QueueStore, recordIn } from './queue_store.ts';
 import { ScheduleRuns } from './schedule_runs.ts';
-import type { Turn } from './turn.ts';
 
 /** The pause after the store has refused a batch. */
 const RETRY_MS = 1_000;
@@ -37,7 +37,7 @@ interface Task {
 
 export interface Takers {
   /** The calls that want jobs. */
-  readonly turns: readonly Turn[];
+  readonly calls: readonly PendingCall[];
   /** Whether a change of this job has arrived, which goes first. */
   isReported(id: string): boolean;
 }
@@ -169,7 +169,7 @@ export class DueMoves {
     return NEVER;
   }
 
-  async #takeBack(batch: Batch, now: Clocks, { turns, isReported }: Takers): Promise<number> {
+  async #takeBack(batch: Batch, now: Clocks, { calls, isReported }: Takers): Promise<number> {
     const store = this.#store;
     const { moves } = store;
     let nextMs = NEVER;
@@ -178,7 +178,7 @@ export class DueMoves {
       const [id, record] = [parts.at(-1)!, activeRecordOf(value)];
       const untilMs = Number(record.until);
       const isLeft = untilMs > now.storeMs || isReported(id);
-      const taker = isLeft ? undefined : turns.find(({ request }) => !holds(request, record, fence));
+      const taker = isLeft ? undefined : calls.find(({ request }) => !holds(request, record, fence));
       if (untilMs > now.storeMs) nextMs = Math.min(nextMs, untilMs);
       else if (taker === undefined) this.#hasOverdue = true;
       else if (batch.isFull) return now.storeMs;

@@ -10,14 +10,14 @@ import { activeRecordOf, attemptsOf, placesOf } from '../../wire/queue/job_keys.
 import { when } from '../../wire/queue/job_moves.ts';
 import { type LapsedClaim, lapsedClaimsOf } from '../../wire/queue/job_notes.ts';
 import { MAX_CALL_JOBS } from '../../wire/queue/work_codec.ts';
+import { MAX_CALL_BYTES, nameOf, type PendingCall } from './pending_call.ts';
 import type { Entry, QueueStore } from './queue_store.ts';
-import { MAX_CALL_BYTES, nameOf, type Turn } from './turn.ts';
 
 /** Gives repeated calls their jobs, and undoes the claims that no worker has. */
-export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]): Promise<void> {
-  const unsure = turns.filter(({ mayHaveLostClaims }) => mayHaveLostClaims);
+export async function settleLostClaims(store: QueueStore, calls: readonly PendingCall[]): Promise<void> {
+  const unsure = calls.filter(({ mayHaveLostClaims }) => mayHaveLostClaims);
   if (unsure.length === 0) return;
-  const retries = new Map(unsure.filter(({ request }) => request.isRetry).map((turn) => [turn.name, turn]));
+  const retries = new Map(unsure.filter(({ request }) => request.isRetry).map((call) => [call.name, call]));
   const byWorker = new Map(unsure.map(({ request }) => [request.worker, request]));
   let batch = store.batch();
   const add = async (id: string, move: TxnOp | undefined): Promise<void> => {
@@ -30,10 +30,10 @@ export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]
   for await (const { parts, value, createRevision: fence } of store.section('active')) {
     const [id, record] = [parts.at(-1)!, activeRecordOf(value)];
     if (record.by === undefined) continue;
-    const [turn, request] = [retries.get(nameOf(...record.by)), byWorker.get(record.by[0])];
-    const payload = turn && hasRoom(turn) ? await store.bytes(['value', id]) : undefined;
-    if (payload !== undefined && !turn!.jobs.some((job) => job.id === id))
-      turn!.jobs.push({ id, fence, record, payload });
+    const [call, request] = [retries.get(nameOf(...record.by)), byWorker.get(record.by[0])];
+    const payload = call && hasRoom(call) ? await store.bytes(['value', id]) : undefined;
+    if (payload !== undefined && !call!.jobs.some((job) => job.id === id))
+      call!.jobs.push({ id, fence, record, payload });
     if (request?.held === undefined || record.by[1] >= request.sequence || request.held.includes(fence))
       continue;
     store.attempts.expect(id, { type: 'givenBack' });
@@ -44,11 +44,11 @@ export async function settleLostClaims(store: QueueStore, turns: readonly Turn[]
     if (lapsedClaimsOf(value).some(isUnanswered))
       await add(parts.at(-1)!, await refund(store, parts.at(-1)!, isUnanswered));
   await store.commit(batch);
-  for (const turn of unsure) turn.mayHaveLostClaims = false;
+  for (const call of unsure) call.mayHaveLostClaims = false;
 }
 
 /** No call has claimed more, whatever the records say. */
-const hasRoom = ({ jobs }: Turn): boolean =>
+const hasRoom = ({ jobs }: PendingCall): boolean =>
   jobs.length < MAX_CALL_JOBS && jobs.reduce((sum, { payload }) => sum + payload.length, 0) <= MAX_CALL_BYTES;
 
 /** Returns the move that gives a job back the attempts of some of its lapsed claims, if it has any. */

@@ -50,8 +50,8 @@ import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { QueueActivity } from './activity.ts';
 import { Dispatcher, maybeApplied } from './dispatcher.ts';
+import { EndedCalls } from './pending_call.ts';
 import { QueueStore } from './queue_store.ts';
-import { EndedCalls } from './turn.ts';
 import { WaitBudget } from './wait_budget.ts';
 
 const MAX_LINGERING = 1_024;

@@ -9,8 +9,8 @@ import { activeRecordOf, attemptsOf, isImplied, placeOfParts, timeText } from '.
 import { isLastFailure, type JobAction, type JobChange, when } from '../../wire/queue/job_moves.ts';
 import type { StoredRules } from '../../wire/queue/job_notes.ts';
 import { refund } from './lost_claims.ts';
+import { MAX_CALL_BYTES, type PendingCall } from './pending_call.ts';
 import { type Batch, type Entry, MAX_BATCH_MOVES, type QueueStore } from './queue_store.ts';
-import { MAX_CALL_BYTES, type Turn } from './turn.ts';
 
 /** The payloads of one step. */
 const MAX_STEP_BYTES = 16 * 1024 * 1024;
@@ -19,7 +19,7 @@ const JOB_BYTES = 1_024;
 /** What a dead letter keeps of each text if space is short. */
 const SHORT_FAILURE_LENGTH = 300;
 
-export class Step<T extends Turn> {
+export class Step<T extends PendingCall> {
   readonly batch: Batch;
   /** The call for which the first move is made. */
   firstOwner: T | undefined;
@@ -42,17 +42,17 @@ export class Step<T extends Turn> {
   }
 
   /** Returns false if some changes of the call must wait for the next step. */
-  async addChanges(turn: T): Promise<boolean> {
-    for (const [at, change] of turn.request.changes.entries()) {
-      if (turn.applied[at] !== undefined) continue;
+  async addChanges(call: T): Promise<boolean> {
+    for (const [at, change] of call.request.changes.entries()) {
+      if (call.applied[at] !== undefined) continue;
       if (this.batch.isFull || this.batch.has(change.id)) return false;
-      await this.#addChange(turn, at, change);
+      await this.#addChange(call, at, change);
     }
     return true;
   }
 
   /** Even a change that comes too late is logged, which shows that this node still leads. */
-  async #addChange(turn: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
+  async #addChange(call: T, at: number, { id, fence, action: given }: JobChange): Promise<void> {
     const store = this.#store;
     const { moves, attempts } = store;
     const active = await store.get(['active', id]);
@@ -60,25 +60,25 @@ export class Step<T extends Turn> {
     if (active?.createRevision !== fence) {
       const move =
         given.type === 'postpone' ? await refund(store, id, ([lapsed]) => lapsed === fence) : undefined;
-      return this.#add(turn, id, move ?? when([isHeld], []), () => turn.settle(at, false));
+      return this.#add(call, id, move ?? when([isHeld], []), () => call.settle(at, false));
     }
     const action = this.#fitted(given);
     const claim = await store.claim(
       id,
       fence,
       activeRecordOf(active.value),
-      turn.rules,
+      call.rules,
       action.type === 'fail',
     );
     if (action.type === 'fail') attempts.expect(id, { type: 'failed', error: action.failure.error });
     else if (action.type === 'postpone') attempts.expect(id, { type: 'givenBack' });
     this.#add(
-      turn,
+      call,
       id,
       when([isHeld, ...claim.guards], moves.act(claim, action, store.now())),
       (succeeded) => {
         // Otherwise the job has changed since it was read, and the next step reads it again.
-        if (succeeded) turn.settle(at, true, isLastFailure(claim, action));
+        if (succeeded) call.settle(at, true, isLastFailure(claim, action));
         else attempts.expect(id, undefined);
       },
     );
@@ -109,8 +109,8 @@ export class Step<T extends Turn> {
       for await (const { parts } of store.section('slot')) slots.add(parts.at(-1)!);
     const maxBytes = Math.min(MAX_CALL_BYTES, store.maxValueBytes);
     let stepBytes = 0;
-    for (const turn of takers) {
-      const [{ limit, takesSuspect }, { rules }] = [turn.request, turn];
+    for (const call of takers) {
+      const [{ limit, takesSuspect }, { rules }] = [call.request, call];
       for (let count = 0, bytes = 0; count < limit; ) {
         const slot = freeSlot(slots, rules.concurrency);
         if (slot === undefined && rules.concurrency > 0) break;
@@ -124,7 +124,7 @@ export class Step<T extends Turn> {
         const sizeBytes = (payload?.length ?? 0) + JOB_BYTES;
         if (count > 0 && bytes + sizeBytes > maxBytes) break;
         from.shift();
-        if (await this.#addClaim(turn, entry, payload, slot)) {
+        if (await this.#addClaim(call, entry, payload, slot)) {
           [count, bytes, stepBytes] = [count + 1, bytes + sizeBytes, stepBytes + sizeBytes];
           if (slot !== undefined) slots.add(slot);
         } else this.isIncomplete = true;
@@ -135,13 +135,13 @@ export class Step<T extends Turn> {
 
   /** Returns false if the key is no job that can run. */
   async #addClaim(
-    turn: T,
+    call: T,
     { parts, value, modRevision }: Entry,
     payload: Uint8Array | undefined,
     slot: string | undefined,
   ): Promise<boolean> {
     const { moves } = this.#store;
-    const [{ worker, sequence }, { rules }] = [turn.request, turn];
+    const [{ worker, sequence }, { rules }] = [call.request, call];
     const [place, attempts, nowMs] = [placeOfParts(parts), attemptsOf(value), this.#store.nowMs()];
     const { id } = place;
     if (this.batch.has(id)) return false;
@@ -152,7 +152,7 @@ export class Step<T extends Turn> {
         active === undefined
           ? [moves.unchanged(['value', id], 0), moves.park(parts, place, attempts, rules, nowMs)]
           : [moves.isHeld(id, active.createRevision), moves.leave(parts)];
-      this.#add(turn, id, when([moves.unchanged(parts, modRevision), cause], writes));
+      this.#add(call, id, when([moves.unchanged(parts, modRevision), cause], writes));
       return false;
     }
     const record = {
@@ -166,10 +166,10 @@ export class Step<T extends Turn> {
       turn: place.turn,
       visibilityMs: this.#stored.visibilityMs,
     };
-    this.#add(turn, id, moves.claim(parts, modRevision, record), (succeeded, fence) => {
+    this.#add(call, id, moves.claim(parts, modRevision, record), (succeeded, fence) => {
       this.isIncomplete ||= !succeeded;
       if (!succeeded) return;
-      turn.jobs.push({ id, fence, record, payload });
+      call.jobs.push({ id, fence, record, payload });
       this.#store.attempts.noteClaim(id, place.atMs, nowMs);
     });
     return true;

@@ -20,7 +20,7 @@ const RULE = /^\s*(:?-{3,}:?\s*)?$/;
 export class TableParser implements RecordParser {
   readonly findings = new Findings();
   /** Whether backslashes in the text deserve a warning. */
-  private readonly doubtsBackslashes: boolean;
+  private readonly warnsOfBackslashes: boolean;
   private readonly columns: Columns;
   /** The first one, by which a header is recognised. */
   private readonly keyColumn: string | undefined;
@@ -52,7 +52,7 @@ export class TableParser implements RecordParser {
     const quoting = delimiter === '\t' && head[title.length] !== '"' ? 'lenient' : 'strict';
     this.splitter = new RowSplitter({ delimiter, trim, quote: isCopy ? false : '"' }, quoting);
     this.columns = isCopy ? { ...columns, format: 'postgres' } : columns;
-    this.doubtsBackslashes = mayBeCopy && !isCopy && columns.jsonColumns === undefined;
+    this.warnsOfBackslashes = mayBeCopy && !isCopy && columns.jsonColumns === undefined;
     this.findings.warning = warning;
     if (isCopy && format === undefined)
       this.findings.readAs = "the text of PostgreSQL's COPY, with backslash escapes; --format tsv keeps them";
@@ -65,7 +65,7 @@ export class TableParser implements RecordParser {
 
   parse(text: string, isLast: boolean, records: TransferRecord[]): void {
     const { findings } = this;
-    if (this.doubtsBackslashes && mayBeEscaped(text))
+    if (this.warnsOfBackslashes && mayBeEscaped(text))
       findings.warning ??=
         'backslashes were imported as they stand; if psql or mysql wrote the file, they are escapes, which --format postgres --overwrite reads';
     const { rows, problem } = this.splitter.split(text.slice(this.titleLength), isLast);

@@ -350,16 +350,16 @@ export const QUEUE_ROUTES: readonly Route[] = [
         call,
         'read the schedules in pages, with limit and cursor',
         async ({ store, hold, forget }) => {
-          const [{ QueueLink }, { schedulePage }] = await Promise.all([
-            import('../../../layers/queue/link.ts'),
+          const [{ QueueContext }, { schedulePage }] = await Promise.all([
+            import('../../../layers/queue/context.ts'),
             import('../../../layers/queue/schedules.ts'),
           ]);
-          const link = new QueueLink(store, call.path.queue, DEFAULT_RULES);
+          const context = new QueueContext(store, call.path.queue, DEFAULT_RULES);
           const { limit = Number.POSITIVE_INFINITY } = call.query;
           const schedules = [];
           let [{ cursor }, characters] = [call.query, 0];
           do {
-            const page = await schedulePage(link, {
+            const page = await schedulePage(context, {
               limit: Math.min(MAX_PAGE_ITEMS, limit - schedules.length),
               cursor,
             });

@@ -202,11 +202,11 @@ export const WORKER_ROUTES: readonly Route[] = [
       if (rememberMs !== undefined && id === undefined) throw invalidArgument('remember needs an id');
       checkValue(call.request.body, call.api.limits.maxValueBytes);
       const payload = Buffer.from(await jsonDocument(call.request.body, call.api, call.answer));
-      const [{ QueueLink }, { additionOf, addJobs }] = await Promise.all([
-        import('../../../layers/queue/link.ts'),
+      const [{ QueueContext }, { additionOf, addJobs }] = await Promise.all([
+        import('../../../layers/queue/context.ts'),
         import('../../../layers/queue/enqueue.ts'),
       ]);
-      const queue = new QueueLink(await storeOf(call), call.path.queue, DEFAULT_RULES);
+      const queue = new QueueContext(await storeOf(call), call.path.queue, DEFAULT_RULES);
       const options = { id, rememberMs, delayMs, priority, runAt, replace, runAgain, maxAttempts, backoffMs };
       const addition = additionOf(queue, payload, options, call.api.service);
       const outcome = await addJobs(queue, [addition]);

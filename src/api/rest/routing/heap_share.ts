@@ -42,7 +42,7 @@ export const parsedBytesOf = (json: Uint8Array): number =>
 export const isParsable = (json: Uint8Array): boolean =>
   json.length * (2 + PART_HEAP_BYTES) <= USER_BYTES || parsedBytesOf(json) <= USER_BYTES;
 
-/** As `plainView`, but a wrapper that is too large to parse stays as it is, with REQUEST_TOO_LARGE as damage. */
+/** As `plainView`, but a wrapper that is too large to parse counts as damaged, with REQUEST_TOO_LARGE. */
 export const boundedPlainView = (stored: Uint8Array): PlainView =>
   !bufferOf(stored).includes(MARK) || isParsable(stored)
     ? plainView(stored)

@@ -24,7 +24,7 @@ import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/
 import type { Declaration } from './indexes.ts';
 import { bytesOf, CollectionKeys, type KeyRange } from './keys.ts';
 import { type Indexes, isLive, MAX_INDEXES, Registry, registered, withChanged } from './registry.ts';
-import { type Facts, Plan } from './rules.ts';
+import { Plan, type Reads } from './rules.ts';
 
 export type Tx = TransactionInternals;
 
@@ -57,15 +57,15 @@ export const scanOf = (
 });
 
 /** Answers with "missing" while a read is on its way, so that one pass starts all reads that it can. */
-class TransactionFacts implements Facts {
+class TransactionReads implements Reads {
   pending: Promise<unknown>[] = [];
-  readonly #link: Link;
+  readonly #context: CollectionContext;
   readonly #tx: Tx;
   readonly #known = new Map<string, StoredRecord | undefined>();
   #hasAskedTime = false;
 
-  constructor(link: Link, tx: Tx) {
-    this.#link = link;
+  constructor(context: CollectionContext, tx: Tx) {
+    this.#context = context;
     this.#tx = tx;
   }
 
@@ -87,14 +87,14 @@ class TransactionFacts implements Facts {
     if (expiresAtMs === 0) return 0;
     const own = modRevision === 0 ? this.#tx.writes.find(key) : undefined;
     if (own?.type === 'put' && !own.keepTtl) return own.ttlMs;
-    const time = StoreTime.of(this.#link.core);
+    const time = StoreTime.of(this.#context.core);
     if (!this.#hasAskedTime && !time.isSynced) this.pending.push(time.sync());
     this.#hasAskedTime = true;
     return this.pending.length > 0 ? 1 : Math.max(1, Math.ceil(expiresAtMs - time.earliestMs()));
   }
 }
 
-export class Link {
+export class CollectionContext {
   readonly core: StoreCore;
   readonly limits: StoreLimits;
   readonly keys: CollectionKeys;
@@ -107,29 +107,29 @@ export class Link {
     this.registry = new Registry(keys, core.limits.maxKeyBytes, declared);
   }
 
-  facts(tx: Tx): TransactionFacts {
-    return new TransactionFacts(this, tx);
+  reads(tx: Tx): TransactionReads {
+    return new TransactionReads(this, tx);
   }
 
   /** Runs `make` until it has read all that it needs, and buffers its writes. */
-  plan<T>(tx: Tx, make: (plan: Plan, facts: Facts) => T, facts = this.facts(tx)): MaybePromise<T> {
-    const plan = new Plan(this.keys, facts, this.limits);
+  plan<T>(tx: Tx, make: (plan: Plan, reads: Reads) => T, reads = this.reads(tx)): MaybePromise<T> {
+    const plan = new Plan(this.keys, reads, this.limits);
     try {
-      const result = make(plan, facts);
-      if (facts.pending.length === 0) {
+      const result = make(plan, reads);
+      if (reads.pending.length === 0) {
         tx.write(plan.writes);
         return result;
       }
     } catch (error) {
-      if (facts.pending.length === 0) throw error;
+      if (reads.pending.length === 0) throw error;
     }
-    return Promise.all(facts.pending.splice(0)).then(() => this.plan(tx, make, facts));
+    return Promise.all(reads.pending.splice(0)).then(() => this.plan(tx, make, reads));
   }
 
-  indexesIn(facts: Facts): Indexes {
-    const stored = facts.read(this.keys.registry);
+  indexesIn(reads: Reads): Indexes {
+    const stored = reads.read(this.keys.registry);
     const isProvisional =
-      stored === undefined && facts instanceof TransactionFacts && facts.pending.length > 0;
+      stored === undefined && reads instanceof TransactionReads && reads.pending.length > 0;
     // The reads that the remembered version asks for go out together with that of the registry.
     return (isProvisional && this.registry.remembered?.indexes) || this.registry.indexesOf(stored);
   }
@@ -148,7 +148,7 @@ export class Link {
     );
     if (missing.length === 0) return indexes;
     // Otherwise two programs could each add an index that locks the other out.
-    if (indexes.obstacle !== undefined) throw registry.mismatch(indexes.obstacle);
+    if (indexes.conflicting !== undefined) throw registry.mismatch(indexes.conflicting);
     const count = all.filter(isLive).length + missing.length;
     if (count > MAX_INDEXES)
       throw new KvError(

@@ -18,8 +18,8 @@ import { tryParseJson } from '../../foundation/stored_json.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { removeExtraEntries } from './check.ts';
+import { type CollectionContext, FULL, type Tx } from './context.ts';
 import { bytesOf, idAfter, RecordId } from './keys.ts';
-import { FULL, type Link, type Tx } from './link.ts';
 import { type Indexes, isDeclaredAs, isLive, type LiveIndex, withChanged } from './registry.ts';
 import { needsSweep, type Plan } from './rules.ts';
 
@@ -31,22 +31,22 @@ const warnings = new Warnings('KVORUM_UNINDEXED_RECORD');
 const liveIndex = ({ live }: Indexes, name: string): LiveIndex | undefined =>
   live.find((one) => one.name === name && one.computable !== undefined);
 
-export class Upkeep {
-  readonly #link: Link;
+export class IndexBuilder {
+  readonly #context: CollectionContext;
   readonly #runs = new Map<string, Promise<void>>();
   /** Indexes whose background work failed in a way that will not pass. */
   readonly #stopped = new Set<string>();
   /** Indexes whose sweep is running, or has failed in such a way. */
   readonly #sweeps = new Set<string>();
 
-  constructor(link: Link) {
-    this.#link = link;
+  constructor(context: CollectionContext) {
+    this.#context = context;
   }
 
   async ready(): Promise<void> {
-    const link = this.#link;
-    const { registry } = link;
-    const before = await link.transaction((tx) => link.indexes(tx), NO_OPTIONS);
+    const context = this.#context;
+    const { registry } = context;
+    const before = await context.transaction((tx) => context.indexes(tx), NO_OPTIONS);
     for (const one of before.all) {
       const own = registry.declared.get(one.name);
       if (own === undefined) continue;
@@ -54,20 +54,20 @@ export class Upkeep {
       if (one.state === 'filling' && !isDeclaredAs(one, own)) await this.drop(one.name, NO_OPTIONS, one);
       else if (one.state === 'dropping') await this.#finishDrop(one.name, NO_OPTIONS);
     }
-    const { live, isIncomplete } = await link.transaction(async (tx) => {
-      const { all, obstacle } = await link.indexes(tx);
+    const { live, isIncomplete } = await context.transaction(async (tx) => {
+      const { all, conflicting } = await context.indexes(tx);
       const differs = all.find(
         (one) =>
           isLive(one) &&
           registry.declared.has(one.name) &&
           !isDeclaredAs(one, registry.declared.get(one.name)),
       );
-      if ((obstacle ?? differs) !== undefined) throw registry.mismatch((obstacle ?? differs)!);
-      return link.register(tx, true);
+      if ((conflicting ?? differs) !== undefined) throw registry.mismatch((conflicting ?? differs)!);
+      return context.register(tx, true);
     }, NO_OPTIONS);
     if (isIncomplete)
-      await link
-        .transaction((tx) => link.noteMarks(tx), NO_OPTIONS)
+      await context
+        .transaction((tx) => context.noteMarks(tx), NO_OPTIONS)
         .catch((error: unknown) => {
           if (!hasCode(error, ...CANNOT_WRITE)) throw error;
         });
@@ -104,19 +104,19 @@ export class Upkeep {
     if (this.#sweeps.has(name)) return;
     this.#sweeps.add(name);
     const allowNext = (): void => void this.#sweeps.delete(name);
-    removeExtraEntries(this.#link, name).then(allowNext, (error: unknown) => {
+    removeExtraEntries(this.#context, name).then(allowNext, (error: unknown) => {
       // Finds are right without it, and `check` reports the entries.
       if (error instanceof KvError && error.retryable) allowNext();
     });
   }
 
   async #complete(name: string): Promise<void> {
-    const link = this.#link;
-    await link.transaction((tx) => link.register(tx), NO_OPTIONS);
+    const context = this.#context;
+    await context.transaction((tx) => context.register(tx), NO_OPTIONS);
     for (let isDone = false; !isDone; ) {
       const begunAt = await this.#backfill(name);
       await this.#repairMarks(name);
-      await link.inBatches(async (tx, size) => {
+      await context.inBatches(async (tx, size) => {
         isDone = await this.#finish(tx, name, begunAt, size);
         return { more: false };
       });
@@ -126,25 +126,25 @@ export class Upkeep {
 
   /** Returns the revision at which the completed backfill was registered. */
   async #backfill(name: string): Promise<number> {
-    const link = this.#link;
-    const { keys } = link;
+    const context = this.#context;
+    const { keys } = context;
     const progressKey = keys.key('backfill', name);
-    const { revision } = await link.list(below(keys.registry), 1);
+    const { revision } = await context.list(below(keys.registry), 1);
     let begunAt = 0;
-    await link.inBatches(async (tx, size) => {
-      const [indexes, progress] = await Promise.all([link.indexes(tx), tx.read(bytesOf(progressKey))]);
+    await context.inBatches(async (tx, size) => {
+      const [indexes, progress] = await Promise.all([context.indexes(tx), tx.read(bytesOf(progressKey))]);
       begunAt = progress?.createRevision ?? 0;
       const index = liveIndex(indexes, name);
       if (index?.isReady !== false) return { more: false };
       const last = progress && RecordId.stored(tryParseJson(progress.value));
       const start = `${last === undefined ? keys.records : keys.record(last)}\0`;
-      const { records, more } = await link.list({ start, end: below(keys.records).end }, size);
+      const { records, more } = await context.list({ start, end: below(keys.records).end }, size);
       // Records that were written since then have their entries or a mark. The transaction does not read
       // them, so busy writers cannot starve it.
       const coveredAfter = Math.max(revision, begunAt);
-      await link.plan(tx, (plan, facts) => {
+      await context.plan(tx, (plan, reads) => {
         // All reads start before the first refusal.
-        for (const { key, modRevision } of records) if (modRevision <= coveredAfter) facts.read(nameOf(key));
+        for (const { key, modRevision } of records) if (modRevision <= coveredAfter) reads.read(nameOf(key));
         for (const { key, modRevision } of records) {
           const id =
             idAfter(keys.records, key) ??
@@ -160,7 +160,7 @@ export class Upkeep {
   }
 
   #setReady(plan: Plan, { all }: Indexes, name: string): void {
-    const { keys } = this.#link;
+    const { keys } = this.#context;
     plan.delete(keys.key('backfill', name));
     plan.putJson(
       keys.registry,
@@ -170,19 +170,19 @@ export class Upkeep {
 
   /** Goes once through the marks. */
   async #repairMarks(name: string): Promise<void> {
-    const link = this.#link;
-    const pending = link.keys.key('pending', name);
+    const context = this.#context;
+    const pending = context.keys.key('pending', name);
     let sweptRevision = 0;
-    await link.walk(below(pending), async (tx, marks) => {
-      const index = liveIndex(await link.indexes(tx), name);
+    await context.walk(below(pending), async (tx, marks) => {
+      const index = liveIndex(await context.indexes(tx), name);
       if (index === undefined) return undefined;
       const stored = await Promise.all(marks.map(({ key }) => tx.read(key)));
       if (sweptRevision === 0 && stored.some(needsSweep)) {
-        const { revision } = await link.list(below(pending), 1);
-        await removeExtraEntries(link, name);
+        const { revision } = await context.list(below(pending), 1);
+        await removeExtraEntries(context, name);
         sweptRevision = revision;
       }
-      const unindexed = await link.plan(tx, (plan) => {
+      const unindexed = await context.plan(tx, (plan) => {
         const errors: KvError[] = [];
         for (const mark of stored) {
           if (mark === undefined || (needsSweep(mark) && mark.modRevision > sweptRevision)) continue;
@@ -219,24 +219,24 @@ export class Upkeep {
    * another pass.
    */
   async #finish(tx: Tx, name: string, begunAt: number, size: number): Promise<boolean> {
-    const link = this.#link;
-    const { keys } = link;
-    const indexes = await link.indexes(tx);
+    const context = this.#context;
+    const { keys } = context;
+    const indexes = await context.indexes(tx);
     const index = liveIndex(indexes, name);
     if (index === undefined) return true;
     const flag = await tx.read(bytesOf(index.pending));
     if (index.isReady && flag === undefined) return true;
     // Every new mark writes the flag, so the list is complete if the transaction commits.
-    const { records, more } = await link.list(below(index.pending), Math.max(size, 2));
+    const { records, more } = await context.list(below(index.pending), Math.max(size, 2));
     if (index.isReady) {
-      if (records.length === 0) await link.plan(tx, (plan) => plan.delete(index.pending));
+      if (records.length === 0) await context.plan(tx, (plan) => plan.delete(index.pending));
       return true;
     }
     const marks = await Promise.all(records.map(({ key }) => tx.read(key)));
     // The index may have been dropped and registered again since the backfill.
     const progress = await tx.read(bytesOf(keys.key('backfill', name)));
     if (more || marks.some(needsSweep) || (progress?.createRevision ?? 0) !== begunAt) return false;
-    await link.plan(tx, (plan) => {
+    await context.plan(tx, (plan) => {
       const [error] = marks.flatMap((mark) => (mark && this.#repair(plan, index, mark)) ?? []);
       if (error !== undefined) throw error;
       if (marks.every((mark) => mark === undefined || !plan.read(nameOf(mark.key))))
@@ -251,15 +251,15 @@ export class Upkeep {
    * @param only Drops it only if it is still registered like this.
    */
   async drop(name: string, options: CallOptions, only?: object): Promise<boolean> {
-    const link = this.#link;
-    const existed = await link.transaction(async (tx) => {
-      const { all } = await link.indexes(tx);
+    const context = this.#context;
+    const existed = await context.transaction(async (tx) => {
+      const { all } = await context.indexes(tx);
       const found = all.find((one) => one.name === name && one.state !== 'dropped');
       if (found === undefined || JSON.stringify(only ?? found) !== JSON.stringify(found)) return false;
-      await link.plan(tx, (plan) => {
-        plan.putJson(link.keys.registry, withChanged(all, { ...found, state: 'dropping' }));
-        plan.delete(link.keys.key('backfill', name));
-        plan.delete(link.keys.key('pending', name));
+      await context.plan(tx, (plan) => {
+        plan.putJson(context.keys.registry, withChanged(all, { ...found, state: 'dropping' }));
+        plan.delete(context.keys.key('backfill', name));
+        plan.delete(context.keys.key('pending', name));
       });
       return true;
     }, options);
@@ -268,18 +268,18 @@ export class Upkeep {
   }
 
   #finishDrop(name: string, options: CallOptions): Promise<void> {
-    const link = this.#link;
-    const ranges = ['index', 'pending'].map((section) => below(link.keys.key(section, name)));
-    return link.inBatches(async (tx, size) => {
-      const { all } = await link.indexes(tx);
+    const context = this.#context;
+    const ranges = ['index', 'pending'].map((section) => below(context.keys.key(section, name)));
+    return context.inBatches(async (tx, size) => {
+      const { all } = await context.indexes(tx);
       const found = all.find((one) => one.name === name);
       if (found?.state !== 'dropping') return { more: false };
       // Nothing adds keys now.
-      const pages = await Promise.all(ranges.map((range) => link.list(range, size, options)));
+      const pages = await Promise.all(ranges.map((range) => context.list(range, size, options)));
       const more = pages.some((page) => page.more);
-      await link.plan(tx, (plan) => {
+      await context.plan(tx, (plan) => {
         for (const { key } of pages.flatMap((page) => page.records)) plan.delete(nameOf(key));
-        if (!more) plan.putJson(link.keys.registry, withChanged(all, { ...found, state: 'dropped' }));
+        if (!more) plan.putJson(context.keys.registry, withChanged(all, { ...found, state: 'dropped' }));
       });
       return { more };
     }, options);
@@ -288,7 +288,7 @@ export class Upkeep {
 
 /** Waits for a backfill, which goes on for other callers if this one gives up. */
 export async function waitFor(
-  { core, keys: { name } }: Link,
+  { core, keys: { name } }: CollectionContext,
   start: () => Promise<void>,
   { signal, timeoutMs }: CallOptions,
 ): Promise<void> {

@@ -3,8 +3,8 @@
  * and so that many on one key need two attempts each.
  *
  * Invariants:
- * - A turn waits only for turns that were taken before it, so the waits form no cycle.
- * - Turns decide only when a transaction runs. Its comparisons decide whether it commits.
+ * - A lock waits only for locks that were taken before it, so the waits form no cycle.
+ * - Locks decide only when a transaction runs. Its comparisons decide whether it commits.
  */
 import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { StoredRange } from '../requests/key_range.ts';
@@ -17,19 +17,19 @@ export interface Footprint {
   readonly writes: readonly Uint8Array[];
 }
 
-export interface Turn {
-  /** Undefined if no earlier turn is in the way. */
+export interface KeyLock {
+  /** Undefined if no earlier lock is in the way. */
   readonly ready: Promise<unknown> | undefined;
   end(): void;
 }
 
-/** The last turn that writes a key or range, and the later ones that read it. Each resolves at its end. */
+/** The last lock that writes a key or range, and the later ones that read it. Each resolves at its end. */
 interface Holders {
   writer: Promise<unknown> | undefined;
   readers: Set<Promise<unknown>>;
 }
 
-/** Every written key is compared with each range. Further ranges get no turn. */
+/** Every written key is compared with each range. Further ranges get no lock. */
 const MAX_RANGES = 64;
 
 /** No name of a key has this character. */
@@ -37,7 +37,7 @@ const rangeName = ({ start, end }: StoredRange): string => `${nameOf(start)}\u01
 const contains = ({ start, end }: StoredRange, keys: readonly Uint8Array[]): boolean =>
   keys.some((key) => rangeContains(start, end, key));
 
-export class Turns {
+export class KeyLocks {
   readonly #holders = new Map<string, Holders>();
   readonly #ranges = new Map<string, StoredRange>();
 
@@ -45,18 +45,18 @@ export class Turns {
     return this.#holders.size === 0;
   }
 
-  /** Returns the end of the turns that these writes would make fail, or undefined if there are none. */
-  spoiledBy(writes: readonly Uint8Array[]): Promise<unknown> | undefined {
-    return allOf(this.#spoiled(writes));
+  /** Returns the end of the locks that these writes would make fail, or undefined if there are none. */
+  conflictsWith(writes: readonly Uint8Array[]): Promise<unknown> | undefined {
+    return allOf(this.#conflicting(writes));
   }
 
-  /** Whether a turn is going to write something that an attempt has read. */
+  /** Whether a lock is going to write something that an attempt has read. */
   overwrites({ reads, ranges }: Footprint): boolean {
     return [...reads, ...ranges.map(rangeName)].some((name) => this.#holders.get(name)?.writer !== undefined);
   }
 
-  take({ reads, ranges, writes }: Footprint): Turn {
-    const earlier = this.#spoiled(writes);
+  take({ reads, ranges, writes }: Footprint): KeyLock {
+    const earlier = this.#conflicting(writes);
     const isWritten = new Map(reads.map((name) => [name, false]));
     for (const key of writes) isWritten.set(nameOf(key), true);
     for (const range of ranges) {
@@ -67,7 +67,7 @@ export class Turns {
     for (const name of isWritten.keys()) earlier.add(this.#holders.get(name)?.writer);
     const ready = allOf(earlier);
     let end = (): void => undefined;
-    // A turn that is given up while it waits must not let the next one pass those before it.
+    // A lock that is given up while it waits must not let the next one pass those before it.
     const ended = Promise.all([ready, new Promise<void>((resolve) => (end = resolve))]).then(() => {
       for (const name of isWritten.keys()) this.#release(name, ended);
     });
@@ -83,25 +83,25 @@ export class Turns {
     return { ready, end };
   }
 
-  #spoiled(writes: readonly Uint8Array[]): Set<Promise<unknown> | undefined> {
+  #conflicting(writes: readonly Uint8Array[]): Set<Promise<unknown> | undefined> {
     const names = writes.map(nameOf);
     for (const [name, range] of this.#ranges) if (contains(range, writes)) names.push(name);
     const holders = names.flatMap((name) => this.#holders.get(name) ?? []);
     return new Set(holders.flatMap(({ writer, readers }) => [writer, ...readers]));
   }
 
-  #release(name: string, turn: Promise<unknown>): void {
+  #release(name: string, lock: Promise<unknown>): void {
     const holders = this.#holders.get(name);
     if (holders === undefined) return;
-    if (holders.writer === turn) holders.writer = undefined;
-    holders.readers.delete(turn);
+    if (holders.writer === lock) holders.writer = undefined;
+    holders.readers.delete(lock);
     if (holders.writer !== undefined || holders.readers.size > 0) return;
     this.#holders.delete(name);
     this.#ranges.delete(name);
   }
 }
 
-function allOf(turns: Set<Promise<unknown> | undefined>): Promise<unknown> | undefined {
-  turns.delete(undefined);
-  return turns.size === 0 ? undefined : Promise.all(turns);
+function allOf(locks: Set<Promise<unknown> | undefined>): Promise<unknown> | undefined {
+  locks.delete(undefined);
+  return locks.size === 0 ? undefined : Promise.all(locks);
 }

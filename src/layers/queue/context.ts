@@ -46,7 +46,7 @@ export interface WorkResult extends WorkResponse {
   readonly sentAtMs: number;
 }
 
-export class QueueLink {
+export class QueueContext {
   readonly name: string;
   readonly core: StoreCore;
   readonly time: StoreTime;

@@ -17,9 +17,9 @@ import { startSingleNode } from './single_node.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const ACCOUNT = { maxVisitedKeys: 4_000, maxReadBytes: 4 * MIB };
+const BUDGET = { maxVisitedKeys: 4_000, maxReadBytes: 4 * MIB };
 const SEPARATING = {
-  limits: { maxValueBytes: 256 * KIB, maxCommandBytes: MIB, maxDeleteRangeKeys: 1_000, ...ACCOUNT },
+  limits: { maxValueBytes: 256 * KIB, maxCommandBytes: MIB, maxDeleteRangeKeys: 1_000, ...BUDGET },
   storage: { memtableSizeBytes: 16 * MIB },
 };
 const CONFIG = { ...SEPARATING, storage: { ...SEPARATING.storage, minSeparatedBytes: 16 * MIB } };
@@ -266,7 +266,7 @@ test('reads a large value from its table once, however often a transaction names
   await store.close();
 });
 
-everywhere('backfills an index of large records within the account', async ({ store, settle }) => {
+everywhere('backfills an index of large records within the budget', async ({ store, settle }) => {
   const padding = Buffer.from(LARGE.subarray(0, 150 * KIB)).toString('base64');
   const plain = collection(store, 'files');
   for (let id = 0; id < 40; id++) await plain.put(id, { owner: `o${id}`, padding });
@@ -278,7 +278,7 @@ everywhere('backfills an index of large records within the account', async ({ st
   assert.is((await indexed.findOne('owner', 'o39'))?.id, 39);
 });
 
-everywhere('restores a prefix over large values within the account', async ({ store, settle }) => {
+everywhere('restores a prefix over large values within the budget', async ({ store, settle }) => {
   const { revision } = await store.batch(puts('app/', 40));
   for (let n = 0; n < 40; n++) await store.put(keyOf('app/', n), LARGE);
   await settle();

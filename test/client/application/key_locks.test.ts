@@ -32,7 +32,7 @@ test('commits a slow update when a quick one keeps changing its key', async () =
   const slow = () => store.update('n', (n = 0) => dawdle().then(() => n + 1_000), { maxAttempts: 5 });
   const count = await beside(() => add(store, 'n'), slow);
   assert.is(await store.get('n'), 1_000 + count);
-  await until(() => internalsOf(store).core.turns!.isEmpty);
+  await until(() => internalsOf(store).core.keyLocks!.isEmpty);
 });
 
 test('commits a slow transaction over a range when quick ones keep adding to it', async () => {
@@ -91,14 +91,14 @@ test('names the contested key or range when writes outside transactions win ever
   );
 });
 
-test('ends a turn whose function waits for another transaction on its key', async () => {
+test('ends a lock whose function waits for another transaction on its key', async () => {
   await using store = await numbers();
   const nested = store.update('n', () => add(store, 'n').then(() => -1), { maxAttempts: 2 });
   await rejects(nested, 'CONFLICT');
   assert.is(await store.get('n'), 2);
 });
 
-test('stops waiting for its turn when its timeout or signal says so', async () => {
+test('stops waiting for its lock when its timeout or signal says so', async () => {
   await using store = await numbers();
   let release: (() => void) | undefined;
   let attempts = 0;

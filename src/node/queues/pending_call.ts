@@ -12,7 +12,7 @@ export const MAX_CALL_BYTES = 1024 * 1024;
 
 export const nameOf = (worker: string, sequence: number): string => `${sequence} ${worker}`;
 
-export class Turn {
+export class PendingCall {
   readonly request: WorkRequest;
   readonly name: string;
   /** For each change, undefined until it is written. */
@@ -66,17 +66,17 @@ export class WorkerCalls {
   readonly #newest = new Map<string, { readonly sequence: number; readonly isFirst: boolean }>();
 
   /** Marks a call as late or as unsure. Returns the name of the call that it supersedes. */
-  admit(turn: Turn): string | undefined {
-    const { worker, sequence, held, isRetry, limit } = turn.request;
-    turn.mayHaveLostClaims = isRetry && limit > 0;
+  admit(call: PendingCall): string | undefined {
+    const { worker, sequence, held, isRetry, limit } = call.request;
+    call.mayHaveLostClaims = isRetry && limit > 0;
     if (held === undefined) return undefined;
     const newest = this.#newest.get(worker);
     if (newest !== undefined && sequence <= newest.sequence) {
-      turn.isStopped ||= sequence < newest.sequence || !isRetry;
+      call.isStopped ||= sequence < newest.sequence || !isRetry;
       return undefined;
     }
     // The first call that is seen here may itself be a late copy.
-    turn.mayHaveLostClaims ||= newest === undefined || newest.isFirst || sequence > newest.sequence + 1;
+    call.mayHaveLostClaims ||= newest === undefined || newest.isFirst || sequence > newest.sequence + 1;
     if (this.#newest.size >= MAX_REMEMBERED) this.#newest.clear();
     this.#newest.set(worker, { sequence, isFirst: newest === undefined });
     return newest && nameOf(worker, newest.sequence);

@@ -1,5 +1,5 @@
 /**
- * The account of a command: what applying it may cost beyond its own size.
+ * The budget of a command: what applying it may cost beyond its own size.
  *
  * The leader reads everything that the command may read, in every branch, and charges it here before it logs
  * the command (node/calls/preflight.ts). Apply charges nothing. Every member therefore gives a logged entry
@@ -17,20 +17,20 @@ import { needsFullScan, needsNoValues } from './ranges/range_collector.ts';
 import { type KeyValue, PutSizeIndex } from './ranges/txn_ranges.ts';
 import { findWriteConflict } from './transactions.ts';
 
-export interface AccountLimits {
+export interface BudgetLimits {
   readonly maxVisitedKeys: number;
   readonly maxReadBytes: number;
   readonly maxDeleteRangeKeys: number;
 }
 
-export class Account implements ReadMeter {
+export class CommandBudget implements ReadMeter {
   keys = 0;
   bytes = 0;
   readonly maxKeys: number;
   readonly maxBytes: number;
 
   /** @param isExempt See `onlyReplaces`. */
-  constructor(limits: AccountLimits, isExempt: boolean) {
+  constructor(limits: BudgetLimits, isExempt: boolean) {
     // A command may read and delete `maxDeleteRangeKeys` each, and a key may be in a memtable and a table.
     const maxKeys = Math.max(limits.maxVisitedKeys, 4 * limits.maxDeleteRangeKeys);
     this.maxKeys = isExempt ? Number.POSITIVE_INFINITY : maxKeys;
@@ -89,7 +89,7 @@ export function shapeOf(command: Command): CommandShape | undefined {
 
 /**
  * Whether a command only overwrites and deletes, unconditionally, distinct keys and at most one range. It is
- * exempt from the account: it reads each record once in that record's life, and may be the only way to free
+ * exempt from the budget: it reads each record once in that record's life, and may be the only way to free
  * disk space.
  */
 export function onlyReplaces(command: Command, shape: CommandShape): boolean {
@@ -158,7 +158,7 @@ function wholeGetsIn<T extends TxnBody>(txn: T): T {
  * yet.
  * @throws KvError REQUEST_TOO_LARGE
  */
-export function chargeOwnWrites(command: Command, account: Account): void {
+export function chargeOwnWrites(command: Command, budget: CommandBudget): void {
   const puts: KeyValue[] = [];
   const ranges: RangeOp[] = [];
   const collect = ({ success, failure }: TxnBody): void => {
@@ -175,7 +175,7 @@ export function chargeOwnWrites(command: Command, account: Account): void {
   const index = new PutSizeIndex(puts);
   for (const range of ranges) {
     const count = index.countInRange(range);
-    if (needsFullScan(range)) account.charge(count, needsNoValues(range) ? 0 : index.bytesInRange(range));
-    else account.charge(range.revision === 0 ? Math.min(count, range.limit + 1) : count, 0);
+    if (needsFullScan(range)) budget.charge(count, needsNoValues(range) ? 0 : index.bytesInRange(range));
+    else budget.charge(range.revision === 0 ? Math.min(count, range.limit + 1) : count, 0);
   }
 }
