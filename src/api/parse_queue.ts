@@ -9,12 +9,8 @@
  */
 
 import type { Ports, Timers } from '../foundation/ports.ts';
-import { sleep } from '../foundation/sleep.ts';
 import { clientGoneError } from './lazy_signal.ts';
-
-const LONG_STEP_MS = 20;
-/** Long enough to accept a connection and answer its request, which takes several turns. */
-const PAUSE_MS = 5;
+import { LONG_STEP_MS, pauseIfLong } from './long_step.ts';
 
 interface Steps<Decoded, Result> {
   decode(): Decoded;
@@ -30,15 +26,12 @@ const queueEnds = new WeakMap<Timers, Promise<unknown>>();
  * @throws KvError CANCELLED if the client goes away first
  */
 export function parseInTurn<Decoded, Result>(
-  { clock, timers }: Ports,
+  ports: Ports,
   request: Steps<Decoded, Result>,
   client?: { onAborted(run: () => void): void },
 ): Promise<Awaited<Result>> {
   let steps: typeof request | undefined = request;
-  const pauseAfter = async (startedMs: number): Promise<void> => {
-    await new Promise<void>((resolve) => timers.afterIo(resolve));
-    if (clock.monotonicMs() - startedMs >= LONG_STEP_MS) await sleep({ timers }, PAUSE_MS);
-  };
+  const { clock, timers } = ports;
   return new Promise((resolve, reject) => {
     client?.onAborted(() => {
       if (steps !== undefined) reject(clientGoneError());
@@ -50,7 +43,7 @@ export function parseInTurn<Decoded, Result>(
       try {
         const decoded = steps.decode();
         if (clock.monotonicMs() - startedMs >= LONG_STEP_MS) {
-          await pauseAfter(startedMs);
+          await pauseIfLong(ports, startedMs);
           startedMs = clock.monotonicMs();
         }
         // If the client disconnected during the pause, the abort handler has rejected the promise.
@@ -59,7 +52,8 @@ export function parseInTurn<Decoded, Result>(
         reject(error);
       }
       steps = undefined;
-      await pauseAfter(startedMs);
+      await new Promise<void>((resolve) => timers.afterIo(resolve));
+      await pauseIfLong(ports, startedMs);
     };
     queueEnds.set(timers, (queueEnds.get(timers) ?? Promise.resolve()).then(run));
   });

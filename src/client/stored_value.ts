@@ -15,7 +15,7 @@ export const MARK = '$kvorum';
 const FORM = 'rich/1';
 /** Release 0.4.0 cannot read a type below these names. */
 const RESERVED_NAMES = ['__proto__', 'constructor', 'prototype'];
-const ISO_DATE = /^((?:\d{4}|[+-]\d{6})-\d\d-(\d\d))(?:T\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d))?$/;
+const ISO_DATE = /^(?:\d{4}|[+-]\d{6})-\d\d-\d\d(?:T\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d:\d\d))?$/;
 
 type Fields = Record<string, unknown>;
 
@@ -38,12 +38,13 @@ export const startsAsWrapper = (bytes: Uint8Array): boolean =>
 
 /** Returns undefined unless the text is an ISO 8601 day, or a time with its zone. */
 export function dateOf(text: unknown): Date | undefined {
-  const [whole, day, dayOfMonth] = (typeof text === 'string' && ISO_DATE.exec(text)) || [];
-  if (whole === undefined) return undefined;
-  const date = new Date(whole);
+  if (typeof text !== 'string' || !ISO_DATE.test(text)) return undefined;
+  const date = new Date(text);
+  const dayAt = text.indexOf('-', 1) + '-MM-'.length;
+  const day = Number(text.slice(dayAt, dayAt + 2));
   // `Date` reads February 30 as a day in March.
-  const exists = Number(dayOfMonth) <= 28 || new Date(day!).getUTCDate() === Number(dayOfMonth);
-  return exists && !Number.isNaN(Number(date)) ? date : undefined;
+  const exists = day <= 28 || new Date(text.slice(0, dayAt + 2)).getUTCDate() === day;
+  return exists && !Number.isNaN(date.getTime()) ? date : undefined;
 }
 
 interface NodeBuffer {

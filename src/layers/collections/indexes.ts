@@ -52,7 +52,8 @@ const TYPE_RANGES: Readonly<Record<string, KeyRange>> = {
 };
 
 export const isMissing = (part: unknown): boolean => part === undefined || part === null;
-const tooMany = (): KvError => invalidArgument(`it has too many values, allowed: at most ${MAX_VALUES}`);
+export const tooMany = (): KvError =>
+  invalidArgument(`it has too many values, allowed: at most ${MAX_VALUES}`);
 
 /** Returns an own field, so that a name such as `constructor` finds nothing inherited. */
 export const fieldOf = (value: unknown, name: string | number): unknown =>

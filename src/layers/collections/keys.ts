@@ -64,12 +64,16 @@ export function checkParts(parts: readonly unknown[], what: string): void {
   let bytes = 0;
   for (const part of parts) {
     if (typeof part !== 'string') continue;
+    // Every index would measure a huge text again.
+    if (part.length > 4 * MAX_TEXT_BYTES) throw tooLong(what, `at least ${part.length}`);
     if (!part.isWellFormed()) throw invalidArgument(`${what} has a lone surrogate`);
     bytes += Buffer.byteLength(part);
   }
-  if (bytes > MAX_TEXT_BYTES)
-    throw new KvError('KEY_TOO_LARGE', `${what} has ${bytes} bytes, allowed: at most ${MAX_TEXT_BYTES}`);
+  if (bytes > MAX_TEXT_BYTES) throw tooLong(what, String(bytes));
 }
+
+const tooLong = (what: string, bytes: string): KvError =>
+  new KvError('KEY_TOO_LARGE', `${what} has ${bytes} bytes, allowed: at most ${MAX_TEXT_BYTES}`);
 
 const isIdPart = (part: unknown): part is Id => typeof part === 'string' || Number.isFinite(part);
 

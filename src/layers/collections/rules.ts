@@ -268,8 +268,9 @@ export class Plan {
       const isMarked = (this.#reads.read(index.pending + id.encoded)?.value.length ?? 0) > BARE_MARK.length;
       this.#roomBytes -= old === undefined ? 0 : old.value.length + OVERHEAD_BYTES;
       const isUnknown = hint?.isMarked || (isMarked ? entries !== undefined : old && this.#roomBytes < 0);
-      const remains = old === undefined || isMarked ? BARE_MARK : Buffer.concat([BEFORE, old.value, END]);
-      this.#mark(index, id, isUnknown ? SWEEP_MARK : remains);
+      if (isUnknown) this.#mark(index, id, SWEEP_MARK);
+      else if (old === undefined || isMarked) this.#mark(index, id, BARE_MARK);
+      else this.#mark(index, id, Buffer.concat([BEFORE, old.value, END]));
     }
     return () => this.#add(index, id, entries ?? NO_ENTRIES, NO_ENTRIES, life);
   }

@@ -6,7 +6,16 @@
  * REQUIRES: nobody changes a record after it was seen. That holds for tools, which parse their own.
  */
 import { KvError } from '../../foundation/errors.ts';
-import { type By, combinations, encodedValue, fieldOf, isMissing, itemsOf, MAX_VALUES } from './indexes.ts';
+import {
+  type By,
+  combinations,
+  encodedValue,
+  fieldOf,
+  isMissing,
+  itemsOf,
+  MAX_VALUES,
+  tooMany,
+} from './indexes.ts';
 import { MAX_PARTS } from './keys.ts';
 
 const POSITION = /^(0|[1-9]\d*)$/;
@@ -53,7 +62,9 @@ export class SharedPaths {
       const kept = once(this.#kept, record, () => ({ columns: 0 }));
       const found = paths.map((path) => path.reduce((value, name) => this.#below(value, name, kept), record));
       if (found.length > 1) return combinations(found.map((one) => once(this.#parts, one, distinct)));
-      return once(this.#values, found[0], deciding);
+      const values = once(this.#values, found[0], deciding);
+      if (values.length > MAX_VALUES) throw tooMany();
+      return values;
     };
   }
 

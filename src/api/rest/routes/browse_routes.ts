@@ -21,6 +21,7 @@ import {
 import { sleep } from '../../../foundation/sleep.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
+import { pauseIfLong } from '../../long_step.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import { component, count, flag, KeyName, keyJson, revision } from '../routing/components.ts';
 import {
@@ -222,7 +223,20 @@ const DELETE_ROUTE = jsonRoute({
     const prefix = bytesOf(call.query, 'prefix');
     if (!prefix?.length) throw invalidArgument('missing query parameter: add ?prefix=...');
     const { deletePrefix } = await import('../../../layers/delete_prefix.ts');
-    const { deleted, revision } = await deletePrefix(await storeAs(call), prefix);
+    const { wrapChannel } = await import('../../../client/channel_wrappers.ts');
+    const { ports } = call.api;
+    let startedMs = ports.clock.monotonicMs();
+    const store = await storeAs(call, (channel) =>
+      wrapChannel(channel, {
+        // Each batch begins with a scan.
+        async scan(...read) {
+          await pauseIfLong(ports, startedMs);
+          startedMs = ports.clock.monotonicMs();
+          return channel.scan(...read);
+        },
+      }),
+    );
+    const { deleted, revision } = await deletePrefix(store, prefix);
     return { deleted, revision };
   },
 });

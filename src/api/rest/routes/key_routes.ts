@@ -19,6 +19,7 @@ import type { GetResponse } from '../../../wire/messages/messages.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
 import { byteLengthOf, type JsonText, jsonText } from '../../http/packed_text.ts';
+import { pauseIfLong } from '../../long_step.ts';
 import { keyReused, write } from '../../write.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import {
@@ -417,6 +418,8 @@ async function writeRecord(
     (match === undefined || matches(match, revision)) && !matches(none, revision);
   const { writeOne } = await import('../../../layers/collections/loader.ts');
   const { wrapChannel } = await import('../../../client/channel_wrappers.ts');
+  const { ports } = call.api;
+  const startedMs = ports.clock.monotonicMs();
   const { revision, old, isAccepted } = await withHeapShare(call, WITHOUT_RULES, async (hold) => {
     if (value !== undefined) hold('body', parsedBytesOf(value));
     const held = (response: GetResponse): GetResponse => {
@@ -445,7 +448,7 @@ async function writeRecord(
           keys.reduce((sum, one) => sum + 2 * one.length + ENTRY_HEAP_BYTES, 0),
         ),
     });
-  });
+  }).finally(() => pauseIfLong(ports, startedMs));
   if (!isAccepted) throw preconditionFailed(old);
   if (value === undefined && old === undefined) throw keyNotFound(revision);
   return { revision };
