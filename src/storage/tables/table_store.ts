@@ -65,6 +65,8 @@ export class TableStore {
   #compactRevision: number;
   #failure: KvError | undefined;
   readonly #commitLock = new SerialLock();
+  /** Deleting dozens of large files together would hold all threads of the pool that syncs the log. */
+  readonly #removalLock = new SerialLock();
   readonly #clock: Clock;
   /** Latency of manifest replacements. */
   readonly commitSeconds = new Histogram(SYNC_BOUNDS);
@@ -290,10 +292,12 @@ export class TableStore {
    */
   #onTableClosed(fileNumber: number): void {
     if (!this.#obsoleteFiles.has(fileNumber)) return;
-    void this.#remove(fileNumber).then(() => {
-      this.#obsoleteFiles.delete(fileNumber);
-      for (const wake of this.#deletionWaiters.splice(0)) wake();
-    });
+    void this.#removalLock
+      .run(() => this.#remove(fileNumber))
+      .then(() => {
+        this.#obsoleteFiles.delete(fileNumber);
+        for (const wake of this.#deletionWaiters.splice(0)) wake();
+      });
   }
 
   async #remove(fileNumber: number): Promise<void> {

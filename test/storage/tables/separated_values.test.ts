@@ -1,4 +1,5 @@
 /** Tests value tables: what is separated, what merges write, when garbage leaves the disk, and damage. */
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
 import { FLAG_TOMBSTONE, type ScanRequest, type StoredRecord } from '../../../src/foundation/record.ts';
@@ -281,6 +282,23 @@ test('refuses a manifest whose tables refer to more than its value tables hold',
   await lab.disk.remove(tablePath(TABLES, values!.fileNumber));
   const error = await lab.reopen().catch((reason: unknown) => reason);
   assert.ok(error instanceof KvError && /listed in the manifest but missing/.test(error.message));
+});
+
+test('deletes the files that a merge frees one at a time, so that syncs of the log find a thread', async () => {
+  const lab = await Lab.open();
+  const remove = lab.disk.remove.bind(lab.disk);
+  const counts = { running: 0, most: 0, all: 0 };
+  lab.disk.remove = async (path) => {
+    counts.all++;
+    counts.most = Math.max(counts.most, ++counts.running);
+    await nextTurn();
+    await remove(path).finally(() => counts.running--);
+  };
+  await lab.load(600);
+  await lab.write(range(600));
+  assert.ok(counts.all > 10);
+  assert.is(counts.most, 1);
+  await lab.tree.close();
 });
 
 test.run();
