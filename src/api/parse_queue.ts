@@ -8,9 +8,9 @@
  * - A request whose client has gone leaves the queue at once, because no budget counts its body any more.
  */
 
+import { LONG_STEP_MS, pauseIfLong } from '../foundation/long_step.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
 import { clientGoneError } from './lazy_signal.ts';
-import { LONG_STEP_MS, pauseIfLong } from './long_step.ts';
 
 interface Steps<Decoded, Result> {
   decode(): Decoded;

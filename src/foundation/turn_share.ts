@@ -4,6 +4,7 @@
  *
  * Invariant: once the pieces have taken `SHARE_MS`, further ones wait for a later turn, in order.
  */
+import { LONG_STEP_MS, PAUSE_MS } from './long_step.ts';
 import type { Ports } from './ports.ts';
 
 const SHARE_MS = 10;
@@ -11,9 +12,12 @@ const SHARE_MS = 10;
 export class TurnShare {
   readonly #ports: Ports;
   readonly #waiting: (() => void)[] = [];
+  readonly #pausesIfLong: boolean;
   #usedMs = 0;
 
-  constructor(ports: Ports) {
+  /** @param pausesIfLong After a long piece, others get a pause, in which a request takes all its turns. */
+  constructor(ports: Ports, { pausesIfLong = false } = {}) {
+    this.#pausesIfLong = pausesIfLong;
     this.#ports = ports;
   }
 
@@ -39,7 +43,11 @@ export class TurnShare {
     } finally {
       const hadShare = this.#usedMs < SHARE_MS;
       this.#usedMs += clock.monotonicMs() - startedMs;
-      if (hadShare && this.#usedMs >= SHARE_MS) timers.afterIo(() => this.#startTurn());
+      if (hadShare && this.#usedMs >= SHARE_MS) {
+        if (this.#pausesIfLong && this.#usedMs >= LONG_STEP_MS)
+          timers.after(PAUSE_MS, () => this.#startTurn());
+        else timers.afterIo(() => this.#startTurn());
+      }
     }
   }
 

@@ -70,6 +70,19 @@ test('gives the requests of a user one share of the event loop', async () => {
   assert.ok(first === second && first !== other);
 });
 
+test("pauses a user's work after a long piece, and not after a short one", async () => {
+  let nowMs = 0;
+  const waits: string[] = [];
+  const timers = { afterIo: () => waits.push('turn'), after: (ms: number) => waits.push(`${ms} ms`) };
+  for (const pieceMs of [15, 25]) {
+    const ports = { clock: { monotonicMs: () => nowMs }, timers } as never;
+    await withHeapShare({ api: { ports }, options: {} }, '', async (_, turns) =>
+      turns.run(() => (nowMs += pieceMs)),
+    );
+  }
+  assert.equal(waits, ['turn', '5 ms']);
+});
+
 test('accepts by tokens exactly what JSON.parse accepts', () => {
   const tokens = [...'[]{},:" 0-\\\n', '"a"', '"é":', '1.5e3', 'null', '"\\u12"'];
   const visit = (text: string, left: number): void => {

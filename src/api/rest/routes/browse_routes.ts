@@ -11,6 +11,7 @@ import * as z from 'zod';
 import { decodeTuple, encodeTuple } from '../../../client/requests/tuples.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { hasCode, invalidArgument } from '../../../foundation/errors.ts';
+import { pauseIfLong } from '../../../foundation/long_step.ts';
 import {
   compareKeys,
   earlierKey,
@@ -21,7 +22,6 @@ import {
 import { sleep } from '../../../foundation/sleep.ts';
 import { prefixEnd, storedKey, userKey } from '../../../kv/model/keyspace.ts';
 import type { WatchHandle } from '../../../service/service.ts';
-import { pauseIfLong } from '../../long_step.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import { component, count, flag, KeyName, keyJson, revision } from '../routing/components.ts';
 import {

@@ -8,6 +8,7 @@ import { edited } from '../../../client/plain_view.ts';
 import { MARK } from '../../../client/stored_value.ts';
 import { bufferOf } from '../../../foundation/byte_views.ts';
 import { invalidArgument, KvError } from '../../../foundation/errors.ts';
+import { pauseIfLong } from '../../../foundation/long_step.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../../foundation/record.ts';
 import type { Operation, TxnResult } from '../../../kv/model/command.ts';
 import { storedKey, userKey } from '../../../kv/model/keyspace.ts';
@@ -19,7 +20,6 @@ import type { GetResponse } from '../../../wire/messages/messages.ts';
 import { sendBody } from '../../http/body_writer.ts';
 import type { HttpHeaders } from '../../http/exchange.ts';
 import { byteLengthOf, type JsonText, jsonText } from '../../http/packed_text.ts';
-import { pauseIfLong } from '../../long_step.ts';
 import { keyReused, write } from '../../write.ts';
 import { storeAs } from '../routing/caller_store.ts';
 import {

@@ -72,7 +72,7 @@ export async function withHeapShare<T>(
 ): Promise<T> {
   const user = options.identity?.user ?? '';
   const share = shares.get(user) ?? { requests: 0, heldBytes: 0, turns: new WeakMap() };
-  const turns = share.turns.get(ports) ?? new TurnShare(ports);
+  const turns = share.turns.get(ports) ?? new TurnShare(ports, { pausesIfLong: true });
   shares.set(user, share);
   share.turns.set(ports, turns);
   share.requests++;
