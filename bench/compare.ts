@@ -84,7 +84,8 @@ function copyWorkingBuild(): string {
   const built = readdirSync(join(ROOT, 'build')).filter((name) => name !== 'revisions');
   for (const path of ['package.json', 'bench', ...built.map((name) => join('build', name))])
     cpSync(join(ROOT, path), join(directory, path), { recursive: true });
-  symlinkSync(join(ROOT, 'node_modules'), join(directory, 'node_modules'));
+  // The benchmarks read the earlier releases that the tests keep.
+  for (const name of ['node_modules', 'test']) symlinkSync(join(ROOT, name), join(directory, name));
   return directory;
 }
 
