@@ -12,6 +12,7 @@
  *   lie beyond the views.
  * - Reader threads call `ensureViews` after each search instead. Every search result lies below `top`.
  */
+import { copyBytes } from '../../foundation/byte_views.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { ValueCopier } from '../value_copier.ts';
@@ -96,6 +97,7 @@ export const SLOT_BYTES = 68 * 1024;
 const SLACK = 64;
 /** Up to this length, a byte loop is faster than `set()`. */
 const SHORT_COPY_BYTES = 32;
+const LONG_COPY_BYTES = 4 * 1024;
 /** From this value size on, a word-wise copy is worth the alignment padding. */
 const MIN_ALIGNED_COPY_BYTES = 64;
 
@@ -348,7 +350,9 @@ export class MemtableMemory {
 function copyInto(target: Uint8Array, at: number, source: Uint8Array): void {
   const length = source.length;
   if (length > SHORT_COPY_BYTES) {
-    target.set(source, at);
+    // Unlike values, keys are not aligned to their source.
+    if (length > LONG_COPY_BYTES) copyBytes(source, target, at);
+    else target.set(source, at);
     return;
   }
   for (let i = 0; i < length; i++) target[at + i] = source[i]!;

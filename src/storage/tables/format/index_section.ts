@@ -19,6 +19,9 @@ import { compareKeys } from '../../../foundation/record.ts';
 import { MAX_ENTRY_KEY_BYTES, MAX_PAYLOAD_BYTES, TRAILER_BYTES } from './block_layout.ts';
 import { CRC_BYTES, type Decoded, decodeFailure, hasValidCrc, sealSection } from './format.ts';
 
+/** Beyond this length, a native comparison is faster than a loop. */
+const LONG_KEY_BYTES = 256;
+
 export const INDEX_HEADER_BYTES = 8;
 export const INDEX_ENTRY_BYTES = 40;
 export const INDEX_ENTRY = {
@@ -165,6 +168,7 @@ export class IndexView {
   continuesKey(block: number): boolean {
     const length = this.#word(block, INDEX_ENTRY.keyLength);
     if (length !== this.#word(block - 1, INDEX_ENTRY.keyLength)) return false;
+    if (length > LONG_KEY_BYTES) return compareKeys(this.separator(block), this.separator(block - 1)) === 0;
     const section = this.#section;
     const start = this.keysAt + this.#word(block, INDEX_ENTRY.keyOffset);
     // Separators are contiguous, and neighbours mostly differ at their end.
