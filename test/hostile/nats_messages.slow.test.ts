@@ -13,6 +13,7 @@ import { test } from '../suite.ts';
 import { eventually } from '../waiting.ts';
 import { checkRows, flagLeakedSecret, type Row } from './rows.ts';
 import { SECRET, Target } from './target.ts';
+import { sendHttp } from './whole_request.ts';
 
 const SUBJECTS = subjectsOf('main');
 const USERS = `authorization { users: [
@@ -149,7 +150,7 @@ if (binaries !== undefined) {
     const [, packet, answer] = PACKETS.find(([, , expected]) => expected === 'reset')!;
     assert.is(await ask(packet, answer), answer);
     // The round trip lets the node's log arrive.
-    await (await fetch(`http://${target.clients}/livez`)).text();
+    await sendHttp(target.clients, '/livez');
     assert.ok(loggedLines() - before <= 5, target.command.stderr);
   });
 
