@@ -61,7 +61,7 @@ export function plainView(stored: Uint8Array): PlainView {
   }
 }
 
-/** As `plainView`, without the text, which takes most of the time. */
+/** Like `plainView`, but skips serializing the value, which is the slow part. */
 function unwrapped(stored: Uint8Array): Omit<PlainView, 'bytes'> {
   try {
     return { value: revived(wrapperIn(stored)) };

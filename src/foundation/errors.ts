@@ -189,11 +189,11 @@ export function isCorruptionError(error: unknown): boolean {
   return error instanceof KvError && error.code === 'CORRUPT';
 }
 
-/** The error for an argument that the caller must correct. */
-/** For a state that only a bug can cause, and that could lose or fork data. It stops the node. */
+/** The error for a state that only a bug can cause. The node stops, because it could lose or fork data. */
 export const brokenInvariant = (problem: string): KvError =>
   new KvError('INTERNAL', `broken invariant: ${problem}`);
 
+/** The error for an argument that the caller must correct. */
 export const invalidArgument = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);
 
 /** The error for an address that a server could not bind. */

@@ -15,7 +15,7 @@ export class TurnShare {
   readonly #pausesIfLong: boolean;
   #usedMs = 0;
 
-  /** @param pausesIfLong After a long piece, others get a pause, in which a request takes all its turns. */
+  /** @param pausesIfLong Waits `PAUSE_MS` after a long piece, so that other requests can finish. */
   constructor(ports: Ports, { pausesIfLong = false } = {}) {
     this.#pausesIfLong = pausesIfLong;
     this.#ports = ports;

@@ -220,7 +220,7 @@ export class TableStore {
     this.onPublished();
   }
 
-  /** A manifest may name only files that are live or newly synced, under numbers that are not given again. */
+  /** Checks that each file of the new manifest is live or newly added, and has a reserved number. */
   #checkFiles(levels: Levels, added: readonly TableInfo[]): void {
     const known = new Set([...this.#liveFiles, ...added.map((info) => info.fileNumber)]);
     for (const { fileNumber } of levels.files())
