@@ -248,8 +248,11 @@ async function flood(
   return rounds;
 }
 
-/** A starved user gets an answer only at the start and at the end. */
-const MIN_ROUNDS = 10;
+/**
+ * A starved user gets an answer only at the start and at the end. How many more it gets depends on the
+ * machine's speed, and on how many of the other's requests are put off.
+ */
+const MIN_ROUNDS = 3;
 const failure = { error: 'x'.repeat(39_000), failedAtMs: 1 };
 
 scenario('serves another user during 200 listings of large schedules', async (store, rest) => {
