@@ -159,6 +159,7 @@ test('lint flags code that would make simulations nondeterministic', () => {
   const bad = [
     "import { setTimeout } from 'node:timers/promises';",
     "import { EventEmitter } from 'node:events';",
+    "import { realPorts } from '../foundation/real_ports.ts';",
     'process.nextTick(run);',
     'const start = process.hrtime();',
     'const ref = new WeakRef(node);',

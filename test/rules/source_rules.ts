@@ -51,10 +51,12 @@ const WITHOUT_PORTS = [
   'src/embedded/open_alone.ts',
   'src/embedded/processes/',
   'src/embedded/replica/open_replica.ts',
+  'src/embedded/store_view.ts',
   'src/foundation/close_on_exit.ts',
   'src/foundation/observability/pino_logger.ts',
   'src/foundation/real_ports.ts',
   'src/index.ts',
+  'src/otel.ts',
   'src/server/metrics/process_metrics.ts',
   'src/server/probes.ts',
   'src/server/security/client_tls.ts',
@@ -104,7 +106,10 @@ export const portsOnly: Rule = (file) => {
   if (isAmong(path, NOT_SIMULATED)) return problems;
   const modules = imports.filter(
     ({ specifier, typeOnly }) =>
-      !typeOnly && specifier.startsWith('node:') && !HARMLESS_MODULES.has(specifier),
+      !typeOnly &&
+      (specifier.startsWith('node:')
+        ? !HARMLESS_MODULES.has(specifier)
+        : specifier.endsWith('/real_ports.ts')),
   );
   return [
     ...problems,
