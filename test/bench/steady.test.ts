@@ -68,6 +68,7 @@ test('draws a panel for each held case, with a line for each system', () => {
   const svg = drawRates([...results, { peer: 'a', case: 'reads' }], 60);
   assert.is(svg.match(/<polyline/g)?.length, 2);
   assert.equal(svg.match(/\w+(?=: puts a second)/g), ['grow']);
+  assert.throws(() => drawRates([held('a', 'large', 300)], 60), /--chart needs a case/);
 });
 
 test.run();
