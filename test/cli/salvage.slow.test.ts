@@ -39,7 +39,7 @@ test('salvage applies a put over a corrupt block, and names the affected key', a
   damageTable(path);
   const { status, stdout, stderr } = await kvorum(['check', '--salvage', path]);
   assert.match(stderr, 'key "k" has its newest value');
-  assert.match(stdout, '1 damages');
+  assert.match(stdout, /: 1 damage$/m);
   assert.is(status, 1);
   const store = await open({ path, logger: silentLogger });
   try {
@@ -54,7 +54,7 @@ test('salvage lists the corruption and reports when only a backup can help', asy
   damageTable(path);
   const { stdout, stderr } = await kvorum(['check', '--salvage', path]);
   assert.match(stderr, 'restore it from a backup');
-  assert.match(stdout, '1 damages');
+  assert.match(stdout, /: 1 damage$/m);
 });
 
 test('salvage moves an unrecoverable log aside', async () => {

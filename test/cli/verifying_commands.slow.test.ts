@@ -176,7 +176,7 @@ test('kvorum check fails when the data directory is forged, empty or missing', (
     ['check'],
     [
       [[at('data')], 0, /: sound\n/],
-      [[altered('data', /\.log$|MANIFEST/, flipped)], 1, /\d damages/],
+      [[altered('data', /\.log$|MANIFEST/, flipped)], 1, /\d damages?$/m],
       [[altered('data', /^(log|tree)/, () => undefined)], 1, /the log is missing/],
       [[withoutData], 1, /nothing to check/],
       [[withoutFolders], 1, /the log is missing/],

@@ -6,6 +6,7 @@
  */
 
 import type { Command } from 'commander';
+import { counted } from '../../foundation/counted.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
 import type { Damage } from '../../node/offline/check_directory.ts';
@@ -54,7 +55,7 @@ export function addCheck(program: Command): void {
       const { files, node } = report;
       for (const loss of report.losses) print(`LOST: ${loss}`);
       const undamaged = report.losses.length === 0 ? 'sound' : 'no damage is left, but writes were lost';
-      const found = report.damages.length === 0 ? undamaged : `${report.damages.length} damages`;
+      const found = report.damages.length === 0 ? undamaged : counted(report.damages.length, 'damages');
       print(`node ${node.nodeId} of cluster ${node.clusterId}: ${files} files checked: ${found}`);
     });
 }
