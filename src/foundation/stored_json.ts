@@ -1,6 +1,6 @@
 /** Parses stored values that should be JSON, although any user may have written other bytes there. */
 
-/** Works on any bytes, without a Buffer's view of them. */
+/** Decodes part of any byte array. The two views that `toString` needs would cost more than the decoding. */
 export const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 
 /** Returns undefined for bytes that are no JSON. */

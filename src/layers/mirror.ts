@@ -22,6 +22,7 @@ import { elapsedMs, type Moment, momentOf } from '../foundation/moment.ts';
 import type { Ports } from '../foundation/ports.ts';
 import { MAX_TIMER_MS } from '../foundation/ports.ts';
 import { sleep } from '../foundation/sleep.ts';
+import { AFTER_PARTS } from '../foundation/tuple_layout.ts';
 import { emitWarning } from '../foundation/warnings.ts';
 import { type CopyWrite, MirrorCopy } from './mirror_copy.ts';
 
@@ -283,8 +284,9 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   /** A key outside the prefix may well exist, so "missing" would be a wrong answer. */
   #checkKey(key: K, id: string | undefined): asserts id is string {
     const prefixId = this.#prefixId;
-    // A tuple is not below itself. 0xff escapes a zero byte, so the prefix's last part has not ended.
-    if (id?.startsWith(prefixId) && (this.#hasTextKeys || (id[prefixId.length] ?? '\xff') !== '\xff')) return;
+    const next = id?.[prefixId.length] ?? AFTER_PARTS;
+    // A tuple is not below itself, and neither is one whose last part only begins like its own.
+    if (id?.startsWith(prefixId) && (this.#hasTextKeys || next !== AFTER_PARTS)) return;
     const show = (one: unknown): string => (isTuple(one) ? tupleText(one) : JSON.stringify(String(one)));
     const problem = `the key ${show(key)} is not below the mirror's prefix ${show(this.#prefix)}`;
     if (id === prefixId)

@@ -8,6 +8,8 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys, earlierKey, keyAfter, laterKey } from '../../foundation/record.ts';
+import { utf8Slice } from '../../foundation/stored_json.ts';
+import { AFTER_PARTS } from '../../foundation/tuple_layout.ts';
 import { prefixEnd, SPACE_USER, USER_SPACE_END, USER_SPACE_START, userKey } from '../../kv/model/keyspace.ts';
 import type { AnyKey, Key, KeyBounds, KeySelection, Store, Value } from '../types/store_types.ts';
 import {
@@ -75,7 +77,7 @@ export function prefixRange(prefix: AnyKey, scope: KeyScope): StoredRange {
   return { start, end: scope.below === undefined ? end : earlierKey(end, scope.below.end) };
 }
 
-const AFTER_TUPLES = Uint8Array.of(0xff);
+const AFTER_TUPLES = Buffer.from(AFTER_PARTS, 'latin1');
 
 /** @throws KvError INVALID_ARGUMENT (empty key or wrong type), KEY_TOO_LARGE */
 export function checkKey(key: Key, maxKeyBytes: number): void {
@@ -251,8 +253,6 @@ export interface KeyForm {
 
 /** The character that decoders substitute for invalid UTF-8. */
 const REPLACEMENT = '\ufffd';
-/** Decodes part of any byte array. The two views that `toString` needs would cost more than the decoding. */
-const utf8Slice: (this: Uint8Array, start: number, end: number) => string = Buffer.prototype.utf8Slice;
 
 /**
  * Returns a function that gives a store the requested form of keys.

@@ -22,6 +22,7 @@ import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../../client/store_st
 import type { BatchOperation, KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
+import { utf8Slice } from '../../foundation/stored_json.ts';
 import type { ScanPageRequest } from '../../wire/messages/messages.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
@@ -50,7 +51,6 @@ const MANIFEST = {
 const bytesOf = (data: Data): Buffer => (typeof data === 'string' ? Buffer.from(data) : data);
 const inFormat = (value: Buffer | undefined, { valueEncoding }: GetOptions): Data | undefined =>
   valueEncoding === 'utf8' ? value?.toString() : value;
-const { utf8Slice } = Buffer.prototype;
 
 /** An abstract-level database below `['level']`. Closing it leaves the store open. */
 export class KvorumLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
