@@ -48,7 +48,11 @@ export async function serveRequests(
   for (let step = 0; !isOver(); step++) {
     const requests = Array.from({ length: perStep }, (_, at) => request(step * perStep + at));
     const other = (step * STEP_MS) % 1_000 === 0 ? eachSecond?.() : undefined;
-    await Promise.all([...requests, other, sleep(startedMs + (step + 1) * STEP_MS - performance.now())]);
+    await Promise.all([
+      ...requests,
+      other,
+      sleep(Math.max(0, startedMs + (step + 1) * STEP_MS - performance.now())),
+    ]);
   }
   for (let tries = 0; waitingJobs > 0 && tries < 100; tries++) await sleep(100);
   await worker.close();

@@ -48,7 +48,7 @@ async function runAt(rate: number, emit: Emit, { directory, seconds }: BenchOpti
     const puts = Array.from({ length: perStep }, (_, n) =>
       store.put(keyOf(step * perStep + n), crypto.getRandomValues(new Uint8Array(VALUE_BYTES))),
     );
-    await Promise.all([...puts, sleep(startedMs + (step + 1) * STEP_MS - performance.now())]);
+    await Promise.all([...puts, sleep(Math.max(0, startedMs + (step + 1) * STEP_MS - performance.now()))]);
     const now = step % SAMPLE_STEPS === 0 ? await sample() : worst;
     if (now.diskMb - now.historyMb > worst.diskMb - worst.historyMb) worst = now;
   }

@@ -32,7 +32,8 @@ function portsWith(configureTimer: (timer: NodeJS.Timeout) => NodeJS.Timeout): P
     clock: CLOCK,
     timers: {
       after(delayMs, run) {
-        const timer = configureTimer(setTimeout(run, Math.min(delayMs, MAX_TIMER_MS)));
+        // A deadline may have passed, and Node warns of a negative delay.
+        const timer = configureTimer(setTimeout(run, Math.max(0, Math.min(delayMs, MAX_TIMER_MS))));
         return { cancel: () => clearTimeout(timer) };
       },
       every(intervalMs, run) {
