@@ -115,6 +115,17 @@ testBoth(
   },
 );
 
+testBoth('refuses the bounds of other libraries instead of returning every record', async (store) => {
+  const users = usersOf(store);
+  await users.putMany(numbered(3));
+  for (const word of ['lessThan', 'greater_than_or_equal', 'below', 'between', 'equals', 'notIn']) {
+    await rejects(users.findRange('n', { [word]: 1 }), 'INVALID_ARGUMENT');
+    await rejects(users.list({ [word]: 1 }), 'INVALID_ARGUMENT');
+  }
+  const { message } = await rejects(users.findRange('n', { lessThan: 1 } as never), 'INVALID_ARGUMENT');
+  assert.match(message, /use lt$/);
+});
+
 testBoth('clears between bounds, and refuses a bound that is undefined', async (store) => {
   const users = usersOf(store);
   await users.putMany(numbered(10));

@@ -85,13 +85,18 @@ const SYNONYMS: readonly Row[] = [
   ['branch', 'then success operations ops mutations'],
   ['branch', 'else failure otherwise'],
   ['relation', 'op is operator comparator not negate result'],
-  ['selection', 'start from fromKey min begin startKey startAt lower lowerBound ge gte startBase64'],
   [
     'selection',
-    'end range_end to toKey max stop until endKey endBefore upper upperBound lt before endBase64',
+    `start from fromKey min begin startKey startAt lower lowerBound ge gte startBase64
+     greaterThanOrEqual greaterThanOrEqualTo moreThanOrEqual aboveOrEqual`,
   ],
-  ['selection', 'gt after startAfter exclusiveStartKey exclusiveStart'],
-  ['selection', 'lte le endAt inclusive inclusiveEnd'],
+  [
+    'selection',
+    `end range_end to toKey max stop until endKey endBefore upper upperBound lt before endBase64 lessThan
+     below`,
+  ],
+  ['selection', 'gt after startAfter exclusiveStartKey exclusiveStart greaterThan moreThan above'],
+  ['selection', 'lte le endAt inclusive inclusiveEnd lessThanOrEqual lessThanOrEqualTo belowOrEqual'],
   ['selection', `prefix withPrefix keyPrefix recursive recurse namespace range prefixBase64`],
   ['selection', 'startsWith beginsWith match pattern glob like prefix'],
   ['selection', 'anyOf oneOf'],
@@ -144,7 +149,8 @@ const SINGLE_WORDS: readonly Row[] = [
   [
     'selection',
     `minModRevision maxModRevision minCreateRevision maxCreateRevision contains containsBase64 filter filters where
-     noPut noDelete ignoreDeletes delimiter exclusive exclude except suffix endsWith olderThan`,
+     noPut noDelete ignoreDeletes delimiter exclusive exclude except suffix endsWith olderThan newerThan between
+     equals notEqual notIn noneOf`,
   ],
   ['quota', 'maxBytes maxKeys maxRequestsPerSecond'],
   [
