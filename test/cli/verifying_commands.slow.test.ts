@@ -204,6 +204,11 @@ test('check-history fails when the history is forged, empty or missing', () => {
   );
 });
 
+test('config print warns of a misspelt variable', async () => {
+  const { stderr } = await kvorum(['config', 'print', '--given'], { env: { KVORUM_NODE_LOGLEVEL: 'warn' } });
+  assert.match(stderr, 'did you mean KVORUM_NODE_LOG_LEVEL?');
+});
+
 test('config check fails when the file is wrong or missing', () =>
   expectAll(
     ['config', 'check'],

@@ -23,7 +23,7 @@ import {
   withCurrentSections,
 } from '../../foundation/settings/config.ts';
 import { processMemory } from '../../storage/process_memory.ts';
-import { parseAmount } from './amounts.ts';
+import { parseAmount, parseSizeBytes } from './amounts.ts';
 import { knownSettings } from './known_settings.ts';
 import { CLIENT_VARIABLES, CONFIG_VARIABLE, NODE_VARIABLES } from './variables.ts';
 
@@ -63,7 +63,7 @@ export function effectiveSettings(givenSources: readonly SettingsSource[]): Effe
     if (known?.isBoolean) return BOOLEANS.get(String(value).trim().toLowerCase()) ?? value;
     if (typeof value !== 'string' || !known?.isNumber) return value;
     try {
-      return parseAmount(name, value);
+      return name.includes('Bytes') ? parseSizeBytes(name, value, 0) : parseAmount(name, value);
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
       return fail(`${section}.${error.message}`, [section, name]);

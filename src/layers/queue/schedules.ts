@@ -44,7 +44,7 @@ export async function schedule(
   checkArgument('the name of a schedule', SCHEDULE_NAME, name);
   if (timeZone !== undefined && cron === undefined) throw invalidArgument('timeZone needs cron');
   if ((everyMs === undefined) === (cron === undefined))
-    throw invalidArgument('a schedule takes either everyMs or cron');
+    throw invalidArgument('a schedule takes either everyMs or cron, in the options after its payload');
   const payload = tryParseJson(queue.encode(given));
   const rule = { everyMs, cron, timeZone };
   await queue.view.transaction(async (tx) => {

@@ -75,7 +75,7 @@ test('validates only the effective value of a setting, and names its source in t
   const variables = environmentSettings({ KVORUM_STORAGE_MEMTABLE_SIZE_BYTES: 'much' });
   assert.match(
     await configErrorOf(() => effectiveSettings([variables])),
-    /^KVORUM_STORAGE_MEMTABLE_SIZE_BYTES: .*memtableSizeBytes is "much"/,
+    /^KVORUM_STORAGE_MEMTABLE_SIZE_BYTES: .*memtableSizeBytes is "much", allowed: a size such as/,
   );
 });
 
