@@ -3,7 +3,7 @@
  * expire within seconds. The leader is killed, and another member is partitioned from its peers but not from
  * its clients. No client may lose a lease, a lock, a write or an event.
  */
-// waits: while the cluster is in trouble
+// last: the clients have deadlines and leases of a few seconds, which a busy machine misses
 // needs: etcdctl, patroni, pg_ctlcluster, python3-etcd, python3-etcd3, python3-etcd3gw
 import { spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';

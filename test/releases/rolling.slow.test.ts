@@ -2,7 +2,7 @@
  * Tests a rolling upgrade, a rollback and a second upgrade under load from clients of both releases. No data
  * may be lost, and every error must be retryable.
  */
-// waits: for nodes that start and stop
+// last: a cluster under load for each release, side by side, leaves no processor to other tests
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -128,7 +128,7 @@ async function upgradeFrom(release: string): Promise<void> {
 }
 
 test('upgrades three nodes from each earlier release under load, with one rollback', async () => {
-  // The upgrades mostly wait, so they run side by side.
+  // Each upgrade waits much of its time, so they run side by side.
   const outcomes = await Promise.allSettled(KEPT_RELEASES.map(upgradeFrom));
   const failures = outcomes.flatMap((outcome, i) =>
     outcome.status === 'rejected' ? [`from ${KEPT_RELEASES[i]}: ${inspect(outcome.reason)}`] : [],

@@ -20,7 +20,8 @@ import {
 import { freePorts } from '../../free_ports.ts';
 import { eventually } from '../../waiting.ts';
 
-const RUN_TIMEOUT_MS = 30_000;
+/** Only ends a command that hangs. `check datascale` can take a minute on a busy machine. */
+const RUN_TIMEOUT_MS = 180_000;
 const env = { ...process.env, ETCDCTL_API: '3' };
 
 export interface RunResult {
