@@ -105,7 +105,7 @@ export class ScheduleRuns {
 
   /**
    * Adds the runs that are due by one clock, and returns when the next one is.
-   * @param onMissed Gets the time of a run whose schedule was written meanwhile, and may still be due.
+   * @param onMissed Gets the time of a run that a write has overtaken, and that may still be due.
    */
   async fire(
     batch: Batch,
@@ -122,23 +122,22 @@ export class ScheduleRuns {
       const entry = await store.get(['schedule', name]);
       const record = scheduleOf(entry?.value);
       const isCurrent = duePartsOf(name, record)?.join('\0') === parts.join('\0');
-      const writes = (isCurrent && (await this.#run(name, record!, dueMs, clock, now))) || [
-        moves.remove(parts),
-      ];
-      const move = when([moves.unchanged(['schedule', name], entry?.modRevision ?? 0)], writes);
-      batch.add(name, move, (isDone) => {
+      // A run is left out while the last one has not been claimed, so a slow handler builds no backlog.
+      const waiting = isCurrent ? await this.#unclaimedRun(name, record!) : undefined;
+      const guards = [moves.unchanged(['schedule', name], entry?.modRevision ?? 0)];
+      if (waiting !== undefined) guards.push(moves.unchanged(waiting.parts, waiting.modRevision));
+      const writes = isCurrent && this.#run(name, record!, clock, now, waiting !== undefined);
+      batch.add(name, when(guards, writes || [moves.remove(parts)]), (isDone) => {
         if (!isDone) onMissed(dueMs);
       });
     }
     return Number.POSITIVE_INFINITY;
   }
 
-  /** A run is left out while the last one has not been claimed, so a slow handler builds no backlog. */
-  async #run(name: string, record: ScheduleRecord, dueMs: number, clock: ClockName, now: Clocks) {
+  #run(name: string, record: ScheduleRecord, clock: ClockName, now: Clocks, isLeftOut: boolean) {
     const { moves } = this.#store;
+    const dueMs = record.nextRunMs!;
     const id = runIdOf(name, dueMs);
-    const isLeftOut =
-      record.lastRunMs !== undefined && (await this.#isUnclaimed(runIdOf(name, record.lastRunMs)));
     // Writing a payload fails too, if it is nested more deeply than the stack allows.
     return this.#tried(() => {
       if (!isValidId(id)) throw new Error('its name is too long');
@@ -155,11 +154,16 @@ export class ScheduleRuns {
     });
   }
 
-  async #isUnclaimed(id: string): Promise<boolean> {
+  /** Returns the key under which the last run waits for its first claim. */
+  async #unclaimedRun(name: string, { lastRunMs }: ScheduleRecord): Promise<Entry | undefined> {
+    if (lastRunMs === undefined) return undefined;
+    const id = runIdOf(name, lastRunMs);
     const isReady = ([section]: Parts): boolean => section === 'ready';
-    for (const parts of placesOf(id, (await this.#store.get(['place', id]))?.value).filter(isReady))
-      if ((await this.#store.get(parts))?.value === 0) return true;
-    return false;
+    for (const parts of placesOf(id, (await this.#store.get(['place', id]))?.value).filter(isReady)) {
+      const entry = await this.#store.get(parts);
+      if (entry?.value === 0) return entry;
+    }
+    return undefined;
   }
 
   #tried<T>(compute: () => T): T | undefined {
