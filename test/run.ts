@@ -60,6 +60,7 @@ const HOW_TO_RUN_THE_REST =
 /** The limits only end a file that hangs, so they leave room for a slow and busy machine. */
 const QUICK_LIMIT_MS = 180_000;
 const SLOW_LIMIT_MS = 600_000;
+const LONG_LIMIT_MS = 1_500_000;
 /** The runner starts an extra process when the CPU idle ratio between two samples exceeds this value. */
 const MIN_IDLE_RATIO = 0.3;
 const CPU_SAMPLE_INTERVAL_MS = 3_000;
@@ -149,6 +150,11 @@ function environmentOf(file: TestFile): NodeJS.ProcessEnv {
   };
 }
 
+function limitMsOf({ name, slow }: TestFile): number {
+  if (!slow) return QUICK_LIMIT_MS;
+  return options.full || options.long || LONG_FILES.includes(name) ? LONG_LIMIT_MS : SLOW_LIMIT_MS;
+}
+
 /**
  * A `// waits: why` comment marks a mostly idle slow test. One such test at a time runs in addition to the
  * regular jobs.
@@ -169,7 +175,7 @@ async function runAll(files: readonly TestFile[], jobs: number): Promise<FileRes
     while (left.length > 0) {
       left = await runInOneProcess(left, {
         env: environmentOf(left[0]!),
-        limitMs: ({ slow }) => (slow ? SLOW_LIMIT_MS : QUICK_LIMIT_MS),
+        limitMs: limitMsOf,
         onResult: (result) => {
           results.push(result);
           report(result);
