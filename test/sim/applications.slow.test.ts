@@ -2,6 +2,7 @@
 import * as assert from 'uvu/assert';
 import { type RunOptions, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
+import { runWithOtherStacks } from './other_stacks.ts';
 
 const OPTIONS: RunOptions = {
   seed: 1,
@@ -27,8 +28,8 @@ test('passes with work for every checker when applications run under faults', ()
     assert.ok((counts[kind] ?? 0) >= 10, `${kind}: ${counts[kind]}`);
 });
 
-test('gives the same trace when a run with applications is repeated', async () => {
-  const again = await runSeed(OPTIONS);
+test('gives the same trace when a run with applications is repeated with other stacks', async () => {
+  const again = await runWithOtherStacks(OPTIONS);
   assert.is(again.hash, run.hash);
   assert.equal(again.stats, run.stats);
 });

@@ -2,6 +2,7 @@
 import * as assert from 'uvu/assert';
 import { type RunOptions, runSeed } from '../../src/sim/run.ts';
 import { test } from '../suite.ts';
+import { runWithOtherStacks } from './other_stacks.ts';
 
 const OPTIONS: RunOptions = {
   seed: 1,
@@ -27,8 +28,8 @@ test('passes with work for every checker when clocks step by hours', () => {
     assert.ok((counts[kind] ?? 0) >= 5, `${kind}: ${counts[kind]}`);
 });
 
-test('gives the same trace when a run with schedules is repeated', async () => {
-  assert.is((await runSeed(OPTIONS)).hash, run.hash);
+test('gives the same trace when a run with schedules is repeated with other stacks', async () => {
+  assert.is((await runWithOtherStacks(OPTIONS)).hash, run.hash);
 });
 
 test.run();

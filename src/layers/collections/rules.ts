@@ -9,7 +9,8 @@
  *           | {"sweep": true}      it may also have entries of unknown values
  *
  * Invariants:
- * - A record without a mark has exactly its entries, in every ready index.
+ * - A record without a mark has exactly its entries, in every ready index. Only a delete in a full store
+ *   may leave some behind, which finds pass over.
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */

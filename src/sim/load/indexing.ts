@@ -8,12 +8,18 @@
  */
 
 import { restorePrefix } from '../../backup/restore_prefix.ts';
+import { wrapChannel } from '../../client/channel_wrappers.ts';
 import { jsonCodec } from '../../client/codecs.ts';
 import { internalsOf } from '../../client/internals.ts';
-import { encodeTuple } from '../../client/requests/tuples.ts';
+import { decodeTuple, encodeTuple } from '../../client/requests/tuples.ts';
+import type { Channel } from '../../client/types/channel.ts';
 import type { KeyEntry, Store, Tuple } from '../../client/types/store_types.ts';
+import { fieldsOf } from '../../foundation/is_object.ts';
+import { userKey } from '../../kv/model/keyspace.ts';
+import { FULL } from '../../layers/collections/context.ts';
 import { type Collection, collection, type IndexOptions } from '../../layers/collections.ts';
 import { RecordWriter } from '../../transfer/record_writer.ts';
+import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import type { SeededRandom } from '../core/seeded_random.ts';
 import { APPLICATION_PREFIX } from '../history/events/observations.ts';
 import type { ApplicationRecord } from '../history/guarantees/application_check.ts';
@@ -58,6 +64,27 @@ const PREFIX = Buffer.concat([Buffer.from(APPLICATION_PREFIX), encodeTuple(COLLE
 const isUnique = (index: IndexName): boolean => 'unique' in INDEXES[index][0];
 const entriesOf = (index: IndexName, id: unknown, user: User): IndexEntry[] =>
   INDEXES[index][1](user).map((parts) => ({ value: parts.join(), id: String(id) }));
+
+/** Notes the records whose delete a full store refuses. */
+export function notingFullDeletes(channel: Channel, { deletedWhenFull }: ApplicationRecord): Channel {
+  return wrapChannel(channel, {
+    write(bytes, options, decoded) {
+      const note = (outcome: unknown): void => {
+        const isFull = FULL.some((code) => code === fieldsOf(outcome)['code']);
+        const command = isFull ? (decoded ?? decodeCommand(bytes)) : undefined;
+        for (const operation of command?.type === 'txn' ? command.success : []) {
+          if (operation.type !== 'delete') continue;
+          const key = decodeTuple(userKey(operation.key).subarray(APPLICATION_PREFIX.length));
+          if (key?.[2] === 'record') deletedWhenFull.add(String(key[3]));
+        }
+      };
+      const result = channel.write(bytes, options, decoded);
+      // A refusal is a result if it was logged, and otherwise an error.
+      Promise.resolve(result).then(note, note);
+      return result;
+    },
+  });
+}
 
 export class Indexing {
   readonly #store: Store;
@@ -173,6 +200,7 @@ export class Indexing {
         ofRecords,
         inIndex,
         marked,
+        unmarked: 'by' in INDEXES[index][0] ? [...this.#record.deletedWhenFull] : [],
       });
     }
   }

@@ -36,6 +36,7 @@ import {
 import type { ClientOptions, World } from '../world.ts';
 import { LIMIT_CODES } from './applications.ts';
 import { ignoreKvError, pendingChange, recordOutcome } from './changes.ts';
+import { withFixedStacks } from './fixed_stacks.ts';
 
 /** For how long the schedules are changed. */
 export const SCHEDULING_MS = 15_000;
@@ -185,7 +186,8 @@ export class Scheduling {
     let channel: Channel | undefined;
     const overhear = (given: Channel): Channel => {
       channel = given;
-      return losesAnswers ? this.#lossy(given, random.fork('losses')) : given;
+      const fixed = withFixedStacks(given);
+      return losesAnswers ? this.#lossy(fixed, random.fork('losses')) : fixed;
     };
     const { store } = this.#world.client(name, { ...this.#login, overhear });
     const view = store.withPrefix(PREFIX).withCodec(jsonCodec<unknown>()).withTupleKeys();

@@ -21,6 +21,8 @@ import { CallGenerator, type CallSource, SharedKeys, weakReadsOf } from './call_
 import { Contention } from './contention.ts';
 import { countOnce } from './counting.ts';
 import type { DirectCalls } from './direct_calls.ts';
+import { withFixedStacks } from './fixed_stacks.ts';
+import { notingFullDeletes } from './indexing.ts';
 import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
 import { type Login, PermissionsLoad, ROOT_LOGIN, type SlotKind } from './permissions_load.ts';
@@ -440,7 +442,9 @@ export class Workload {
   }
 
   #applicationClient(name: string): ApplicationClient & WorkloadClient {
-    const client = this.#options.connect(name, undefined, this.#permissions?.login('applications'));
+    const overhear = (channel: Channel): Channel =>
+      notingFullDeletes(withFixedStacks(channel), this.#applications!.record);
+    const client = this.#options.connect(name, overhear, this.#permissions?.login('applications'));
     return { ...client, name, random: this.#random.fork(name) };
   }
 

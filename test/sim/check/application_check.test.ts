@@ -105,6 +105,15 @@ test('reports an index when an entry is stale, repeated or missing, or a unique 
   assertOnly(audit([ann], [ann, ann]), /stale entry x of record ann/);
   assertOnly(audit([ann, ben], [ann]), /lacks the entry x of record ben/);
   assertOnly(audit([ann, ben], [ann, ben], true), /two records share a value/);
+  const whenFull = { index: 'i', source: 'a test', unique: false, unmarked: ['ben'] };
+  assertOnly(
+    checkIndexes([{ ...whenFull, ofRecords: [], inIndex: [ann, ben] }]),
+    /stale entry x of record ann/,
+  );
+  assertOnly(
+    checkIndexes([{ ...whenFull, ofRecords: [ben], inIndex: [] }]),
+    /lacks the entry x of record ben/,
+  );
 });
 
 const claim = (fence: number, ack: Outcome, more: Partial<ClaimSeen> = {}): ClaimSeen => ({

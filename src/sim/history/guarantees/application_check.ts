@@ -10,6 +10,8 @@ export class ApplicationRecord {
   readonly attempts: AttemptSeen[] = [];
   readonly looks: MirrorLook[] = [];
   readonly audits: IndexAudit[] = [];
+  /** The ids of the records whose delete a full store has refused, and which is repeated without marks. */
+  readonly deletedWhenFull = new Set<string>();
   /** Successful writes to the collection. */
   recordWrites = 0;
   deploys = 0;
