@@ -2,14 +2,17 @@
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
+import { KvError } from '../../src/foundation/errors.ts';
 import { open } from '../../src/index.ts';
 import { collection } from '../../src/layers/collections.ts';
+import { decodeCommand } from '../../src/wire/commands/command_codec.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { unpackProgram } from '../releases/kept_program.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { until } from '../waiting.ts';
 import { fill, idsOf, keysIn, raw, USERS, useStores } from './collection_lab.ts';
+import { intercept } from './queue_lab.ts';
 
 const { testBoth, lab } = useStores();
 
@@ -40,6 +43,30 @@ testBoth('keeps an index on fields right when a program that does not declare it
   await rejects(old.put(3, { email: {} }), 'INVALID_ARGUMENT');
   await old.delete(2);
   assert.equal(await keysIn(store, 'index'), ['email,a', 'home,Rome,x,1']);
+});
+
+test('leaves no stale entry when a marked record changes between its backfill and its repair', async () => {
+  await using store = await open({ memory: true });
+  const [old, next] = [release(store), release(store, { lower })];
+  const stopBeforeRepair = async (): Promise<void> => {
+    const restore = intercept(store, (send, [bytes]) => {
+      const command = decodeCommand(bytes as Uint8Array);
+      const writes = command.type === 'txn' ? command.success : [];
+      if (writes.some((one) => 'key' in one && Buffer.from(one.key).includes('pending')))
+        throw new KvError('PERMISSION_DENIED', 'injected');
+      return send();
+    });
+    await rejects(next.ready(), 'PERMISSION_DENIED');
+    restore();
+  };
+  await old.put(1, { email: 'a' });
+  await old.put(2, { email: 'a' });
+  await rejects(next.ready(), 'UNIQUE_VIOLATION');
+  await old.put(1, { email: 'b' });
+  await stopBeforeRepair();
+  await old.put(1, { email: 'c' });
+  await next.ready();
+  assert.equal(await keysIn(store, 'index'), ['lower,a', 'lower,c']);
 });
 
 testBoth(

@@ -20,7 +20,7 @@ import { revived, storedValueOf } from '../../client/rich_codec.ts';
 import type { Write } from '../../client/transactions/write_buffer.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { fieldsOf } from '../../foundation/is_object.ts';
-import type { StoredRecord } from '../../foundation/record.ts';
+import { compareKeys, type StoredRecord } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import {
   type Computable,
@@ -356,7 +356,8 @@ export class Plan {
   }
 
   /**
-   * Gives a record that stays as it is its entries in one index, or a mark if the function is unknown.
+   * Gives a record that stays as it is its entries in one index, or a mark if the function is unknown. One
+   * whose mark has an earlier value is left to the repair of that mark.
    * @throws KvError UNIQUE_VIOLATION, INVALID_ARGUMENT, KEY_TOO_LARGE; the plan is then still usable
    */
   reindex(index: LiveIndex, id: RecordId, remedy = ''): void {
@@ -366,6 +367,9 @@ export class Plan {
       this.#mark(index, id, BARE_MARK);
       return;
     }
+    // A writer without the function keeps such a mark, which would then miss the entries added here.
+    const mark = index.fields === undefined ? this.read(index.pending + id.encoded) : undefined;
+    if (mark !== undefined && compareKeys(mark.value.subarray(0, BEFORE.length), BEFORE) === 0) return;
     const life = (): Life => ({ ttlMs: this.#reads.ttlOf(record), lease: record.lease });
     this.#add(index, id, entriesOf(index.computable, id, storedValueOf(record)), NO_ENTRIES, life, remedy);
   }
