@@ -88,6 +88,20 @@ for (const way of ['import', 'undo'] as const) {
   }
 
   served(
+    `leaves no entry when a tool deletes a record that an ${way} has replaced`,
+    async ({ store, keep }) => {
+      const users = collection<User>(store, 'users', { indexes: { email: UNIQUE.function } });
+      await users.put(1, { email: 'a' });
+      const bringBack = await keep(way);
+      await users.put(1, { email: 'b' });
+      assert.is((await bringBack(true))[0], 0);
+      await collection(store, 'users').delete(1);
+      await users.ready();
+      assert.equal(await keysIn(store, 'index'), []);
+    },
+  );
+
+  served(
     `lets an ${way} exchange unique values, and fill an index that is newer than its source`,
     async ({ store, keep }) => {
       const users = collection<User>(store, 'users', { indexes: { email: UNIQUE.field } });

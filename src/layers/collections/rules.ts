@@ -11,6 +11,7 @@
  * Invariants:
  * - A record without a mark has exactly its entries, in every ready index. Only a delete in a full store
  *   may leave some behind, which finds pass over.
+ * - No entry is added beside a mark with an earlier value, which writers without the function keep.
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */
@@ -268,7 +269,8 @@ export class Plan {
     if (!isRight && !change.withoutMarks) {
       const isMarked = (this.#reads.read(index.pending + id.encoded)?.value.length ?? 0) > BARE_MARK.length;
       this.#roomBytes -= old === undefined ? 0 : old.value.length + OVERHEAD_BYTES;
-      const isUnknown = hint?.isMarked || (isMarked ? entries !== undefined : old && this.#roomBytes < 0);
+      const addsBeside = entries !== undefined && (isMarked || old !== undefined);
+      const isUnknown = hint?.isMarked || addsBeside || (!isMarked && old && this.#roomBytes < 0);
       if (isUnknown) this.#mark(index, id, SWEEP_MARK);
       else if (old === undefined || isMarked) this.#mark(index, id, BARE_MARK);
       else this.#mark(index, id, Buffer.concat([BEFORE, old.value, END]));
@@ -367,7 +369,6 @@ export class Plan {
       this.#mark(index, id, BARE_MARK);
       return;
     }
-    // A writer without the function keeps such a mark, which would then miss the entries added here.
     const mark = index.fields === undefined ? this.read(index.pending + id.encoded) : undefined;
     if (mark !== undefined && compareKeys(mark.value.subarray(0, BEFORE.length), BEFORE) === 0) return;
     const life = (): Life => ({ ttlMs: this.#reads.ttlOf(record), lease: record.lease });
