@@ -540,8 +540,9 @@ class Restarts {
     if (earlyRefusal !== undefined) return earlyRefusal;
     this.#world.crash(id, 'process');
     await this.#world.sleep(step.ageMs);
-    if (this.ended || this.#keeper.isGone(id)) return `${node.lane} is gone, or all faults are over`;
     const unaware = await this.#votersUnawareOf(id, before.own.number);
+    // After the last wait, during which the node may have been replaced.
+    if (this.ended || this.#keeper.isGone(id)) return `${node.lane} is gone, or all faults are over`;
     if (unaware.length > 0) return `node ${unaware.join(', ')} would take the copy for the newest state`;
     const refusal = this.refusal(id);
     if (refusal !== undefined) return refusal;
