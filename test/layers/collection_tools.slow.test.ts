@@ -56,6 +56,27 @@ function served(title: string, run: (lab: Lab) => Promise<void>): void {
 const contentOf = async (store: Store) =>
   (await store.range()).entries.map(({ key, value }) => Buffer.concat([key, value]).toString('latin1'));
 
+served(
+  'finds no record by an entry that an import has taken from its source for it',
+  async ({ store, cli }) => {
+    const users = collection<User>(store, 'users', { indexes: { email: UNIQUE.function } });
+    await users.put(1, { email: 'old' });
+    const file = join(temporaryDirectory(), 'keys.jsonl');
+    await cli('export', file);
+    const lines = readFileSync(file, 'utf8').split('\n');
+    writeFileSync(
+      file,
+      lines.map((line) => (line.includes('record') ? line.replace('old', 'new') : line)).join('\n'),
+    );
+    await users.clear();
+    assert.is((await cli('import', file))[0], 0);
+    assert.equal(
+      [await idsOf(users.find('email', 'old')), await idsOf(users.find('email', 'new'))],
+      [[], [1]],
+    );
+  },
+);
+
 for (const way of ['import', 'undo'] as const) {
   for (const [kind, email] of Object.entries(UNIQUE)) {
     served(

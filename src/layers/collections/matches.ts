@@ -171,8 +171,9 @@ export class Matches {
       const value = storedValueOf(record);
       bytes += record?.value.length ?? 0;
       const match = new Match(entry.key, id, value);
-      // A record that was written together with its entry implies it.
-      const isImplied = entry.modRevision > 0 && entry.modRevision === record?.modRevision;
+      // A record that was written together with its entry implies it, but an import cannot compute `by`.
+      const isImplied =
+        index.fields !== undefined && entry.modRevision > 0 && entry.modRevision === record?.modRevision;
       if (value !== undefined && (isImplied || storedEntriesOf(index, id, value).has(match.key)))
         return match;
       if (entry.expiresAtMs === 0) this.onStale?.();
