@@ -11,7 +11,8 @@
  * Invariants:
  * - A record without a mark has exactly its entries, in every ready index. Only a delete in a full store
  *   may leave some behind, which finds pass over.
- * - No entry is added beside a mark with an earlier value, which writers without the function keep.
+ * - A record with a `before` mark gets no new entries. A writer without `by` keeps that mark, and would miss
+ *   them.
  * - A ready unique index has the entries of marked records too, so no value is given away twice.
  * - No index refuses a delete. An index that is not ready refuses only the programs that declare it.
  */
@@ -358,8 +359,8 @@ export class Plan {
   }
 
   /**
-   * Gives a record that stays as it is its entries in one index, or a mark if the function is unknown. One
-   * whose mark has an earlier value is left to the repair of that mark.
+   * Gives a record that stays as it is its entries in one index, or a mark if the function is unknown.
+   * Skips a record with a `before` mark, because the repair of that mark indexes it.
    * @throws KvError UNIQUE_VIOLATION, INVALID_ARGUMENT, KEY_TOO_LARGE; the plan is then still usable
    */
   reindex(index: LiveIndex, id: RecordId, remedy = ''): void {

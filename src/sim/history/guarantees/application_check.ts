@@ -10,7 +10,7 @@ export class ApplicationRecord {
   readonly attempts: AttemptSeen[] = [];
   readonly looks: MirrorLook[] = [];
   readonly audits: IndexAudit[] = [];
-  /** The ids of the records whose delete a full store has refused, and which is repeated without marks. */
+  /** The ids of records that a full store has refused to delete. The client then retries without marks. */
   readonly deletedWhenFull = new Set<string>();
   /** Successful writes to the collection. */
   recordWrites = 0;
