@@ -244,6 +244,7 @@ export class KvorumNode {
       upgrade: (query) => this.features.answer(query),
       queue: (query) => this.#queues.answer(query),
       queueActivity: (query) => this.#queues.answerActivity(query),
+      clocks: () => this.#queues.answerClocks(),
     });
   }
 

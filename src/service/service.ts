@@ -320,8 +320,8 @@ export interface Service {
   queueActivity(range: Range, options?: CallOptions): Promise<readonly QueueReport[] | undefined>;
   /** Returns the store's time, as far as this node knows it. */
   storeTime(options?: CallOptions): number;
-  /** Like `storeTime`, with this node's wall clock. */
-  clocks(options?: CallOptions): { readonly storeMs: number; readonly wallMs: number };
+  /** Returns the leader's store time and wall clock, or this node's if no leader answers. */
+  clocks(options?: CallOptions): Promise<{ readonly storeMs: number; readonly wallMs: number }>;
   readonly leases: LeaseService;
   readonly quotas: QuotaService;
   readonly upgrade: UpgradeService;

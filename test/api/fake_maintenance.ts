@@ -81,7 +81,7 @@ export abstract class FakeMaintenance {
     return undefined;
   }
 
-  clocks(): { storeMs: number; wallMs: number } {
+  async clocks(): Promise<{ storeMs: number; wallMs: number }> {
     return { storeMs: this.storeTime(), wallMs: this.storeTime() };
   }
 

@@ -1,4 +1,4 @@
-/** Tests the call `queueActivity` on followers, without a leader, and with rights, and `work`'s deaths. */
+/** Tests `queueActivity` and `clocks` on followers, without a leader and with rights, and `work`'s deaths. */
 import * as assert from 'uvu/assert';
 import { prefixOfQueue } from '../../src/api/queue_names.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
@@ -17,6 +17,7 @@ import { type LabNode, withLab } from './cluster_lab.ts';
 
 useVirtualTime();
 
+const HOUR_MS = 3_600_000;
 const rangeOf = (name: string) => new QueueKeys(prefixOfQueue(name)).all;
 const activityAt = ({ node }: LabNode) => node.service.queueActivity(rangeOf('q'));
 
@@ -44,6 +45,21 @@ test("a follower returns the leader's activity, and nothing when the leader is o
     assert.is(await activityAt(follower), undefined);
     await until(() => follower.node.service.status().leader === 0);
     assert.is(await activityAt(follower), undefined);
+  }));
+
+test("a follower with a wrong clock sets a pattern by the leader's, and by its own once that is gone", () =>
+  withLab(3, async (lab) => {
+    const leader = await lab.leader();
+    const follower = lab.follower(leader);
+    follower.ports.wallOffsetMs = 5 * HOUR_MS;
+    const jobs = queue(follower.store, 'q');
+    await jobs.schedule('s', 1, { cron: '* * * * *' });
+    const waitMs = (await jobs.schedules())[0]!.nextRunMs! - leader.ports.clock.wallMs();
+    assert.ok(Math.abs(waitMs) <= 60_000, `the first run is in ${waitMs} ms`);
+
+    for (const { id } of [...lab.nodes.values()]) if (id !== follower.id) lab.crash(id);
+    const { storeMs, wallMs } = await follower.node.service.clocks();
+    assert.is(Math.round((wallMs - storeMs) / HOUR_MS), 5);
   }));
 
 test('a leader reports no error of its earlier term', () =>

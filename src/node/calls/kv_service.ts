@@ -80,7 +80,7 @@ interface KvServiceOptions {
   readonly watches: Watches;
   readonly maintenance: MaintenanceService;
   readonly logPages: LogPages;
-  readonly queues: Pick<Service, 'work' | 'queueActivity'> & { endForbidden(): void };
+  readonly queues: Pick<Service, 'work' | 'queueActivity' | 'clocks'> & { endForbidden(): void };
   readonly repair: Repair;
   readonly onRemoved: () => void;
 }
@@ -210,7 +210,7 @@ export class KvService implements LocalService {
   }
 
   clocks(): ReturnType<Service['clocks']> {
-    return { storeMs: this.storeTime(), wallMs: Math.floor(this.#replicator.clock.wallMs()) };
+    return this.#options.queues.clocks();
   }
 
   status(): NodeStatus {

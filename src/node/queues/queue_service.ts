@@ -5,10 +5,12 @@
  *
  *     query := { "queue": base64(request) }          answer := 0 response          (work_codec.ts)
  *
- * It also serves and forwards the call `queueActivity`:
+ * It also serves and forwards the calls `queueActivity` and `clocks`:
  *
  *     query := { "queueActivity": { "start": base64, "end": base64 } }
  *     answer := { "queueActivity": [QueueReport, with its prefix in base64] }
+ *     query := { "clocks": {} }
+ *     answer := { "clocks": { "storeMs", "wallMs" } }
  *
  * Invariants:
  * - The node that a client calls checks its rights: before the call, at each change of rights while it waits,
@@ -29,7 +31,7 @@ import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { checkKey } from '../../wire/commands/command_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
-import { QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
+import { type Clocks, QueueKeys, type Range } from '../../wire/queue/job_keys.ts';
 import { GIVE_BACK } from '../../wire/queue/job_moves.ts';
 import {
   readWorkRequest,
@@ -58,8 +60,8 @@ const MAX_LINGERING = 1_024;
 const MAX_ACTIVITIES = 1_024;
 /** A call waits this many election timeouts for a leader. Another node may know one. */
 const LEADER_WAIT_TIMEOUTS = 4;
-/** A page shows its other figures without the activity, so it does not wait long. */
-const ACTIVITY_TIMEOUT_MS = 1_000;
+/** Callers can do without the leader's activity and clocks, so they do not wait long. */
+const QUERY_TIMEOUT_MS = 1_000;
 const MAX_REPORTED_ERROR_LENGTH = 300;
 
 const querySchema = lazy(() => z.object({ queue: z.base64() }));
@@ -77,6 +79,9 @@ const activityAnswerSchema = lazy(() =>
       }),
     ),
   }),
+);
+const clocksAnswerSchema = lazy(() =>
+  z.object({ clocks: z.object({ storeMs: z.int().min(0), wallMs: z.int().min(0) }) }),
 );
 const base64Of = (bytes: Uint8Array): string => bufferOf(bytes).toString('base64');
 
@@ -203,19 +208,36 @@ export class QueueService {
   }
 
   async queueActivity({ start, end }: Range, options?: CallOptions): Promise<QueueReport[] | undefined> {
-    const { gate, barrier, rpc } = this.#options;
-    const { raft, logger } = this.#replicator;
+    const { gate, barrier } = this.#options;
     this.#replicator.checkOpen();
     await checkWithBarrierRetry(barrier, () => gate.checkKeys(options?.identity, start, end));
-    if (raft.role === 'leader') return this.#reportsOf({ start, end });
-    if (raft.leader === 0) return undefined;
+    if (this.#replicator.raft.role === 'leader') return this.#reportsOf({ start, end });
     const query = { queueActivity: { start: base64Of(start), end: base64Of(end) } };
+    return (await this.#askLeader(query, activityAnswerSchema()))?.queueActivity;
+  }
+
+  async clocks(): Promise<Clocks> {
+    return (await this.#askLeader({ clocks: {} }, clocksAnswerSchema()))?.clocks ?? this.#ownClocks();
+  }
+
+  async answerClocks(): Promise<Uint8Array> {
+    return encodeJson({ clocks: this.#ownClocks() });
+  }
+
+  #ownClocks(): Clocks {
+    const { storeClock, clock } = this.#replicator;
+    return { storeMs: storeClock.estimateMs(), wallMs: Math.floor(clock.wallMs()) };
+  }
+
+  /** Returns undefined if no other node leads, or if it does not answer. */
+  async #askLeader<T>(query: object, answerSchema: z.ZodType<T>): Promise<T | undefined> {
+    const { raft, logger } = this.#replicator;
+    if (raft.leader === 0 || raft.role === 'leader') return undefined;
     try {
-      return (await askPeer(rpc, raft.leader, query, activityAnswerSchema(), ACTIVITY_TIMEOUT_MS))
-        ?.queueActivity;
+      return await askPeer(this.#options.rpc, raft.leader, query, answerSchema, QUERY_TIMEOUT_MS);
     } catch (error) {
       if (!(error instanceof KvError)) throw error;
-      logger.debug('the leader did not report the activity of the queues', { error });
+      logger.debug('the leader did not answer a query about the queues', { error });
       return undefined;
     }
   }
