@@ -2,9 +2,13 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
+import { internalsOf } from '../../src/client/internals.ts';
+import { storedPrefixOf } from '../../src/client/requests/key_range.ts';
 import { encodeTuple } from '../../src/client/requests/tuples.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { richCodec } from '../../src/index.ts';
+import { collectionKeyOf } from '../../src/layers/collections/keys.ts';
+import { Loader } from '../../src/layers/collections/loader.ts';
 import { collection } from '../../src/layers/collections.ts';
 import { startTestServer } from '../api/conformance/one_server.ts';
 import { RestClient } from '../api/rest/rest_client.ts';
@@ -76,6 +80,32 @@ served(
     );
   },
 );
+
+for (const others of [[], [2]]) {
+  served(
+    `builds no index on the entries of an import that has only begun, beside ${others.length} records`,
+    async ({ store }) => {
+      const open = () => collection<User>(store, 'users', { indexes: { email: UNIQUE.function, tag } });
+      await open().put(1, { email: 'a', tags: ['t'] });
+      const { entries } = await store.range();
+      const items = entries
+        .map(({ key, value }) => ({ key: storedPrefixOf(key, internalsOf(store).limits), value }))
+        .map((item) => ({ ...item, place: collectionKeyOf(item.key)! }));
+      await store.batch(entries.map(({ key }) => ({ type: 'delete', key })));
+      const loader = new Loader(internalsOf(store).core);
+      await loader.load(items.filter(({ place }) => place.section === 'index'));
+      for (const id of others) await collection(store, 'users').put(id, {});
+      await open().ready();
+      assert.equal(await keysIn(store, 'index'), []);
+
+      // The import can no longer read its entries back, and must not leave a unique value unclaimed.
+      const outcomes = await loader.load(items.filter(({ place }) => place.section !== 'index'));
+      assert.match(`${outcomes.at(-1)}`, 'only a program with the function of the index email');
+      assert.is((await new Loader(internalsOf(store).core).load(items)).at(-1), 'written');
+      await rejects(open().put(3, { email: 'a' }), 'UNIQUE_VIOLATION');
+    },
+  );
+}
 
 for (const way of ['import', 'undo'] as const) {
   for (const [kind, email] of Object.entries(UNIQUE)) {

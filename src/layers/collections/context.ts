@@ -155,8 +155,11 @@ export class CollectionContext {
         'INVALID_ARGUMENT',
         `${keys.name} would have ${count} indexes, allowed: at most ${MAX_INDEXES}: drop some`,
       );
-    const { records } = await tx.scan(scanOf(below(keys.records), 1, true), NO_OPTIONS);
-    const state = records.length === 0 ? 'ready' : 'filling';
+    // An import copies entries before their records.
+    const pages = await Promise.all(
+      [keys.records, keys.key('index')].map((prefix) => tx.scan(scanOf(below(prefix), 1, true), NO_OPTIONS)),
+    );
+    const state = pages.every(({ records }) => records.length === 0) ? 'ready' : 'filling';
     for (const index of missing) all = withChanged(all, registered(index, state));
     await this.plan(tx, (plan) => {
       plan.putJson(keys.registry, all);

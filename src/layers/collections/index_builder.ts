@@ -130,13 +130,18 @@ export class IndexBuilder {
     const { keys } = context;
     const progressKey = keys.key('backfill', name);
     const { revision } = await context.list(below(keys.registry), 1);
-    let begunAt = 0;
+    let [begunAt, sweptFor] = [0, 0];
     await context.inBatches(async (tx, size) => {
       const [indexes, progress] = await Promise.all([context.indexes(tx), tx.read(bytesOf(progressKey))]);
       begunAt = progress?.createRevision ?? 0;
       const index = liveIndex(indexes, name);
       if (index?.isReady !== false) return { more: false };
       const last = progress && RecordId.stored(tryParseJson(progress.value));
+      // An unfinished import may have left entries without their records.
+      if (last === undefined && sweptFor !== begunAt) {
+        await removeExtraEntries(context, name);
+        sweptFor = begunAt;
+      }
       const start = `${last === undefined ? keys.records : keys.record(last)}\0`;
       const { records, more } = await context.list({ start, end: below(keys.records).end }, size);
       // Records that were written since then have their entries or a mark. The transaction does not read

@@ -55,10 +55,11 @@ class Target {
   source: readonly Registered[] = [];
   /** The revision of the registry, if it was copied after all entries and before all records. */
   copiedAt: number | undefined;
-  hasCopiedEntries = false;
   hasLeftOutEntries = false;
   /** By index and id, for the indexes that need them. */
   readonly entries = new Map<string, Map<string, string[]>>();
+  /** The indexes with entries that `entries` lacks. */
+  readonly unnoted = new Set<string>();
   readonly marked = new Set<string>();
 
   constructor(core: StoreCore, keys: CollectionKeys) {
@@ -242,7 +243,8 @@ export class Loader {
       source && !isRegistered
         ? await tx.scan(scanOf(below(context.keys.records), 1, true), NO_OPTIONS)
         : { records: [] };
-    if (source !== undefined) await this.#noteRegistry(target, source, isRegistered ? indexes.all : source);
+    if (source !== undefined)
+      await this.#noteRegistry(target, source, isRegistered ? indexes.all : undefined);
     const outcomes = await context.plan(tx, (plan, reads) => {
       const results = items.map((item): Outcome => {
         const key = nameOf(item.key);
@@ -275,14 +277,11 @@ export class Loader {
       for (const [at, { place, key, value }] of items.entries()) {
         if (place.section === 'pending' && value !== undefined) target.marked.add(nameOf(key));
         if (place.section !== 'index' || value === undefined) continue;
-        target.hasCopiedEntries ||= !isRegistered;
         target.hasLeftOutEntries ||= isRegistered || outcomes[at] === 'differs';
-        if (
-          indexes.live.some(
-            (one) => one.name === place.index && one.needsEntries && one.computable === undefined,
-          )
-        )
+        const index = indexes.live.find(({ name }) => name === place.index);
+        if ((index?.unique || index?.needsEntries) && index.computable === undefined)
           target.noteEntry(place.index, nameOf(key), { value });
+        else target.unnoted.add(place.index);
       }
       if (source !== undefined && !isRegistered && records.length === 0 && !target.hasLeftOutEntries)
         target.copiedAt = revision;
@@ -290,18 +289,26 @@ export class Loader {
     };
   }
 
-  /** The source's entries come before its registry, so all are known now. */
+  /**
+   * The source's entries come before its registry, so all are known now. Those that were copied are read
+   * back, unless a program has made a registry `here` since, whose build removes them.
+   */
   async #noteRegistry(
     target: Target,
     source: readonly Registered[],
-    here: readonly Registered[],
+    here: readonly Registered[] | undefined,
   ): Promise<void> {
     const { core, keys } = target.context;
     target.source = source;
-    for (const { name } of here.filter(({ computed, unique, marks }) => computed && (unique || !marks))) {
+    for (const { name, computed, unique, marks } of here ?? source) {
+      if (!computed || (!unique && marks)) continue;
+      if (here !== undefined && target.unnoted.has(name)) {
+        target.entries.delete(name);
+        continue;
+      }
       if (!target.entries.has(name)) target.entries.set(name, new Map());
       let range = below(keys.key('index', name));
-      for (let more = target.hasCopiedEntries; more; ) {
+      for (let more = target.unnoted.has(name); more; ) {
         const page = await core.channel.scan(scanOf(range, PAGE_KEYS, false), NO_OPTIONS);
         for (const entry of page.records) target.noteEntry(name, nameOf(entry.key), entry);
         more = page.more;
