@@ -9,8 +9,8 @@
  *           | {"sweep": true}      it may also have entries of unknown values
  *
  * Invariants:
- * - A record without a mark has exactly its entries, in every ready index. Only a delete in a full store
- *   may leave some behind, which finds pass over.
+ * - A record without a mark has exactly its entries, in every ready index. Only a delete in a full store,
+ *   and an import that copies entries ahead of their records, may leave others, which finds pass over.
  * - A record with a `before` mark gets no new entries. A writer without `by` keeps that mark, and would miss
  *   them.
  * - A ready unique index has the entries of marked records too, so no value is given away twice.

@@ -65,20 +65,29 @@ const isUnique = (index: IndexName): boolean => 'unique' in INDEXES[index][0];
 const entriesOf = (index: IndexName, id: unknown, user: User): IndexEntry[] =>
   INDEXES[index][1](user).map((parts) => ({ value: parts.join(), id: String(id) }));
 
-/** Notes the records whose delete a full store refuses. */
-export function notingFullDeletes(channel: Channel, { deletedWhenFull }: ApplicationRecord): Channel {
+const tupleOf = (key: Uint8Array): Tuple =>
+  decodeTuple(userKey(key).subarray(APPLICATION_PREFIX.length)) ?? [];
+
+/** Notes the two kinds of write that may leave entries without a mark (rules.ts). */
+export function notingUnmarked(channel: Channel, record: ApplicationRecord): Channel {
   return wrapChannel(channel, {
     write(bytes, options, decoded) {
-      const note = (outcome: unknown): void => {
-        const isFull = FULL.some((code) => code === fieldsOf(outcome)['code']);
-        const command = isFull ? (decoded ?? decodeCommand(bytes)) : undefined;
-        for (const operation of command?.type === 'txn' ? command.success : []) {
-          if (operation.type !== 'delete') continue;
-          const key = decodeTuple(userKey(operation.key).subarray(APPLICATION_PREFIX.length));
-          if (key?.[2] === 'record') deletedWhenFull.add(String(key[3]));
-        }
-      };
       const result = channel.write(bytes, options, decoded);
+      const command = decoded ?? decodeCommand(bytes);
+      if (command.type !== 'txn') return result;
+      const keysOf = (type: 'put' | 'delete', section: string): Tuple[] =>
+        command.success
+          .flatMap((operation) => (operation.type === type ? [tupleOf(operation.key)] : []))
+          .filter((key) => key[2] === section);
+      const hasNoRegistry = command.compares.some(
+        ({ key, number }) => number === 0 && tupleOf(key)[2] === 'indexes',
+      );
+      if (hasNoRegistry && keysOf('put', 'indexes').length === 0)
+        for (const key of keysOf('put', 'index')) record.copiedEntries.add(key.join());
+      const note = (outcome: unknown): void => {
+        if (!FULL.some((code) => code === fieldsOf(outcome)['code'])) return;
+        for (const key of keysOf('delete', 'record')) record.deletedWhenFull.add(String(key[3]));
+      };
       // A refusal is a result if it was logged, and otherwise an error.
       Promise.resolve(result).then(note, note);
       return result;
@@ -187,8 +196,9 @@ export class Indexing {
       const inIndex = below('index').flatMap(({ key, value, expiresAtMs }) => {
         const entry = { value: key.slice(4, unique ? undefined : -1).join(), id: String(value) };
         // An entry that expires may outlive its record briefly (indexes.ts).
+        const mayStay = expiresAtMs !== undefined || this.#record.copiedEntries.has(key.join());
         const isImplied = ofRecords.some((one) => one.value === entry.value && one.id === entry.id);
-        return key[3] === index && (isImplied || expiresAtMs === undefined) ? [entry] : [];
+        return key[3] === index && (isImplied || !mayStay) ? [entry] : [];
       });
       const marked = below('pending').flatMap(({ key }) =>
         key[3] === index && key.length > 4 ? String(key[4]) : [],

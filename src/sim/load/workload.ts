@@ -22,7 +22,7 @@ import { Contention } from './contention.ts';
 import { countOnce } from './counting.ts';
 import type { DirectCalls } from './direct_calls.ts';
 import { withFixedStacks } from './fixed_stacks.ts';
-import { notingFullDeletes } from './indexing.ts';
+import { notingUnmarked } from './indexing.ts';
 import { MaintenanceLoad } from './maintenance_load.ts';
 import { type LoadPart, ModelCallGenerator, SharedModel } from './model_call_generator.ts';
 import { type Login, PermissionsLoad, ROOT_LOGIN, type SlotKind } from './permissions_load.ts';
@@ -443,7 +443,7 @@ export class Workload {
 
   #applicationClient(name: string): ApplicationClient & WorkloadClient {
     const overhear = (channel: Channel): Channel =>
-      notingFullDeletes(withFixedStacks(channel), this.#applications!.record);
+      notingUnmarked(withFixedStacks(channel), this.#applications!.record);
     const client = this.#options.connect(name, overhear, this.#permissions?.login('applications'));
     return { ...client, name, random: this.#random.fork(name) };
   }

@@ -12,6 +12,8 @@ export class ApplicationRecord {
   readonly audits: IndexAudit[] = [];
   /** The ids of records that a full store has refused to delete. The client then retries without marks. */
   readonly deletedWhenFull = new Set<string>();
+  /** The keys of the index entries that an import has copied ahead of their records. */
+  readonly copiedEntries = new Set<string>();
   /** Successful writes to the collection. */
   recordWrites = 0;
   deploys = 0;
