@@ -1,5 +1,5 @@
 /** Tests `open({ shared: true })`: joining, takeovers, exits and refusals. */
-import { existsSync, mkdirSync, readdirSync, rmSync, statSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs';
 import { Worker } from 'node:worker_threads';
 import * as assert from 'uvu/assert';
 import { DirectorySocket, lastHeartbeatMs } from '../../src/embedded/processes/directory_socket.ts';
@@ -176,7 +176,9 @@ test('does not create a store again when the directory was removed', async () =>
   const logger = new RecordedLogger();
   const owner = await participant('stay', { path });
   await using guest = await share(path, { logger });
-  rmSync(path, { recursive: true });
+  // The running owner may add a file meanwhile, so the directory leaves its place in one step.
+  renameSync(path, `${path}.removed`);
+  rmSync(`${path}.removed`, { recursive: true });
   await owner.stop('SIGKILL');
   await until(() => logger.messagesAt('error').length > 0);
   await rejects(guest.get('a', { timeoutMs: 100 }), 'UNAVAILABLE');
