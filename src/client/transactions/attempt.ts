@@ -6,7 +6,7 @@
  */
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
-import type { Compare, PutOp, TxnOp } from '../../kv/model/command.ts';
+import type { Compare, Operation, PutOp, TxnOp } from '../../kv/model/command.ts';
 import { rangeContains, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import {
   needsFullScan,
@@ -34,9 +34,10 @@ import type { ReadSource, StoreCore } from '../store_core.ts';
 import { KeyRequest } from '../store_reads.ts';
 import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
+import { mayNotFit, withNeededCleanups } from './cleanups.ts';
 import type { Footprint } from './key_locks.ts';
 import { type CallOptionsOf, LATEST, Snapshot } from './snapshot.ts';
-import { mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
+import { isCleanup, mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
 
 const IGNORE = (): void => undefined;
 const MAX_RANGE_BYTES = 64 * 1024 * 1024;
@@ -164,8 +165,8 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   /** Buffers all writes or none. */
   write(writes: readonly Write[]): void {
-    const added = writes.filter(({ key }) => this.writes.find(key) === undefined).length;
-    checkCount(this.writes.size + added, this.core.limits);
+    const added = writes.filter((one) => !isCleanup(one) && this.writes.find(one.key) === undefined).length;
+    checkCount(this.writes.requiredSize + added, this.core.limits);
     // The caller may reuse the buffer of a value before the commit.
     for (const write of writes)
       this.writes.add(write.type === 'put' ? { ...write, value: Buffer.from(write.value) } : write);
@@ -346,7 +347,11 @@ export class Attempt implements ReadSource, TransactionInternals {
         end,
         target: 'unchangedSince',
       });
-    const success = this.writes.operations();
+    let success: Operation[] = this.writes.operations();
+    // Each guard is also a nested transaction.
+    const room = core.limits.maxTxnOperations - (this.#guards?.length ?? 0);
+    if (this.writes.requiredSize < this.writes.size && mayNotFit(success, room))
+      success = await withNeededCleanups(core, success, room, this.#callOptions());
     checkCount(Math.max(compares.length, success.length), core.limits);
     if (this.#guards !== undefined) return this.#commitGuarded(this.#guards, compares, success);
     const written = core.write(
@@ -359,7 +364,7 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /** The failure branch repeats each guard, which tells a broken one from a conflict. */
-  async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Write[]): Promise<boolean> {
+  async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Operation[]): Promise<boolean> {
     const { core } = this;
     const own = guards.map(({ compare }) => compare);
     const failure = own.map((one): TxnOp => ({ type: 'txn', compares: [one], success: [], failure: [] }));

@@ -124,7 +124,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
     const range = hasSelection(selection) ? selectedRange(selection, this.limits) : undefined;
     if (range === undefined)
       throw invalidArgument("deleteRange needs a range that is not empty; { prefix: '' } is all keys");
-    checkCount(this.#attempt.writes.size + 1, this.limits);
+    checkCount(this.#attempt.writes.requiredSize + 1, this.limits);
     this.#attempt.checkOrder(range.start, range.end);
     this.#attempt.writes.deleteRange(range);
   }

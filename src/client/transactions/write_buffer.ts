@@ -7,7 +7,7 @@
  *   are the exception: only the node knows their keys.
  */
 import { compareKeys, keyAfter } from '../../foundation/record.ts';
-import type { DeleteOp, PutOp } from '../../kv/model/command.ts';
+import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
 import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 
@@ -21,6 +21,9 @@ export const deletion = (key: Uint8Array, end?: Uint8Array): DeleteOp => ({
   end,
   prevKv: false,
 });
+
+export const isCleanup = (operation: Operation | undefined): operation is DeleteOp & { isCleanup: true } =>
+  operation?.type === 'delete' && operation.isCleanup === true;
 
 /** Sorts ranges, and merges those that touch. */
 export function mergedRanges(ranges: readonly StoredRange[]): StoredRange[] {
@@ -38,9 +41,15 @@ export class WriteBuffer {
   readonly #deletedRanges: StoredRange[] = [];
   /** Puts whose keys will end in the commit's revision. Reads cannot see them. */
   readonly #appended: PutOp[] = [];
+  #cleanups = 0;
 
   get size(): number {
     return this.#writes.size + this.#deletedRanges.length + this.#appended.length;
+  }
+
+  /** The size without the cleanups, which the commit may drop. */
+  get requiredSize(): number {
+    return this.size - this.#cleanups;
   }
 
   get keys(): Uint8Array[] {
@@ -59,7 +68,12 @@ export class WriteBuffer {
 
   add(write: Write): void {
     if (write.type === 'put' && write.appendRevision) this.#appended.push(write);
-    else this.#writes.set(nameOf(write.key), write.type === 'put' ? this.#withKeptExpiry(write) : write);
+    else {
+      const name = nameOf(write.key);
+      if (this.#cleanups > 0 && isCleanup(this.#writes.get(name))) this.#cleanups--;
+      if (isCleanup(write)) this.#cleanups++;
+      this.#writes.set(name, write.type === 'put' ? this.#withKeptExpiry(write) : write);
+    }
   }
 
   /** `keepTtl` refers to the key as this transaction has left it. */
@@ -72,8 +86,11 @@ export class WriteBuffer {
   }
 
   deleteRange(range: StoredRange): void {
-    for (const [name, { key }] of this.#writes)
-      if (rangeContains(range.start, range.end, key)) this.#writes.delete(name);
+    for (const [name, write] of this.#writes) {
+      if (!rangeContains(range.start, range.end, write.key)) continue;
+      this.#writes.delete(name);
+      if (isCleanup(write)) this.#cleanups--;
+    }
     this.#deletedRanges.push(range);
   }
 

@@ -64,6 +64,8 @@ export interface DeleteOp {
   /** If set, deletes the range [key, end). */
   readonly end: Uint8Array | undefined;
   readonly prevKv: boolean;
+  /** The key seldom exists, so a client may drop this (client/transactions/cleanups.ts). Not encoded. */
+  readonly isCleanup?: true;
 }
 export type SortTarget = 'key' | 'version' | 'createRevision' | 'modRevision' | 'value';
 /**

@@ -4,6 +4,8 @@
  * Invariant: a job gets its id and its payload's bytes within the call, before any wait.
  */
 import { type TransactionInternals, transactionInternalsOf } from '../../client/internals.ts';
+import { NO_OPTIONS } from '../../client/store_core.ts';
+import { mayNotFit, withNeededCleanups } from '../../client/transactions/cleanups.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
 import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
@@ -97,13 +99,16 @@ export async function addJobs(queue: QueueContext, additions: readonly Addition[
       return outcome;
     });
   if (additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced) await queue.time.sync();
-  const operations: Operation[] = [];
+  let operations: Operation[] = [];
   const ownIds = new Set<string>();
   for (const { id, hasOwnId, writes } of additions) {
     if (!hasOwnId) operations.push(...writes());
     else if (!ownIds.has(id)) operations.push(when(queue.moves.isFree(id), writes()));
     if (hasOwnId) ownIds.add(id);
   }
+  const room = queue.core.limits.maxTxnOperations;
+  if (ownIds.size > 0 && mayNotFit(operations, room))
+    operations = await withNeededCleanups(queue.core, operations, room, NO_OPTIONS);
   return operations.length > 0 && (await queue.commit(operations)).at(-1) ? 'added' : 'kept';
 }
 

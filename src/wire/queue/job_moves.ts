@@ -123,6 +123,11 @@ export class JobMoves {
     return removal(this.#keys.key(parts));
   }
 
+  /** Removes a key that few jobs have. */
+  #cleanup(section: 'notes' | 'lapsed' | 'again', id: string): DeleteOp {
+    return { ...this.remove([section, id]), isCleanup: true };
+  }
+
   /** Holds if the key was last written at `revision`. With 0, if it is missing. */
   unchanged(parts: Parts, revision: number): Compare {
     return revisionIs('modRevision', this.#keys.key(parts), revision);
@@ -145,7 +150,7 @@ export class JobMoves {
     ];
     if (rememberMs > 0) writes.push(this.put(['seen', id], true, Math.ceil(rememberMs)));
     if (rules !== undefined || hasOwnId(id)) writes.push(this.#notes(id, { rules }, 0));
-    if (hasOwnId(id)) writes.push(this.remove(['again', id]), this.remove(['lapsed', id]));
+    if (hasOwnId(id)) writes.push(this.#cleanup('again', id), this.#cleanup('lapsed', id));
     return writes;
   }
 
@@ -156,11 +161,12 @@ export class JobMoves {
 
   /** Removes what a job has beside its state. */
   erase(id: string): DeleteOp[] {
-    return ['value', 'notes', 'lapsed', 'again'].map((section) => this.remove([section, id]));
+    const rare = (['notes', 'lapsed', 'again'] as const).map((section) => this.#cleanup(section, id));
+    return [this.remove(['value', id]), ...rare];
   }
 
   #notes(id: string, notes: JobNotes, delayMs: number): Write {
-    if (notes.rules === undefined && notes.failure === undefined) return this.remove(['notes', id]);
+    if (notes.rules === undefined && notes.failure === undefined) return this.#cleanup('notes', id);
     return this.put(['notes', id], notes, notes.rules === undefined ? Math.ceil(delayMs) + HINT_TTL_MS : 0);
   }
 

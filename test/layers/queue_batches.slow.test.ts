@@ -1,0 +1,83 @@
+/** Tests that one transaction holds as many jobs as in release 0.4.0, whose jobs had fewer keys. */
+import * as assert from 'uvu/assert';
+import type { Store } from '../../src/client/types/store_types.ts';
+import { open } from '../../src/index.ts';
+import { type EnqueueOptions, type Job, type Queue, queue } from '../../src/layers/queue.ts';
+import { rejects } from '../outcomes.ts';
+import { test } from '../suite.ts';
+
+const SMALL = { maxTxnOperations: 240 };
+const REMEMBERED = { rememberMs: 60_000 };
+
+async function withQueue(limits: object, run: (jobs: Queue<string>, store: Store) => Promise<void>) {
+  const store = await open({ memory: true, config: { limits } });
+  await run(queue(store, 'jobs', { backoffMs: 0 }), store).finally(() => store.close());
+}
+
+const numbered = (count: number, options: EnqueueOptions = {}, payload = 'x') =>
+  Array.from({ length: count }, (_, at) => ({ payload, id: `j${at}`, ...options }));
+
+const ADDERS = {
+  enqueueMany: (jobs: Queue<string>, _store: Store, many: ReturnType<typeof numbered>) =>
+    jobs.enqueueMany(many),
+  transaction: (jobs: Queue<string>, store: Store, many: ReturnType<typeof numbered>) =>
+    store.transaction((tx) => many.map(({ payload, ...options }) => jobs.in(tx).enqueue(payload, options))),
+};
+
+test('adds 2,000 jobs with remembered ids at once when the limits are the defaults', () =>
+  withQueue({}, async (jobs) => {
+    await jobs.enqueueMany(numbered(2_000, REMEMBERED));
+    assert.is((await jobs.length()).ready, 2_000);
+  }));
+
+for (const [adder, options, most] of [
+  ['enqueueMany', {}, 60],
+  ['enqueueMany', REMEMBERED, 48],
+  ['transaction', {}, 80],
+  ['transaction', REMEMBERED, 60],
+] as const)
+  test(`${adder} adds ${most} jobs with ids and ${JSON.stringify(options)}, and none when there are more`, () =>
+    withQueue(SMALL, async (jobs, store) => {
+      await rejects(ADDERS[adder](jobs, store, numbered(most + 1, options)), 'TOO_MANY_OPERATIONS');
+      assert.is(await store.count(), 0);
+      await ADDERS[adder](jobs, store, numbered(most, options));
+      assert.is((await jobs.length()).ready, most);
+    }));
+
+for (const [adder, add] of Object.entries(ADDERS)) {
+  test(`${adder} removes what an earlier job with the id has left when the batch is large`, () =>
+    withQueue(SMALL, async (jobs, store) => {
+      const left = ['notes', 'again', 'lapsed'].map((section) => ['queue', 'jobs', section, 'j7']);
+      for (const key of left) await store.put(key, '{}');
+      await add(jobs, store, numbered(55));
+      assert.equal(await store.getMany(left), [undefined, undefined, undefined]);
+    }));
+
+  test(`${adder} adds jobs with ids when only their own keys fit in the largest request`, () =>
+    withQueue({}, async (jobs, store) => {
+      await add(jobs, store, numbered(1_000, {}, 'x'.repeat(16_500)));
+      assert.is((await jobs.length()).ready, 1_000);
+    }));
+}
+
+for (const [kind, options, fails, count, keysLeft] of [
+  ['ids', {}, false, 80, 0],
+  ['priorities', { id: undefined, priority: 2 }, false, 80, 0],
+  ['failed before', {}, true, 60, 0],
+  ['failed before', {}, true, 80, 80],
+] as const)
+  test(`acknowledges ${count} jobs in one transaction when they have ${kind}`, () =>
+    withQueue(SMALL, async (jobs, store) => {
+      const held: Job<string>[] = [];
+      for (const job of numbered(count, options)) {
+        await jobs.enqueueMany([job]);
+        if (fails) await (await jobs.claim())!.fail('once');
+        held.push((await jobs.claim())!);
+      }
+      await store.transaction((tx) => held.map((job) => jobs.in(tx).ack(job)));
+      const { entries } = await store.range({ prefix: ['queue', 'jobs'] });
+      assert.is(entries.length, keysLeft);
+      assert.ok(entries.every(({ expiresAtMs }) => expiresAtMs !== undefined));
+    }));
+
+test.run();
