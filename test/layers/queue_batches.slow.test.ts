@@ -60,6 +60,19 @@ for (const [adder, add] of Object.entries(ADDERS)) {
     }));
 }
 
+for (const [kind, many] of [
+  ['many', numbered(55)],
+  ['large', numbered(2, {}, 'x'.repeat(5_000_000))],
+] as const)
+  test(`adds ${kind} jobs before later ones with their ids, also when the store closes at once`, () =>
+    withQueue(SMALL, async (jobs, store) => {
+      const [, { outcome }] = await Promise.all([jobs.enqueueMany(many), jobs.add('later', { id: 'j0' })]);
+      assert.is(outcome, 'kept');
+      await jobs.clear();
+      const [ids] = await Promise.all([jobs.enqueueMany(many), store.close()]);
+      assert.is(ids.length, many.length);
+    }));
+
 for (const [kind, options, fails, count, keysLeft] of [
   ['ids', {}, false, 80, 0],
   ['priorities', { id: undefined, priority: 2 }, false, 80, 0],

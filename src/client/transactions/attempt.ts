@@ -6,7 +6,7 @@
  */
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
-import type { Compare, Operation, PutOp, TxnOp } from '../../kv/model/command.ts';
+import type { Compare, PutOp, TxnOp } from '../../kv/model/command.ts';
 import { rangeContains, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import {
   needsFullScan,
@@ -347,7 +347,7 @@ export class Attempt implements ReadSource, TransactionInternals {
         end,
         target: 'unchangedSince',
       });
-    let success: Operation[] = this.writes.operations();
+    let success = this.writes.operations();
     // Each guard is also a nested transaction.
     const room = core.limits.maxTxnOperations - (this.#guards?.length ?? 0);
     if (this.writes.requiredSize < this.writes.size && mayNotFit(success, room))
@@ -364,7 +364,7 @@ export class Attempt implements ReadSource, TransactionInternals {
   }
 
   /** The failure branch repeats each guard, which tells a broken one from a conflict. */
-  async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Operation[]): Promise<boolean> {
+  async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Write[]): Promise<boolean> {
     const { core } = this;
     const own = guards.map(({ compare }) => compare);
     const failure = own.map((one): TxnOp => ({ type: 'txn', compares: [one], success: [], failure: [] }));

@@ -4,8 +4,9 @@
  * Invariant: a job gets its id and its payload's bytes within the call, before any wait.
  */
 import { type TransactionInternals, transactionInternalsOf } from '../../client/internals.ts';
-import { NO_OPTIONS } from '../../client/store_core.ts';
-import { mayNotFit, withNeededCleanups } from '../../client/transactions/cleanups.ts';
+import { checkCount } from '../../client/requests/operations.ts';
+import { mayNotFit } from '../../client/transactions/cleanups.ts';
+import { isCleanup } from '../../client/transactions/write_buffer.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
 import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
@@ -15,6 +16,9 @@ import type { QueueContext } from './context.ts';
 import { wholeRulesOf } from './options.ts';
 import { locate, type Reader } from './reads.ts';
 import type { AddOutcome, EnqueueOptions } from './types.ts';
+
+/** A condition with three deletes. */
+const OPERATIONS_PER_CLEANUP = 4;
 
 /** The time and sequence number of each producer's last job, which keep its order if the clock steps. */
 const lastIds = new WeakMap<object, { ms: number; sequence: number }>();
@@ -99,17 +103,42 @@ export async function addJobs(queue: QueueContext, additions: readonly Addition[
       return outcome;
     });
   if (additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced) await queue.time.sync();
-  let operations: Operation[] = [];
+  const operations: Operation[] = [];
   const ownIds = new Set<string>();
   for (const { id, hasOwnId, writes } of additions) {
     if (!hasOwnId) operations.push(...writes());
     else if (!ownIds.has(id)) operations.push(when(queue.moves.isFree(id), writes()));
     if (hasOwnId) ownIds.add(id);
   }
+  if (operations.length === 0) return 'kept';
+  const isTight = ownIds.size > 0 && mayNotFit(flattened(operations), queue.core.limits.maxTxnOperations);
+  const results = await (isTight ? commitAfterCleanups(queue, operations) : queue.commit(operations));
+  return results.at(-1) ? 'added' : 'kept';
+}
+
+const flattened = (operations: readonly Operation[]): Operation[] =>
+  operations.flatMap((one) => (one.type === 'txn' ? [one, ...one.success] : [one]));
+
+/** Sends the cleanups in writes of their own. It waits for none, so the jobs keep their place among calls. */
+async function commitAfterCleanups(
+  queue: QueueContext,
+  operations: readonly Operation[],
+): Promise<boolean[]> {
   const room = queue.core.limits.maxTxnOperations;
-  if (ownIds.size > 0 && mayNotFit(operations, room))
-    operations = await withNeededCleanups(queue.core, operations, room, NO_OPTIONS);
-  return operations.length > 0 && (await queue.commit(operations)).at(-1) ? 'added' : 'kept';
+  const cleanups: Operation[] = [];
+  const jobs = operations.map((one) => {
+    if (one.type !== 'txn') return one;
+    cleanups.push(when(one.compares, one.success.filter(isCleanup)));
+    return { ...one, success: one.success.filter((write) => !isCleanup(write)) };
+  });
+  checkCount(flattened(jobs).length, queue.core.limits);
+  const sent: Promise<boolean[]>[] = [];
+  const idsPerWrite = Math.max(1, Math.floor(room / OPERATIONS_PER_CLEANUP));
+  while (cleanups.length > 0) sent.push(queue.commit(cleanups.splice(0, idsPerWrite)));
+  const added = queue.commit(jobs);
+  // A failed cleanup loses no job, and its error would make the caller add the jobs again.
+  await Promise.allSettled([...sent, added]);
+  return added;
 }
 
 /** Reads the id's state within a transaction, and buffers the job. */
