@@ -27,6 +27,9 @@ const tree = (page: Page) => page.getByRole('region', { name: 'Key tree' });
 const link = (page: Page, name: string) => tree(page).getByRole('link', { name, exact: true });
 const editor = (page: Page) => page.getByRole('textbox', { name: 'Value' });
 const closed = (page: Page) => page.getByRole('dialog').waitFor({ state: 'detached' });
+/** Until then, a write starts from the version before the save, and is a conflict. */
+const saveIsShown = (page: Page, value: string) =>
+  page.getByRole('region', { name: 'Value' }).getByText(value).waitFor();
 const hexOf = async (store: Store, key: string) => Buffer.from((await store.get(key))!).toString('hex');
 
 /** Opens the editor, and replaces a piece of its text. */
@@ -134,7 +137,7 @@ export const KEY_FLOWS: readonly Flow[] = [
       await visit.go('none');
       await see('No such view');
       await visit.go('keys');
-      await see(`${formatCount(await store.count())} keys, `);
+      await see(`${formatCount(await store.count({ timeoutMs: 120_000 }))} keys, `);
       await tree(page).getByRole('button', { name: 'doomed/' }).getByText('2', { exact: true }).waitFor();
       await press('doomed/');
       await see('TTL 2 h');
@@ -192,6 +195,7 @@ export const KEY_FLOWS: readonly Flow[] = [
       await editor(page).fill('{"email":"new"}');
       await save(visit);
       assert.equal([(await users.findOne('email', 'new'))?.id, (await users.check()).found], [1, 0]);
+      await saveIsShown(page, '"new"');
       await press('Edit');
       await editor(page).fill('{"email":"e2"}');
       await press('Review and save');
@@ -235,8 +239,7 @@ export const KEY_FLOWS: readonly Flow[] = [
       await answer('Save');
       await closed(page);
       assert.is(text(await store.get('typed/folder/older')), 'none');
-      // A delete of the version before the save would be a conflict.
-      await page.getByRole('region', { name: 'Value' }).getByText('none').waitFor();
+      await saveIsShown(page, 'none');
       await hit('Delete');
       await see('Delete this key?');
       await check('delete');
@@ -392,6 +395,7 @@ export const KEY_FLOWS: readonly Flow[] = [
       await press('Review and save');
       await confirm(visit, 'Save anyway');
       assert.is(text(await store.get('conflict/a')), 'mine');
+      await saveIsShown(page, 'mine');
       await press('Delete');
       await page.getByRole('dialog').waitFor();
       await store.put('conflict/a', 'theirs again');
