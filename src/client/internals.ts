@@ -7,7 +7,7 @@
 import { invalidArgument, type KvError } from '../foundation/errors.ts';
 import { propertyOf } from '../foundation/is_object.ts';
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
-import type { Compare, DeleteOp, PutOp } from '../kv/model/command.ts';
+import type { DeleteOp, PutOp } from '../kv/model/command.ts';
 import type {
   RangeRequest,
   RangeResponse,
@@ -38,12 +38,15 @@ export function internalsOf<In, Out, K>(store: Store<In, Out, K>): StoreInternal
   throw invalidArgument(`expected a store from open or connect${hint}`);
 }
 
-/** A condition of a commit whose failure is no conflict: the transaction fails, and is not run again. */
+/** A key that a commit needs. If it has been deleted, the transaction fails, and is not run again. */
 export interface CommitGuard {
-  readonly compare: Compare;
+  readonly key: Uint8Array;
+  readonly createRevision: number;
   error(): KvError;
   /** Gets whether the commit that has just been sent took effect. */
   onCommit(outcome: Promise<boolean>): void;
+  /** Runs after a successful commit, before the transaction returns. It must not reject. */
+  afterCommit(): Promise<void>;
 }
 
 export interface TransactionInternals {
@@ -56,6 +59,8 @@ export interface TransactionInternals {
   write(writes: readonly (PutOp | DeleteOp)[]): void;
   /** Reads a stored key from the snapshot, without this transaction's writes. */
   stored(key: Uint8Array): MaybePromise<StoredRecord | undefined>;
+  /** Reads a key's newest version, which no compaction removes. The commit compares it like any read. */
+  latest(key: Uint8Array): Promise<StoredRecord | undefined>;
   /** Reads a stored key as the transaction sees it. */
   read(key: Uint8Array, options?: ChannelOptions): MaybePromise<StoredRecord | undefined>;
   scan(request: ScanPageRequest, options: ChannelOptions): Promise<ScanPageResponse>;

@@ -25,7 +25,7 @@ import { FakeStore } from '../api/fake_service.ts';
 import { failureOf } from '../outcomes.ts';
 import { test } from '../suite.ts';
 
-const limits = { maxKeyBytes: 16, maxValueBytes: 32, maxTxnOperations: 3 };
+const limits = { maxKeyBytes: 16, maxValueBytes: 32, maxCommandBytes: 4_096, maxTxnOperations: 3 };
 
 /** A channel that calls a fake store directly and records the requests. */
 class DirectChannel implements Channel {

@@ -1,15 +1,17 @@
 /** Tests that one transaction holds as many jobs as in release 0.4.0, whose jobs had fewer keys. */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
-import { open } from '../../src/index.ts';
+import { type EmbeddedStore, open } from '../../src/index.ts';
 import { type EnqueueOptions, type Job, type Queue, queue } from '../../src/layers/queue.ts';
 import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
+import { claimed, EMPTY } from './queue_lab.ts';
 
+const HOUR = 3_600_000;
 const SMALL = { maxTxnOperations: 240 };
 const REMEMBERED = { rememberMs: 60_000 };
 
-async function withQueue(limits: object, run: (jobs: Queue<string>, store: Store) => Promise<void>) {
+async function withQueue(limits: object, run: (jobs: Queue<string>, store: EmbeddedStore) => Promise<void>) {
   const store = await open({ memory: true, config: { limits } });
   await run(queue(store, 'jobs', { backoffMs: 0 }), store).finally(() => store.close());
 }
@@ -58,6 +60,13 @@ for (const [adder, add] of Object.entries(ADDERS)) {
       await add(jobs, store, numbered(1_000, {}, 'x'.repeat(16_500)));
       assert.is((await jobs.length()).ready, 1_000);
     }));
+
+  test(`${adder} adds jobs with long ids when only their own keys fit in a lowered request size`, () =>
+    withQueue({ maxCommandBytes: 65_536, maxValueBytes: 1_024, maxKeyBytes: 1_024 }, async (jobs, store) => {
+      const many = numbered(44).map((job) => ({ ...job, id: job.id!.padEnd(200, '-') }));
+      await add(jobs, store, many);
+      assert.is((await jobs.length()).ready, many.length);
+    }));
 }
 
 for (const [kind, many] of [
@@ -76,8 +85,8 @@ for (const [kind, many] of [
 for (const [kind, options, fails, count, keysLeft] of [
   ['ids', {}, false, 80, 0],
   ['priorities', { id: undefined, priority: 2 }, false, 80, 0],
-  ['failed before', {}, true, 60, 0],
-  ['failed before', {}, true, 80, 80],
+  ['failed before', {}, true, 80, 0],
+  ['failed before', {}, true, 120, 120],
 ] as const)
   test(`acknowledges ${count} jobs in one transaction when they have ${kind}`, () =>
     withQueue(SMALL, async (jobs, store) => {
@@ -91,6 +100,36 @@ for (const [kind, options, fails, count, keysLeft] of [
       const { entries } = await store.range({ prefix: ['queue', 'jobs'] });
       assert.is(entries.length, keysLeft);
       assert.ok(entries.every(({ expiresAtMs }) => expiresAtMs !== undefined));
+    }));
+
+async function claimRuns(jobs: Queue<string>, store: EmbeddedStore, count: number): Promise<Job<string>[]> {
+  for (let at = 0; at < count; at++) await jobs.schedule(`s${at}`, 'x', { everyMs: HOUR });
+  await store.advanceTime(HOUR);
+  const held: Job<string>[] = [];
+  while (held.length < count) held.push(await claimed(jobs));
+  return held;
+}
+
+test('acknowledges the runs of 80 schedules in one transaction, and records the end of each', () =>
+  withQueue(SMALL, async (jobs, store) => {
+    const runs = await claimRuns(jobs, store, 80);
+    await store.transaction((tx) => runs.map((run) => jobs.in(tx).ack(run)));
+    const outcomes = (await jobs.schedules()).map(({ lastEnd }) => lastEnd?.outcome);
+    assert.equal(outcomes, Array(80).fill('done'));
+  }));
+
+for (const [call, count] of [
+  ['get', 238],
+  ['delete', 237],
+] as const)
+  test(`acknowledges a run when its transaction also has ${count} calls of ${call}`, () =>
+    withQueue(SMALL, async (jobs, store) => {
+      const [run] = await claimRuns(jobs, store, 1);
+      await store.transaction(async (tx) => {
+        for (let at = 0; at < count; at++) await tx[call](`k${at}`);
+        jobs.in(tx).ack(run!);
+      });
+      assert.equal(await jobs.length(), EMPTY);
     }));
 
 test.run();

@@ -4,8 +4,10 @@ import { realPorts } from '../../src/foundation/real_ports.ts';
 import { jsonCodec, open } from '../../src/index.ts';
 import { type Queue, queue } from '../../src/layers/queue.ts';
 import { QueueStore } from '../../src/node/queues/queue_store.ts';
+import { warningsOf } from '../client/options/words.ts';
+import { rejects } from '../outcomes.ts';
 import { test } from '../suite.ts';
-import { drain, intercept } from './queue_lab.ts';
+import { claimed, drain, intercept } from './queue_lab.ts';
 
 const [MINUTE, HOUR] = [60_000, 3_600_000];
 const NIGHTLY = { cron: '0 3 * * *' };
@@ -162,6 +164,72 @@ test('shows an overdue run as lag, and remembers how the last run has ended', as
     done,
   ]);
   assert.is(await jobs.lagMs(), 0);
+});
+
+async function storeWithClaimedRun() {
+  const lab = await storeWithClock();
+  const jobs = queue<string>(lab.store, 'jobs', { visibilityMs: HOUR });
+  await jobs.schedule('tick', '', { everyMs: MINUTE });
+  await lab.step(MINUTE);
+  const outcome = async () => (await jobs.schedules())[0]?.lastEnd?.outcome;
+  return { ...lab, jobs, run: await claimed(jobs), outcome };
+}
+
+for (const event of ['its schedule fires', 'its schedule is removed', 'the history is compacted'] as const)
+  test(`acknowledges a run in the first attempt of a transaction when ${event} meanwhile`, async () => {
+    await using lab = await storeWithClaimedRun();
+    const { store, jobs, run } = lab;
+    let attempts = 0;
+    await store.transaction(async (tx) => {
+      await tx.increment('runs');
+      assert.is(++attempts, 1);
+      await lab.step(MINUTE);
+      if (event === 'its schedule fires') await claimed(jobs);
+      else if (event === 'its schedule is removed') await jobs.unschedule('tick');
+      else await store.maintenance.compact((await store.put('written', '')).revision);
+      jobs.in(tx).ack(run);
+    });
+    assert.is(await jobs.get(run.id), undefined);
+    if (event === 'its schedule is removed') assert.is(await store.count({ prefix: ['queue'] }), 0);
+    else assert.is(await lab.outcome(), 'done');
+  });
+
+test('commits a run that only deletes, and warns that its end is not recorded, when the store is full', async () => {
+  await using lab = await storeWithClaimedRun();
+  const { store, jobs, run } = lab;
+  await store.maintenance.changeAlarm('raise', { type: 'nospace', member: 0 });
+  const warnings = await warningsOf(() =>
+    store.transaction((tx) => {
+      tx.delete('written');
+      jobs.in(tx).ack(run);
+    }),
+  );
+  assert.equal([await store.get('written'), await jobs.get(run.id)], [undefined, undefined]);
+  assert.match(warnings.join(), 'the schedule "tick" of the queue "jobs"');
+});
+
+test('repeats a transaction when a job has come to follow its run, and it has read that none does', async () => {
+  await using lab = await storeWithClaimedRun();
+  const { store, jobs, run } = lab;
+  const seen: boolean[] = [];
+  await store.transaction(async (tx) => {
+    seen.push((await tx.get(['queue', 'jobs', 'again', run.id])) !== undefined);
+    if (seen.length === 1) await jobs.add('next', { id: run.id, runAgain: true });
+    jobs.in(tx).ack(run);
+  });
+  assert.equal([seen, await drain(jobs)], [[false, true], ['next']]);
+});
+
+test('records no end of a run when its transaction has lost the claim to another worker', async () => {
+  await using lab = await storeWithClaimedRun();
+  const { store, jobs, run } = lab;
+  await run.postpone();
+  assert.is((await claimed(jobs)).id, run.id);
+  await rejects(
+    store.transaction((tx) => jobs.in(tx).ack(run)),
+    'JOB_LOST',
+  );
+  assert.is(await lab.outcome(), undefined);
 });
 
 /** Writes schedules as release 0.4.0 and an import do, without the keys that order them. */

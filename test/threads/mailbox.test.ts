@@ -39,7 +39,13 @@ function createFixture(service: Partial<LocalService> = {}): Fixture {
     shared: { control: new SharedArrayBuffer(4), reader: 0, readers: 1, memories: [], tree: undefined },
     mailbox: buffer,
     doorbell: Doorbell.allocate(),
-    limits: { maxKeyBytes: 100, maxValueBytes: 100, maxTxnOperations: 1, requestTimeoutMs: 100 },
+    limits: {
+      maxKeyBytes: 100,
+      maxValueBytes: 100,
+      maxCommandBytes: 4_096,
+      maxTxnOperations: 1,
+      requestTimeoutMs: 100,
+    },
     storeThread: 0,
   };
   const state = { closed: false, told: 0 };

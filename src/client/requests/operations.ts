@@ -26,6 +26,7 @@ import { isTuple, tupleText } from './tuples.ts';
 
 export interface StoreLimits extends KeyScope {
   readonly maxValueBytes: number;
+  readonly maxCommandBytes: number;
   readonly maxTxnOperations: number;
   /** Refuses unknown options instead of warning of them. */
   readonly strict?: boolean | undefined;

@@ -6,7 +6,7 @@
  */
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
-import type { Compare, PutOp, TxnOp } from '../../kv/model/command.ts';
+import type { Compare, PutOp, RangeOp } from '../../kv/model/command.ts';
 import { rangeContains, USER_SPACE_END } from '../../kv/model/keyspace.ts';
 import {
   needsFullScan,
@@ -15,6 +15,7 @@ import {
   scansReverse,
 } from '../../kv/ranges/range_collector.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
+import { PLAIN_SELECTION } from '../../wire/commands/selection_codec.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -31,7 +32,6 @@ import { checkCount } from '../requests/operations.ts';
 import { decodeTupleFrom } from '../requests/tuples.ts';
 import { revisionCompare } from '../requests/txn_form.ts';
 import type { ReadSource, StoreCore } from '../store_core.ts';
-import { KeyRequest } from '../store_reads.ts';
 import { nextPageRequest, PAGE_BYTES, PAGE_RECORDS } from '../store_streams.ts';
 import type { ChannelOptions } from '../types/channel.ts';
 import { mayNotFit, withNeededCleanups } from './cleanups.ts';
@@ -76,6 +76,7 @@ export class Attempt implements ReadSource, TransactionInternals {
   #lastExclusive: Promise<unknown> | undefined;
   #steps: (() => Promise<() => void>)[] | undefined;
   #guards: CommitGuard[] | undefined;
+  #hasReadLatest = false;
   #hasEnded = false;
 
   constructor(core: StoreCore, callOptions: CallOptionsOf) {
@@ -204,6 +205,13 @@ export class Attempt implements ReadSource, TransactionInternals {
     return response instanceof Promise ? response.then(note) : note(response);
   }
 
+  async latest(key: Uint8Array): Promise<StoredRecord | undefined> {
+    const record = await this.snapshot.latest(key);
+    this.#readKeys.push(revisionCompare(key, record?.modRevision ?? 0));
+    this.#hasReadLatest = true;
+    return record;
+  }
+
   /** Commits only if a key that was not read has this revision. REQUIRES: the attempt reads nothing. */
   assume(key: Uint8Array, modRevision: number): void {
     this.#readKeys.push(revisionCompare(key, modRevision));
@@ -316,7 +324,7 @@ export class Attempt implements ReadSource, TransactionInternals {
   /** Names a few of the keys that have changed since they were read, or else the ranges that were read. */
   async changedKeys(): Promise<string[]> {
     const changed = async ({ key, number }: Compare): Promise<string[]> => {
-      const { record } = await this.core.channel.get(new KeyRequest(key, LATEST), this.#callOptions());
+      const record = await this.snapshot.latest(key);
       return (record?.modRevision ?? 0) === number ? [] : [keyText(key)];
     };
     // A read that fails leaves its key unnamed. The conflict is what the caller must learn.
@@ -340,7 +348,14 @@ export class Attempt implements ReadSource, TransactionInternals {
       for (const write of await Promise.all(this.#steps.map((step) => step()))) write();
     if (this.writes.size === 0) return true;
     core.checkOpen();
-    const compares = [...this.#distinctReads().values()];
+    const reads = this.#distinctReads();
+    // A key that was read in two versions has changed since the snapshot.
+    if (
+      this.#hasReadLatest &&
+      this.#readKeys.some(({ key, number }) => reads.get(nameOf(key))!.number !== number)
+    )
+      return false;
+    const compares = [...reads.values()];
     for (const { start, end } of mergedRanges(this.#readRanges))
       compares.push({
         ...revisionCompare(start, this.snapshot.at!.revision),
@@ -348,10 +363,8 @@ export class Attempt implements ReadSource, TransactionInternals {
         target: 'unchangedSince',
       });
     let success = this.writes.operations();
-    // Each guard is also a nested transaction.
-    const room = core.limits.maxTxnOperations - (this.#guards?.length ?? 0);
-    if (this.writes.requiredSize < this.writes.size && mayNotFit(success, room))
-      success = await withNeededCleanups(core, success, room, this.#callOptions());
+    if (this.writes.requiredSize < this.writes.size && mayNotFit(success, core.limits))
+      success = await withNeededCleanups(this.snapshot, success, core.limits);
     checkCount(Math.max(compares.length, success.length), core.limits);
     if (this.#guards !== undefined) return this.#commitGuarded(this.#guards, compares, success);
     const written = core.write(
@@ -363,19 +376,41 @@ export class Attempt implements ReadSource, TransactionInternals {
     return succeeded;
   }
 
-  /** The failure branch repeats each guard, which tells a broken one from a conflict. */
+  /** The failure branch reads each guard's key, which tells a broken guard from a conflict. */
   async #commitGuarded(guards: CommitGuard[], reads: Compare[], success: Write[]): Promise<boolean> {
     const { core } = this;
-    const own = guards.map(({ compare }) => compare);
-    const failure = own.map((one): TxnOp => ({ type: 'txn', compares: [one], success: [], failure: [] }));
+    const own = guards.map(
+      ({ key, createRevision }): Compare => ({
+        ...revisionCompare(key, createRevision),
+        target: 'createRevision',
+      }),
+    );
+    const failure = guards.map(readOfGuard);
     const command = { type: 'txn', id: NO_WRITE_ID, compares: [...own, ...reads], success, failure } as const;
     const written = (async () => core.accept('txn', await core.write(command, this.#callOptions())))();
     for (const guard of guards) guard.onCommit(written.then(({ succeeded }) => succeeded));
     const { succeeded, results } = await written;
-    const broken = succeeded ? -1 : results.findIndex((one) => one.type === 'txn' && !one.succeeded);
+    if (succeeded) {
+      await Promise.all(guards.map((guard) => guard.afterCommit()));
+      return true;
+    }
+    const broken = results.findIndex(
+      (one) => one.type === 'range' && (one.count === 0 || one.records.length > 0),
+    );
     if (broken >= 0) throw guards[broken]!.error();
-    return succeeded;
+    return false;
   }
+}
+
+/** Counts the key, and returns it only if it was created again. A session keeps only small results. */
+function readOfGuard({ key, createRevision }: CommitGuard): RangeOp {
+  const selection = {
+    ...PLAIN_SELECTION,
+    keysOnly: true,
+    counted: true,
+    minCreateRevision: createRevision + 1,
+  };
+  return { type: 'range', key, end: undefined, revision: 0, ...selection };
 }
 
 /** Returns the part of a range that a scan has covered when it reaches `last`, or all of it. */

@@ -2,41 +2,37 @@
  * Keeps the deletes of keys that seldom exist (`isCleanup`) from pushing a transaction over its limits.
  *
  * Invariant: a cleanup is left out only if a linearizable read has found that its key is missing or expires.
- * The commit does not compare that key, so no data may be lost if it stays.
+ * The commit does not compare that key, so a delete may be a cleanup only if skipping it loses no data.
  */
 import type { Operation } from '../../kv/model/command.ts';
-import type { StoreCore } from '../store_core.ts';
-import { KeyRequest } from '../store_reads.ts';
-import type { ChannelOptions } from '../types/channel.ts';
-import { LATEST } from './snapshot.ts';
+import type { StoreLimits } from '../requests/operations.ts';
+import type { Snapshot } from './snapshot.ts';
 import { isCleanup, type Write } from './write_buffer.ts';
 
 const READS_AT_ONCE = 256;
-/** Half of the largest request by default. The rest is for comparisons, cleanups and the encoding. */
-const MANY_BYTES = 8 * 1024 * 1024;
 
-/** @param room How many operations fit. */
-export function mayNotFit(writes: readonly Operation[], room: number): boolean {
+/** Leaves half of the largest request for comparisons and the encoding. */
+export function mayNotFit(writes: readonly Operation[], limits: StoreLimits): boolean {
   let bytes = 0;
-  for (const write of writes) if (write.type === 'put') bytes += write.key.length + write.value.length;
-  return writes.length > room || bytes > MANY_BYTES;
+  for (const write of writes)
+    if (write.type !== 'txn') bytes += write.key.length + (write.type === 'put' ? write.value.length : 0);
+  return writes.length > limits.maxTxnOperations || bytes > limits.maxCommandBytes / 2;
 }
 
-/** Drops the cleanups of missing keys, and those of expiring keys if the rest would exceed `room`. */
+/** Drops the cleanups of missing keys, and those of expiring keys if too many operations would remain. */
 export async function withNeededCleanups(
-  core: StoreCore,
+  snapshot: Snapshot,
   writes: readonly Write[],
-  room: number,
-  options: ChannelOptions,
+  { maxTxnOperations }: StoreLimits,
 ): Promise<Write[]> {
   const cleanups = writes.filter(isCleanup);
   const [missing, expiring] = [new Set<Write>(), new Set<Write>()];
   const read = async (cleanup: Write): Promise<void> => {
-    const { record } = await core.channel.get(new KeyRequest(cleanup.key, LATEST), options);
+    const record = await snapshot.latest(cleanup.key);
     if (record === undefined) missing.add(cleanup);
     else if (record.expiresAtMs !== 0) expiring.add(cleanup);
   };
   while (cleanups.length > 0) await Promise.all(cleanups.splice(0, READS_AT_ONCE).map(read));
   const needed = writes.filter((write) => !missing.has(write));
-  return needed.length > room ? needed.filter((write) => !expiring.has(write)) : needed;
+  return needed.length > maxTxnOperations ? needed.filter((write) => !expiring.has(write)) : needed;
 }

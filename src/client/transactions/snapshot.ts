@@ -46,9 +46,14 @@ export class Snapshot {
     return this.at === undefined ? this.#first(read) : read(this.at);
   }
 
+  /** Reads a key's newest version, which may be later than the snapshot. */
+  async latest(key: Uint8Array): Promise<StoredRecord | undefined> {
+    return (await this.#get(key, LATEST)).record;
+  }
+
   /** A snapshot shows an expired key until it is deleted, which a linearizable read does at once. */
   async isGone({ key }: StoredRecord): Promise<boolean> {
-    return (await this.#get(key, LATEST)).record === undefined;
+    return (await this.latest(key)) === undefined;
   }
 
   #first<R extends { readonly revision: number; readonly record?: StoredRecord | undefined }>(

@@ -47,6 +47,7 @@ const MAILBOX_BYTES = DATA_AT + 2 * RING_BYTES;
 export interface ReaderLimits {
   readonly maxKeyBytes: number;
   readonly maxValueBytes: number;
+  readonly maxCommandBytes: number;
   readonly maxTxnOperations: number;
   readonly requestTimeoutMs: number;
   /** Refuses unknown options instead of warning of them. */

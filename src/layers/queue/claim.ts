@@ -2,7 +2,7 @@
 
 import type { TransactionInternals } from '../../client/internals.ts';
 import { streamSignal } from '../../client/store_streams.ts';
-import { hasCode, invalidArgument, isError, KvError, shortened } from '../../foundation/errors.ts';
+import { hasCode, invalidArgument, isError, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { fieldsOf, propertyOf } from '../../foundation/is_object.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
@@ -189,32 +189,49 @@ export class Claim {
     tx.write(moves.ack(this.#plain, time.now()));
     if (hasOwnId(id))
       defer(tx, async () => {
-        const name = runOfId(id)?.name;
-        const [again, schedule] = await Promise.all([
+        const again =
           written === undefined
-            ? tx.stored(keys.key(['again', id]))
+            ? await tx.latest(keys.key(['again', id]))
             : written.type === 'put'
               ? written
-              : undefined,
-          name === undefined ? undefined : tx.read(keys.key(['schedule', name])),
-        ]);
-        if (again === undefined && schedule === undefined) return () => undefined;
-        const claim = {
-          ...this.#plain,
-          next: again && nextJobOf(again.value),
-          isRun: schedule !== undefined,
-        };
+              : undefined;
+        if (again === undefined) return () => undefined;
+        const claim = { ...this.#plain, next: nextJobOf(again.value) };
         const now = await time.sync();
-        // The transaction may have added a job under the same id.
-        const isReplaced = (): boolean => tx.writes.find(keys.key(['value', id]))?.type === 'put';
-        return () =>
-          tx.write(isReplaced() ? moves.runEnd(claim, 'done', undefined, now) : moves.ack(claim, now));
+        return () => {
+          // The transaction may have added a job under the same id.
+          if (tx.writes.find(keys.key(['value', id]))?.type !== 'put') tx.write(moves.ack(claim, now));
+        };
       });
     tx.require({
-      compare: moves.isHeld(this.id, this.fence),
+      key: keys.key(['active', id]),
+      createRevision: this.fence,
       error: () => this.lose(),
       onCommit: (outcome) => this.#ends(outcome),
+      afterCommit: () => this.#recordRunEnd(),
     });
+  }
+
+  /** A separate write, so that neither a schedule that fires nor a full store can fail the transaction. */
+  async #recordRunEnd(): Promise<void> {
+    const name = runOfId(this.id)?.name;
+    if (name === undefined) return;
+    const { queue } = this;
+    try {
+      const end = queue.moves.runEnd(
+        { ...this.#plain, isRun: true },
+        'done',
+        undefined,
+        await queue.time.sync(),
+      );
+      await queue.commitOne(when([queue.moves.exists(['schedule', name])], end));
+    } catch (error) {
+      warnings.warnOnce(
+        `lastEnd ${queue.name}`,
+        `a run of the schedule ${JSON.stringify(name)} of the queue ${JSON.stringify(queue.name)} is done, ` +
+          `but its lastEnd may not show it: ${messageOf(error)}`,
+      );
+    }
   }
 }
 

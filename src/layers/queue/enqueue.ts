@@ -111,7 +111,7 @@ export async function addJobs(queue: QueueContext, additions: readonly Addition[
     if (hasOwnId) ownIds.add(id);
   }
   if (operations.length === 0) return 'kept';
-  const isTight = ownIds.size > 0 && mayNotFit(flattened(operations), queue.core.limits.maxTxnOperations);
+  const isTight = ownIds.size > 0 && mayNotFit(flattened(operations), queue.core.limits);
   const results = await (isTight ? commitAfterCleanups(queue, operations) : queue.commit(operations));
   return results.at(-1) ? 'added' : 'kept';
 }
@@ -119,7 +119,7 @@ export async function addJobs(queue: QueueContext, additions: readonly Addition[
 const flattened = (operations: readonly Operation[]): Operation[] =>
   operations.flatMap((one) => (one.type === 'txn' ? [one, ...one.success] : [one]));
 
-/** Sends the cleanups in writes of their own. It waits for none, so the jobs keep their place among calls. */
+/** Sends the cleanups as separate writes, and the jobs right behind them, so that no later call overtakes. */
 async function commitAfterCleanups(
   queue: QueueContext,
   operations: readonly Operation[],

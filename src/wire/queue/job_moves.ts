@@ -133,6 +133,10 @@ export class JobMoves {
     return revisionIs('modRevision', this.#keys.key(parts), revision);
   }
 
+  exists(parts: Parts): Compare {
+    return { ...this.unchanged(parts, 0), result: '>' };
+  }
+
   isHeld(id: string, fence: number): Compare {
     return revisionIs('createRevision', this.#keys.key(['active', id]), fence);
   }
