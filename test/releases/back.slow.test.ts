@@ -33,7 +33,7 @@ async function storedLevel(path: string): Promise<number> {
   return level;
 }
 
-/** Needs level 1 or 2. The release that created the store goes to its highest level instead. */
+/** Needs level 1 or 2. The release that created the store goes to its highest level up to 3 instead. */
 async function grantAction({ auth }: Store, level: number): Promise<void> {
   await auth.addRole('keepers');
   await auth.grantAction('keepers', level === 1 ? 'backup' : 'replica');
@@ -47,6 +47,17 @@ async function claimAtQuota(store: Store): Promise<void> {
   await until(async () => (await store.maintenance.quotas()).every(({ counted }) => counted));
   await (await jobs.claim({ waitMs: 30_000 }))!.ack();
 }
+
+/** Needs level 4. */
+async function rotateSecret({ auth }: Store): Promise<void> {
+  await auth.addUser('root', undefined);
+  await auth.grantRole('root', 'root');
+  await auth.enable();
+  await auth.rotate();
+}
+
+/** The calls that raise a store to each level, from level 1 on. */
+const RAISES = [grantAction, grantAction, claimAtQuota, rotateSecret];
 
 test('a store that uses no new feature opens in each earlier release, and again in this one', async () => {
   const path = temporaryDirectory();
@@ -101,7 +112,11 @@ test('a new store separates large values at once, unless its upgrades are finish
   assert.is(await storedLevel(path), 0);
   for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
     const earlier = await importLibrary(unpackProgram(release).index);
-    assert.is(await codeOf(earlier.open({ path })), 'UNSUPPORTED_VERSION', release);
+    if (levelOf(release) < 4) assert.is(await codeOf(earlier.open({ path })), 'UNSUPPORTED_VERSION', release);
+    else {
+      await using reader = await earlier.open({ path });
+      assert.is(new TextDecoder().decode(await reader.get('large')), LARGE, release);
+    }
   }
   await using store = await open({ path });
   assert.is((await store.get('large'))?.length, LARGE.length);
@@ -120,10 +135,10 @@ for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
       const path = temporaryDirectory();
       let store = await earlier.open({ path });
       await store.put('a', '1');
-      if (isOwnRaise) await grantAction(store, level);
+      if (isOwnRaise) await (level < 4 ? grantAction(store, level) : rotateSecret(store));
       await store.close();
       store = await open({ path });
-      if (!isOwnRaise) await (level < 3 ? grantAction(store, level) : claimAtQuota(store));
+      if (!isOwnRaise) await RAISES[level - 1]!(store, level);
       // Neither write needs a higher level.
       await store.increment('n');
       await store.put('of this release', 'x');
@@ -136,46 +151,52 @@ for (const release of KEPT_RELEASES.filter((one) => levelOf(one) > 0)) {
     });
 }
 
-test("release 0.4.0 and this one read each other's rich values, indexes, marks, jobs and schedules", async () => {
-  const current = { open, richCodec, collection, queue };
-  const index = pathToFileURL(unpackProgram('0.4.0').index);
-  const modules = ['index', 'collections', 'queue'].map((name) => import(new URL(`${name}.js`, index).href));
-  const earlier: typeof current = Object.assign({}, ...(await Promise.all(modules)));
-  const ann = { name: 'ANN', born: new Date(5), sums: new Map([['a', 2n ** 70n]]) };
-  const openWith = async (release: typeof current, path: string) => {
-    const store = await release.open({ path });
-    const codec = release.richCodec<typeof ann>();
-    const users = release.collection<typeof ann>(store, 'users', {
-      codec,
-      indexes: { pair: { fields: ['name', 'born'] }, lower: { by: ({ name }) => name.toLowerCase() } },
-    });
-    const undeclared = release.collection<typeof ann>(store, 'users', { codec });
-    return { store, users, undeclared, jobs: release.queue<typeof ann>(store, 'jobs', { codec }) };
-  };
-  for (const [writing, reading] of [
-    [earlier, current],
-    [current, earlier],
-  ] as const) {
-    const path = temporaryDirectory();
-    const writer = await openWith(writing, path);
-    await writer.users.ready();
-    await writer.undeclared.put(['shop', 1], ann);
-    await writer.jobs.enqueueMany([{ payload: ann }, { payload: ann, id: 'urgent', priority: 5 }]);
-    await writer.jobs.schedule('leap', ann, { cron: '0 7 29 2 *', timeZone: 'Europe/Berlin' });
-    const schedules = await writer.jobs.schedules();
-    await writer.store.close();
+for (const version of KEPT_RELEASES.filter((one) => levelOf(one) >= 3))
+  test(`release ${version} and this one read each other's rich values, indexes, marks, jobs and schedules`, async () => {
+    const current = { open, richCodec, collection, queue };
+    const index = pathToFileURL(unpackProgram(version).index);
+    const modules = ['index', 'collections', 'queue'].map(
+      (name) => import(new URL(`${name}.js`, index).href),
+    );
+    const earlier: typeof current = Object.assign({}, ...(await Promise.all(modules)));
+    const ann = { name: 'ANN', born: new Date(5), sums: new Map([['a', 2n ** 70n]]) };
+    const openWith = async (release: typeof current, path: string) => {
+      const store = await release.open({ path });
+      const codec = release.richCodec<typeof ann>();
+      const users = release.collection<typeof ann>(store, 'users', {
+        codec,
+        indexes: { pair: { fields: ['name', 'born'] }, lower: { by: ({ name }) => name.toLowerCase() } },
+      });
+      const undeclared = release.collection<typeof ann>(store, 'users', { codec });
+      return { store, users, undeclared, jobs: release.queue<typeof ann>(store, 'jobs', { codec }) };
+    };
+    for (const [writing, reading] of [
+      [earlier, current],
+      [current, earlier],
+    ] as const) {
+      const path = temporaryDirectory();
+      const writer = await openWith(writing, path);
+      await writer.users.ready();
+      await writer.undeclared.put(['shop', 1], ann);
+      await writer.jobs.enqueueMany([{ payload: ann }, { payload: ann, id: 'urgent', priority: 5 }]);
+      await writer.jobs.schedule('leap', ann, { cron: '0 7 29 2 *', timeZone: 'Europe/Berlin' });
+      const schedules = await writer.jobs.schedules();
+      await writer.store.close();
 
-    const { store, users, jobs } = await openWith(reading, path);
-    for (const found of [await users.findOne('pair', ['ANN', ann.born]), await users.findOne('lower', 'ann')])
-      assert.equal([found?.id, found?.value], [['shop', 1], ann]);
-    // Release 0.4.0 also returns the fields of a record that it does not know.
-    const known = (all: object[]) => all.map((one) => ({ ...one, reachedMs: 0, gaps: 0 }));
-    assert.equal(known(await jobs.schedules()), known(schedules));
-    const job = await jobs.claim({ waitMs: 30_000 });
-    assert.equal([job?.id, job?.payload], ['urgent', ann]);
-    await store.close();
-  }
-});
+      const { store, users, jobs } = await openWith(reading, path);
+      for (const found of [
+        await users.findOne('pair', ['ANN', ann.born]),
+        await users.findOne('lower', 'ann'),
+      ])
+        assert.equal([found?.id, found?.value], [['shop', 1], ann]);
+      // Release 0.4.0 also returns the fields of a record that it does not know.
+      const known = (all: object[]) => all.map((one) => ({ ...one, reachedMs: 0, gaps: 0 }));
+      assert.equal(known(await jobs.schedules()), known(schedules));
+      const job = await jobs.claim({ waitMs: 30_000 });
+      assert.equal([job?.id, job?.payload], ['urgent', ann]);
+      await store.close();
+    }
+  });
 
 test('increment works against a node of release 0.2.0, which rejects new operations', async () => {
   const [clientPort, peerPort] = (await freePorts(2)) as [number, number];
@@ -192,10 +213,7 @@ test('release 0.4.0 refuses a store when its token secret has been rotated', asy
   const path = temporaryDirectory();
   {
     await using store = await open({ path });
-    await store.auth.addUser('root', undefined);
-    await store.auth.grantRole('root', 'root');
-    await store.auth.enable();
-    await store.auth.rotate();
+    await rotateSecret(store);
   }
   const earlier = await importLibrary(unpackProgram('0.4.0').index);
   assert.is(await codeOf(earlier.open({ path })), 'UNSUPPORTED_VERSION');

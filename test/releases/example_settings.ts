@@ -66,6 +66,13 @@ const DISASTERS: PageSetting = {
   ],
   replace: { '10 min ago': '$moment', '/mnt/backup': './backup' },
 };
+const STOLEN: PageSetting = {
+  before: [
+    `kvorum certs init --host 127.0.0.1; kvorum certs client ann; export KVORUM_CERTS_DIR=certs
+    KVORUM_AUTH_TOKEN=simple kvorum serve --data ./one --client-cert-auth optional
+    kvorum auth enable --add-root; kvorum user add ann --password-stdin`,
+  ],
+};
 
 const NOT_RUN_SINCE_0_3 = {
   'docs/internals/benchmarking.md': SCRIPTS,
@@ -73,6 +80,12 @@ const NOT_RUN_SINCE_0_3 = {
   'docs/operations/coming_from_etcd.md': 'needs an etcd with the data of Kubernetes',
   'docs/operations/kubernetes.md': KUBERNETES,
   'docs/security/authentication.md:5': '`kvorum local` takes fixed ports of the machine',
+};
+const NOT_RUN_SINCE_0_4 = {
+  'docs/guide/testing_your_app.md:48': EXCERPT,
+  'docs/guide/testing_your_app.md:83': EXCERPT,
+  'docs/guide/testing_your_app.md:132': EXCERPT,
+  ...NOT_RUN_SINCE_0_3,
 };
 const SETTINGS_SINCE_0_3: ReleaseExamples['settings'] = {
   'README.md': README,
@@ -150,12 +163,13 @@ export const EXAMPLES: Readonly<Record<string, ReleaseExamples>> = {
   '0.4.0': {
     programs: 79,
     commands: 58,
-    notRun: {
-      'docs/guide/testing_your_app.md:48': EXCERPT,
-      'docs/guide/testing_your_app.md:83': EXCERPT,
-      'docs/guide/testing_your_app.md:132': EXCERPT,
-      ...NOT_RUN_SINCE_0_3,
-    },
+    notRun: NOT_RUN_SINCE_0_4,
     settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE },
+  },
+  '0.5.0': {
+    programs: 85,
+    commands: 63,
+    notRun: NOT_RUN_SINCE_0_4,
+    settings: { ...SETTINGS_SINCE_0_3, 'docs/guide/queues.md': ONE_NODE, 'docs/security/stolen.md': STOLEN },
   },
 };

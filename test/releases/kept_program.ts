@@ -17,7 +17,13 @@ const FILE = 'program.json.br';
 export const FIXTURES_DIR = fileURLToPath(new URL('../../../test/releases/kept', import.meta.url));
 export const KEPT_RELEASES = readdirSync(FIXTURES_DIR);
 /** The highest feature level of each kept release. */
-const LEVELS: Readonly<Record<string, number>> = { '0.1.0': 0, '0.2.0': 1, '0.3.0': 2, '0.4.0': 3 };
+const LEVELS: Readonly<Record<string, number>> = {
+  '0.1.0': 0,
+  '0.2.0': 1,
+  '0.3.0': 2,
+  '0.4.0': 3,
+  '0.5.0': 4,
+};
 
 export function levelOf(release: string): number {
   const level = LEVELS[release];

@@ -9,10 +9,12 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Store } from '../../src/client/types/store_types.ts';
+import type { queue } from '../../src/layers/queue.ts';
 import type { ClusterLab } from '../node/cluster_lab.ts';
 import { contentOf, fill } from './content.ts';
 import { filesOf, type ReleaseFixture, writeFixture } from './kept_files.ts';
 import { CLUSTER_CONFIG, filesOfDisk, MEMBERS, type Open, STORES } from './kinds.ts';
+import { fillLevel4 } from './level_4.ts';
 
 const [checkout, out] = process.argv.slice(2);
 if (checkout === undefined || out === undefined) throw new Error('usage: make.js CHECKOUT OUT');
@@ -42,6 +44,19 @@ async function makeStore(open: Open, name: keyof typeof STORES): Promise<Release
   }
 }
 
+async function makeLevel4(open: Open): Promise<ReleaseFixture> {
+  const layer = await importBuilt<{ queue: typeof queue }>('src/layers/queue.js');
+  const path = mkdtempSync(join(tmpdir(), 'kvorum-release-'));
+  try {
+    const store = await open({ path, config: { storage: STORES.closed } });
+    await fillLevel4(store, layer.queue);
+    await store.close();
+    return { content: {}, files: filesOf(path) };
+  } finally {
+    rmSync(path, { recursive: true });
+  }
+}
+
 async function makeCluster(): Promise<ReleaseFixture> {
   const { ClusterLab: Lab } = await importBuilt<{ ClusterLab: typeof ClusterLab }>(
     'test/node/cluster_lab.js',
@@ -62,5 +77,6 @@ async function makeCluster(): Promise<ReleaseFixture> {
 const { open } = await importBuilt<{ open: Open }>('src/index.js');
 mkdirSync(out, { recursive: true });
 for (const name of ['closed', 'killed', 'rocksdb'] as const) saveFixture(name, await makeStore(open, name));
+saveFixture('level_4', await makeLevel4(open));
 saveFixture('cluster', await makeCluster());
 process.exit(0);

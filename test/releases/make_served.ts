@@ -37,6 +37,14 @@ await store.transaction(async (tx) => tx.put('counted', String(await tx.count('c
 await store.txn({ then: [{ type: 'increment', key: 'counted' }] });
 await store.auth.enable();
 const root = await library.connect({ endpoints, user: 'root', password: ROOT_PASSWORD });
+await root.auth.rotate();
+const reader = await library.connect({ endpoints, user: 'reader', password: 'secret of reader' });
+await reader.txn({
+  then: [
+    { type: 'range', start: 'z', end: 'z' },
+    { type: 'put', key: 'after an empty range', value: 'x' },
+  ],
+});
 await root.put('of a session', 'that stays open');
 await root.upkeep.changeAlarm('raise', { type: 'corrupt', member: 7 });
 const content = await contentOf(root);

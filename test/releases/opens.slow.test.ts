@@ -6,7 +6,10 @@
 import { join } from 'node:path';
 import * as assert from 'uvu/assert';
 import { connect, open } from '../../src/index.ts';
+import { queue } from '../../src/layers/queue.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
+import { readManifest } from '../../src/storage/tables/format/manifest.ts';
 import { killAll, kvorum, serve, temporaryDirectory } from '../end_to_end/processes.ts';
 import { freePorts } from '../free_ports.ts';
 import { ClusterLab } from '../node/cluster_lab.ts';
@@ -14,8 +17,9 @@ import { loadOrSkip } from '../storage/rocksdb_lab.ts';
 import { test } from '../suite.ts';
 import { contentOf, ROOT_PASSWORD, stateOf } from './content.ts';
 import { extractFiles, readFixture } from './kept_files.ts';
-import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
+import { FIXTURES_DIR, KEPT_RELEASES, levelOf } from './kept_program.ts';
 import { CLUSTER_CONFIG, extractToDisk, MEMBERS, STORES } from './kinds.ts';
+import { checkLevel4 } from './level_4.ts';
 
 assert.ok(KEPT_RELEASES.length > 0, 'no release is kept');
 const rocksdb = await loadOrSkip();
@@ -39,6 +43,19 @@ for (const release of KEPT_RELEASES) {
       await store.close();
     });
   }
+
+  if (levelOf(release) >= 4)
+    test(`reads the value tables of release ${release}, and follows the rules of its queues`, async () => {
+      const path = temporaryDirectory();
+      extractFiles(keptAs('level_4').files, path);
+      assert.ok((await readManifest(new NodeDisk(), `${path}/tree`))!.levels.values.size > 0);
+      assert.match(
+        (await kvorum(['upgrade', 'status', '--data', path])).stdout,
+        `active feature level: ${levelOf(release)}`,
+      );
+      await using store = await open({ path, config: { storage: STORES.closed } });
+      await checkLevel4(store, queue);
+    });
 
   test(`starts a server on data from release ${release}, and restores that release's snapshot`, async () => {
     const { content, files } = keptAs('served');

@@ -108,6 +108,25 @@ const COMMANDS: Readonly<
     ['collection drop-index users place', 0, /./],
     ['upgrade status --json', 0, /^\{"level":[3-9]/],
   ],
+  '0.5.0': [
+    ['queue rules tasks --max-attempts 7 --concurrency 4 --json', 0, /"maxAttempts":7/],
+    ['queue add tasks 1 --id first --run-at 2100-01-01T00:00Z', 0, /^first\n$/],
+    ['queue add tasks 2 --id first --replace --delay 1h --max-attempts 2 --backoff 1s', 0, /^first\n$/],
+    ['queue run tasks first', 0, /./],
+    ['queue get tasks first --json', 0, /^(?=.*"state":"ready")(?=.*"payload":2)(?=.*"maxAttempts":2)/],
+    ['queue schedules reports', 0, /sales.*dead/],
+    ['get rich --plain', 0, /^\{\s*"at": ?"1970-01-01T00:00:00.005Z",\s*"n": ?2\s*\}/],
+    ['put rich {"at":"2001-01-01"} --raw', 0, /^OK revision \d+\n$/],
+    ['get rich', 0, /^\{"at":"2001-01-01"\}$/],
+    ['put --no-tuple ["a"] text', 0, /^OK revision \d+\n$/],
+    [
+      'export --collection shelves --format csv --key-column shop --key-column n',
+      0,
+      /shop,n,item\r\n"?oslo"?,1,/,
+    ],
+    ['upgrade finish', 0, /active feature level: [4-9]/],
+    ['upgrade status --json', 0, /^\{"level":[4-9]/],
+  ],
 };
 
 reuseCommandProcess();

@@ -14,11 +14,13 @@ import { FIXTURES_DIR, KEPT_RELEASES } from './kept_program.ts';
 
 /** The lines of JavaScript that lack annotations, and that earlier declarations reject too. */
 const UNTYPED = Object.entries({
-  '0.1.0': [137, 140],
-  '0.2.0': [73],
-  '0.3.0': [81, 95, 97, 98, 102],
-  '0.4.0': [38, 41, 43],
-}).flatMap(([release, lines]) => lines.map((line) => `${release}/program.mjs:${line}`));
+  '0.1.0/program.mjs': [137, 140],
+  '0.2.0/program.mjs': [73],
+  '0.3.0/program.mjs': [81, 95, 97, 98, 102],
+  '0.4.0/program.mjs': [38, 41, 43],
+  // Nitro's globals.
+  '0.5.0/docs/guide/adapters.md.87.js': [6, 8],
+}).flatMap(([file, lines]) => lines.map((line) => `${file}:${line}`));
 
 function programsOf(release: string): [string, string][] {
   const folder = join(ROOT, 'test/releases/programs', release);
