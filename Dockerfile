@@ -2,14 +2,14 @@
 # docker run -p 7400:7400 -v kvorum:/var/lib/kvorum kvorum
 # Three nodes: compose.yaml. Kubernetes: docs/operations/kubernetes.md.
 
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /kvorum
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts
 COPY . .
 RUN npm run build package && npm prune --omit=dev --ignore-scripts
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 # Group 0 may write to the volume, because a container that is given another user id runs in that group.
 RUN groupadd --gid 10001 kvorum \
  && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/kvorum --shell /usr/sbin/nologin kvorum \

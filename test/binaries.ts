@@ -35,6 +35,7 @@ const PACKAGES = {
   'redis-server': 'redis-server',
   patroni: 'patroni',
   pg_ctlcluster: 'postgresql',
+  python3: 'python3',
   // Patroni needs one of several client libraries, and apt adds none if another is present.
   'python3-etcd': 'python3-etcd',
   'python3-etcd3': 'python3-etcd3',
@@ -63,6 +64,7 @@ const CONDA_PACKAGES = {
   'kube-apiserver': 'kubernetes-server',
   node20: 'nodejs=20',
   node24: 'nodejs=24',
+  node26: 'nodejs=26',
   'node-windows': 'nodejs=22 --platform win-64',
   weed: 'seaweedfs',
 } as const;
@@ -90,6 +92,7 @@ const FIXED_PATHS: Readonly<Record<string, string>> = {
   'level-rocksdb': join(ROCKSDB_MODULES, 'level-rocksdb', 'package.json'),
   node20: join(programFolder(CONDA_PACKAGES.node20), 'bin', 'node'),
   node24: join(programFolder(CONDA_PACKAGES.node24), 'bin', 'node'),
+  node26: join(programFolder(CONDA_PACKAGES.node26), 'bin', 'node'),
   'node-arm64': join(programFolder(UNPACKED_PACKAGES['node-arm64']), 'usr', 'bin', 'node'),
   'node-windows': join(programFolder(CONDA_PACKAGES['node-windows']), 'node.exe'),
   'python3-etcd': '/usr/lib/python3/dist-packages/etcd/__init__.py',

@@ -21,6 +21,7 @@ jobs:
       fail-fast: false
       matrix:
         system: [macos-latest, windows-latest]
+        node: [20, 26]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30
     defaults:
@@ -30,7 +31,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: ${{ matrix.node }}
           cache: npm
       - run: npm ci
       - run: npm run test:quick

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [usual, long, coverage, bugs, node24, platforms]
+        part: [usual, long, coverage, bugs, node26, platforms]
     uses: ./.github/workflows/linux.yml
     with:
       part: ${{ matrix.part }}

@@ -88,14 +88,15 @@ test('trusts both CAs, each with its own CRL, during CA rotation', async () => {
   const later = issueCertificate(next, { commonName: 'eve', usage: 'client', nowMs });
   const trusted = ca.certificatePem + next.certificatePem;
   const lists = revocations + issueRevocationList(next, [], { nowMs });
+  // Node 20 reads only the first CRL in a PEM string.
   const crl = pemBlocks(lists).map(({ pem }) => pem);
   const both = { ...certAndKey(node), ca: trusted, crl };
   const from = (who: CertificateAndKey) => ({ ...certAndKey(who), ca: trusted });
   assert.is(await handshake(both, from(client)), 'ann');
   assert.is(await handshake(both, from(later)), 'eve');
   assert.is(await handshake(both, from(revoked)), 'CERT_REVOKED');
-  // Node reads only the first CRL in a PEM string, and rejects every certificate whose CA has no CRL.
-  assert.is(await handshake({ ...both, crl: lists }, from(later)), 'UNABLE_TO_GET_CRL');
+  // Node rejects every certificate whose CA has no CRL.
+  assert.is(await handshake({ ...both, crl: revocations }, from(later)), 'UNABLE_TO_GET_CRL');
 });
 
 test.run();

@@ -429,9 +429,11 @@ test('reuses the buffer of a successful large batch, never of a pending or timed
   await succeeded;
   void batch();
   void batch();
-  const buffers = writes.map(({ bytes }) => bytes.buffer);
+  // Separate buffers can be slices of one pool.
+  const overlap = (a: Uint8Array, b: Uint8Array): boolean =>
+    a.buffer === b.buffer && a.byteOffset < b.byteOffset + b.length && b.byteOffset < a.byteOffset + a.length;
   assert.equal(
-    buffers.map((buffer) => buffers.indexOf(buffer)),
+    writes.map(({ bytes }) => writes.findIndex((other) => overlap(bytes, other.bytes))),
     [0, 1, 2, 1, 4],
   );
 });

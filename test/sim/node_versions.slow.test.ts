@@ -1,5 +1,5 @@
-/** Tests Kvorum on the other supported version of Node: 24, or 20 if this is 24. */
-// needs: node20, node24
+/** Tests Kvorum on the other supported version of Node: 26, or 20 if this is 26. */
+// needs: node20, node26
 import { spawnSync } from 'node:child_process';
 import { delimiter, dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -24,7 +24,7 @@ function run(node: string, ...args: string[]): string {
   return stdout;
 }
 
-const major = process.version.startsWith('v24.') ? '20' : '24';
+const major = process.version.startsWith('v26.') ? '20' : '26';
 const other = requireBinaries([`node${major}`])?.[`node${major}`];
 
 if (other !== undefined) {
