@@ -17,7 +17,11 @@ if (!existsSync('node_modules/esbuild') || existsSync(INSTALLING)) {
   console.error('kvorum: installing the build tools with npm ci');
   // The flags override the settings that the calling npm passes on in the environment.
   const flags = '--global=false --dry-run=false --include=dev --include=optional --ignore-scripts';
-  const { status } = spawnSync(`npm ci ${flags}`, { shell: true, stdio: ['ignore', 2, 2] });
+  // npm also passes on `allow-scripts` from an .npmrc, but rejects it in the environment. No script runs here.
+  const env = Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !/^npm_config_allow[_-]scripts$/i.test(name)),
+  );
+  const { status } = spawnSync(`npm ci ${flags}`, { env, shell: true, stdio: ['ignore', 2, 2] });
   if (status !== 0) process.exit(1);
   rmSync(INSTALLING);
 }

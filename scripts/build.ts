@@ -8,7 +8,7 @@ import { consoleAssets } from './console.ts';
 import { PRODUCT_FOLDERS, removeStaleOutputs, sourceFolders, stripTypes } from './modules.ts';
 import { notices } from './notices.ts';
 import { declarations, packageTypes } from './package_types.ts';
-import { setPrepareScript } from './packed_manifest.ts';
+import { finishPackedFile } from './packed_manifest.ts';
 import { announce } from './progress.ts';
 import { runIfChanged, type Step } from './step.ts';
 import { debugWasm, wasm } from './wasm.ts';
@@ -52,15 +52,14 @@ async function buildTarget(name: string): Promise<void> {
 }
 
 async function buildAll(): Promise<void> {
-  setPrepareScript(true);
   removeStaleOutputs();
   for (const name of process.argv.length > 2 ? process.argv.slice(2) : TARGETS.keys())
     await buildTarget(name);
-  if (process.env['npm_lifecycle_event'] === 'prepack') setPrepareScript(false);
 }
 
 try {
-  await withBuildLock(buildAll, announce);
+  if (process.env['npm_lifecycle_event'] === 'postpack') finishPackedFile(process.env, announce);
+  else await withBuildLock(buildAll, announce);
 } catch (error) {
   console.error(error instanceof Error ? error.message : error);
   process.exit(1);

@@ -19,7 +19,8 @@ const TIMEOUT_MS = 180_000;
 /** Keep the variables that npm sets for our scripts out of the test project's environment. */
 const env = Object.fromEntries(
   Object.entries(process.env).filter(
-    ([name]) => !/^npm_(package|lifecycle|command|execpath)|^NODE_V8_COVERAGE$/.test(name),
+    ([name]) =>
+      !/^npm_(package|lifecycle|command|execpath|config_allow_scripts)|^NODE_V8_COVERAGE$/.test(name),
   ),
 );
 

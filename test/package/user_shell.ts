@@ -10,7 +10,7 @@ import { temporaryDirectory } from '../end_to_end/processes.ts';
 const COMPILERS = ['make', 'cmake', 'cc', 'c++', 'gcc', 'g++', 'clang', 'clang++'];
 /** npm's settings stay, because they say how to reach the registry. */
 const SET_FOR_OUR_SCRIPTS =
-  /^npm_(?!config_)|^npm_config_(loglevel|ignore_scripts|local_prefix)$|^NODE_V8_COVERAGE$|^KVORUM_/;
+  /^npm_(?!config_)|^npm_config_(loglevel|(ignore|allow)_scripts|local_prefix)$|^NODE_V8_COVERAGE$|^KVORUM_/;
 
 const readme = blocksOf('README.md').map(({ text }) => text);
 export const INSTALL_LINE = readme.find((text) => text.startsWith('npm install '))!.trim();

@@ -1,12 +1,14 @@
 /** Tests the build's cache and its removal of stale outputs, in a temporary project. */
 import { spawn } from 'node:child_process';
+import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { gunzipSync, gzipSync } from 'node:zlib';
 import * as assert from 'uvu/assert';
 import { withBuildLock } from '../../scripts/build_lock.ts';
 import { removeStaleOutputs, stripTypes } from '../../scripts/modules.ts';
-import { setPrepareScript } from '../../scripts/packed_manifest.ts';
+import { finishPackedFile } from '../../scripts/packed_manifest.ts';
 import { filesBelow, runIfChanged, type Step } from '../../scripts/step.ts';
 import { test } from '../suite.ts';
 
@@ -118,12 +120,29 @@ test('rewrites the extension of every form of import, and of no other string', a
   assert.is(names?.join(' '), 'a.js b.js c.js d.js e.ts f.ts');
 });
 
-test('restores package.json byte for byte after an interrupted pack', () => {
-  const text = '{ "scripts": {\r\n"prepare": "build" } }';
+test('removes the script prepare only from the file that npm pack has just written', () => {
+  const text = '{ "author": "Åsa", "scripts": {\r\n"prepare": "build", "test": "run" } }';
   write('package.json', text);
-  for (let i = 0; i < 2; i++) setPrepareScript(false);
-  assert.not.ok('prepare' in JSON.parse(readFileSync('package.json', 'utf8')).scripts);
-  setPrepareScript(true);
+  const packed = gzipSync(`header${text}rest`);
+  writeFileSync('a-1.tgz', packed);
+  const env = {
+    npm_command: 'pack',
+    npm_package_name: 'a',
+    npm_package_version: '1',
+    npm_package_integrity: `sha512-${createHash('sha512').update(packed).digest('base64')}`,
+  };
+  const finish = (other: NodeJS.ProcessEnv): string => {
+    finishPackedFile({ ...env, ...other }, () => undefined);
+    return gunzipSync(readFileSync('a-1.tgz')).toString();
+  };
+  for (const other of [
+    { npm_command: 'publish' },
+    { npm_config_dry_run: 'true' },
+    { npm_package_integrity: 'sha512-other' },
+    { npm_config_pack_destination: 'elsewhere' },
+  ])
+    assert.is(finish(other), `header${text}rest`);
+  assert.is(finish({}), `header${text.replace('"prepare": "build",', ' '.repeat(19))}rest`);
   assert.is(readFileSync('package.json', 'utf8'), text);
 });
 
