@@ -1,5 +1,6 @@
 /** Kvorum's public API. */
 
+export type { PeerListener, PeerTransport } from '../transports/peer_transport.ts';
 export { jsonCodec, stringCodec } from './client/codecs.ts';
 export type { ConnectOptions, NatsConnectOptions } from './client/connect_with.ts';
 export { decodeTuple, encodeTuple } from './client/requests/tuples.ts';
@@ -22,9 +23,10 @@ export { type ErrorCode, KvError, type ValueIssue } from './foundation/errors.ts
 export { type Logger, silentLogger } from './foundation/observability/logger.ts';
 export { pinoLogger } from './foundation/observability/pino_logger.ts';
 export type { ConfigInput } from './foundation/settings/config.ts';
-export { connect, open, startServer } from './lazy_entries.ts';
+export { connect, open, startServer, startTestCluster } from './lazy_entries.ts';
 export { attachReader } from './readers.ts';
 export type { TlsOptions } from './security/tls/tls_options.ts';
 export type { Server, ServerOptions } from './server/start_server.ts';
+export type { TestCluster, TestClusterOptions, TestConnectOptions } from './server/testing/cluster_types.ts';
 export type { Middleware, ServiceCall } from './service/pipeline.ts';
 export type { AdminAction } from './wire/commands/actions.ts';

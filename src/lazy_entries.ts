@@ -1,10 +1,11 @@
 /**
- * Lazy wrappers for `connect`, `open` and `startServer`. Each imports its implementation on first use, so a
- * program loads only those that it calls.
+ * Lazy wrappers for the package's main functions. Each imports its implementation on first use, so a program
+ * loads only those that it calls.
  */
 import type { connect as connectToCluster } from './client/connect.ts';
 import type { open as openEmbedded } from './embedded/open.ts';
 import type { Server, ServerOptions } from './server/start_server.ts';
+import type { TestCluster, TestClusterOptions } from './server/testing/cluster_types.ts';
 
 /** Connects to a cluster. It loads and calls the `connect` that `kvorum/client` exports. */
 export const connect = (async (...args: Parameters<typeof connectToCluster>) =>
@@ -25,4 +26,13 @@ export const open = (async (...args: Parameters<typeof openEmbedded>) =>
  */
 export async function startServer(...args: [options: ServerOptions]): Promise<Server> {
   return (await import('./server/start_server.ts')).startServer(...args);
+}
+
+/**
+ * Starts a cluster for tests: real nodes in this process and in real time, with no port and no file. Resolves
+ * once it has a leader.
+ * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID
+ */
+export async function startTestCluster(options?: TestClusterOptions): Promise<TestCluster> {
+  return (await import('./server/testing/test_cluster.ts')).startTestCluster(options);
 }

@@ -1,4 +1,7 @@
-/** The connector interface: dials and accepts peer connections for the stream transport, over TCP or NATS. */
+/**
+ * The connector interface: dials and accepts peer connections for the stream transport. It is a
+ * `PeerTransport` with what only TCP and NATS have: evidence of a peer's identity, and renewed credentials.
+ */
 
 import type { ByteStream } from '../src/foundation/streams/byte_stream.ts';
 import type { NodeId } from '../src/raft/types.ts';
@@ -6,7 +9,7 @@ import type { WritableSocket } from '../src/wire/bytes/frame.ts';
 import type { Refusal } from './peer_handshake.ts';
 
 /** One end of a peer connection. `net.Socket` satisfies this type. */
-export type PeerSocket = ByteStream & WritableSocket & { readonly encrypted?: boolean };
+export type PeerSocket = Omit<ByteStream, 'pause' | 'resume'> & WritableSocket;
 
 export interface ConnectorEvents {
   accept(socket: PeerSocket): void;
@@ -50,7 +53,7 @@ export const stripPlainScheme = (endpoint: string): string =>
 
 export interface PeerConnector {
   /** The address scheme that this connector handles. */
-  readonly scheme: 'tcp' | 'nats';
+  readonly scheme: string;
   /**
    * Opens a connection. Calls `ready` once, asynchronously, when it is writable.
    * @throws KvError INVALID_ARGUMENT for an invalid address, or UNAVAILABLE for a local outage, which does

@@ -9,6 +9,7 @@
 import { isNatsName, natsAddress, natsNameOf } from '../src/foundation/address.ts';
 import { KvError } from '../src/foundation/errors.ts';
 import { type Bus, type BusSubscription, disconnectedMessage } from '../src/foundation/nats/bus.ts';
+import type { BusStream } from '../src/foundation/nats/bus_stream.ts';
 import { BusStreams } from '../src/foundation/nats/bus_streams.ts';
 import { subjectsOf } from '../src/foundation/nats/subjects.ts';
 import type { Ports } from '../src/foundation/ports.ts';
@@ -28,13 +29,15 @@ export interface NatsConnectorOptions {
   readonly ports: Ports;
 }
 
+type NatsEvents = Pick<ConnectorEvents, 'restored'> & { accept(stream: BusStream): void };
+
 export class NatsConnector implements PeerConnector {
   readonly scheme = 'nats';
   readonly #options: NatsConnectorOptions;
   readonly #streams: BusStreams;
   readonly #subject: (to: string, from: string) => string;
   readonly #subscription: BusSubscription;
-  #events: ConnectorEvents | undefined;
+  #events: NatsEvents | undefined;
   #unsubscribe: (() => void) | undefined;
 
   /** @throws KvError CONFIG_INVALID */
@@ -53,7 +56,7 @@ export class NatsConnector implements PeerConnector {
     });
   }
 
-  dial(address: string, ready: () => void): PeerSocket {
+  dial(address: string, ready: () => void): BusStream {
     const { bus, name } = this.#options;
     const peer = natsNameOf(address);
     if (peer === undefined)
@@ -65,7 +68,7 @@ export class NatsConnector implements PeerConnector {
     return stream;
   }
 
-  async listen(events: ConnectorEvents): Promise<string> {
+  async listen(events: NatsEvents): Promise<string> {
     this.#events = events;
     const { bus, name } = this.#options;
     this.#unsubscribe = bus.onChange((connected) => {

@@ -9,7 +9,7 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
-import { natsNameOf, parseAddress } from '../src/foundation/address.ts';
+import { isTcpEndpoint, parseAddress } from '../src/foundation/address.ts';
 import { type CertificateNames, namesOf } from '../src/security/certificates/names.ts';
 import { OID } from '../src/security/certificates/x509.ts';
 import type { PeerClaim } from './connector.ts';
@@ -95,9 +95,7 @@ function unmetRequirement(
   // A probing node has no ID yet. Its ID is checked after it joins.
   if (isProbe || uris.includes(`${clusterUri}/${id}`)) return undefined;
   if (uris.length > 0 && !uris.includes(clusterUri)) return `for ${clusterUri}/${id}`;
-  const hosts = places
-    .filter((endpoint) => natsNameOf(endpoint) === undefined)
-    .map((endpoint) => parseAddress(endpoint).host);
+  const hosts = places.filter(isTcpEndpoint).map((endpoint) => parseAddress(endpoint).host);
   if (hosts.length === 0 || hosts.some((host) => matchesHost(certificate, host))) return undefined;
   return `for ${clusterUri}/${id}, or for the node's registered host ${hosts.join(' or ')}`;
 }

@@ -10,6 +10,7 @@
  *   clients cannot lock out peers.
  * - Invalid input closes only the connection it arrived on.
  */
+import { schemeOf } from '../src/foundation/address.ts';
 import { type ErrorCode, KvError } from '../src/foundation/errors.ts';
 import type { Ports } from '../src/foundation/ports.ts';
 import type { NodeId } from '../src/raft/types.ts';
@@ -433,10 +434,8 @@ function parseClusterId(given: bigint | string): bigint {
   return value;
 }
 
-const schemeOf = (endpoint: string): string => /^(\w+):\/\//.exec(stripPlainScheme(endpoint))?.[1] ?? 'tcp';
-
 const findConnector = (endpoint: string, connectors: readonly PeerConnector[]): PeerConnector | undefined =>
-  connectors.find(({ scheme }) => scheme === schemeOf(endpoint));
+  connectors.find(({ scheme }) => scheme === schemeOf(stripPlainScheme(endpoint)));
 
 /** @throws KvError UNAVAILABLE if this node has no connector for the endpoint's scheme. */
 function connectorFor(endpoint: string, connectors: readonly PeerConnector[]): PeerConnector {

@@ -14,6 +14,7 @@ export const ENTRY_POINTS: Readonly<Record<string, string>> = {
   'kvorum/unstorage': 'layers/adapters/unstorage',
   'kvorum/session': 'layers/adapters/session',
   'kvorum/express-rate-limit': 'layers/adapters/express_rate_limit',
+  'kvorum/transports': 'transports',
   'kvorum/otel': 'otel',
   'kvorum/sim': 'sim',
 };
@@ -88,6 +89,20 @@ export const API_PAGES: readonly ApiPage[] = [
     files: /\/embedded\/threads\/|\/src\/readers\.d/,
     holdsFunctions: true,
   },
+  {
+    ...entryPage(
+      'transports',
+      `\`kvorum\` exports the two interfaces too.\n${guide('transports', 'guide/transports')}`,
+    ),
+    entries: ['kvorum', 'kvorum/transports'],
+    files: /\/transports\/peer_transport/,
+  },
+  typesPage(
+    'test_cluster',
+    'Types of `startTestCluster`',
+    'These are the options and methods of [a cluster for tests](../../guide/testing_your_app.md).',
+    /\/server\/testing\//,
+  ),
   typesPage(
     'setup',
     'Types of `open`, `connect` and `startServer`',

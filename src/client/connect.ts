@@ -15,28 +15,27 @@ import { CODEC, CONNECT_TIMEOUT, FLAG, oneOf } from './requests/option_names.ts'
 import type { AnyKey, Codec, Store, Tuple, Value } from './types/store_types.ts';
 
 /** Decoding options: a codec for values, and text keys. */
-type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
+export type DecodingOptions<V> = KeyForm & { readonly codec?: Codec<V> | undefined };
 type TextKeys = { readonly keys: 'utf8' };
-type AnyStore<V> = Store<Value, Uint8Array, AnyKey> | Store<V, V, AnyKey>;
+export type AnyStore<V> = Store<Value, Uint8Array, AnyKey> | Store<V, V, AnyKey>;
 type TupleKeys = { readonly keys: 'tuple' };
 
+/** The rules for the options that do not say how to reach the cluster. */
+export const CLIENT_RULES = {
+  timeoutMs: CONNECT_TIMEOUT,
+  reads: oneOf('leader', 'spread', 'nearest'),
+  name: ANY,
+  user: ANY,
+  password: ANY,
+  token: ANY,
+  codec: CODEC,
+  keys: ANY,
+  tracer: ANY,
+  strict: FLAG,
+};
 const CONNECT_OPTIONS = new KnownOptions<ConnectOptions & DecodingOptions<unknown>>(
   'connect',
-  {
-    endpoints: ANY,
-    nats: ANY,
-    tls: ANY,
-    timeoutMs: CONNECT_TIMEOUT,
-    reads: oneOf('leader', 'spread', 'nearest'),
-    name: ANY,
-    user: ANY,
-    password: ANY,
-    token: ANY,
-    codec: CODEC,
-    keys: ANY,
-    tracer: ANY,
-    strict: FLAG,
-  },
+  { endpoints: ANY, nats: ANY, tls: ANY, ...CLIENT_RULES },
   ['address', 'security', 'effect'],
 );
 const NATS_OPTIONS = new KnownOptions<NatsConnectOptions>(
@@ -93,9 +92,18 @@ export async function connect<V>(
 ): Promise<AnyStore<V>> {
   const options = CONNECT_OPTIONS.check(input, input?.strict, extra);
   const { codec, keys, nats, ...rest } = options;
+  return withDecoding({ codec, keys }, () =>
+    nats === undefined ? connectOverTcp(rest) : connectOverNats(rest, nats),
+  );
+}
+
+/** Checks `keys` before it opens the store. @throws KvError INVALID_ARGUMENT */
+export async function withDecoding<V>(
+  { codec, keys }: DecodingOptions<V>,
+  open: () => Promise<Store>,
+): Promise<AnyStore<V>> {
   const withKeyForm = keyFormOf({ keys });
-  const store = await (nats === undefined ? connectOverTcp(rest) : connectOverNats(rest, nats));
-  const withKeys = withKeyForm(store);
+  const withKeys = withKeyForm(await open());
   return codec === undefined ? withKeys : withKeys.withCodec(codec);
 }
 

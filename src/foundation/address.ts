@@ -1,8 +1,9 @@
 /**
  * Parses and classifies HOST:PORT addresses. IPv6 hosts are written in brackets.
  *
- * Peers connect over TCP or NATS, so a peer address is a comma-separated list in order of preference. Each
- * item is `HOST:PORT`, `tcp://HOST:PORT` or `nats://NAME`. The checks here also apply to such lists.
+ * A peer address is a comma-separated list of endpoints in order of preference. Each is `HOST:PORT`,
+ * `tcp://HOST:PORT`, `nats://NAME`, or `SCHEME://...` for a custom transport. The checks here also apply to
+ * such lists.
  *
  * A wildcard host (0.0.0.0, [::]) listens on every interface but cannot be dialed from another machine, so it
  * is never advertised. `resolveWildcard` replaces it with the local address on which a connection arrived.
@@ -22,6 +23,11 @@ const TCP_SCHEME = 'tcp://';
 const NATS_SCHEME = 'nats://';
 /** Matches a single token of a NATS subject. */
 const NATS_NAME = /^[A-Za-z0-9_-]{1,64}$/;
+const SCHEME = /^([a-z][a-z0-9+.-]*):\/\/./;
+/** Printable ASCII without the space and the comma. */
+const CUSTOM_ENDPOINT = /^[!-+\--~]{1,256}$/;
+/** etcd's API writes TCP endpoints with http and https, and plain marks one that is dialed without TLS. */
+export const RESERVED_SCHEMES: readonly string[] = ['tcp', 'nats', 'http', 'https', 'plain'];
 const LOOPBACK = /^(127\.\d+\.\d+\.\d+|\[::1\]|localhost|.*\.localhost)$/;
 
 /** @throws KvError INVALID_ARGUMENT */
@@ -84,7 +90,7 @@ function canonicalHost(host: string): string {
   return bits.flatMap((group) => [group >> 8, group & 255]).join('.');
 }
 
-/** Splits a peer address into its HOST:PORT and nats://NAME items, in order of preference. */
+/** Splits a peer address into its endpoints, in order of preference. */
 export function splitPeerAddress(address: string): readonly string[] {
   return address.split(',').map((text) => {
     const endpoint = text.trim();
@@ -96,9 +102,23 @@ export function splitPeerAddress(address: string): readonly string[] {
 export function isPeerAddress(address: string): boolean {
   const endpoints = splitPeerAddress(address);
   const isValidEndpoint = (endpoint: string): boolean =>
-    natsNameOf(endpoint) !== undefined || (tryParseAddress(endpoint)?.port ?? 0) > 0;
+    natsNameOf(endpoint) !== undefined ||
+    isCustomEndpoint(endpoint) ||
+    (tryParseAddress(endpoint)?.port ?? 0) > 0;
   return endpoints.every(isValidEndpoint) && new Set(endpoints).size === endpoints.length;
 }
+
+export const schemeOf = (endpoint: string): string => SCHEME.exec(endpoint)?.[1] ?? 'tcp';
+
+export const isTcpEndpoint = (endpoint: string): boolean => schemeOf(endpoint) === 'tcp';
+
+/** Returns whether the endpoint belongs to a transport that a program passes to `startServer`. */
+export const isCustomEndpoint = (endpoint: string): boolean =>
+  CUSTOM_ENDPOINT.test(endpoint) && !RESERVED_SCHEMES.includes(schemeOf(endpoint));
+
+/** Returns the first endpoint that needs a custom transport other than the one with `ownScheme`. */
+export const foreignEndpointIn = (address: string, ownScheme: string | undefined): string | undefined =>
+  splitPeerAddress(address).find((one) => isCustomEndpoint(one) && schemeOf(one) !== ownScheme);
 
 /** Returns whether `name` is a valid node or cluster name in NATS subjects. */
 export const isNatsName = (name: string): boolean => NATS_NAME.test(name);
@@ -136,7 +156,8 @@ export function isLoopback(address: string): boolean {
 /** Compares two addresses without a DNS lookup. `localhost` matches any loopback address. */
 export function isSameAddress(a: string, b: string): boolean {
   if (a === b) return true;
-  if (tryParseAddress(a)?.port !== tryParseAddress(b)?.port) return false;
+  const port = tryParseAddress(a)?.port;
+  if (port === undefined || port !== tryParseAddress(b)?.port) return false;
   const hosts = [hostOf(a), hostOf(b)];
   return hosts[0] === hosts[1] || (hosts.includes('localhost') && isLoopback(a) && isLoopback(b));
 }

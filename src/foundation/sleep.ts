@@ -1,4 +1,5 @@
 /** Waits on injected timers. Apart from ports.ts, because pure modules import that and have no promises. */
+import { KvError } from './errors.ts';
 import type { Ports, Timers } from './ports.ts';
 
 /** Resolves after the delay, or as soon as the signal aborts. Never rejects. */
@@ -17,6 +18,26 @@ export function sleep(
     };
     const timer = timers.after(delayMs, end);
     signal.addEventListener('abort', end);
+  });
+}
+
+/**
+ * Waits for `work`, which goes on after the limit.
+ * @throws KvError TIMEOUT, saying "PROBLEM within N ms"
+ */
+export function within<T>(
+  { timers }: Pick<Ports, 'timers'>,
+  limitMs: number,
+  problem: string,
+  work: T,
+): Promise<Awaited<T>> {
+  return new Promise((resolve, reject) => {
+    const timer = timers.after(limitMs, () =>
+      reject(new KvError('TIMEOUT', `${problem} within ${limitMs} ms`)),
+    );
+    Promise.resolve(work)
+      .finally(() => timer.cancel())
+      .then(resolve, reject);
   });
 }
 

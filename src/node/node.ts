@@ -360,6 +360,14 @@ export class KvorumNode {
     return this.#replicator.waiters.until(() => this.#replicator.raft.leader !== 0, deadlineMs, onTimeout);
   }
 
+  /** Starts an election without waiting for its timeout. Does nothing before the startup check has passed. */
+  campaign(): void {
+    const { raft, readyLoop } = this.#replicator;
+    if (!this.#checks.start.passed) return;
+    readyLoop.guard(() => raft.campaign());
+    readyLoop.schedule();
+  }
+
   #noLeaderError(waitedMs: number): KvError {
     const { waitingFor } = this.#checks.start;
     return new KvError('NO_LEADER', `no leader after ${waitedMs} ms${waitingFor && `: ${waitingFor}`}`);

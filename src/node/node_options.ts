@@ -29,6 +29,8 @@ export interface NodeOptions {
   readonly create: () => Promise<Identity>;
   /** Creates the peer transport once the identity is known. */
   readonly transport: (identity: Identity) => Transport;
+  /** The address scheme of the custom transport, if the node has one. */
+  readonly customScheme?: string | undefined;
   /** Client endpoints to report in the node's status. */
   readonly endpoints: readonly string[];
   readonly batching: 'turn' | 'io';

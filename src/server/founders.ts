@@ -61,7 +61,7 @@ export function requireOwnId({ id, members }: Founders): number {
   if (id === undefined) {
     throw new KvError(
       'CONFIG_INVALID',
-      'this node is not an initial member: --cluster needs --id, or a --peer-advertise address from the list; use --join to join a running cluster',
+      "this node is not an initial member: --cluster needs --id, or a --peer-advertise address from the list (for startServer: founders.id, or the transport's address); use --join to join a running cluster",
     );
   }
   if (!members.some((member) => member.id === id))

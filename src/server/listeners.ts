@@ -60,7 +60,7 @@ export interface Listeners {
 /** @throws KvError UNAVAILABLE if an address is in use; no listener is left open */
 export async function openListeners(
   options: ApiOptions,
-  { config, addresses, bus, ports }: NetworkOptions,
+  { config, addresses, bus, ports, machine }: NetworkOptions,
   { service, metrics, tls, lifecycle, traces }: ListenerParts,
 ): Promise<Listeners> {
   const limits = { ...config.limits, strict: options.strict };
@@ -122,7 +122,7 @@ export async function openListeners(
   };
   try {
     const listen = multiplexPort({
-      listen: tls.listen,
+      listen: machine.listen ?? tls.listen,
       others: (stream) => {
         traffic.add('http', stream);
         etcd.accept(stream);
@@ -134,7 +134,7 @@ export async function openListeners(
     });
     const tcp = await startTcpListener({ ...protocol, listen: traffic.wrapListen('kvorum', listen) });
     listeners.push(tcp);
-    listeners.push(...(await listenInDirectory(protocol, options)));
+    if (machine.listen === undefined) listeners.push(...(await listenInDirectory(protocol, options)));
     if (bus !== undefined)
       listeners.push(await startNatsListener({ ...protocol, bus, traffic, cluster: config.nats.cluster }));
     const etcdAddress = await listenForEtcd(etcd, config.server.etcdListen, options);

@@ -1,11 +1,19 @@
-/** Sets up a server's peer transports (TCP, NATS) and the addresses that it advertises on them. */
+/** Sets up a server's peer transports (TCP, NATS, custom) and the addresses that it advertises on them. */
 
 import type { PeerConnector } from '../../transports/connector.ts';
+import { DuplexConnector } from '../../transports/duplex_connector.ts';
 import { NatsConnector } from '../../transports/nats.ts';
+import type { PeerTransport } from '../../transports/peer_transport.ts';
 import type { ServerAddresses } from '../../transports/server_addresses.ts';
 import { TcpConnector } from '../../transports/tcp.ts';
-import { natsAddress, natsNameOf, splitPeerAddress } from '../foundation/address.ts';
-import { messageOf } from '../foundation/errors.ts';
+import {
+  foreignEndpointIn,
+  natsAddress,
+  natsNameOf,
+  schemeOf,
+  splitPeerAddress,
+} from '../foundation/address.ts';
+import { KvError, messageOf } from '../foundation/errors.ts';
 import type { Bus } from '../foundation/nats/bus.ts';
 import { NatsBus } from '../foundation/nats/nats_bus.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
@@ -15,6 +23,7 @@ import { checkPrivateFile } from '../foundation/private_file.ts';
 import type { Config } from '../foundation/settings/config.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { Identity } from '../node/directory/identity.ts';
+import type { Machine } from './machine.ts';
 import type { PeerTls } from './security/server_security.ts';
 
 /** Connects to the configured NATS servers. Returns undefined if there are none. */
@@ -50,12 +59,16 @@ export interface NetworkOptions {
   readonly bus: Bus | undefined;
   /** Undefined if peers connect without TLS. */
   readonly peerTls: PeerTls | undefined;
+  readonly custom: PeerTransport | undefined;
+  readonly machine: Machine;
+  /** The machine's ports, with timers that log a callback's error. */
   readonly ports: Ports;
+  readonly logger: Logger;
 }
 
 /** @param natsName This node's name in NATS subjects. */
 export function peerConnectors(
-  { config, addresses, bus, peerTls, ports }: NetworkOptions,
+  { config, addresses, bus, peerTls, custom, machine, ports, logger }: NetworkOptions,
   natsName: string,
 ): PeerConnector[] {
   const connectors: PeerConnector[] = [];
@@ -64,17 +77,44 @@ export function peerConnectors(
     connectors.push(new TcpConnector({ listen: peerListen, sockets: peerTls?.sockets() }));
   const { cluster } = config.nats;
   if (bus !== undefined) connectors.push(new NatsConnector({ bus, cluster, name: natsName, ports }));
+  if (custom !== undefined) {
+    const warnings = new BoundedWarnings(logger, ports.clock);
+    const report = (problem: string): void => warnings.warn('the transport failed', { problem });
+    // Its timers deliver frames to Raft, whose errors must not be swallowed.
+    connectors.push(new DuplexConnector(custom, machine.ports, report));
+  }
   return connectors;
+}
+
+/**
+ * Refuses an address that names a custom transport which this node lacks, and on a node with a custom
+ * transport, one that none of its transports serves.
+ * @throws KvError CONFIG_INVALID
+ */
+export function checkSchemes(
+  { addresses, bus, custom }: NetworkOptions,
+  owner: string,
+  address: string,
+): void {
+  const own = custom && schemeOf(custom.address);
+  const schemes = [own, addresses.peerListen && 'tcp', bus && 'nats'].filter((one) => one !== undefined);
+  const isServed =
+    own === undefined || splitPeerAddress(address).some((one) => schemes.includes(schemeOf(one)));
+  const foreign = isServed ? foreignEndpointIn(address, own) : address;
+  if (foreign === undefined) return;
+  throw new KvError(
+    'CONFIG_INVALID',
+    `${owner} is ${JSON.stringify(foreign)}, but this node has no ${schemeOf(foreign)} transport, only ${schemes.join(' and ')}: correct the address, or pass its transport to startServer`,
+  );
 }
 
 /** Returns this node's configured peer addresses, comma-separated, in order of preference. */
 export function ownPeerAddresses(
-  { peerAdvertise, peerListen }: ServerAddresses,
+  { addresses, custom }: NetworkOptions,
   natsName: string | undefined,
 ): string {
-  if (peerAdvertise !== undefined) return peerAdvertise;
-  const tcpAddresses = peerListen === undefined ? [] : [peerListen];
-  return [...tcpAddresses, ...(natsName === undefined ? [] : [natsAddress(natsName)])].join(',');
+  const endpoints = [custom?.address, addresses.peerListen, natsName && natsAddress(natsName)];
+  return addresses.peerAdvertise ?? endpoints.filter((one) => one !== undefined).join(',');
 }
 
 /** Extracts the NATS node name from a peer address, if it has one. */

@@ -11,23 +11,22 @@
  */
 
 import { resolve } from 'node:path';
-import {
-  resolveHost,
-  resolveListenAddresses,
-  type ServerAddresses,
-} from '../../transports/server_addresses.ts';
+import { DuplexConnector } from '../../transports/duplex_connector.ts';
+import type { PeerTransport } from '../../transports/peer_transport.ts';
+import { resolveHost, resolveListenAddresses } from '../../transports/server_addresses.ts';
 import { StreamTransport } from '../../transports/stream_transport.ts';
 import { ANY, KnownOptions } from '../client/requests/known_options.ts';
 import { FLAG } from '../client/requests/option_names.ts';
 import type { Store } from '../client/types/store_types.ts';
 import { LOGGER, MIDDLEWARE } from '../embedded/hook_rules.ts';
+import { schemeOf } from '../foundation/address.ts';
 import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { BoundedWarnings, processWarnings } from '../foundation/observability/logger.ts';
 import { withTimerBoundary } from '../foundation/observability/timer_boundary.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import { realPorts } from '../foundation/real_ports.ts';
-import { type Config, type ConfigInput, parseConfig } from '../foundation/settings/config.ts';
+import type { Config, ConfigInput } from '../foundation/settings/config.ts';
 import { VERSION } from '../foundation/version.ts';
 import type { KvService } from '../node/calls/kv_service.ts';
 import { AddressReconciler } from '../node/directory/address_reconciler.ts';
@@ -50,10 +49,12 @@ import { SlowCalls, TraceCalls } from './call_observers.ts';
 import { checkFounders, type Founders, requireOwnId, warnIfAlone, withOwnId } from './founders.ts';
 import { type JoinOptions, joinCluster } from './join.ts';
 import { openListeners } from './listeners.ts';
+import type { Machine } from './machine.ts';
 import { MemberStore } from './member_store.ts';
 import { serverMetrics } from './metrics/server_metrics.ts';
 import { PeerEventLogger } from './peer_event_logger.ts';
 import {
+  checkSchemes,
   type NetworkOptions,
   natsNameIn,
   natsNameOfNode,
@@ -63,11 +64,13 @@ import {
 } from './peer_transports.ts';
 import { openProbes, type Probes } from './probes.ts';
 import {
+  checkPeerTlsCoverage,
   openSecurity,
   type ServerSecurity,
   warnIfReadable,
   warnOfInsecurePorts,
 } from './security/server_security.ts';
+import { configWithTransport, TRANSPORT } from './transport_option.ts';
 
 export interface ServerOptions {
   readonly path: string;
@@ -79,6 +82,11 @@ export interface ServerOptions {
    * node's id.
    */
   readonly founders?: Founders | undefined;
+  /**
+   * Connects this node to its peers: one of `kvorum/transports`, or your own. The node then has no peer port,
+   * unless `server.peerListen` is set too.
+   */
+  readonly transport?: PeerTransport | undefined;
   /** Joins a running cluster through the client address (HOST:PORT) of a member. Overrides `founders`. */
   readonly join?: string | undefined;
   /**
@@ -101,7 +109,7 @@ export interface ServerOptions {
   readonly strict?: boolean | undefined;
 }
 
-type CheckedOptions = ServerOptions & { readonly logger: Logger };
+export type CheckedOptions = ServerOptions & { readonly logger: Logger };
 
 const SERVER_OPTIONS = new KnownOptions<ServerOptions>(
   'startServer',
@@ -110,6 +118,7 @@ const SERVER_OPTIONS = new KnownOptions<ServerOptions>(
     config: ANY,
     logger: LOGGER,
     founders: ANY,
+    transport: TRANSPORT,
     join: ANY,
     joinAs: ANY,
     learner: FLAG,
@@ -172,14 +181,31 @@ export interface Server {
  * reachable)
  */
 export async function startServer(given: ServerOptions, extra?: never): Promise<Server> {
-  const input = checkedOptions(given, extra);
-  const ports = withTimerBoundary(realPorts(), input.logger);
-  const config = parseConfig(input.config, processMemory().limitBytes);
+  const options = checkedOptions(given, extra);
+  const { server } = await startServerOn({ ports: realPorts(), disk: new NodeDisk() }, options);
+  warnIfReadable(resolve(options.path), options.logger);
+  return server;
+}
+
+export interface RunningServer {
+  readonly server: Server;
+  readonly node: KvorumNode;
+  /** Stops the server without handing over leadership or finishing pending calls. */
+  kill(): Promise<void>;
+}
+
+/** @throws KvError as `startServer` */
+export async function startServerOn(machine: Machine, input: CheckedOptions): Promise<RunningServer> {
+  const { logger, transport } = input;
+  const ports = withTimerBoundary(machine.ports, logger);
+  const { config, custom } = configWithTransport(input.config, transport, processMemory().limitBytes);
+  checkPeerTlsCoverage(config, custom, logger);
   const addresses = await resolveListenAddresses(config.server);
-  const founders = withOwnId(input.founders, addresses.peerAdvertise ?? addresses.peerListen);
+  const listening = [transport?.address, addresses.peerListen].filter((one) => one !== undefined);
+  const founders = withOwnId(input.founders, addresses.peerAdvertise ?? listening.join());
   const options = { ...input, founders };
   const bus = openBus(config, ports, options.logger);
-  if (addresses.peerListen === undefined && bus === undefined)
+  if (listening.length === 0 && bus === undefined)
     throw new KvError(
       'CONFIG_INVALID',
       'server.peerListen is none and nats.servers is not set: peers cannot reach this node',
@@ -190,12 +216,10 @@ export async function startServer(given: ServerOptions, extra?: never): Promise<
     probes = await openProbes(config.probes, ports, options.logger);
     guards = await openSecurity(config, ports, options.logger);
     warnOfInsecurePorts(config, addresses, options.logger);
-    return await startNodeAndListeners(
-      { config, addresses, bus, peerTls: guards.peerTls, ports },
-      options,
-      guards,
-      probes,
-    );
+    const network = { config, addresses, bus, peerTls: guards.peerTls, custom, machine, ports, logger };
+    if (addresses.peerAdvertise !== undefined)
+      checkSchemes(network, 'server.peerAdvertise', addresses.peerAdvertise);
+    return await startNodeAndListeners(network, options, guards, probes);
   } catch (error) {
     await probes?.close();
     guards?.close();
@@ -209,8 +233,8 @@ async function startNodeAndListeners(
   options: CheckedOptions,
   guards: ServerSecurity,
   probes: Probes,
-): Promise<Server> {
-  const { config, addresses, bus, peerTls, ports } = base;
+): Promise<RunningServer> {
+  const { config, addresses, bus, peerTls, custom, machine, ports } = base;
   let end: (error: KvError | undefined) => void = () => undefined;
   const ended = new Promise<KvError | undefined>((resolve) => {
     end = resolve;
@@ -222,9 +246,9 @@ async function startNodeAndListeners(
   const node = await KvorumNode.start({
     path,
     config,
-    ports: realPorts(),
+    ports: machine.ports,
     guardedTimers: ports.timers,
-    disk: new NodeDisk(),
+    disk: machine.disk,
     logger: options.logger,
     version: VERSION,
     pid: process.pid,
@@ -234,6 +258,7 @@ async function startNodeAndListeners(
       return options.join === undefined ? create() : probes.lifecycle.during('membership', create);
     },
     transport: (identity) => makeTransport(identity, base, options),
+    customScheme: custom && schemeOf(custom.address),
     endpoints: [addresses.client],
     batching: 'io',
     jwt: guards.jwt,
@@ -247,10 +272,9 @@ async function startNodeAndListeners(
   });
   probes.opened(node);
   peerTls?.checkOwnCertificate(node.identity.nodeId);
-  warnIfReadable(path, options.logger);
   warnIfAlone(options, node.service.knownMembers(), options.logger);
   const natsName = bus === undefined ? undefined : natsNameOfNode(config, node.identity);
-  const own = ownAddressesOf(options, node.identity.nodeId, addresses, natsName);
+  const own = ownAddressesOf(options, node.identity.nodeId, base, natsName);
   const ownAddresses = new AddressReconciler({
     node,
     addresses: own,
@@ -303,7 +327,26 @@ async function startNodeAndListeners(
   probes.serve(listeners.pages);
   const promotion = startAutoPromotion(node, ports, options.logger);
   const member = new MemberStore({ service, config, ports, tracer, strict: options.strict, ended });
-  return {
+  const close = async (): Promise<void> => {
+    promotion.stop();
+    ownAddresses.stop();
+    try {
+      await Promise.all([member.close(), listeners.close()]);
+    } finally {
+      await audit.close();
+      metrics.close();
+      await node.stop();
+      guards.close();
+      await bus?.close();
+      await probes.close();
+    }
+  };
+  const kill = (): Promise<void> => {
+    probes.lifecycle.stopping();
+    node.halt();
+    return close();
+  };
+  const server: Server = {
     nodeId: node.identity.nodeId,
     clusterId: node.identity.clusterId,
     clientAddress: addresses.client,
@@ -317,20 +360,10 @@ async function startNodeAndListeners(
     whenLed: (timeoutMs) => node.whenLed(timeoutMs),
     async stop() {
       await probes.drain(node);
-      promotion.stop();
-      ownAddresses.stop();
-      try {
-        await Promise.all([member.close(), listeners.close()]);
-      } finally {
-        await audit.close();
-        metrics.close();
-        await node.stop();
-        guards.close();
-        await bus?.close();
-        await probes.close();
-      }
+      await close();
     },
   };
+  return { server, node, kill };
 }
 
 async function createIdentity(options: CheckedOptions, base: NetworkOptions): Promise<Identity> {
@@ -341,10 +374,13 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
   const defaultName =
     join === undefined ? 'node-1' : `node-${Buffer.from(ports.random.bytes(4)).toString('hex')}`;
   const natsName = config.nats.node ?? natsNameIn(addresses.peerAdvertise) ?? defaultName;
-  const own = ownAddressesOf(options, founders?.id, addresses, bus === undefined ? undefined : natsName);
+  const own = ownAddressesOf(options, founders?.id, base, bus === undefined ? undefined : natsName);
   if (join !== undefined) {
     const connectors = peerConnectors(base, natsName);
     try {
+      // A custom transport dials only while it listens. Peers retry until the node has started.
+      for (const one of connectors)
+        if (one instanceof DuplexConnector) await one.listen({ accept: (socket) => socket.destroy() });
       const added = await joinCluster({ endpoint: join, joinAs, own, connectors, ports, logger });
       const { clusterId, id: nodeId } = added;
       return {
@@ -363,6 +399,8 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
   if (founders === undefined) return singleNodeIdentity(ports.random, own, tree);
   const id = requireOwnId(founders);
   checkFounders(founders.members);
+  for (const member of founders.members)
+    checkSchemes(base, `the address of node ${member.id}`, member.peerAddress);
   return initialMemberIdentity(ports.random, id, founders.members, tree);
 }
 
@@ -373,12 +411,13 @@ async function createIdentity(options: CheckedOptions, base: NetworkOptions): Pr
 function ownAddressesOf(
   { founders }: ServerOptions,
   nodeId: number | undefined,
-  addresses: ServerAddresses,
+  base: NetworkOptions,
   natsName: string | undefined,
 ): MemberAddRequest {
+  const { addresses } = base;
   const listed = founders?.members.find(({ id }) => id === nodeId);
   return {
-    peerAddress: addresses.peerAdvertise ?? listed?.peerAddress ?? ownPeerAddresses(addresses, natsName),
+    peerAddress: addresses.peerAdvertise ?? listed?.peerAddress ?? ownPeerAddresses(base, natsName),
     clientAddress: addresses.clientAdvertise ?? listed?.clientAddress ?? addresses.clientListen,
   };
 }

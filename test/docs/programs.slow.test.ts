@@ -11,7 +11,7 @@ const PROGRAM_COUNTS: Readonly<Record<string, number>> = {
   // docs/readme.slow.test.ts
   'README.md': 0,
   // sim/your_app
-  'docs/guide/testing_your_app.md': 1,
+  'docs/guide/testing_your_app.md': 2,
 };
 
 const binaries = requireBinaries(['nats-server']);

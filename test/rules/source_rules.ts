@@ -61,6 +61,7 @@ const WITHOUT_PORTS = [
   'src/server/probes.ts',
   'src/server/security/client_tls.ts',
   'src/server/start_server.ts',
+  'src/server/testing/',
   'src/sim/core/scheduler.ts',
   'src/sim/main.ts',
   'src/sim/run_many.ts',
@@ -163,6 +164,7 @@ const ENTRY_POINTS = new Set([
   'src/client.ts',
   'src/otel.ts',
   'src/sim.ts',
+  'src/transports.ts',
   'assembly/index.ts',
 ]);
 

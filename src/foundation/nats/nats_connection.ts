@@ -43,7 +43,7 @@ export async function connectToNats(
     authenticator,
   };
   const secure = { ...plain, tls: tlsOptions(options, servers.map(hostOf)) };
-  if (servers.some(isTlsUrl) || hasTlsFiles(options)) return library.connect(secure);
+  if (requiresTls(options)) return library.connect(secure);
   if (!plain.servers.some((server) => isIP(hostOf(server)) !== 0)) return library.connect(plain);
   // The library starts TLS whenever a server offers it, but takes our identity check only if TLS is required.
   try {
@@ -65,6 +65,10 @@ function hostOf(server: string): string {
 
 /** The client library ignores the scheme. */
 const isTlsUrl = (server: string): boolean => /^\s*tls:\/\//i.test(server);
+
+/** Whether the settings rule out a connection without TLS. */
+export const requiresTls = (options: NatsOptions): boolean =>
+  options.servers.some(isTlsUrl) || hasTlsFiles(options);
 
 const hasTlsFiles = ({ tlsCaFile, tlsCertFile, tlsKeyFile }: NatsOptions): boolean =>
   (tlsCaFile ?? tlsCertFile ?? tlsKeyFile) !== undefined;

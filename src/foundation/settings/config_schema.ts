@@ -245,11 +245,11 @@ const server = {
   ),
   peerListen: text(
     '127.0.0.1:7401',
-    'Listen address for peers; `none` if all peers use NATS.',
+    'Listen address for peers; `none` if all peers use NATS, and by default if `startServer` gets a transport.',
     addressOrNone,
   ),
   peerAdvertise: optionalText(
-    'Address advertised to peers, if it differs from the listen address: `HOST:PORT`, `nats://NAME`, or a comma-separated list in order of preference.',
+    'Address advertised to peers, if it differs from the listen address: `HOST:PORT`, `nats://NAME`, the address of a custom transport, or a comma-separated list in order of preference.',
     () => z.string().refine(isPeerAddress, 'must be HOST:PORT or nats://NAME, several separated by commas'),
   ),
   console: choice(

@@ -46,8 +46,8 @@ export interface StreamListener {
   close(): Promise<void>;
 }
 
-export interface ListenEvents {
-  accept(stream: ByteStream): void;
+export interface ListenEvents<Stream = ByteStream> {
+  accept(stream: Stream): void;
   /** Called if the listener fails after it has started. */
   failed(error: Error): void;
 }

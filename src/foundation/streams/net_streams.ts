@@ -9,7 +9,7 @@ import type { ByteStream, ListenEvents, StreamListener } from './byte_stream.ts'
  */
 export const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 } as const;
 
-export function dialTcp(address: string): ByteStream {
+export function dialTcp(address: string): Socket {
   const { host, port } = splitHostPort(address);
   return connect({ host, port, ...SOCKET_OPTIONS });
 }
@@ -20,7 +20,7 @@ export function dialTcpUnref(address: string): ByteStream {
   return connect({ host, port, ...SOCKET_OPTIONS }).unref();
 }
 
-export function listenTcp(address: string, events: ListenEvents): Promise<StreamListener> {
+export function listenTcp(address: string, events: ListenEvents<Socket>): Promise<StreamListener> {
   const { host, port } = splitHostPort(address);
   const server = createServer(SOCKET_OPTIONS, (socket) => events.accept(socket));
   return new Promise((resolve, reject) => {

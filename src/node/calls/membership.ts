@@ -6,7 +6,15 @@
  * `Membership` requires that this node is leader. `MembershipCalls` forwards the calls of other nodes to it.
  */
 
-import { isLoopback, isPeerAddress, isWildcard, resolveWildcard } from '../../foundation/address.ts';
+import {
+  foreignEndpointIn,
+  isCustomEndpoint,
+  isLoopback,
+  isPeerAddress,
+  isWildcard,
+  resolveWildcard,
+  splitPeerAddress,
+} from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { isAddress } from '../../foundation/settings/config.ts';
 import type { ConfigurationChange, Member, NodeId, ProposeResult } from '../../raft/types.ts';
@@ -256,10 +264,14 @@ function checkClientAddress(address: string): void {
   );
 }
 
+const PEER_ADDRESS_FORMS = 'expected HOST:PORT or nats://NAME, or a comma-separated list of them';
+
 function checkPeerAddress(address: string): void {
   if (isPeerAddress(address)) return;
-  const allowed = 'expected HOST:PORT or nats://NAME, or a comma-separated list of them';
-  throw new KvError('INVALID_ARGUMENT', `invalid peerAddress ${JSON.stringify(address)}: ${allowed}`);
+  throw new KvError(
+    'INVALID_ARGUMENT',
+    `invalid peerAddress ${JSON.stringify(address)}: ${PEER_ADDRESS_FORMS}`,
+  );
 }
 
 /** Builds the error for an advertised address that other nodes cannot connect to. */
@@ -384,8 +396,15 @@ export class MembershipCalls {
 
   /** Release 0.1.0 supports only a single HOST:PORT per peer, so other forms need the feature gate. */
   async #checkAddressSupported(peerAddress = ''): Promise<void> {
-    if (isPeerAddress(peerAddress) && !isAddress(peerAddress))
-      await this.#options.features.require('peerPlaces');
+    if (!isPeerAddress(peerAddress) || isAddress(peerAddress)) return;
+    const foreign = foreignEndpointIn(peerAddress, this.#replicator.options.customScheme);
+    if (foreign !== undefined)
+      throw new KvError(
+        'INVALID_ARGUMENT',
+        `invalid peerAddress ${JSON.stringify(foreign)}: the leader has no transport for its scheme; ${PEER_ADDRESS_FORMS}`,
+      );
+    const isCustom = splitPeerAddress(peerAddress).some(isCustomEndpoint);
+    await this.#options.features.require(isCustom ? 'customTransports' : 'peerPlaces');
   }
 
   async #forwardUpdate(

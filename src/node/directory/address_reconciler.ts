@@ -9,8 +9,8 @@
 import {
   formatAddress,
   isSameAddress,
+  isTcpEndpoint,
   isWildcard,
-  natsNameOf,
   parseAddress,
   splitPeerAddress,
 } from '../../foundation/address.ts';
@@ -149,7 +149,7 @@ export class AddressReconciler {
   async #isSameEndpoint(recorded: string, now: string): Promise<boolean> {
     if (recorded === '' || isWildcard(recorded)) return false;
     if (isSameAddress(recorded, now)) return true;
-    if (natsNameOf(recorded) !== undefined || natsNameOf(now) !== undefined) return false;
+    if (!isTcpEndpoint(recorded) || !isTcpEndpoint(now)) return false;
     const [one, other] = [parseAddress(recorded), parseAddress(now)];
     if (one.port !== other.port) return false;
     const { resolve } = this.#options;
@@ -195,7 +195,7 @@ function advertisedAddresses(own: MemberAddRequest, recorded: MemberAddRequest):
 }
 
 function withHostOf(recorded: string, own: string): string {
-  const known = splitPeerAddress(recorded).find((place) => place !== '' && natsNameOf(place) === undefined);
+  const known = splitPeerAddress(recorded).find((place) => place !== '' && isTcpEndpoint(place));
   if (!isWildcard(own) || known === undefined) return own;
   const { host } = parseAddress(known);
   return mapWildcards(own, (port) => formatAddress(host, port));

@@ -18,7 +18,7 @@ import { EntryReader } from '../../wire/commands/entry_codec.ts';
 import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 
 /** The highest feature level that this release supports. */
-export const SUPPORTED_LEVEL = 4;
+export const SUPPORTED_LEVEL = 5;
 
 interface FeatureSpec {
   /** The first level that supports the feature. */
@@ -53,6 +53,7 @@ export const FEATURES = {
   tokenRotation: { since: 4, what: 'replacing the token secret', isStored: true },
   separatedValues: { since: 4, what: 'storing large values apart from their keys', isStored: true },
   emptyRanges: { since: 4, what: "an empty range in a limited user's transaction", isStored: true },
+  customTransports: { since: 5, what: "a member with a custom transport's address", isStored: true },
 } as const satisfies Record<string, FeatureSpec>;
 
 /** The lowest level at which every release that lacks the level refuses the directory (level_mark.ts). */

@@ -5,10 +5,12 @@
 
 import { statSync } from 'node:fs';
 import { checkPeerCertificate, type PeerCertificateRules } from '../../../transports/peer_certificate.ts';
+import type { PeerTransport } from '../../../transports/peer_transport.ts';
 import type { SocketLayer } from '../../../transports/tcp.ts';
 import { TlsSockets } from '../../../transports/tls_sockets.ts';
 import { isLoopback } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { requiresTls } from '../../foundation/nats/nats_connection.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { shellQuote } from '../../foundation/private_file.ts';
@@ -84,7 +86,7 @@ export interface PeerTls {
  */
 function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): PeerTls | undefined {
   const { certFile, keyFile, trustedCaFile: caFile, crlFile } = peerTls;
-  const mode = peerTls.mode ?? (certFile === undefined && keyFile === undefined ? 'off' : 'require');
+  const mode = peerTlsMode(peerTls);
   if (mode === 'off') {
     if (
       peerTls.mode === undefined &&
@@ -115,6 +117,36 @@ function openPeerTls({ peerTls }: Config, ports: Ports, logger: Logger): PeerTls
   };
 }
 
+const peerTlsMode = ({ mode, certFile, keyFile }: Config['peerTls']): 'off' | 'both' | 'require' =>
+  mode ?? (certFile === undefined && keyFile === undefined ? 'off' : 'require');
+
+/**
+ * Peer TLS protects only TCP, so a node that has it must not use another transport in silence. Earlier
+ * releases ran with NATS beside it, so that is logged and not refused.
+ * @throws KvError CONFIG_INVALID
+ */
+export function checkPeerTlsCoverage(
+  { peerTls, nats }: Config,
+  custom: PeerTransport | undefined,
+  logger: Logger,
+): void {
+  const mode = peerTlsMode(peerTls);
+  if (custom !== undefined && mode === 'require')
+    throw new KvError(
+      'CONFIG_INVALID',
+      `wrong configuration: peerTls requires TLS between nodes, but applies only to TCP, not to ${custom.address}: let the transport encrypt and authenticate, and remove the peerTls settings`,
+      { details: { setting: 'peerTls.mode' } },
+    );
+  if (custom !== undefined && mode === 'both')
+    logger.warn(`peerTls applies only to TCP, not to ${custom.address}`);
+  if (mode !== 'require' || nats.servers.trim() === '') return;
+  const gap =
+    'peerTls applies only to TCP: this node also accepts peers through NATS, without their certificates';
+  if (requiresTls({ ...nats, servers: nats.servers.split(',') }))
+    logger.warn(`${gap}; restrict the raft subjects with NATS permissions`);
+  else logger.error(`${gap} and without requiring TLS; use tls:// in nats.servers, and NATS permissions`);
+}
+
 function missingSettingError(name: string, why: string): KvError {
   const setting = `peerTls.${name}`;
   return new KvError('CONFIG_INVALID', `wrong configuration: ${setting} is missing: ${why}`, {
@@ -135,7 +167,7 @@ export interface ListenAddresses {
 export function warnOfInsecurePorts(config: Config, listen: ListenAddresses, logger: Logger): void {
   const { server, peerTls } = config;
   if (server.insecure === 'yes') return;
-  const hasPeerTls = (peerTls.mode ?? peerTls.certFile ?? 'off') !== 'off';
+  const hasPeerTls = peerTlsMode(peerTls) !== 'off';
   const forClients = clientTlsMode(config.tls).mode === 'off' ? [listen.clientListen, server.etcdListen] : [];
   const forPeers = hasPeerTls ? [] : [listen.peerListen];
   const exposed = [...forClients, ...forPeers].filter(

@@ -4,7 +4,12 @@
  * A member's client URL is the address of its client listener, which accepts both gRPC and Kvorum's own
  * protocol (docs/internals/decisions/0017).
  */
-import { natsNameOf, splitPeerAddress } from '../../../foundation/address.ts';
+import {
+  isCustomEndpoint,
+  isTcpEndpoint,
+  natsNameOf,
+  splitPeerAddress,
+} from '../../../foundation/address.ts';
 import type { Caller } from '../../../service/caller.ts';
 import type { CallOptions } from '../../../service/service.ts';
 import type { MemberInfo } from '../../../wire/messages/messages.ts';
@@ -87,7 +92,7 @@ function toEtcdMember(
     ID: BigInt(id),
     name: hasStarted ? `node-${id}` : '',
     peerURLs: splitPeerAddress(peerAddress).map((address) =>
-      natsNameOf(address) === undefined ? `http://${address}` : address,
+      isTcpEndpoint(address) ? `http://${address}` : address,
     ),
     clientURLs: hasStarted ? [`http${caller?.encrypted ? 's' : ''}://${clientAddress}`] : [],
     isLearner: role === 'learner',
@@ -103,7 +108,9 @@ function memberIdOf(id: bigint): number {
 /** @throws GrpcError MemberBadURLs */
 function parsePeerUrls(urls: readonly string[]): string {
   const addresses = urls.map((url) =>
-    natsNameOf(url) === undefined ? /^https?:\/\/([^/\s]+:\d+)\/?$/.exec(url)?.[1] : url,
+    natsNameOf(url) === undefined && !isCustomEndpoint(url)
+      ? /^https?:\/\/([^/\s]+:\d+)\/?$/.exec(url)?.[1]
+      : url,
   );
   if (addresses.length === 0 || addresses.includes(undefined)) throw etcdError('MemberBadURLs');
   return addresses.join();
