@@ -11,7 +11,7 @@ export function describeIssue(issue: z.core.$ZodIssue, input: unknown, rootName:
   const name = shortened(issue.path.map(String).join('.'), MAX_EXCERPT_LENGTH) || rootName;
   if (issue.code === 'unrecognized_keys')
     return `${name} has no field ${shortened(issue.keys.join(', '), MAX_EXCERPT_LENGTH)}`;
-  return `${name} is ${showValue(actual)}, allowed: ${describeAllowed(issue)}`;
+  return `${name} is ${actual === undefined ? 'missing' : showValue(actual)}, allowed: ${describeAllowed(issue)}`;
 }
 
 /** Formats a value for an error message, as truncated JSON where possible. */
@@ -31,6 +31,9 @@ export function showValue(value: unknown): string {
   return shortened(text ?? (value === undefined ? 'undefined' : `a ${typeof value}`), MAX_EXCERPT_LENGTH);
 }
 
+const describeMember = (issue: z.core.$ZodIssue): string =>
+  describeAllowed(issue) + (issue.path.length === 0 ? '' : ` in ${issue.path.map(String).join('.')}`);
+
 function describeAllowed(issue: z.core.$ZodIssue): string {
   switch (issue.code) {
     case 'too_small':
@@ -40,7 +43,12 @@ function describeAllowed(issue: z.core.$ZodIssue): string {
     case 'invalid_value':
       return issue.values.map(String).join(', ');
     case 'invalid_type':
-      return `a value of type ${issue.expected}`;
+      return `a value of type ${issue.expected === 'record' ? 'object' : issue.expected}`;
+    case 'invalid_union': {
+      // A discriminated union reports no members, so its schema lists them in its message.
+      const members = issue.errors.flatMap((issues) => issues.slice(0, 1)).map(describeMember);
+      return [...new Set(members)].join(' or ') || issue.message;
+    }
     default:
       return issue.message;
   }

@@ -53,7 +53,7 @@ test('REST increment rejects a non-numeric value, an invalid key or an unknown f
     (await rest.post('increment', { key: 'a', ttl: '5s' }, 400)).detail,
     'the body has no field ttl',
   );
-  assert.match((await rest.post('increment', {}, 400)).detail, 'key is undefined');
+  assert.match((await rest.post('increment', {}, 400)).detail, 'key is missing');
   assert.match((await rest.post('increment', { key: '' }, 400)).detail, 'the key is empty');
   assert.is((await rest.post('increment', { key: 'k'.repeat(100_000) }, 413)).code, 'KEY_TOO_LARGE');
 });

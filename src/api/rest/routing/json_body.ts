@@ -1,6 +1,6 @@
 /** Parses JSON request bodies and validates them against a schema. */
-import type { z } from 'zod';
-import { invalidArgument, KvError } from '../../../foundation/errors.ts';
+import * as z from 'zod';
+import { invalidArgument } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { describeIssue } from '../../../foundation/schema_issues.ts';
@@ -65,7 +65,11 @@ function parseText<T>(text: string, schema: z.ZodType<T>, limits: Limits | undef
   checkValues(json, { names: new Set(), itemsLeft: maxCommandItems(limits) });
   const result = schema.safeParse(json, STOP_AT_FIRST_PROBLEM);
   if (result.success) return result.data;
-  throw new KvError('INVALID_ARGUMENT', describeIssue(result.error.issues[0]!, json, BODY_LABEL));
+  const issue = result.error.issues[0]!;
+  const listsFields =
+    issue.code === 'unrecognized_keys' && issue.path.length === 0 && schema instanceof z.ZodObject;
+  const allowed = listsFields ? `, allowed: ${Object.keys(schema.shape).join(', ')}` : '';
+  throw invalidArgument(describeIssue(issue, json, BODY_LABEL) + allowed);
 }
 
 function orNoJson<T>(read: () => T): T {
