@@ -83,16 +83,17 @@ export function respondWithStream(
 
 /**
  * Handles a binary call. Resolves to undefined if the response is streamed.
+ * @param explain Rewrites the error of a stream that cannot be opened.
  * @throws KvError
  */
 export async function handleBinaryCall(
   parts: CallDependencies,
   call: Call,
+  explain: (call: Call, error: unknown) => unknown,
 ): Promise<CallResponse | undefined> {
   const { name } = call.endpoint;
   const opcode = OPCODE_BY_CALL.get(name);
-  if (opcode === undefined)
-    throw new KvError('UNSUPPORTED', `${name} accepts only JSON: set Content-Type to application/json`);
+  if (opcode === undefined) throw new KvError('UNSUPPORTED', `${name} accepts only JSON in UTF-8`);
   if (headerOf(call.message, 'idempotency-key') !== undefined)
     throw new KvError(
       'INVALID_ARGUMENT',
@@ -102,7 +103,13 @@ export async function handleBinaryCall(
   const reader = new ByteReader(call.message.data);
   const open = streamOpenerFor(opcode);
   if (open !== undefined) {
-    respondWithStream(parts, call, BINARY_FORMAT, { identity, request }, (output) => open(output, 0, reader));
+    respondWithStream(parts, call, BINARY_FORMAT, { identity, request }, (output) => {
+      try {
+        return open(output, 0, reader);
+      } catch (error) {
+        throw explain(call, error);
+      }
+    });
     return undefined;
   }
   const { memory, maxPayloadBytes } = parts.output;

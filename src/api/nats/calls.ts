@@ -15,13 +15,13 @@ import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { Limits, ListenerConfig } from '../../foundation/settings/config.ts';
 import type { Service } from '../../service/service.ts';
 import type { ResponseBudget } from '../response_budget.ts';
-import { JSON_TYPE } from '../rest/routing/route.ts';
 import { maxRunning } from '../tcp/connection.ts';
 import type { Call, CallDependencies } from './call.ts';
 import { Endpoint, handleBinaryCall, OPCODE_BY_CALL } from './call.ts';
 import { JsonCalls, ROUTE_BY_CALL } from './json_calls.ts';
 import { MessageStreams } from './message_streams.ts';
-import { BINARY_FORMAT, headerOf, JSON_FORMAT, type ResponseFormat, ResponseOutput } from './responses.ts';
+import { isJsonRequest, withFormatAdvice } from './request_format.ts';
+import { BINARY_FORMAT, JSON_FORMAT, type ResponseFormat, ResponseOutput } from './responses.ts';
 
 /** How long close() waits for running requests. */
 const CLOSE_TIMEOUT_MS = 5_000;
@@ -112,11 +112,15 @@ export class Calls {
     this.#runningBytes += sizeBytes;
     let form = BINARY_FORMAT;
     try {
-      if (headerOf(message, 'content-type')?.startsWith(JSON_TYPE)) form = JSON_FORMAT;
+      if (isJsonRequest(call)) form = JSON_FORMAT;
       await this.#handle(call, form);
     } catch (error) {
       endpoint.recordError(error);
-      this.#deps.output.publishError(call.reply, form, error);
+      this.#deps.output.publishError(
+        call.reply,
+        form,
+        form === JSON_FORMAT ? error : withFormatAdvice(call, error),
+      );
     } finally {
       endpoint.recordRequest(clock.monotonicMs() - startedMs);
       this.#running--;
@@ -129,7 +133,7 @@ export class Calls {
     this.#checkCapacity();
     const response = await (form === JSON_FORMAT
       ? this.#json.respond(call)
-      : handleBinaryCall(this.#deps, call));
+      : handleBinaryCall(this.#deps, call, withFormatAdvice));
     if (response === undefined) return;
     const { data, headers, maybeApplied } = response;
     this.#deps.output.checkSize(data.length, maybeApplied);

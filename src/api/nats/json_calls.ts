@@ -1,7 +1,8 @@
 /** Handles JSON calls over NATS by running the REST API's routes without HTTP. */
 import * as z from 'zod';
 import { Counters } from '../../client/increment.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { bufferOf } from '../../foundation/byte_views.ts';
+import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { BusMessage } from '../../foundation/nats/bus.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import { showValue } from '../../foundation/schema_issues.ts';
@@ -15,7 +16,13 @@ import { requestContextOf } from '../request_contexts.ts';
 import { WATCH_QUERY, watchRequestOf } from '../rest/routes/watch_route.ts';
 import { ROUTES } from '../rest/routes.ts';
 import { jsonBody } from '../rest/routing/json_body.ts';
-import { JSON_TYPE, parseParams, type Route, type RouteDependencies } from '../rest/routing/route.ts';
+import {
+  JSON_TYPE,
+  parseParams,
+  type Route,
+  type RouteDependencies,
+  type Shape,
+} from '../rest/routing/route.ts';
 import { type ParsedRequest, runRoute, type UnparsedRequest } from '../rest/run_route.ts';
 import { MAX_CREDIT_BYTES, openWatch } from '../tcp/streams.ts';
 import {
@@ -71,6 +78,11 @@ export const ROUTE_BY_CALL: ReadonlyMap<string, Route> = new Map(
   }),
 );
 
+export const JSON_CALLS: ReadonlySet<string> = new Set([...ROUTE_BY_CALL.keys(), 'watch']);
+
+export const noJsonMessage = (name: string): string =>
+  `${name} does not accept JSON; these calls do: ${[...JSON_CALLS].join(', ')}`;
+
 const OK = 200;
 
 export class JsonCalls {
@@ -108,7 +120,7 @@ export class JsonCalls {
       return undefined;
     }
     const route = ROUTE_BY_CALL.get(name);
-    if (route === undefined) throw new KvError('UNSUPPORTED', `${name} does not accept JSON`);
+    if (route === undefined) throw new KvError('UNSUPPORTED', noJsonMessage(name));
     return this.#run(route, jsonRequest(route, call.message, this.#deps.output.memory, this.#deps.ports));
   }
 
@@ -156,12 +168,13 @@ export class JsonCalls {
 const statusHeaders = (status: number): HttpHeaders =>
   status === OK ? {} : { 'Nats-Service-Error-Code': String(status) };
 
-const FIELDS = z.record(z.string(), z.union([z.string(), z.number(), z.boolean()]));
 const OBJECT = z.record(z.string(), z.unknown());
 /** The node cannot detect that a NATS client has stopped waiting, so a call blocks only if it sets `wait`. */
 const DEFAULTS = { wait: '0' };
 const VALUE_FIELDS = ['value', 'valueEncoding'];
 const NO_BYTES = Buffer.alloc(0);
+const INTEGER_VALUE = /"value"\s*:\s*(-?\d+)\s*[,}]/;
+const LOGIN_FIELD = /^(user(name)?|pass(word)?|token)$/;
 
 type Fields = ReadonlyMap<string, string>;
 
@@ -196,6 +209,7 @@ function parse(route: Route, message: BusMessage, head: UnparsedRequest['head'])
       ? parseFields(message, [...inPath, ...inQuery, ...(route.bytes === undefined ? [] : VALUE_FIELDS)])
       : new Map<string, string>();
   const body = route.body === undefined ? decodeValue(params) : bodyOf(message, inPath, params);
+  checkRequired(route, params);
   const pick = (names: readonly string[]) => [...params].filter(([name]) => names.includes(name));
   const defaults = Object.entries(DEFAULTS).filter(([name]) => inQuery.includes(name));
   return {
@@ -212,16 +226,56 @@ function parse(route: Route, message: BusMessage, head: UnparsedRequest['head'])
 }
 
 /**
+ * The route would report a missing field in terms of a URL.
+ * @throws KvError INVALID_ARGUMENT
+ */
+function checkRequired({ method, parameters: { path, query } }: Route, fields: Fields): void {
+  const lacksKey = method !== 'GET' && 'key' in query && !fields.has('key') && !fields.has('keyBase64');
+  const missing = lacksKey ? 'key' : (firstMissing(path, fields) ?? firstMissing(query, fields));
+  if (missing !== undefined) throw invalidArgument(`missing field "${missing}"`);
+}
+
+function firstMissing(shape: Shape, fields: Fields): string | undefined {
+  for (const name in shape) {
+    const schema = shape[name];
+    if (fields.has(name) || schema instanceof z.ZodOptional) continue;
+    if (!schema?.safeParse(undefined).success) return name;
+  }
+  return undefined;
+}
+
+/**
  * Returns the message's fields as strings, which the route schemas expect.
  * @throws KvError INVALID_ARGUMENT, HttpProblem
  */
 function parseFields({ data }: BusMessage, allowed: readonly string[]): Map<string, string> {
   if (data.length === 0) return new Map();
-  const fields = Object.entries(jsonBody(data, FIELDS));
+  const fields = Object.entries(jsonBody(data, OBJECT));
   const unknown = fields.find(([name]) => !allowed.includes(name));
-  if (unknown === undefined) return new Map(fields.map(([name, value]) => [name, String(value)]));
+  if (unknown === undefined)
+    return new Map(fields.map(([name, value]) => [name, fieldText(name, value, data)]));
   const allowedList = allowed.length === 0 ? 'none' : allowed.join(', ');
-  throw new KvError('INVALID_ARGUMENT', `unknown field ${showValue(unknown[0])}, allowed: ${allowedList}`);
+  const advice = LOGIN_FIELD.test(unknown[0]) ? '; send credentials in the Authorization header' : '';
+  throw invalidArgument(`unknown field ${showValue(unknown[0])}, allowed: ${allowedList}${advice}`);
+}
+
+/** @throws KvError INVALID_ARGUMENT */
+function fieldText(name: string, value: unknown, body: Uint8Array): string {
+  if (typeof value === 'object') {
+    const advice = name === 'value' ? '; to store JSON, send its text as a string' : '';
+    throw invalidArgument(
+      `${name} is ${showValue(value)}, allowed: a string, a number or a boolean${advice}`,
+    );
+  }
+  if (name === 'value' && typeof value === 'number') {
+    if (!Number.isFinite(value))
+      throw invalidArgument('value is too large for a number: send it as a string');
+    // JSON.parse rounds the 64-bit integers of other languages.
+    const digits =
+      Math.abs(value) > Number.MAX_SAFE_INTEGER && INTEGER_VALUE.exec(bufferOf(body).toString())?.[1];
+    if (digits && Number(digits) === value) return digits;
+  }
+  return String(value);
 }
 
 /**
@@ -229,7 +283,7 @@ function parseFields({ data }: BusMessage, allowed: readonly string[]): Map<stri
  * @throws KvError INVALID_ARGUMENT, HttpProblem
  */
 function bodyOf({ data }: BusMessage, inPath: readonly string[], params: Map<string, string>): Buffer {
-  const body = Buffer.from(data);
+  const body = Buffer.from(data.length === 0 ? '{}' : data);
   if (inPath.length === 0) return body;
   const rest = { ...jsonBody(body, OBJECT) };
   for (const name of inPath) {

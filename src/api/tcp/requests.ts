@@ -10,7 +10,7 @@ import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, RequestContext, ResponseMemory, Service } from '../../service/service.ts';
-import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
+import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   writeMembers,
   writeStatus,
@@ -179,13 +179,33 @@ export async function handleAdmin(
   );
 }
 
-/** Handles a request whose timeout, the first field, has been read. */
-type Handler = (
-  reader: ByteReader,
-  service: Service,
-  call: CallOptions,
-  client: ClientContext,
-) => Promise<(out: ByteWriter) => void>;
+interface Handler {
+  /** Handles a request whose timeout, the first field, has been read. */
+  (
+    reader: ByteReader,
+    service: Service,
+    call: CallOptions,
+    client: ClientContext,
+  ): Promise<(out: ByteWriter) => void>;
+  /** Only decodes the same fields. */
+  readonly read?: (reader: ByteReader) => unknown;
+}
+
+/** Whether the payload decodes as this request. Always false for GET, WRITE, RANGE and streams. */
+export function decodesAsUnary(opcode: number, payload: Uint8Array): boolean {
+  const read = HANDLERS[opcode]?.read;
+  if (read === undefined) return false;
+  const reader = new ByteReader(payload);
+  try {
+    reader.varint();
+    read(reader);
+    reader.expectEnd();
+    return true;
+  } catch (error) {
+    if (error instanceof KvError) return false;
+    throw error;
+  }
+}
 
 /** The service is called only if `read` has consumed the whole payload. */
 function unary<Request, Response>(
@@ -198,12 +218,13 @@ function unary<Request, Response>(
   ) => MaybePromise<Response>,
   write: (out: ByteWriter, response: Response, service: Service) => void,
 ): Handler {
-  return async (reader, service, call, client) => {
+  const handle: Handler = async (reader, service, call, client) => {
     const request = read(reader);
     reader.expectEnd();
     const response = await run(service, call, request, client);
     return (out) => write(out, response, service);
   };
+  return Object.assign(handle, { read });
 }
 
 const nothing = (): void => undefined;

@@ -39,7 +39,7 @@ if (binaries !== undefined) {
     }
     await lab.message('get', getPayload('a'));
     await lab.message('get', getPayload('a'));
-    await lab.message('get', 'x');
+    await lab.message('get', Uint8Array.of(0));
     for await (const stats of await client.stats('kvorum', id)) {
       assert.ok(Date.parse(stats.started) <= Date.now());
       const get = stats.endpoints?.find(({ name }) => name === 'get');

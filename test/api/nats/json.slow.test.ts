@@ -53,7 +53,7 @@ if (binaries !== undefined) {
     assert.is(wrong.header('Nats-Service-Error'), 'unknown field "revison", allowed: revision, physical');
     assert.is((await ask('get', '{"key":')).header('Nats-Service-Error-Code'), '400');
     assert.is((await ask('snapshot', {})).header('Kvorum-Code'), 'UNSUPPORTED');
-    const bytes = await lab.message('put', 'x');
+    const bytes = await lab.message('put', Uint8Array.of(0));
     assert.is(bytes.headers!.get('Kvorum-Code'), 'UNSUPPORTED');
   });
 
