@@ -1,4 +1,4 @@
-/** Tests that a rejected value gets a description of what is allowed, never the schema library's own words. */
+/** Tests that a rejected value gets a description of what is allowed, never the schema library's words. */
 import * as assert from 'uvu/assert';
 import * as z from 'zod';
 import { ROUTES } from '../../../src/api/rest/routes.ts';
