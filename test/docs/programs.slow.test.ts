@@ -10,6 +10,8 @@ import { isProgram, PagePrograms } from './page_programs.ts';
 const PROGRAM_COUNTS: Readonly<Record<string, number>> = {
   // docs/readme.slow.test.ts
   'README.md': 0,
+  // api/nats/protocol_page.slow.test.ts
+  'docs/reference/nats.md': 0,
   // sim/your_app
   'docs/guide/testing_your_app.md': 2,
 };

@@ -135,7 +135,7 @@ export function errorsPage(): string {
 }
 
 /** Aligns the columns as the project's formatter does. */
-function markdownTable(rows: readonly (readonly string[])[]): string {
+export function markdownTable(rows: readonly (readonly string[])[]): string {
   const [heading = []] = rows;
   const widths = heading.map((_, at) => Math.max(3, ...rows.map((row) => (row[at] ?? '').length)));
   const lineOf = (cells: readonly string[]): string =>

@@ -1,6 +1,5 @@
 /**
- * Checks docs/internals/formats/nats_protocol.md: its example client runs with the listed permissions, and
- * its tables list every call.
+ * Checks the NATS pages: they list every call, and the first request runs with the listed permissions.
  */
 // needs: nats-server
 
@@ -18,23 +17,28 @@ import { test } from '../../suite.ts';
 import { NatsLab } from './nats_lab.ts';
 
 const PAGE = 'docs/internals/formats/nats_protocol.md';
+const REFERENCE = 'docs/reference/nats.md';
 const binaries = requireBinaries(['nats-server']);
 
 test('the NATS protocol docs list exactly the calls that exist', () => {
-  const [json = '', bytes = ''] = textOf(PAGE).split('**In JSON**')[1]!.split('**In bytes**');
+  const [, bytes = ''] = textOf(PAGE).split('**In bytes**');
   const namedIn = (text: string): string[] =>
     [...text.matchAll(/^\| (`.*?) +\|/gm)]
       .flatMap(([, cell]) => cell!.replaceAll('`', '').split(', '))
       .sort();
-  assert.equal(namedIn(json), [...ROUTE_BY_CALL.keys(), 'watch'].sort());
+  assert.equal(
+    textOf(REFERENCE)
+      .match(/(?<=^`kvorum\.CLUSTER\.v1\.)[a-z-]+/gm)
+      ?.sort(),
+    [...ROUTE_BY_CALL.keys(), 'watch'].sort(),
+  );
   assert.equal(namedIn(bytes.split('\n## ')[0]!), [...OPCODE_BY_CALL.keys()].sort());
 });
 
 if (binaries !== undefined) {
   test('the example NATS client runs with the documented permissions', async () => {
-    const [example, permissions] = ['js', ''].map((language) =>
-      blocksOf(PAGE).find((block) => block.language === language),
-    );
+    const [example] = blocksOf(REFERENCE);
+    const permissions = blocksOf(PAGE).find(({ language }) => language === '');
     const user = { user: 'node-1', password: 'node-password' };
     const lab = await NatsLab.start(binaries['nats-server'], { nats: user }, permissions!.text, {
       user: 'app',
@@ -44,10 +48,15 @@ if (binaries !== undefined) {
     const directory = mkdtempSync(join(ROOT, 'build', 'example-'));
     try {
       const file = join(directory, 'client.mjs');
-      writeFileSync(file, example!.text.replace('127.0.0.1:4222', lab.nats.address));
+      const login = `'${lab.nats.address}', user: 'app', pass: 'app-password'`;
+      writeFileSync(file, example!.text.replace("'127.0.0.1:4222'", login));
       const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { timeout: 20_000 });
       assert.is(stderr, '');
-      assert.is(stdout, 'hello\nput greeting hello\n');
+      assert.is(stdout, 'hello\n');
+      const watch = lab.stream('watch', '{"prefix": "greet", "from": 1}');
+      await watch.next();
+      assert.match((await watch.next()).value.string(), '"value":"hello"');
+      await watch.return(undefined);
       const nats = { servers: [lab.nats.address], user: 'app', password: 'app-password' };
       const store = await connectStore({ nats });
       assert.is(Buffer.from((await store.get('greeting'))!).toString(), 'hello');
