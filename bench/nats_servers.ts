@@ -54,8 +54,8 @@ export async function startNats(options: BenchOptions, count: 1 | 3): Promise<Na
   }
 }
 
-/** Creates a key-value bucket with the same settings as `nats kv add --replicas 3`. */
-export async function makeBucket(connection: NatsConnection): Promise<void> {
+/** Creates a bucket as `nats kv add --replicas 3` does. Returns the index of the server that leads it. */
+export async function makeBucket(connection: NatsConnection): Promise<number> {
   const config = {
     name: `KV_${BUCKET}`,
     subjects: [`$KV.${BUCKET}.>`],
@@ -67,10 +67,15 @@ export async function makeBucket(connection: NatsConnection): Promise<void> {
     deny_delete: true,
     allow_direct: true,
   };
-  await eventually(START_TIMEOUT_MS, async () => {
+  return eventually(START_TIMEOUT_MS, async () => {
     const subject = `$JS.API.STREAM.CREATE.${config.name}`;
     const response = await connection.request(subject, JSON.stringify(config), { timeout: 5_000 });
-    const { error } = response.json<{ error?: { description: string } }>();
+    const { error, cluster } = response.json<{
+      error?: { description: string };
+      cluster?: { leader?: string };
+    }>();
     if (error !== undefined) throw new Error(error.description);
+    if (!cluster?.leader) throw new Error('the bucket has no leader');
+    return Number(cluster.leader.replace('server-', '')) - 1;
   });
 }
