@@ -9,8 +9,11 @@ const INTRODUCTION = `# Command-line reference
 <!-- \`npm run docs\` generates this page from the commands' help. -->
 
 The options of \`kvorum\` itself apply to every command.
-If you repeat an option, comma-separated lists are joined, and one that "may be repeated" takes every value.
-Any other option is refused when its values differ.
+If you repeat an option, the last value counts, with a warning on stderr; with \`--json\`, only a command that has succeeded warns.
+That includes \`--endpoints\` and \`--nats\`, so separate the servers of one cluster with commas.
+An option that "may be repeated" takes every value, as do \`--action\`, \`--host\` and \`--json-columns\`.
+Several \`--cluster\` lists are joined unless they name a member twice.
+\`--redis-match\` and \`--redis-sessions\` refuse a second value.
 In a clone, run the program as \`./kvorum\`.`;
 
 function sections(command: Command, path: readonly string[]): string[] {

@@ -3,7 +3,7 @@ import { Command } from 'commander';
 import { HIDDEN, withoutCredentials } from '../foundation/settings/hidden_credentials.ts';
 import { VERSION } from '../foundation/version.ts';
 import { hideSecrets } from './hidden_arguments.ts';
-import { checkRepeatedFlags } from './repeated_flags.ts';
+import { handleRepeatedFlags } from './repeated_flags.ts';
 import { exitOnBrokenPipe, fail, note, setRunningCommand } from './terminal/output.ts';
 
 /** Commands that run until they are stopped. `start` is `backup start`. */
@@ -73,7 +73,7 @@ Examples:
     program.setOptionValue('data', undefined);
   };
   addCommands(program);
-  checkRepeatedFlags(program);
+  handleRepeatedFlags(program);
   for (const parent of [program, ...program.commands]) parent.hook('preSubcommand', passData);
   return program;
 }

@@ -1,50 +1,88 @@
 /**
  * Decides what a flag means when it is given more than once.
  *
- * Invariant: no value is dropped. A flag that is declared with `collect` gets all its values, and one whose
- * value is a comma-separated list gets them joined. Any other flag is refused unless its values are equal.
+ * A flag that is declared with `collect` gets all its values, and a list of names gets them joined. Of any
+ * other flag the last value counts, so that a user can override an alias, a unit file or an npm script.
+ *
+ * Invariants:
+ * - Lists of servers are never joined. They may name different clusters, and while the last is down nothing
+ *   shows whether they do.
+ * - The warning about an overridden flag shows no value, because values may be passwords.
  */
-import type { Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, type Option } from 'commander';
+import { note } from './terminal/output.ts';
 
-/** The placeholders of comma-separated lists. */
-const LIST = /<(list|names|servers)>$/;
+const NAME_LISTS: readonly string[] = ['--action <names>', '--host <list>', '--json-columns <names>'];
+const SERVER_LISTS: readonly string[] = ['endpoints', 'nats'];
+const MEMBER_IDS = /(?<=^|,)\s*\d+(?==)/g;
 
 /** The parser of a flag that may be repeated. */
 export const collect = (value: string, earlier: readonly string[] = []): string[] => [...earlier, value];
 
+/** The parser of a flag that selects the data to import, where an override would leave data behind. */
+export function onlyOnce(value: string, earlier: unknown): string {
+  if (earlier === undefined || earlier === value) return value;
+  throw new InvalidArgumentError('The flag takes one value: run an import for each.');
+}
+
 const collects = ({ parseArg }: Option): boolean => parseArg === collect;
 
+function isOneList(option: Option, joined: string): boolean {
+  if (option.flags !== '--cluster <list>') return NAME_LISTS.includes(option.flags);
+  // Parts of one list name each member once.
+  const ids = (joined.match(MEMBER_IDS) ?? []).map(Number);
+  return new Set(ids).size === ids.length;
+}
+
+function lastCounts(option: Option): string {
+  const remedy = SERVER_LISTS.includes(option.name())
+    ? ': separate the servers of one cluster with commas'
+    : '';
+  return `only the last ${option.long} is used${remedy}`;
+}
+
+interface GivenFlag {
+  /** The flag or its negation, whichever came last. */
+  option: Option;
+  readonly values: Set<string>;
+  warning?: string;
+}
+
 /** Call it once `program` has all its commands. */
-export function checkRepeatedFlags(program: Command): void {
-  let conflicts: { readonly flag: string | undefined; readonly problem: string }[] = [];
-  const watch = (command: Command): void => {
-    const given = new Map<string, { readonly option: Option; readonly values: Set<string> }>();
-    for (const option of command.options.filter((one) => !collects(one))) {
-      const name = option.attributeName();
-      command.on(`option:${option.name()}`, (value: string) => {
-        const first = given.get(name) ?? { option, values: new Set<string>() };
-        given.set(name, first);
-        const conflict = (problem: string): void => void conflicts.push({ flag: option.long, problem });
-        // The values stay out of the message, because they may be passwords.
-        if (first.option !== option)
-          return conflict(`${first.option.long} cannot be combined with ${option.long}`);
-        if (first.values.add(value).size === 1) return;
-        if (!LIST.test(option.flags))
-          return conflict(`${option.long} takes one value, but is given different ones`);
-        const list = [...first.values].join();
+export function handleRepeatedFlags(program: Command): void {
+  const given = new Map<string, GivenFlag>();
+  const record = (command: Command, option: Option, value: string): void => {
+    const name = option.attributeName();
+    const flag: GivenFlag = given.get(name) ?? { option, values: new Set() };
+    given.set(name, flag);
+    if (flag.option !== option) flag.warning = `${option.long} overrides ${flag.option.long}`;
+    else if (flag.values.add(value).size > 1) {
+      const list = [...flag.values].join();
+      if (isOneList(option, list))
         command.setOptionValueWithSource(name, option.parseArg?.(list, undefined) ?? list, 'cli');
-      });
+      else flag.warning = lastCounts(option);
     }
-    // A program may parse more than one line.
-    command.hook('preAction', () => given.clear());
+    flag.option = option;
+  };
+  const warn = (command: Command): void => {
+    // The program reads its flags before it knows the command, which may collect one of the same name.
+    const collected = command.options.filter(collects).map(({ long }) => long);
+    for (const { option, warning } of given.values())
+      if (warning !== undefined && !collected.includes(option.long)) note(`kvorum: warning: ${warning}`);
+    given.clear();
+  };
+  const watch = (command: Command): void => {
+    for (const option of command.options.filter((one) => !collects(one)))
+      command.on(`option:${option.name()}`, (value: string) => record(command, option, value));
+    // The command's own hook runs last, when a line of the shell has inherited --json.
+    command.hook('preAction', (_command, running) => {
+      if (running === command && program.getOptionValue('json') !== true) warn(command);
+    });
     command.commands.forEach(watch);
   };
   watch(program);
-  // The program reads its flags before it knows the command, which may collect one of the same name.
-  program.hook('preAction', (_program, command) => {
-    const collected = command.options.filter(collects).map(({ long }) => long);
-    const conflict = conflicts.find(({ flag }) => !collected.includes(flag));
-    conflicts = [];
-    if (conflict !== undefined) command.error(`error: ${conflict.problem}`);
+  // With --json, the error output of a failed command must be a single document.
+  program.hook('postAction', (_program, command) => {
+    if (!process.exitCode) warn(command);
   });
 }

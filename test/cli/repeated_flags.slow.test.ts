@@ -3,30 +3,55 @@ import { type Command, CommanderError, type Option } from 'commander';
 import * as assert from 'uvu/assert';
 import { addAllCommands } from '../../src/cli/full_program.ts';
 import { commandPath, createProgram } from '../../src/cli/program.ts';
+import { startServer } from '../../src/server/start_server.ts';
+import { killAll, kvorum, temporaryDirectory } from '../end_to_end/processes.ts';
+import { freePort } from '../free_ports.ts';
 import { test } from '../suite.ts';
 
 const treeOf = (command: Command): Command[] => [command, ...command.commands.flatMap(treeOf)];
 const isLeaf = ({ commands }: Command): boolean => commands.length === 0;
 const PROGRAM = createProgram(addAllCommands);
 
+interface Parsed {
+  readonly value?: string;
+  readonly error?: string;
+  readonly warnings?: string;
+}
+
 /** Returns the value that the command gets for `option`, or the usage error. No command runs. */
-function parsed(path: string, option: Option, flags: readonly string[]): { value?: string; error?: string } {
+function parsed(
+  path: string,
+  option: Option,
+  flags: readonly string[],
+  before: readonly string[] = [],
+): Parsed {
   const program = createProgram(addAllCommands);
   const command = treeOf(program).find((one) => commandPath(one) === path)!;
   for (const one of treeOf(program)) one.exitOverride().configureOutput({ outputError() {}, writeErr() {} });
   const args = command.registeredArguments.filter(({ required }) => required).map(() => 'x');
   const mandatory = command.options.filter(({ mandatory, long }) => mandatory && long !== option.long);
   command.action(() => undefined);
+  const { write } = process.stderr;
+  let warnings = '';
+  process.stderr.write = (text) => {
+    warnings += text;
+    return true;
+  };
   try {
-    program.parse([...path.split(' '), ...args, ...mandatory.map(({ long }) => `${long}=1`), ...flags], {
-      from: 'user',
-    });
+    program.parse(
+      [...before, ...path.split(' '), ...args, ...mandatory.map(({ long }) => `${long}=1`), ...flags],
+      {
+        from: 'user',
+      },
+    );
   } catch (error) {
     if (error instanceof CommanderError) return { error: error.message };
     throw error;
+  } finally {
+    process.stderr.write = write;
   }
   const name = option.attributeName();
-  return { value: String(command.opts()[name] ?? program.opts()[name]) };
+  return { value: String(command.opts()[name] ?? program.opts()[name]), warnings };
 }
 
 const FLAGS = treeOf(PROGRAM)
@@ -40,29 +65,37 @@ const FLAGS = treeOf(PROGRAM)
       .map((option) => ({ path: commandPath(command), option, command }));
   });
 
-test('accumulates a list, and refuses any other flag by name, when it has two values', () => {
+test('accumulates a list, and takes the last value of any other flag with a warning', () => {
   const lists = new Set<string>();
+  const refused: unknown[] = [];
   for (const { path, option } of FLAGS.filter(({ option }) => option.required || option.optional)) {
     const [first, second] = option.argChoices ?? ['71', '72'];
-    const { value, error } = parsed(path, option, [option.long!, first!, `${option.long}=${second}`]);
-    if (error !== undefined) assert.match(error, `${option.long} takes one value`, `${path}: ${error}`);
-    else {
+    const {
+      value,
+      error,
+      warnings = '',
+    } = parsed(path, option, [option.long!, first!, `${option.long}=${second}`]);
+    if (error !== undefined) refused.push(option.long);
+    else if (value === second) {
+      assert.match(warnings, `only the last ${option.long} `, path);
+      assert.not.match(warnings, /7[12]/, 'a value may be a secret');
+    } else {
+      assert.is(warnings, '', `${path} ${option.long}`);
       assert.is(value, `${first},${second}`, `${path} ${option.long}`);
       lists.add(option.flags);
     }
   }
+  assert.equal(refused, ['--redis-match', '--redis-sessions']);
   assert.equal([...lists].sort(), [
     '--action <names>',
     '--cluster <list>',
     '--else <operation>',
-    '--endpoints <list>',
     '--head <hash:sequence>',
     '--host <list>',
     '--if <condition>',
     '--json-columns <names>',
     '--key <file>',
     '--key-column <name>',
-    '--nats <servers>',
     '--redis-keyv <namespace>',
     '--then <operation>',
   ]);
@@ -71,13 +104,13 @@ test('accumulates a list, and refuses any other flag by name, when it has two va
 test('accepts every flag twice when its value is the same', () => {
   for (const { path, option } of FLAGS) {
     const once = [option.long!, ...(option.required ? [option.argChoices?.[0] ?? '71'] : [])];
-    const { value, error } = parsed(path, option, [...once, ...once]);
-    assert.is(error, undefined, `${path} ${option.long}`);
+    const { value, error, warnings = '' } = parsed(path, option, [...once, ...once]);
+    assert.equal([error, warnings], [undefined, ''], `${path} ${option.long}`);
     if (option.required && !option.description.includes('may be repeated')) assert.is(value, once[1]);
   }
 });
 
-test('refuses a flag together with its negation', () => {
+test('takes the last of a flag and its negation, with a warning', () => {
   const pairs = FLAGS.flatMap(({ path, option, command }) =>
     command.options
       .filter((other) => other.negate && other !== option && other.attributeName() === option.attributeName())
@@ -85,9 +118,63 @@ test('refuses a flag together with its negation', () => {
   );
   assert.ok(pairs.length > 20);
   for (const { path, option, negation } of pairs) {
-    const { error = '' } = parsed(path, option, [negation, option.long!, ...(option.required ? ['x'] : [])]);
-    assert.match(error, `${negation} cannot be combined with ${option.long}`, path);
+    const flag = [option.long!, ...(option.required ? ['x'] : [])];
+    assert.is(parsed(path, option, [negation, ...flag]).value, flag[1] ?? 'true', path);
+    const { value, warnings = '' } = parsed(path, option, [...flag, negation]);
+    assert.is(value, 'false', path);
+    assert.match(warnings, `${negation} overrides ${option.long}`, path);
   }
 });
 
+test('takes the last value of a global flag on either side of the command, and warns once', () => {
+  for (const option of PROGRAM.options.filter(({ required }) => required))
+    for (const path of ['get', 'local', 'member list'])
+      for (const split of [0, 1, 3]) {
+        const flags = ['71', '72', '71'].map((value) => `${option.long}=${value}`);
+        const { value, warnings = '' } = parsed(path, option, flags.slice(split), flags.slice(0, split));
+        assert.is(value, '71', `${path} ${option.long}`);
+        assert.match(warnings, /^kvorum: warning: .*\n$/);
+      }
+});
+
+test('joins several --cluster unless they name a member twice', () => {
+  for (const { path, option } of FLAGS.filter(({ option }) => option.flags === '--cluster <list>')) {
+    const members = (...lists: string[]) =>
+      parsed(
+        path,
+        option,
+        lists.map((list) => `--cluster=${list}`),
+      ).value;
+    assert.is(members('1=a,2=b', '3=c'), '1=a,2=b,3=c');
+    assert.is(members('1=a,2=b', '3=c, 2=d'), '3=c, 2=d');
+  }
+});
+
+test('reaches only the cluster of the last --endpoints, even when that one is down', async () => {
+  const config = { server: { clientListen: '127.0.0.1:0', peerListen: '127.0.0.1:0' } };
+  const start = () => startServer({ path: temporaryDirectory(), config });
+  const [earlier, last] = [await start(), await start()];
+  try {
+    const alias = ['--endpoints', earlier.clientAddress];
+    const down = ['--endpoints', `127.0.0.1:${await freePort()}`, '--timeout', '500'];
+    const failed = await kvorum([...alias, ...down, 'put', 'k', 'v', '--json']);
+    assert.is(failed.status, 1);
+    assert.ok(JSON.parse(failed.stderr).error, 'the error output is one document');
+    const both = [...alias, '--endpoints', last.clientAddress];
+    for (const { status, stderr } of [
+      await kvorum([...both, 'put', 'k1', 'v']),
+      await kvorum(['put', 'k2', 'v', '--json', ...both]),
+      await kvorum([...both, 'shell'], { input: 'put k3 v\n' }),
+      await kvorum([...alias, 'shell'], { input: `put k4 v ${both.join(' ')}\ncount\n` }),
+    ]) {
+      assert.is(status, 0, stderr);
+      assert.match(stderr, /^kvorum: warning: only the last --endpoints .*commas.*\n$/);
+    }
+    assert.equal([await earlier.store.count('k'), await last.store.count('k')], [0, 4]);
+  } finally {
+    await Promise.all([earlier.stop(), last.stop()]);
+  }
+});
+
+test.after(killAll);
 test.run();
