@@ -11,12 +11,19 @@
  * To drain microtasks, each event runs from a `process.nextTick` callback that a microtask scheduled. Node.js
  * runs such a tick only once the microtask queue is empty. Every `EVENTS_PER_YIELD` events the scheduler
  * yields to the real event loop, so that Node.js can report unhandled rejections.
+ *
+ * Simulated code is at rest during such a yield. So code that schedules an event or ends the run then was
+ * woken by something real, and the scheduler warns. Async hooks would see more, but slow down every promise.
  */
+
 import { asError, isError } from '../../foundation/errors.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import type { Trace } from './trace.ts';
 
 const LIVELOCK_EVENTS = 200_000;
 const EVENTS_PER_YIELD = 64;
+const REAL_WAIT_REMEDY =
+  "Wait for real timers, files, sockets and hashes outside world.run, or test in real time with startTestCluster from 'kvorum/testing'";
 
 /** A simulated process. Its events are deferred while it is paused and dropped once it is dead. */
 export interface EventOwner {
@@ -73,6 +80,7 @@ export class Scheduler {
   #seq = 0;
   #eventsAtCurrentTime = 0;
   #running = false;
+  #hasWarned = false;
   #failure: Error | undefined;
 
   /** The number of queued events, including cancelled ones. */
@@ -140,6 +148,15 @@ export class Scheduler {
     const deadlineMs = limits.deadlineMs ?? Number.POSITIVE_INFINITY;
     return new Promise((resolve, reject) => {
       let eventsUntilYield = EVENTS_PER_YIELD;
+      /** The last event scheduled before the real event loop took over. */
+      let seqAtRest: number | undefined;
+      const rest = (): void => {
+        seqAtRest = done() ? undefined : this.#seq;
+      };
+      const resume = (): void => {
+        if (seqAtRest !== undefined && (this.#seq !== seqAtRest || done())) this.#warnOfRealWait();
+        step();
+      };
       const scheduleStep = (): void => nextTick(step);
       const step = (): void => {
         this.#runAfterEvent();
@@ -151,7 +168,9 @@ export class Scheduler {
         }
         if (--eventsUntilYield === 0) {
           eventsUntilYield = EVENTS_PER_YIELD;
-          setImmediate(step);
+          setImmediate(resume);
+          // This runs after all ticks and microtasks that follow from `resume`, and before any real callback.
+          setImmediate(rest);
           return;
         }
         if (this.events >= lastEvent) {
@@ -161,8 +180,18 @@ export class Scheduler {
         if (problem !== undefined) return reject(problem);
         resolvedPromise.then(scheduleStep);
       };
+      setImmediate(rest);
       step();
     });
+  }
+
+  #warnOfRealWait(): void {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    emitWarning(
+      `simulated code waited for something real while virtual time advanced to ${Math.round(this.nowMs)} ms: keys and calls may have expired, and the seed may not repeat this run. ${REAL_WAIT_REMEDY}`,
+      'KVORUM_SIM_REAL_WAIT',
+    );
   }
 
   #runAfterEvent(): void {
@@ -178,7 +207,9 @@ export class Scheduler {
     for (;;) {
       const event = this.#next();
       if (event === undefined) {
-        return new SimulationError('deadlock: no events remain, but a promise is still pending');
+        return new SimulationError(
+          `deadlock: no events remain, but a promise is still pending. ${REAL_WAIT_REMEDY}`,
+        );
       }
       const { run, owner } = event;
       if (run === undefined || (owner !== undefined && !owner.alive)) continue;
