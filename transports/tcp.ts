@@ -1,7 +1,9 @@
 /** Connects peers over TCP. */
+
 import { createServer, connect as netConnect, type Server, type Socket } from 'node:net';
 import { formatAddress, type HostPort, isPeerAddress, parseAddress } from '../src/foundation/address.ts';
 import { KvError, listenFailed } from '../src/foundation/errors.ts';
+import { listenIfFree } from '../src/foundation/streams/free_port.ts';
 import {
   type ConnectorEvents,
   isPlainEndpoint,
@@ -82,7 +84,7 @@ export class TcpConnector implements PeerConnector {
     await new Promise<void>((resolve, reject) => {
       server.once('error', (cause) => reject(listenFailed(formatAddress(host, port), cause)));
       server.once('close', () => reject(new KvError('CLOSED', 'the transport is closed')));
-      server.listen(port, host, () => {
+      listenIfFree(server, port, host, () => {
         server.removeAllListeners('error');
         // A failed accept, for example with no file descriptors left, affects only that connection.
         server.on('error', (error) => events.acceptFailed(error.message));

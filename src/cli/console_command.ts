@@ -6,12 +6,14 @@
  * page can reach a loopback port, but only the user who could open the directory sees the secret. It is not
  * a cookie, which browsers also send to the other ports of a host.
  */
+
 import { once } from 'node:events';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { type AddressInfo, Socket } from 'node:net';
 import { pipeline } from 'node:stream';
 import type { Command } from 'commander';
 import { invalidArgument, KvError, listenFailed } from '../foundation/errors.ts';
+import { listenIfFree } from '../foundation/streams/free_port.ts';
 import type { Route } from './data_directory.ts';
 import { FIRST_PORT, type GlobalOptions, positiveInteger, routeOf } from './endpoints.ts';
 import { flagOf, note, print, printJson } from './terminal/output.ts';
@@ -75,7 +77,7 @@ async function serveConsole(globals: GlobalOptions, portText = '0'): Promise<voi
       throw new KvError('UNSUPPORTED', message, { cause });
     });
     probe.destroy();
-    await once(server.listen(port, HOST), 'listening').catch((cause: Error) => {
+    await once(listenIfFree(server, port, HOST), 'listening').catch((cause: Error) => {
       throw listenFailed(`${HOST}:${port}`, cause);
     });
     const url = `http://${HOST}:${(server.address() as AddressInfo).port}${base}console`;

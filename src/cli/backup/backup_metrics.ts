@@ -1,8 +1,10 @@
 /** Serves a running archiver's progress at `GET /metrics`. With `?ready`, the status is a readiness probe. */
+
 import { createServer } from 'node:http';
 import type { Archiver } from '../../backup/archiver/archiver.ts';
 import { KvError, listenFailed } from '../../foundation/errors.ts';
 import { isAddress } from '../../foundation/settings/config_schema.ts';
+import { listenIfFree } from '../../foundation/streams/free_port.ts';
 
 type Row = readonly [name: string, help: string, value: number];
 type ArchiverView = Pick<Archiver, 'state' | 'progress' | 'problem' | 'damageCount'>;
@@ -70,7 +72,12 @@ export async function serveBackupMetrics(
   });
   await new Promise<void>((resolve, reject) => {
     server.once('error', (cause) => reject(listenFailed(hostPort, cause)));
-    server.listen(Number(hostPort.slice(at + 1)), hostPort.slice(0, at).replace(/^\[|\]$/g, ''), resolve);
+    listenIfFree(
+      server,
+      Number(hostPort.slice(at + 1)),
+      hostPort.slice(0, at).replace(/^\[|\]$/g, ''),
+      resolve,
+    );
   });
   const bound = server.address();
   return {

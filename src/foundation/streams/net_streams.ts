@@ -1,7 +1,9 @@
 /** Byte streams over TCP (node:net). */
+
 import { connect, createServer, Socket } from 'node:net';
 import { KvError, listenFailed } from '../errors.ts';
 import type { ByteStream, ListenEvents, StreamListener } from './byte_stream.ts';
+import { listenIfFree } from './free_port.ts';
 
 /**
  * TCP keepalive stops firewalls and NAT from dropping idle connections. It also detects peers that
@@ -27,7 +29,7 @@ export function listenTcp(address: string, events: ListenEvents<Socket>): Promis
     server.once('error', (cause) => {
       reject(listenFailed(address, cause));
     });
-    server.listen(port, host, () => {
+    listenIfFree(server, port, host, () => {
       server.removeAllListeners('error');
       server.on('error', (error) => events.failed(error));
       resolve({
