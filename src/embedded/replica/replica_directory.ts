@@ -10,6 +10,7 @@
  * - A copy is kept only if it provably is a past state of the cluster. Any other is deleted.
  * - Nothing is deleted in a directory without replica.json.
  */
+
 import * as z from 'zod';
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
@@ -17,6 +18,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { verifyChecksummed, writeChecksummedJson } from '../../node/directory/checksummed_json.ts';
 import { chooseTree } from '../../node/directory/tree_choice.ts';
+import { makeDataDirectory } from '../../storage/disk/data_directory.ts';
 import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { openTree } from '../../storage/open_tree.ts';
@@ -61,7 +63,7 @@ export async function openReplicaDirectory(
 ): Promise<ReplicaDirectory> {
   const { disk, path, config, ports } = options;
   await refuseOtherData(disk, path);
-  await makeDurableDirectory(disk, path);
+  await makeDataDirectory(disk, path);
   const lock = await disk.lock(path, true);
   let kind = config.storage.tree;
   let newestTerm = -1;

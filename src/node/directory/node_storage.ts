@@ -27,6 +27,7 @@ import type { AppliedState } from '../../foundation/record.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { StateMachine } from '../../kv/state_machine.ts';
 import type { Configuration } from '../../raft/types.ts';
+import { makeDataDirectory } from '../../storage/disk/data_directory.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
@@ -110,7 +111,7 @@ async function open(options: OpenStorageOptions): Promise<NodeStorage> {
   const { disk, path } = options;
   try {
     await refuseForeignDirectory(disk, path);
-    await makeDurableDirectory(disk, path);
+    await makeDataDirectory(disk, path);
     const lock = await disk.lock(path, true);
     const opened: { close(): Promise<void> }[] = [{ close: () => lock.release() }];
     try {

@@ -10,9 +10,11 @@
  *   last case the restore can be repeated.
  * - A failure leaves the directory as empty, or as unusable, as it was.
  */
+
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
+import { addGitignore, SYSTEM_ENTRY } from '../../storage/disk/data_directory.ts';
 import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
@@ -20,9 +22,8 @@ import { RESTORE_DIRECTORY } from '../directory/node_storage.ts';
 import { asStorageError } from '../stop_reason.ts';
 import { STORE_ENTRY, withLockedDirectory } from './locked_directory.ts';
 
-/** What file systems, desktops and a killed holder of the lock leave in a directory that counts as empty. */
-const IGNORED_ENTRY =
-  /^(lost\+found|\.(DS_Store|Trashes|Spotlight-V100|fseventsd|snapshots?|zfs|gitkeep|keep)|System Volume Information|\$RECYCLE\.BIN|Thumbs\.db|desktop\.ini|LOCK(\.socket|\.[0-9a-f]{12})?)$/;
+/** These also leave a directory empty. `rm -r data/*` keeps the .gitignore of the store before. */
+const GIT_ENTRY = /^\.(gitignore|gitkeep|keep)$/;
 
 /** Runs `build` in a temporary directory, and moves its contents to `path` on success. */
 export async function buildDirectoryAtomically<T>(
@@ -36,7 +37,9 @@ export async function buildDirectoryAtomically<T>(
     if (!isNew) await refuseUsedDirectory(disk, path);
     try {
       await makeDurableDirectory(disk, path);
-      return await withLockedDirectory(disk, path, () => fill(disk, path, build));
+      const built = await withLockedDirectory(disk, path, () => fill(disk, path, build));
+      await addGitignore(disk, path, (name) => !GIT_ENTRY.test(name));
+      return built;
     } catch (error) {
       if (isNew && (await disk.exists(path)) && (await disk.list(path)).length === 0)
         await disk.removeTree(path);
@@ -50,8 +53,8 @@ export async function buildDirectoryAtomically<T>(
 async function refuseUsedDirectory(disk: Disk, path: string): Promise<void> {
   const wasInterrupted = await disk.exists(`${path}/${RESTORE_DIRECTORY}`);
   for (const name of await disk.list(path)) {
-    if (IGNORED_ENTRY.test(name) || (wasInterrupted && name !== 'node.json' && STORE_ENTRY.test(name)))
-      continue;
+    if (SYSTEM_ENTRY.test(name) || GIT_ENTRY.test(name)) continue;
+    if (wasInterrupted && name !== 'node.json' && STORE_ENTRY.test(name)) continue;
     if (name === 'log' && (await disk.list(`${path}/log`)).length === 0) continue;
     throw new KvError(
       'INVALID_ARGUMENT',
@@ -70,7 +73,8 @@ async function fill<T>(disk: Disk, path: string, build: (tempPath: string) => Pr
     await clear(disk, path);
     const built = await build(tempPath);
     await moveEntries(disk, `${tempPath}/log`, `${path}/log`, () => true);
-    await moveEntries(disk, tempPath, path, (name) => name !== 'log' && name !== 'node.json');
+    // A .gitignore of the temporary store must not replace the user's.
+    await moveEntries(disk, tempPath, path, (name) => !['log', 'node.json', '.gitignore'].includes(name));
     await moveEntries(disk, tempPath, path, (name) => name === 'node.json');
     await disk.removeTree(tempPath);
     await disk.syncDirectory(`${path}/log`);

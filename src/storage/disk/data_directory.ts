@@ -1,0 +1,47 @@
+/**
+ * Creates data directories with a .gitignore. It keeps the data out of commits, and out of tools that read
+ * every file of a project: Tailwind's scan fails on the socket of a shared store.
+ *
+ * Invariants:
+ * - Only a directory that holds nothing of the user's gets the file, and an existing file is never changed.
+ * - No store reads or needs the file, so it is not synced.
+ * - Disks in memory see no additional operation.
+ */
+import { type Disk, DiskError, makeDurableDirectory } from './disk.ts';
+import { NodeDisk } from './node_disk.ts';
+
+/** What file systems, desktops and a killed holder of the lock leave in a directory that counts as empty. */
+export const SYSTEM_ENTRY =
+  /^(lost\+found|\.(DS_Store|Trashes|Spotlight-V100|fseventsd|snapshots?|zfs)|System Volume Information|\$RECYCLE\.BIN|Thumbs\.db|desktop\.ini|LOCK(\.socket|\.[0-9a-f]{12})?)$/;
+
+const GITIGNORE = '# Kvorum created this file with its data directory.\n*\n';
+
+/** Creates the directory if it is missing. @throws DiskError */
+export async function makeDataDirectory(disk: Disk, path: string): Promise<void> {
+  await makeDurableDirectory(disk, path);
+  await addGitignore(disk, path);
+}
+
+/** @param isOwn Selects the entries that the caller has just created. */
+export async function addGitignore(
+  disk: Disk,
+  path: string,
+  isOwn?: (name: string) => boolean,
+): Promise<void> {
+  if (!(disk instanceof NodeDisk)) return;
+  try {
+    if (!(await disk.list(path)).every((name) => SYSTEM_ENTRY.test(name) || isOwn?.(name))) return;
+    const file = await disk.open(`${path}/.gitignore`, 'create');
+    try {
+      await file.write([new TextEncoder().encode(GITIGNORE)], 0).finally(() => file.close());
+    } catch (error) {
+      // An empty file would pass for the user's at the next attempt.
+      await disk.remove(file.path);
+      throw error;
+    }
+    await disk.giveToOwner(path, /^\.gitignore$/);
+  } catch (error) {
+    // Another opener was first, or the disk is full or read-only, which the store's own writes report.
+    if (!(error instanceof DiskError)) throw error;
+  }
+}
