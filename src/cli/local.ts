@@ -8,7 +8,6 @@
 
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, openSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { delimiter, join, relative, resolve } from 'node:path';
 import type { Command } from 'commander';
 import { withFreePort } from '../../transports/server_addresses.ts';
@@ -17,6 +16,8 @@ import { resolveTransport } from '../client/connect.ts';
 import { isError, KvError, listenFailed } from '../foundation/errors.ts';
 import { checkPrivateFile, shellQuote } from '../foundation/private_file.ts';
 import { realPorts } from '../foundation/real_ports.ts';
+import { checkPortIsFree } from '../foundation/streams/free_port.ts';
+import { addGitignore } from '../storage/disk/data_directory.ts';
 import { refuseEmptyPath, refuseForeignDirectory } from '../storage/disk/foreign_directory.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
@@ -177,7 +178,7 @@ class LocalCluster {
     await this.#refuseForeignData();
     await this.#prepareCertificates();
     await this.#broker?.start();
-    mkdirSync(this.#options.data, PRIVATE_DIRECTORY);
+    await makeDirectory(this.#options.data);
     await Promise.all(this.#nodes.map((node) => this.#start(node)));
     this.#announce().catch((error: unknown) => {
       if (this.#stopping) return;
@@ -207,6 +208,8 @@ class LocalCluster {
   }
 
   async #start(node: LocalNode): Promise<void> {
+    if (this.#stopping) return;
+    await makeDirectory(node.data);
     // Check on every start: another cluster may have taken the port, and that must not make the node fail.
     const etcd = `127.0.0.1:${node.etcdPort}`;
     node.etcd = (await isFree(etcd)) ? etcd : undefined;
@@ -222,7 +225,6 @@ class LocalCluster {
       const value = this.#options[name];
       if (value !== undefined) args.push(`--${name}`, value);
     }
-    mkdirSync(node.data, PRIVATE_DIRECTORY);
     const log = openSync(join(node.data, 'node.log'), 'a', 0o600);
     // The child detects this process's exit through the IPC channel.
     const env = { ...process.env };
@@ -483,6 +485,11 @@ class LocalBroker {
   }
 }
 
+async function makeDirectory(path: string): Promise<void> {
+  mkdirSync(path, PRIVATE_DIRECTORY);
+  await addGitignore(new NodeDisk(), path);
+}
+
 async function isFree(address: string): Promise<boolean> {
   return mustBeFree(address).then(
     () => true,
@@ -493,13 +500,7 @@ async function isFree(address: string): Promise<boolean> {
 /** @throws KvError UNAVAILABLE */
 function mustBeFree(address: string): Promise<void> {
   const colon = address.lastIndexOf(':');
-  return new Promise((resolve, reject) => {
-    const probe = createServer();
-    probe.once('error', (cause) => {
-      reject(listenFailed(address, cause));
-    });
-    probe.listen(Number(address.slice(colon + 1)), address.slice(0, colon), () =>
-      probe.close(() => resolve()),
-    );
+  return checkPortIsFree(Number(address.slice(colon + 1)), address.slice(0, colon)).catch((cause: Error) => {
+    throw listenFailed(address, cause);
   });
 }
