@@ -1,6 +1,6 @@
 /**
  * Defines the fixture `level_4` of releases from 0.5.0 on: value tables, a rotated token secret, and the
- * rules and notes of queues. `fillLevel4` runs with the release's build, and `checkLevel4` with any later one.
+ * rules and notes of queues. `fillLevel4` runs with the release's build, and `checkLevel4` with later ones.
  */
 import * as assert from 'uvu/assert';
 import type { Store } from '../../src/client/types/store_types.ts';
