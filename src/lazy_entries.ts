@@ -31,7 +31,7 @@ export async function startServer(...args: [options: ServerOptions]): Promise<Se
 /**
  * Starts a cluster for tests: real nodes in this process and in real time, with no port and no file. Resolves
  * once it has a leader.
- * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID
+ * @throws KvError INVALID_ARGUMENT, CONFIG_INVALID, UNSUPPORTED (fake timers)
  */
 export async function startTestCluster(options?: TestClusterOptions): Promise<TestCluster> {
   return (await import('./server/testing/test_cluster.ts')).startTestCluster(options);

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert';
 import {
   formatAddress,
   isLoopback,
+  isPeerAddress,
   isSameAddress,
   isWildcard,
   parseAddress,
@@ -89,6 +90,27 @@ test('parses a list of endpoints, and shows the expected format when it is inval
     assert.is(refused.code, 'INVALID_ARGUMENT');
     assert.match(refused.message, message);
   }
+});
+
+test('tells two addresses without a host apart', () => {
+  assert.not(isSameAddress('nats://a', 'nats://b'));
+  assert.not(isSameAddress('ws://a:1', 'ws://b:1'));
+  assert.ok(isSameAddress('nats://a', 'nats://a'));
+});
+
+test('takes a custom scheme as a peer address, but no reserved one', () => {
+  for (const address of ['ws://a:1/raft', 'unix:///run/a,a:1', 'x+y://a'])
+    assert.ok(isPeerAddress(address), address);
+  for (const address of [
+    'http://a:1',
+    'plain://a:1',
+    'nats://a.b',
+    'tcp://a',
+    'WS://a',
+    'ws://',
+    'ws://a\nb',
+  ])
+    assert.not(isPeerAddress(address), address);
 });
 
 test.run();

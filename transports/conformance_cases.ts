@@ -47,8 +47,8 @@ const WATCH_MS = 200;
 const connected = async (lab: ConformanceLab): Promise<[LabStream, LabStream]> =>
   lab.connect(await lab.node(), await lab.node());
 
-const hasEnded = (lab: ConformanceLab, end: LabStream, side: string): Promise<void> =>
-  lab.until(() => end.ending !== undefined, `the ${side}'s stream did not end`);
+const hasEnded = (lab: ConformanceLab, end: LabStream, cause: string): Promise<void> =>
+  lab.until(() => end.ending !== undefined, `after ${cause}, the other end emitted neither end nor close`);
 
 const CASES: Readonly<Record<string, (lab: ConformanceLab) => Promise<unknown>>> = {
   async 'connects two nodes in both directions'(lab) {
@@ -107,16 +107,16 @@ const CASES: Readonly<Record<string, (lab: ConformanceLab) => Promise<unknown>>>
     const bytes = lab.noise(500);
     void acceptor.send(bytes).then(() => acceptor.stream.end());
     await lab.receive(dialer, bytes, acceptor);
-    await hasEnded(lab, dialer, 'dialer');
+    await hasEnded(lab, dialer, 'end() of an accepted stream');
   },
 
   async 'ends a stream when its other end is destroyed'(lab) {
     const [a, b] = [await lab.node(), await lab.node()];
     const [first, second] = [await lab.connect(a, b), await lab.connect(a, b)];
     first[0].stream.destroy();
-    await hasEnded(lab, first[1], 'acceptor');
+    await hasEnded(lab, first[1], 'destroy() of a dialed stream');
     second[1].stream.destroy();
-    await hasEnded(lab, second[0], 'dialer');
+    await hasEnded(lab, second[0], 'destroy() of an accepted stream');
   },
 
   async 'accepts nothing after its listener has closed'(lab) {

@@ -71,9 +71,7 @@ class Network implements InMemoryNetwork {
     for (const [group, names] of groups.entries())
       for (const name of names) {
         if (!this.#names.has(name))
-          throw invalidArgument(
-            `unknown node ${JSON.stringify(name)}, allowed: ${[...this.#names].join(', ')}`,
-          );
+          throw invalidArgument(`this network has made no transport named ${JSON.stringify(name)}`);
         if ((groupOf.get(name) ?? group) !== group) throw invalidArgument(`node ${name} is in two groups`);
         groupOf.set(name, group);
       }

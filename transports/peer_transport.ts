@@ -3,7 +3,7 @@ import type { Duplex } from 'node:stream';
 
 /**
  * One node's means to open byte streams to its peers, and to accept theirs. The node adds framing, checksums,
- * the handshake, timeouts, limits and reconnects. It ends a connection by destroying its stream.
+ * the handshake, timeouts, limits and reconnects. A stream's `end` or `destroy` must reach the other side.
  */
 export interface PeerTransport {
   /**

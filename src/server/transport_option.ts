@@ -1,18 +1,20 @@
 /** The option `transport` of `startServer`: its rule, the settings that it implies, and what it rules out. */
 import { settingsOf } from '../../transports/built_in.ts';
-import { checkTransport, isTransport, TRANSPORT_SHAPE } from '../../transports/check_transport.ts';
+import { checkTransport, TRANSPORT_SHAPE } from '../../transports/check_transport.ts';
 import type { PeerTransport } from '../../transports/peer_transport.ts';
 import type { ValueRule } from '../client/requests/known_options.ts';
 import { KvError } from '../foundation/errors.ts';
 import { fieldsOf, hasProperty } from '../foundation/is_object.ts';
 import { type Config, parseConfig, withCurrentSections } from '../foundation/settings/config.ts';
 
+/** The properties of a transport, or of its promise, factory, network or module. */
+const MEANT_AS_TRANSPORT = ['listen', 'dial', 'then', 'call', 'partition', 'default'];
+
+/** Any other value only warns: earlier releases ignored the name, which a program's own settings may hold. */
 export const TRANSPORT: ValueRule = {
   allowed: `${TRANSPORT_SHAPE}, such as those of kvorum/transports`,
-  accepts: isTransport,
-  // Earlier releases ignored this name, which a program's own settings may hold.
-  repair: (value) =>
-    ['listen', 'dial', 'then', 'call'].some((name) => hasProperty(value, name)) ? value : undefined,
+  accepts: (value) => MEANT_AS_TRANSPORT.some((name) => hasProperty(value, name)),
+  repair: () => undefined,
 };
 
 /**

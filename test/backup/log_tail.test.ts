@@ -54,12 +54,12 @@ test('buffers log entries until they are archived and keeps their timestamps mon
 });
 
 test('distinguishes a diverged cluster history from a truncated log and from a new node', () => {
-  const fit = (more: Partial<LogPage>) => new LogTail(POSITION).appendPage(page(more));
-  assert.is(fit({ clusterId: '8' }), 'other', 'a restored cluster');
-  assert.is(fit({ appliedIndex: 9 }), 'other', 'a cluster that has lost the end of its log');
-  assert.is(fit({ previousTerm: 4 }), 'other', 'which has grown again since');
-  assert.is(fit({ firstIndex: 12, previousTerm: 0 }), 'cut');
-  assert.is(fit({ firstIndex: 11, previousTerm: 0 }), 'follows');
+  const verdictOn = (more: Partial<LogPage>) => new LogTail(POSITION).appendPage(page(more));
+  assert.is(verdictOn({ clusterId: '8' }), 'other', 'a restored cluster');
+  assert.is(verdictOn({ appliedIndex: 9 }), 'other', 'a cluster that has lost the end of its log');
+  assert.is(verdictOn({ previousTerm: 4 }), 'other', 'which has grown again since');
+  assert.is(verdictOn({ firstIndex: 12, previousTerm: 0 }), 'cut');
+  assert.is(verdictOn({ firstIndex: 11, previousTerm: 0 }), 'follows');
   const fresh = new LogTail({ ...POSITION, term: 0 });
   assert.is(fresh.appendPage(page({ previousTerm: 6 })), 'follows');
   assert.is(fresh.termOf(10), 6, 'learned from the first page');

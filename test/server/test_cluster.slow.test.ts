@@ -1,10 +1,12 @@
 /** Tests `startTestCluster`. */
 import { createHook } from 'node:async_hooks';
+import { mock } from 'node:test';
 import * as assert from 'uvu/assert';
 import { startTestCluster, stringCodec, type TestCluster, type TestClusterOptions } from '../../src/index.ts';
 import { codeOf, rejects } from '../outcomes.ts';
 import { RecordedLogger } from '../recorded_logger.ts';
 import { test } from '../suite.ts';
+import { pending, until } from '../waiting.ts';
 
 const PATIENT = { timeoutMs: 30_000 };
 const TEXT = { ...PATIENT, keys: 'utf8', codec: stringCodec } as const;
@@ -69,6 +71,34 @@ scenario(
   },
   { nodes: 5 },
 );
+
+scenario(
+  'names the new leader without waiting for the request timeout of the isolated one',
+  async (cluster) => {
+    cluster.partition([await cluster.leader(PATIENT)]);
+    let leader = 0;
+    void cluster.leader(PATIENT).then((id) => {
+      leader = id;
+    });
+    await until(() => leader > 0, 'a new leader', 30_000);
+  },
+  { config: { node: { requestTimeoutMs: 300_000 } } },
+);
+
+scenario('stops several nodes in one call, and fails a pending connect when it closes', async (cluster) => {
+  await cluster.stop(1, 2);
+  await rejects(cluster.leader({ timeoutMs: 1_000 }), 'NO_LEADER');
+  const connecting = codeOf(cluster.connect({ node: 2 }));
+  await cluster.close();
+  assert.not(await pending(connecting));
+  assert.is(await connecting, 'CLOSED');
+});
+
+test('refuses to start under fake timers', async () => {
+  mock.timers.enable({ apis: ['setTimeout'] });
+  const { message } = await rejects(startTestCluster(), 'UNSUPPORTED').finally(() => mock.timers.reset());
+  assert.match(message, 'real timers');
+});
 
 scenario('keeps two clusters apart', async (cluster) => {
   const other = await startTestCluster({ nodes: 1 });

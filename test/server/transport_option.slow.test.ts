@@ -148,7 +148,7 @@ test('moves a cluster from TCP to a custom transport once the upgrade is finishe
   await store.put('key', 'first');
   await (await node('b', clientAddress)).store.get('key', CALL);
   const typo = await rejects(service.memberUpdate(2, 'memroy://b'), 'INVALID_ARGUMENT');
-  assert.match(typo.message, 'the leader has no transport');
+  assert.match(typo.message, 'the leader has no transport for its scheme; expected memory://');
   assert.match(
     (await rejects(service.memberUpdate(2, 'memory://b'), 'UNSUPPORTED')).message,
     'custom transport',
@@ -208,9 +208,12 @@ test('refuses a transport or an address that cannot work, and names the cause', 
     members: [{ id: 1, peerAddress, clientAddress: '127.0.0.1:1' }],
   });
   for (const [options, cause] of [
-    [{ transport: tcpTransport }, 'is a function'],
-    [{ transport: Promise.resolve(transport) }, 'Promise'],
-    [{ transport: { ...transport, dial: undefined } }, 'an object with address'],
+    [{ transport: tcpTransport }, 'call the function'],
+    [{ transport: Promise.resolve(transport) }, 'await the promise'],
+    [{ transport: { ...transport, dial: undefined } }, 'lacks dial()'],
+    [{ transport: { ...transport, address: new URL('x://a') } }, 'lacks a string as address'],
+    [{ transport: memoryNetwork() }, 'an object with address'],
+    [{ transport: { default: transport } }, 'an object with address'],
     [{ transport: 'nats', strict: true }, 'an object with address'],
     [{ transport: { ...transport, address: 'http://a' } }, 'scheme of its own'],
     [{ transport: { ...transport, address: 'x://a,b' } }, 'without spaces or commas'],

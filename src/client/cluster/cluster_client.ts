@@ -206,6 +206,7 @@ export class ClusterClient implements CallOwner {
     this.begin();
     try {
       for (;;) {
+        if (this.closed) throw new KvError('CLOSED', 'the client was closed');
         const connection = this.endpoints.usable[0];
         if (connection !== undefined) return connection.welcome;
         const timedOut = this.ports.clock.monotonicMs() >= deadlineMs;

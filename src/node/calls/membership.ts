@@ -264,13 +264,13 @@ function checkClientAddress(address: string): void {
   );
 }
 
-const PEER_ADDRESS_FORMS = 'expected HOST:PORT or nats://NAME, or a comma-separated list of them';
+const PEER_ADDRESS_FORMS = 'HOST:PORT or nats://NAME, or a comma-separated list of them';
 
 function checkPeerAddress(address: string): void {
   if (isPeerAddress(address)) return;
   throw new KvError(
     'INVALID_ARGUMENT',
-    `invalid peerAddress ${JSON.stringify(address)}: ${PEER_ADDRESS_FORMS}`,
+    `invalid peerAddress ${JSON.stringify(address)}: expected ${PEER_ADDRESS_FORMS}`,
   );
 }
 
@@ -397,11 +397,12 @@ export class MembershipCalls {
   /** Release 0.1.0 supports only a single HOST:PORT per peer, so other forms need the feature gate. */
   async #checkAddressSupported(peerAddress = ''): Promise<void> {
     if (!isPeerAddress(peerAddress) || isAddress(peerAddress)) return;
-    const foreign = foreignEndpointIn(peerAddress, this.#replicator.options.customScheme);
+    const { customScheme } = this.#replicator.options;
+    const foreign = foreignEndpointIn(peerAddress, customScheme);
     if (foreign !== undefined)
       throw new KvError(
         'INVALID_ARGUMENT',
-        `invalid peerAddress ${JSON.stringify(foreign)}: the leader has no transport for its scheme; ${PEER_ADDRESS_FORMS}`,
+        `invalid peerAddress ${JSON.stringify(foreign)}: the leader has no transport for its scheme; expected ${customScheme ? `${customScheme}://..., ` : ''}${PEER_ADDRESS_FORMS}`,
       );
     const isCustom = splitPeerAddress(peerAddress).some(isCustomEndpoint);
     await this.#options.features.require(isCustom ? 'customTransports' : 'peerPlaces');

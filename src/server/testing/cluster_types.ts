@@ -40,10 +40,10 @@ export interface TestCluster extends AsyncDisposable {
   partition(...groups: readonly (readonly number[])[]): void;
   /** Ends the partition. */
   heal(): void;
-  /** Stops a node without warning: its connections break, and it hands over nothing. Its disk stays. */
-  stop(node: number): Promise<void>;
-  /** Starts a node from its disk, and stops it first if it runs. */
-  restart(node: number): Promise<void>;
+  /** Stops nodes without warning: their connections break, and they hand over nothing. Their disks stay. */
+  stop(...nodes: readonly number[]): Promise<void>;
+  /** Starts nodes from their disks, and first stops those that run. */
+  restart(...nodes: readonly number[]): Promise<void>;
   /** Closes all stores, stops all nodes and discards the data. */
   close(): Promise<void>;
 }

@@ -3,6 +3,9 @@
  *
  * Invariant: once `close` has resolved, no timer or stream of the cluster or its stores is left.
  */
+
+import { scheduler } from 'node:timers/promises';
+import { inspect } from 'node:util';
 import { memoryNetwork } from '../../../transports/memory_streams.ts';
 import { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { CLIENT_RULES, type DecodingOptions, withDecoding } from '../../client/connect.ts';
@@ -13,6 +16,7 @@ import type { Store } from '../../client/types/store_types.ts';
 import { LOGGER } from '../../embedded/hook_rules.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { type Logger, processWarnings } from '../../foundation/observability/logger.ts';
+import type { Ports } from '../../foundation/ports.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
@@ -27,6 +31,7 @@ const START_TIMEOUT_MS = 30_000;
 /** Below the five seconds after which Vitest and Jest end a test without naming the cause. */
 const LEADER_TIMEOUT_MS = 4_000;
 const CONFIRM_TIMEOUT_MS = 100;
+const REAL_TIMER_MS = 20;
 const POLL_MS = 5;
 
 type AnyConnectOptions = TestConnectOptions & DecodingOptions<unknown>;
@@ -47,6 +52,7 @@ const LEADER_OPTIONS = new KnownOptions('cluster.leader', { timeoutMs: CLIENT_RU
 
 export async function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = new Cluster(CLUSTER_OPTIONS.check(options, true));
+  await checkRealTimers(realPorts());
   try {
     await cluster.start(options.config?.upgrade?.finish !== 'manual');
   } catch (error) {
@@ -90,7 +96,7 @@ class Cluster implements TestCluster {
 
   /** @param enablesFeatures That needs every member, so it cannot wait until a test has stopped one. */
   async start(enablesFeatures: boolean): Promise<void> {
-    await Promise.all(this.nodes.map((id) => this.restart(id)));
+    await this.restart(...this.nodes);
     const running = this.nodes.map((id) => this.#member(id).running!);
     await this.#poll(
       START_TIMEOUT_MS,
@@ -126,26 +132,29 @@ class Cluster implements TestCluster {
   async leader(options: { readonly timeoutMs?: number | undefined } = {}): Promise<number> {
     const { timeoutMs = LEADER_TIMEOUT_MS } = LEADER_OPTIONS.check(options, true);
     return this.#poll(timeoutMs, async () => {
-      for (const id of this.nodes) if (await isConfirmedLeader(this.#member(id).running)) return id;
+      for (const id of this.nodes)
+        if (await isConfirmedLeader(this.#member(id).running, this.#ports)) return id;
       return undefined;
     });
   }
 
   partition(...groups: readonly (readonly number[])[]): void {
-    for (const id of groups.flat()) this.#member(id);
-    this.#network.partition(...groups.map((group) => group.map?.(String)));
+    if (!groups.every((group) => Array.isArray(group)))
+      throw invalidArgument('partition takes an array for each group: partition([1], [2, 3])');
+    this.#named(groups.flat());
+    this.#network.partition(...groups.map((group) => group.map(String)));
   }
 
   heal(): void {
     this.#network.heal();
   }
 
-  async stop(node: number): Promise<void> {
-    await this.#member(node).stop();
+  async stop(...nodes: readonly number[]): Promise<void> {
+    await Promise.all(this.#named(nodes).map((member) => member.stop()));
   }
 
-  async restart(node: number): Promise<void> {
-    await this.#member(node).restart();
+  async restart(...nodes: readonly number[]): Promise<void> {
+    await Promise.all(this.#named(nodes).map((member) => member.restart()));
   }
 
   close(): Promise<void> {
@@ -171,12 +180,17 @@ class Cluster implements TestCluster {
     await new Promise<void>((resolve) => this.#ports.timers.afterIo(resolve));
   }
 
+  #named(ids: readonly number[]): TestNode[] {
+    if (ids.length === 0) throw invalidArgument('name at least one node; close() ends the whole cluster');
+    return ids.map((id) => this.#member(id));
+  }
+
   /** @throws KvError CLOSED, INVALID_ARGUMENT */
   #member(id: number): TestNode {
     if (this.#closing !== undefined) throw new KvError('CLOSED', 'the cluster is closed');
     const member = this.#members.get(id);
     if (member !== undefined) return member;
-    const shown = typeof id === 'string' ? JSON.stringify(id) : String(id);
+    const shown = inspect(id, { depth: 0 });
     throw invalidArgument(`the node is ${shown}, allowed: ${this.nodes.join(', ')}`);
   }
 
@@ -195,9 +209,30 @@ class Cluster implements TestCluster {
 }
 
 /** An isolated leader keeps its role for an election timeout, but can serve no linearizable read. */
-async function isConfirmedLeader(node: KvorumNode | undefined): Promise<boolean> {
+async function isConfirmedLeader(node: KvorumNode | undefined, ports: Ports): Promise<boolean> {
   const leads = (): boolean => node?.parts.replication.raft.role === 'leader';
-  return node !== undefined && leads() && (await canServeReads(node.service, CONFIRM_TIMEOUT_MS)) && leads();
+  if (node === undefined || !leads()) return false;
+  // Reads share a barrier, which waits for the node's timeout whatever their own is.
+  const answered = new AbortController();
+  const limit = sleep(ports, CONFIRM_TIMEOUT_MS, answered.signal);
+  const isConfirmed = await Promise.race([canServeReads(node.service), limit]);
+  answered.abort();
+  return isConfirmed === true && leads();
+}
+
+/** With fake timers, the nodes would wait for an election for ever. @throws KvError UNSUPPORTED */
+async function checkRealTimers({ clock, timers }: Ports): Promise<void> {
+  let hasFired = false;
+  const timer = timers.after(0, () => {
+    hasFired = true;
+  });
+  const endMs = clock.monotonicMs() + REAL_TIMER_MS;
+  // A timer that is due fires within two turns of the event loop, however slow the machine is.
+  for (let lateTurns = 0; !hasFired && lateTurns <= 2; await scheduler.yield())
+    if (clock.monotonicMs() > endMs) lateTurns++;
+  timer.cancel();
+  if (!hasFired)
+    throw new KvError('UNSUPPORTED', 'startTestCluster needs real timers: fake only Date, or use kvorum/sim');
 }
 
 function withNodeId(logger: Logger, nodeId: number): Logger {

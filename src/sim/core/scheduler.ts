@@ -23,7 +23,7 @@ import type { Trace } from './trace.ts';
 const LIVELOCK_EVENTS = 200_000;
 const EVENTS_PER_YIELD = 64;
 const REAL_WAIT_REMEDY =
-  "Wait for real timers, files, sockets and hashes outside world.run, or test in real time with startTestCluster from 'kvorum/testing'";
+  "Wait for real timers, files, sockets and hashes outside world.run, or test in real time with startTestCluster from 'kvorum'";
 
 /** A simulated process. Its events are deferred while it is paused and dropped once it is dead. */
 export interface EventOwner {

@@ -13,7 +13,8 @@ const MEMBERS = '/v1/members';
 const MEMBER = `${MEMBERS}/{id}`;
 const PATH_PARAMS = { id: wholeNumber };
 
-const PEER_ADDRESS_SYNTAX = 'HOST:PORT or nats://NAME, several separated by commas';
+const PEER_ADDRESS_SYNTAX =
+  'HOST:PORT or nats://NAME, several separated by commas, or that of a custom transport';
 const peerAddress = z
   .string()
   .refine(isPeerAddress, PEER_ADDRESS_SYNTAX)
