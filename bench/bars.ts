@@ -132,16 +132,11 @@ export const BARS: readonly Bar[] = [
   over('job pickup', 'bullmq', 0.6),
   { of: kvorum('jobs later'), over: kvorum('jobs'), metric: 'opsPerSecond', is: 'at least', required: 0.75 },
   noMoreThan('page of a list', 'etcd', 'cpuMs'),
-  over('memtable put', 'js-map', 0.5),
-  over('memtable get', 'js-map', 0.9),
-  // The baseline for Kvorum's zero-copy read is LMDB's copying read (getBinary).
-  {
-    of: kvorum('memtable get no copy'),
-    over: { peer: 'lmdb', case: 'memtable get' },
-    metric: 'opsPerSecond',
-    is: 'at least',
-    required: 2,
-  },
+  ...[
+    ...['memtable put', 'memtable hit', 'memtable miss'],
+    ...['skiplist insert', 'skiplist seek', 'skiplist scan'],
+    ...['bloom build', 'bloom hit', 'bloom miss'],
+  ].map((name) => over(`${name} 1000000`, 'javascript', 2)),
   minRate('embedded put os', 200_000),
   atMost('embedded put os', 'p95Us', 15),
   atMost('embedded put os', 'gcPercent', 2),
@@ -197,6 +192,10 @@ export const BARS: readonly Bar[] = [
   over('nats request 256', 'nats echo', 0.7),
   over('put 256 three nodes', 'kvorum tcp', 0.4),
   over('put 256 three nodes', 'jetstream', 1),
+  {
+    ...over('put 256 three nodes', 'jetstream', 1),
+    of: { peer: 'kvorum request', case: 'put 256 three nodes' },
+  },
   over('rest get 256', 'node:http', 0.6),
   over('rest put 256', 'node:http', 0.6),
   over('operate put 256', 'kvorum plain', 0.9),

@@ -22,8 +22,7 @@ import { run as grpc } from './grpc.ts';
 import { run as importFiles } from './import.ts';
 import { LAYER_SECTIONS, run as layers } from './layers/run.ts';
 import { run as memory } from './memory.ts';
-import { run as log } from './micro/log.ts';
-import { run as memtable } from './micro/memtable.ts';
+import { MICRO_SECTIONS, run as micro } from './micro/run.ts';
 import { run as nats } from './nats.ts';
 import { run as operate } from './operate.ts';
 import { cleanUpAtExit, makeDirectory, removeDirectory } from './processes.ts';
@@ -41,10 +40,7 @@ import { STEADY_SECTIONS, SYSTEMS, run as steady } from './steady/run.ts';
 import { SERVER_WARM_UP_SECONDS, WARM_UP_VARIABLE } from './warm_up.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
-  micro: [
-    (emit, options) => memtable(emit, { seconds: options.seconds * options.rounds }),
-    (emit, options) => log(emit, { durationMs: options.seconds * 1_000, directory: options.directory }),
-  ],
+  micro: [micro],
   engine: [engine],
   embedded: [(emit, options) => engine(emit, { ...options, peers: 'lmdb', sections: ['small', 'fsync'] })],
   applications: [applications],
@@ -69,7 +65,13 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   overwrites: [overwrites],
 };
 
-const SECTIONS = [...SECTION_NAMES, ...APPLICATION_SECTIONS, ...LAYER_SECTIONS, ...STEADY_SECTIONS];
+const SECTIONS = [
+  ...SECTION_NAMES,
+  ...APPLICATION_SECTIONS,
+  ...LAYER_SECTIONS,
+  ...STEADY_SECTIONS,
+  ...MICRO_SECTIONS,
+];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
@@ -81,9 +83,9 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
-  --only SECTION           engine, applications, layers, steady: single sections (may be repeated): SECTIONS
+  --only SECTION           engine, applications, layers, steady, micro: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
-  --large-keys N           engine: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
+  --large-keys N           engine, micro: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine, steady: draw the results into build/bench_GROUP.svg
   --progress               engine: print every step on standard error

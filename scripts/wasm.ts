@@ -7,6 +7,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname } from 'node:path';
 import { filesBelow, type Step } from './step.ts';
 
+const ENTRY = 'assembly/index.ts';
 const RELEASE = 'build/wasm/kvorum.wasm';
 const DEBUG = 'build/wasm/kvorum.debug.wasm';
 const EMBEDDED = 'build/src/storage/wasm_code.js';
@@ -16,6 +17,8 @@ const FLAGS = [
   ...['--importMemory', '--sharedMemory', '--noExportMemory'],
   ...['--initialMemory', '1', '--maximumMemory', '65536'],
 ];
+
+export const OPTIMIZED = ['-O3', '--noAssert', '--converge'];
 
 const inputs = (): string[] => [
   'scripts/wasm.ts',
@@ -28,7 +31,7 @@ export const debugWasm: Step = {
   activity: 'compiling the engine with assertions, for the tests',
   inputs,
   outputs: () => [DEBUG],
-  run: () => compile(DEBUG, '--debug').then(() => []),
+  run: () => compile(ENTRY, DEBUG, '--debug').then(() => []),
 };
 
 export const wasm: Step = {
@@ -37,16 +40,16 @@ export const wasm: Step = {
   inputs,
   outputs: () => [RELEASE, EMBEDDED],
   async run() {
-    await compile(RELEASE, '-O3', '--noAssert', '--converge');
+    await compile(ENTRY, RELEASE, ...OPTIMIZED);
     mkdirSync(dirname(EMBEDDED), { recursive: true });
     writeFileSync(EMBEDDED, `export const code = '${readFileSync(RELEASE, 'base64')}';\n`);
     return [];
   },
 };
 
-async function compile(output: string, ...flags: string[]): Promise<void> {
+export async function compile(entry: string, output: string, ...flags: string[]): Promise<void> {
   // Loading the compiler takes longer than a build that has nothing to do.
   const asc = await import('assemblyscript/asc');
-  const { error, stderr } = await asc.main(['assembly/index.ts', '--outFile', output, ...FLAGS, ...flags]);
+  const { error, stderr } = await asc.main([entry, '--outFile', output, ...FLAGS, ...flags]);
   if (error) throw new Error(`asc failed: ${error.message}\n${stderr.toString()}`);
 }
