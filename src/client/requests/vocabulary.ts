@@ -176,7 +176,7 @@ const SINGLE_WORDS: readonly Row[] = [
      etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex prefixEncoding
      startEncoding endEncoding gteEncoding gtEncoding ltEncoding lteEncoding onProgress fragment
      watchId target separator metadata flags acquire release force cacheTtl fillCache batchSize session
-     sessionId duration seconds milliseconds time timestamp index plain keepTypes`,
+     sessionId duration seconds milliseconds time timestamp index plain keepTypes transport`,
   ],
 ];
 
