@@ -39,6 +39,7 @@ import type {
   Collection,
   CollectionCalls,
   CollectionOptions,
+  Id,
   IdPrefix,
   IndexOptions,
   ListOptions,
@@ -94,6 +95,7 @@ const SCHEMA: ValueRule = {
 };
 const COLLECTION = new KnownOptions('collection', {
   schema: SCHEMA,
+  stored: SCHEMA,
   codec: LAYER_CODEC,
   indexes: { allowed: 'an object such as { email: { unique: true } }', accepts: isObject },
 });
@@ -190,12 +192,13 @@ export function collection<
   Index extends string = string,
   By = unknown,
   const Fields = unknown,
+  Changed = In,
 >(
   store: AnyStore,
   name: string,
-  options?: CollectionOptions<In, Out, Index> &
+  options?: CollectionOptions<In, Out, Index, Changed> &
     (unknown extends By ? unknown : string extends keyof By ? unknown : Inferred<Out, By, Fields>),
-): Collection<In, Out, Index, PartsByIndex<Out, Index, By, Fields>>;
+): Collection<In, Out, Index, PartsByIndex<Out, Index, By, Fields>, Id, NoInfer<Changed>>;
 export function collection(
   store: AnyStore,
   name: string,
@@ -203,14 +206,14 @@ export function collection(
 ): unknown {
   const { core, form } = internalsOf(store);
   // Always strict, because an ignored option here would be a constraint that is not enforced.
-  const { schema, codec = form, indexes = {} } = COLLECTION.check(options, true);
+  const { schema, stored, codec = form, indexes = {} } = COLLECTION.check(options, true);
   const context = new CollectionContext(
     core,
     keysOf(store, checkedName(name, 'a collection')),
     declarationsOf(indexes),
   );
   const view = store.withPrefix(['collection', name, 'record']).withCodec(RECORD_CODEC).withTupleKeys();
-  const validator = new Validator(name, schema, isRich(codec), core.limits.maxValueBytes);
+  const validator = new Validator(core, name, { schema, stored }, isRich(codec));
   const builder = new IndexBuilder(context);
   const parts = {
     context,
@@ -242,7 +245,7 @@ export function collection(
     },
     async check(input = {}) {
       const { repair, schema: comparesSchema, ...call } = exact(ALONE.check, input);
-      if (comparesSchema && schema === undefined)
+      if (comparesSchema && (schema ?? stored) === undefined)
         throw invalidArgument(`this program has no schema for ${name} to check the records against`);
       return check(
         context,

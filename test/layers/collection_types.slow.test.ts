@@ -12,6 +12,8 @@ const HEAD = [
   'const shape = { city: z.string(), age: z.number(), at: z.date(), home: z.looseObject({ zip: z.string() }), pets: z.array(z.looseObject({ kind: z.string() })) };',
   'const loose = z.looseObject(shape);',
   "const users = collection(store, 'u', { schema: loose, indexes: { city: {}, age: {}, at: {}, adult: { by: (u) => u.age > 17 }, place: { fields: ['city', 'age'] } } });",
+  'const parsing = z.object({ at: z.string().transform((text) => new Date(text)) });',
+  "const events = collection(store, 'e', { schema: parsing, stored: z.object({ at: z.date() }), indexes: { at: {} } });",
 ];
 const SCHEMAS = [
   'z.object(shape)',
@@ -36,6 +38,12 @@ const CASES = [
   "collection<z.infer<typeof loose>>(store, 'u', { indexes: { pair: { fields: ['«city|ctiy»'] } } });",
   "{ const _: Collection<z.infer<typeof loose>> = collection(store, 'u', { schema: loose, indexes: { «city|ctiy»: {} } }); }",
   '{ const _: Collection<«z.infer<typeof loose>|{ sku: string }»> = users; }',
+  "events.put(1, { at: «'2020'|new Date()» });",
+  "events.update(1, (old) => «old|({ at: '2020' })»);",
+  "events.withIds<number>().migrate((old) => «old|({ at: '2020' })»);",
+  "store.transaction((tx) => events.in(tx).update(1, (old) => «old|({ at: '2020' })»));",
+  "collection(store, 'e', { schema: parsing }).update(1, (old) => «({ at: '2020' })|old»);",
+  "collection(store, 'e', { schema: parsing, stored: v.object({ at: v.«date|string»() }) });",
   "users.find('«city|ctiy»', value);",
   "users.find('age', «1|'1'»);",
   "users.find('age', «id|String(id)»);",

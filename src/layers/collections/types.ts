@@ -53,9 +53,14 @@ type OneIndex<Out> = NoInfer<IndexOptions<Out>>;
 /** An index that is not named after a field needs one of these. */
 type Sourced = { readonly by: unknown } | { readonly fields: unknown };
 
-export interface CollectionOptions<In, Out, Index extends string> {
-  /** Validates every write. Its output is stored. */
+export interface CollectionOptions<In, Out, Index extends string, Changed = In> {
+  /** Validates every write, or with `stored` those of `put` and `putMany`. Its output is stored. */
   readonly schema?: StandardSchema<In, Out> | undefined;
+  /**
+   * The form in which records are stored, for a `schema` that transforms. `update`, `migrate` and `check` run
+   * it in place of `schema`, and use its output. It must leave its own output as it is.
+   */
+  readonly stored?: StandardSchema<Changed, Out> | undefined;
   /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
   /** An index that is not named after a field needs `fields` or `by`. */
@@ -118,8 +123,8 @@ export interface FindRangeOptions<Bound = IndexValue, Prefix = never>
     IndexBounds<Bound, Prefix> {}
 
 /**
- * The reads and writes of a collection. `Call` holds the options that every call accepts, and `Parts` the
- * types of each index's parts.
+ * The reads and writes of a collection. `Call` holds the options that every call accepts, `Parts` the
+ * types of each index's parts, and `Changed` what the function of `update` returns.
  */
 export interface CollectionCalls<
   In,
@@ -128,6 +133,7 @@ export interface CollectionCalls<
   Call = object,
   Parts = unknown,
   RecordId = Id,
+  Changed = In,
 > {
   get(id: IdArgument<RecordId>, options?: Call): Promise<Out | undefined>;
   /** Like `get`, with the record's revision and expiry. */
@@ -144,7 +150,7 @@ export interface CollectionCalls<
    */
   update(
     id: IdArgument<RecordId>,
-    change: (value: Out | undefined) => In | undefined | Promise<In | undefined>,
+    change: (value: Out | undefined) => Changed | undefined | Promise<Changed | undefined>,
     options?: RecordCondition & Call,
   ): Promise<Out | undefined>;
   delete(id: IdArgument<RecordId>, options?: RecordCondition & Call): Promise<{ readonly deleted: boolean }>;
@@ -199,8 +205,14 @@ export interface CollectionCalls<
   ): Promise<Page<CollectionRecord<Out, RecordId>>>;
 }
 
-export interface Collection<In, Out = In, Index extends string = string, Parts = unknown, RecordId = Id>
-  extends CollectionCalls<In, Out, Index, CallOptions, Parts, RecordId> {
+export interface Collection<
+  In,
+  Out = In,
+  Index extends string = string,
+  Parts = unknown,
+  RecordId = Id,
+  Changed = In,
+> extends CollectionCalls<In, Out, Index, CallOptions, Parts, RecordId, Changed> {
   /**
    * Registers the declared indexes, dropped ones too, and resolves when they cover all records.
    * @throws KvError UNIQUE_VIOLATION if two records share a value of a new unique index, INVALID_ARGUMENT if
@@ -219,7 +231,7 @@ export interface Collection<In, Out = In, Index extends string = string, Parts =
    * @throws KvError SCHEMA_VIOLATION, UNIQUE_VIOLATION, or what `change` throws; earlier batches remain
    */
   migrate<Old = Out>(
-    change: (value: Old, id: RecordId) => In | Promise<In>,
+    change: (value: Old, id: RecordId) => Changed | Promise<Changed>,
     options?: MigrateOptions,
   ): Promise<MigrateResult>;
   /** Yields the changes of records after this call, as `Store.watch` does. */
@@ -229,9 +241,9 @@ export interface Collection<In, Out = In, Index extends string = string, Parts =
   /** Deletes the records, the indexes and what is known of migrations. */
   drop(options?: CallOptions): Promise<{ readonly deleted: number }>;
   /** Returns the reads and writes within a transaction of the same store. */
-  in(tx: AnyTransaction): CollectionCalls<In, Out, Index, object, Parts, RecordId>;
+  in(tx: AnyTransaction): CollectionCalls<In, Out, Index, object, Parts, RecordId, Changed>;
   /** Returns this collection with a type for its ids, such as `[tenant: string, user: number]`. */
-  withIds<Own extends AnyId>(): Collection<In, Out, Index, Parts, Own>;
+  withIds<Own extends AnyId>(): Collection<In, Out, Index, Parts, Own, Changed>;
 }
 
 export interface IndexInfo {

@@ -1,34 +1,26 @@
 /**
  * Turns what an application passes to a collection into the value that is stored, and back.
  *
- * Invariants:
- * - A write makes no record worse: the schema may only have complaints that it has about the stored value.
- * - No part is transformed twice, and a part that the schema derives follows its inputs.
+ * A changed record takes one pass of `stored`, or of a schema that leaves the stored record as it is. Only
+ * the other schemas reach inference/.
  */
-import { checkedCodec, typeName } from '../../client/codecs.ts';
+import { checkedCodec } from '../../client/codecs.ts';
 import { checkValue } from '../../client/requests/operations.ts';
-import { isPlain, type Refusal, richCodec, Storable } from '../../client/rich_codec.ts';
+import { type Refusal, richCodec, Storable } from '../../client/rich_codec.ts';
+import type { StoreCore } from '../../client/store_core.ts';
 import { startsAsWrapper } from '../../client/stored_value.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
-import {
-  containerOf,
-  isContainer,
-  isErased,
-  isSame,
-  type Name,
-  partOf,
-  partsOf,
-  sourcesOf,
-} from './shared_parts.ts';
+import { Inference } from './inference/inference.ts';
+import { isSame } from './record_parts.ts';
+import { type Outcome, outputOf, pathOf, type Result, tryRun, validate } from './schema_runs.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
-import { type Result, StoredParts, validate } from './zod_parts.ts';
+import { withUnknownFields } from './unknown_fields.ts';
 
 type Stored = { readonly key: Uint8Array; readonly value: Uint8Array };
+type Schemas = { readonly [Name in 'schema' | 'stored']: StandardSchema | undefined };
 
 const MAX_SHOWN_ISSUES = 5;
-const NOT_DERIVABLE =
-  'cannot be derived, because the stored record is no input of the schema: put the whole record';
 /** Reads JSON too, so a program without the codec can read what another release has written with it. */
 export const RECORD_CODEC = richCodec<unknown>();
 const { decode } = checkedCodec(RECORD_CODEC);
@@ -37,32 +29,23 @@ const { decode } = checkedCodec(RECORD_CODEC);
 export const decodeRecord = (stored: Stored | undefined): unknown =>
   stored && decode(stored.value, stored.key);
 
-const pathOf = ({ path = [] }: SchemaIssue): Name[] =>
-  Array.from(path, (part) => {
-    const name = typeof part === 'object' ? part.key : part;
-    return typeof name === 'number' ? name : String(name);
-  });
-const partAt = (result: Result | undefined, path: readonly Name[]): unknown =>
-  result?.issues ? undefined : path.reduce(partOf, result?.value);
-/** The schema's own functions may throw on one of its outputs, which is then no valid input. */
-const unlessThrown = (result: Promise<Result>): Promise<Result | undefined> => result.catch(() => undefined);
-
 export class Validator {
   readonly #collection: string;
+  /** For the values of `put`. */
   readonly #schema: StandardSchema | undefined;
+  /** For the values that `update` and `migrate` make. */
+  readonly #changeSchema: StandardSchema | undefined;
+  readonly #inference: Inference | undefined;
   readonly #isRich: boolean;
   readonly #maxValueBytes: number;
 
-  constructor(
-    collection: string,
-    schema: StandardSchema | undefined,
-    isRich: boolean,
-    maxValueBytes: number,
-  ) {
+  constructor(core: StoreCore, collection: string, { schema, stored }: Schemas, isRich: boolean) {
     this.#collection = collection;
-    this.#schema = schema;
+    this.#schema = schema ?? stored;
+    this.#changeSchema = stored ?? schema;
+    this.#inference = schema && !stored ? new Inference(core.ports, collection, schema) : undefined;
     this.#isRich = isRich;
-    this.#maxValueBytes = maxValueBytes;
+    this.#maxValueBytes = core.limits.maxValueBytes;
   }
 
   /** @throws KvError SCHEMA_VIOLATION, VALUE_TOO_LARGE */
@@ -73,19 +56,31 @@ export class Validator {
   }
 
   /**
-   * Like `output`, for an input made from a stored value, whose parts have been transformed already.
-   * @param isMigration A part that was left alone must be valid too, and takes the transforms that settle.
+   * Like `output`, for the result of the function of `update` or `migrate`.
+   * @param isMigration Removes the fields that the schema does not know.
    */
   async updated(old: Stored | undefined, input: unknown, isMigration: boolean): Promise<Storable> {
-    if (old === undefined) return this.output(input);
-    const isRich = this.#isRich || startsAsWrapper(old.value);
-    if (this.#schema === undefined) return this.#storable(input, isRich);
-    const plain = await validate(this.#schema, input);
-    if (!plain.issues && isSame(input, plain.value)) return this.#storable(plain.value, isRich);
-    return this.#storable(
-      await this.#transformedOnce(this.#schema, decodeRecord(old), input, isMigration),
-      isRich,
-    );
+    const isRich = this.#isRich || (old !== undefined && startsAsWrapper(old.value));
+    const schema = this.#changeSchema;
+    if (schema === undefined) return this.#storable(input, isRich);
+    const result = await validate(schema, input);
+    if (old === undefined || (!result.issues && isSame(input, result.value)))
+      return this.#storable(this.#valueOf(result), isRich);
+
+    const stored = decodeRecord(old);
+    let outcome: Outcome = { result, run: (value) => validate(schema, value) };
+    if (this.#inference !== undefined) {
+      // This pass comes second: a time stamp that it reproduces was reproduced by the first one too.
+      const again = outputOf(await tryRun(outcome.run, decodeRecord(old)));
+      if (!isSame(again, stored))
+        outcome = await this.#inference.revise(outcome, { stored, input, again, isMigration });
+    }
+    if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
+    const output = outcome.result.value;
+    if (isMigration) return this.#storable(output, isRich);
+    const complete = await withUnknownFields(schema, outcome.run, { stored, input, output });
+    if (complete.issues) throw this.#violation(complete.issues, outcome.remedy);
+    return this.#storable(complete.value, isRich);
   }
 
   /** Returns why a record is not as the schema would store it, if so. */
@@ -96,50 +91,6 @@ export class Validator {
     return isSame(next.value, value)
       ? undefined
       : 'the schema would store it differently: migrate converts it';
-  }
-
-  /** Runs the schema, and takes back what it has done a second time to the parts that were left alone. */
-  async #transformedOnce(schema: StandardSchema, stored: unknown, input: unknown, isMigration: boolean) {
-    const parts = new StoredParts(schema, stored, isMigration);
-    const again = await unlessThrown(parts.parseStored());
-    const output = this.#valueOf(await parts.parse(input));
-    const mapped = (base: unknown, choose: (part: Redone) => unknown): unknown =>
-      withRedone(base, choose, { output, input, stored, path: [], storedPath: [] });
-    const isReproduced = (part: Redone): boolean => isSame(partAt(again, part.storedPath), part.stored);
-    const isFinal = (part: Redone): boolean =>
-      parts.converted.has(part.storedPath.map((name) => `/${name}`).join('')) ||
-      (isMigration && typeName(part.output) !== typeName(part.stored) && !isErased(part.stored, part.output));
-    const canFeed = (part: Redone): boolean => typeName(part.output) === typeName(part.stored);
-    const fedInput = mapped(input, (part) =>
-      isFinal(part) || isReproduced(part) || !canFeed(part) ? part.input : part.output,
-    );
-
-    // A part that comes out the same when it is fed back is derived, or its transform settles.
-    const fedBack = isSame(fedInput, input) ? { value: output } : await unlessThrown(parts.parse(fedInput));
-    const isFed = fedBack !== undefined && !fedBack.issues;
-    const uncertain: Redone[] = [];
-    const result = mapped(output, (part) => {
-      const settles = isSame(partAt(fedBack, part.path), part.output);
-      if (part.stored === undefined || isReproduced(part)) {
-        if (settles || !isFed) return part.output;
-        uncertain.push(part);
-        return part.stored ?? part.output;
-      }
-      if (isFinal(part)) return part.output;
-      const isSafe = settles && !parts.hasGaps;
-      const isUnaffected =
-        again?.issues || !again ? !canFeed(part) : isSame(partAt(again, part.storedPath), part.output);
-      if (isUnaffected)
-        return isMigration && isSafe && !isErased(part.stored, part.output) ? part.output : part.stored;
-      if (isSafe) return part.output;
-      if (again && !again.issues) uncertain.push(part);
-      return part.stored;
-    });
-    // Such a part is random, like a salted hash, or depends both on the change and on a second transform.
-    const rerun = uncertain.length > 0 ? await parts.parse(input) : undefined;
-    const underivable = uncertain.filter((part) => isSame(partAt(rerun, part.path), part.output));
-    if (underivable.length === 0) return result;
-    throw this.#violation(underivable.map(({ path }) => ({ path, message: NOT_DERIVABLE })));
   }
 
   #valueOf(result: Result): unknown {
@@ -155,50 +106,16 @@ export class Validator {
 
   readonly #refusal: Refusal = (path, message) => this.#violation([{ path, message }]);
 
-  #violation(found: readonly SchemaIssue[]): KvError {
+  #violation(found: readonly SchemaIssue[], remedy?: string): KvError {
     const issues = found.map((issue) => ({ path: pathOf(issue), message: issue.message }));
     const problems = issues
       .slice(0, MAX_SHOWN_ISSUES)
       .map(({ path, message }) => `${path.join('.') || 'the value'}: ${message}`);
     if (issues.length > problems.length) problems.push(`and ${issues.length - problems.length} more`);
+    if (remedy !== undefined) problems.push(remedy);
     return new KvError('SCHEMA_VIOLATION', `invalid record for ${this.#collection}: ${problems.join('; ')}`, {
       details: { collection: this.#collection, path: issues[0]?.path.join('.') ?? '' },
       issues,
     });
   }
-}
-
-/** A place in a record, with its path in the output and in the stored value. */
-interface Redone {
-  readonly output: unknown;
-  readonly input: unknown;
-  readonly stored: unknown;
-  readonly path: readonly Name[];
-  readonly storedPath: readonly Name[];
-}
-
-/**
- * Rebuilds the input or the output with `choose` at each part that the caller has left alone, and that the
- * schema has changed or added.
- */
-function withRedone(base: unknown, choose: (part: Redone) => unknown, place: Redone): unknown {
-  const { output, input, stored } = place;
-  if (isSame(output, stored)) return base;
-  const sourceOf = sourcesOf(input, stored);
-  const isAlike = isContainer(output) && isContainer(input) && typeName(output) === typeName(input);
-  const isResized = isAlike && !isPlain(output) && partsOf(output).length !== partsOf(input).length;
-  if (sourceOf === undefined || !isAlike || isResized) return isSame(input, stored) ? choose(place) : base;
-  const rebuilt = partsOf(base as object).map(([name, part]): [Name, unknown] => {
-    const from = sourceOf(name);
-    if (from === undefined) return [name, part];
-    const inner = {
-      output: partOf(output, name),
-      input: partOf(input, name),
-      stored: partOf(stored, from),
-      path: [...place.path, name],
-      storedPath: [...place.storedPath, from],
-    };
-    return [name, withRedone(part, choose, inner)];
-  });
-  return containerOf(base as object, rebuilt);
 }

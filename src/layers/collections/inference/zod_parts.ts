@@ -6,30 +6,36 @@
  *
  * Invariant: a part is spared only from what the schema does to that part of the stored record too.
  */
-import { typeName } from '../../client/codecs.ts';
-import { isPlain } from '../../client/rich_codec.ts';
-import { fieldOf } from './indexes.ts';
+import { typeName } from '../../../client/codecs.ts';
+import { isPlain } from '../../../client/rich_codec.ts';
+import { fieldOf } from '../indexes.ts';
 import {
   containerOf,
+  isAlike,
   isContainer,
-  isErased,
   isSame,
+  keyOf,
   type Name,
   partOf,
   partsOf,
-  sourcesOf,
-} from './shared_parts.ts';
-import type { SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
-
-export type Result = SchemaResult<unknown>;
+} from '../record_parts.ts';
+import { type Result, validate } from '../schema_runs.ts';
+import type { SchemaIssue, StandardSchema } from '../types.ts';
+import { sourcesOf } from './sources.ts';
+import { isErased, unitOf } from './values.ts';
 
 /** What zod 4 documents of its schemas for the authors of libraries. */
 interface Zod extends StandardSchema {
   readonly def: {
     readonly type: string;
     readonly shape?: Readonly<Record<string, Zod>>;
+    readonly partial?: boolean;
     readonly options?: readonly Zod[];
-  } & { readonly [Child in 'innerType' | 'in' | 'out' | 'element' | 'valueType' | 'catchall']?: Zod };
+  } & {
+    readonly [Child in 'innerType' | 'in' | 'out' | 'element' | 'keyType' | 'valueType' | 'catchall']?: Zod;
+  };
+  /** `values` lists all that an enum or a literal allows. */
+  readonly _zod: { readonly values?: ReadonlySet<unknown> };
   clone(def: object): Zod;
   optional(): Zod;
   transform(convert: (value: unknown) => unknown): Zod;
@@ -41,18 +47,19 @@ const CHANGED = 'changed';
 const shells = new WeakMap<Zod, Zod>();
 const holders = new WeakMap<Zod, Zod>();
 
-export const validate = async (schema: StandardSchema, value: unknown): Promise<Result> =>
-  schema['~standard'].validate(value);
 const complaintsOf = ({ issues = [] }: Result & { issues?: readonly SchemaIssue[] | undefined }): string[] =>
   issues.map(({ path, message }) => `${path}: ${message}`);
 const cached = (cache: WeakMap<Zod, Zod>, schema: Zod, make: () => Zod): Zod =>
   cache.get(schema) ?? cache.set(schema, make()).get(schema)!;
 
-/** Returns a schema that does its own checks and transform, and lets its parts pass. */
-function shellOf(schema: Zod): Zod {
+/**
+ * Returns a schema that does its own checks and transform, and lets its parts pass.
+ * @param root Has the methods that a part from zod/mini lacks.
+ */
+function shellOf(schema: Zod, root: Zod): Zod {
   return cached(shells, schema, () => {
     const { def } = schema;
-    const open = schema.transform((value) => value).def.out!.optional();
+    const open = root.transform((value) => value).def.out!.optional();
     const shape = def.shape && Object.fromEntries(Object.keys(def.shape).map((name) => [name, open]));
     const catchall = def.catchall && (def.catchall.def.type === 'never' ? def.catchall : open);
     // A union has no shell of its own kind, so its checks move to one that takes anything.
@@ -82,10 +89,13 @@ async function isOutput({ def }: Zod, part: unknown): Promise<boolean> {
   );
 }
 
+export const runsInParts = (schema: StandardSchema): boolean =>
+  schema['~standard'].vendor === 'zod' && 'def' in schema && 'transform' in schema;
+
 /** One stored record under a schema. */
 export class StoredParts {
-  /** A field that a transform needs is not stored, so the schema's transforms may have computed nonsense. */
-  hasGaps = false;
+  /** The function has changed something within a stored part that could only be spared as a whole. */
+  hasBlindSpot = false;
   /** The paths of the fields that have been converted for the first time. */
   readonly converted = new Set<string>();
   readonly #schema: StandardSchema;
@@ -93,6 +103,7 @@ export class StoredParts {
   readonly #isMigration: boolean;
   /** What the schema does to each place of the stored record, and need not do again. */
   readonly #excused = new Set<string>();
+  readonly #sparedWhole = new Set<string>();
 
   /** @param isMigration Spares only the parts that the schema can have returned. */
   constructor(schema: StandardSchema, stored: unknown, isMigration: boolean) {
@@ -112,16 +123,19 @@ export class StoredParts {
 
   #run(input: unknown, learns: boolean): Promise<Result> {
     const schema = this.#schema as Zod;
-    const isZod =
-      schema['~standard'].vendor === 'zod' && schema.def && typeof schema.transform === 'function';
-    return isZod ? this.#parse([schema, input, this.#stored, ''], learns) : validate(schema, input);
+    return runsInParts(schema)
+      ? this.#parse([schema, input, this.#stored, ''], learns)
+      : validate(schema, input);
   }
 
   /** @param parse Replaces the schema's own result. */
   async #parse(place: Place, learns: boolean, parse?: Promise<Result>): Promise<Result> {
     const [schema, input, stored, path] = place;
     const result = await (parse ?? this.#inParts(place, learns));
-    if (!isSame(input, stored)) return result;
+    if (!isSame(input, stored)) {
+      this.hasBlindSpot ||= this.#sparedWhole.has(path) && isAlike(input, stored);
+      return result;
+    }
     const isRedone =
       !result.issues && !isContainer(input) && input !== undefined && !isSame(result.value, input);
     const effects = (isRedone ? [CHANGED] : complaintsOf(result)).map((effect) => `${path} ${effect}`);
@@ -132,7 +146,7 @@ export class StoredParts {
       if (isRedone) this.converted.add(path);
       return result;
     }
-    this.hasGaps ||= !learns && input === undefined;
+    if (learns) this.#sparedWhole.add(path);
     return { value: input };
   }
 
@@ -143,7 +157,8 @@ export class StoredParts {
     const fallsBack = schema.def.type === 'catch' && (await validate(schema.def.innerType!, part)).issues;
     if (fallsBack) return isOutput(schema, part);
     if (typeName(result.value) !== typeName(part)) return false;
-    if (isErased(part, result.value)) return true;
+    if (isErased(part, result.value))
+      return fieldOf(await validate(schema, unitOf(part)), 'value') !== unitOf(part);
     const twice = await validate(schema, result.value);
     return twice.issues !== undefined || !isSame(twice.value, result.value);
   }
@@ -155,12 +170,7 @@ export class StoredParts {
     if (!inner) return validate(schema, input);
     if (inner.issues) return inner;
     // A transform may throw on a spared part. The plain run then reports that part, or throws again.
-    const result = await validate(shellOf(schema), inner.value).catch(() => validate(schema, input));
-    // A default that the output does not keep stands in for an input that is gone.
-    const isGone = ([name]: [Name, unknown]): boolean =>
-      !result.issues && partOf(input, name) === undefined && partOf(result.value, name) === undefined;
-    this.hasGaps ||= !learns && isPlain(inner.value) && partsOf(inner.value).some(isGone);
-    return result;
+    return validate(shellOf(schema, this.#schema as Zod), inner.value).catch(() => validate(schema, input));
   }
 
   /** Parses what lies within a schema. Returns undefined for a kind of schema that has to run whole. */
@@ -181,7 +191,11 @@ export class StoredParts {
     const { shape = {}, element, valueType, catchall } = schema.def;
     const others = element ?? valueType ?? (catchall?.def.type === 'never' ? undefined : catchall);
     const sourceOf = sourcesOf(input, stored)!;
-    const absent = Object.keys(shape).filter((name) => !Object.hasOwn(input as object, name));
+    const required =
+      schema.def.type === 'record' && !schema.def.partial ? schema.def.keyType!._zod.values : [];
+    const absent = [...Object.keys(shape), ...Array.from(required ?? [], String)].filter(
+      (name) => !Object.hasOwn(input as object, name),
+    );
     const parts: [Name, unknown][] = [];
     const issues: SchemaIssue[] = [];
     for (const [name, part] of [...partsOf(input as never), ...absent.map((name) => [name] as const)]) {
@@ -191,14 +205,15 @@ export class StoredParts {
       const missing = own && part === undefined && isPlain(input) && schema.def.shape;
       const result: Result = own
         ? await this.#parse(
-            [own, part, before, `${path}/${from}`],
+            [own, part, before, path + keyOf([from ?? 'new'])],
             learns,
             missing ? withoutField(schema, own) : undefined,
           )
         : { value: part };
       if (result.issues)
         for (const one of result.issues) issues.push({ ...one, path: [name, ...(one.path ?? [])] });
-      else if (result.value !== undefined || !isPlain(input)) parts.push([name, result.value]);
+      else if (result.value !== undefined || !isPlain(input) || Object.hasOwn(input, name))
+        parts.push([name, result.value]);
     }
     return issues.length > 0 ? { issues } : { value: containerOf(input as never, parts) };
   }

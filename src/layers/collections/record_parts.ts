@@ -1,19 +1,20 @@
-/** Finds what a new value of a record shares with the stored one. */
+/** Addresses, compares and replaces the parts of a record: its fields, items and entries. */
 import { typeName } from '../../client/codecs.ts';
 import { isPlain } from '../../client/rich_codec.ts';
 import { fieldOf } from './indexes.ts';
 
 /** The name of a field, or the position of an item. */
 export type Name = string | number;
+export type Path = readonly Name[];
 type Container = object;
 
-/** An edited item is compared with this many stored ones that share a field's value. */
-const MAX_CANDIDATES = 16;
+/** No record is deeper, but a caller's value may have a cycle. */
+export const MAX_LEVELS = 100;
 /** The last `listOf` of each set, so that `partOf` need not copy it for every item. */
 const itemsOfSets = new WeakMap<object, unknown[]>();
 
 /** A set counts as the array of its items. */
-function listOf(value: unknown): unknown {
+export function listOf(value: unknown): unknown {
   if (typeName(value) !== 'Set') return value;
   const items = [...(value as Set<unknown>)];
   itemsOfSets.set(value as object, items);
@@ -33,6 +34,20 @@ export const partOf = (value: unknown, name: Name): unknown =>
     ? (value as Map<Name, unknown>).get(name)
     : fieldOf(itemsOfSets.get(value as object) ?? listOf(value), name);
 
+export const partAt = (value: unknown, path: Path): unknown => path.reduce(partOf, value);
+export const keyOf = (path: Path): string => path.map((name) => `\0${name}`).join('');
+/** Like `keyOf`, and the same for all items of a list. */
+export const patternOf = (path: Path): string =>
+  keyOf(path.map((name) => (typeof name === 'number' ? '' : name)));
+/** The paths from the record itself down to a part. */
+export const pathsTo = (path: Path): Path[] => [[], ...path.map((_, at) => path.slice(0, at + 1))];
+
+export const isList = (value: unknown): value is Iterable<unknown> =>
+  Array.isArray(value) || typeName(value) === 'Set';
+/** Whether two values are containers of one kind. */
+export const isAlike = (a: unknown, b: unknown): a is Container =>
+  isContainer(a) && isContainer(b) && typeName(a) === typeName(b);
+
 /** Returns a container of the same kind as `like`. */
 export function containerOf(like: Container, parts: readonly (readonly [Name, unknown])[]): Container {
   const type = typeName(like);
@@ -41,12 +56,35 @@ export function containerOf(like: Container, parts: readonly (readonly [Name, un
   return type === 'Map' ? new Map(parts) : type === 'Set' ? new Set(items) : items;
 }
 
-/** Whether a transform has left nothing of a value, as a fallback or a second rounding does. */
-export const isErased = (before: unknown, after: unknown): boolean =>
-  Boolean(before) && !after && (after === null || after === undefined || typeof after === typeof before);
+/** Returns a value with other parts at some paths. It shares the rest with the original. */
+export function withParts(
+  value: unknown,
+  changes: readonly (readonly [Path, unknown])[],
+  depth = 0,
+): unknown {
+  const whole = changes.find(([path]) => path.length === depth);
+  if (whole !== undefined) return whole[1];
+  if (changes.length === 0 || !isContainer(value)) return value;
+  const parts = new Map(partsOf(value));
+  for (const [name, below] of groupsOf(changes, ([path]) => path[depth]!))
+    parts.set(name, withParts(parts.get(name), below, depth + 1));
+  return containerOf(value, [...parts]);
+}
+
+export function groupsOf<Item, Key>(
+  items: readonly Item[],
+  keyOfItem: (item: Item) => Key,
+): Map<Key, Item[]> {
+  const groups = new Map<Key, Item[]>();
+  for (const item of items) {
+    const key = keyOfItem(item);
+    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
+  }
+  return groups;
+}
 
 /** JSON omits an undefined field, which then reads as undefined again. */
-const fieldsOf = (value: object): [string, unknown][] =>
+export const fieldsOf = (value: object): [string, unknown][] =>
   Object.entries(value).filter(([, field]) => field !== undefined);
 
 /** Whether two values are stored alike, in any order of fields. */
@@ -65,11 +103,11 @@ export function isSame(a: unknown, b: unknown): boolean {
 }
 
 /** Values that are the same have the same digest. It ends above any cycle in a caller's value. */
-function digestOf(value: unknown, levels = 4): string {
+export function digestOf(value: unknown, levels = 4): string {
   if (!isContainer(value) || levels === 0)
     return typeName(value) === 'Date'
       ? String(Number(value))
-      : typeof value === 'object'
+      : typeof value === 'object' || typeof value === 'function'
         ? ''
         : String(value);
   return partsOf(value)
@@ -79,51 +117,17 @@ function digestOf(value: unknown, levels = 4): string {
     .join();
 }
 
-/**
- * Tells for each part of `input` the name of the stored part that it comes from, or undefined for a new item.
- * An item comes from an equal one, or from the free one with most of its fields, or from its own position.
- * Returns undefined unless both values are containers of one kind.
- */
-export function sourcesOf(given: unknown, old: unknown): ((name: Name) => Name | undefined) | undefined {
-  if (!isContainer(given) || typeName(given) !== typeName(old)) return undefined;
-  const [input, stored] = [listOf(given), listOf(old)];
-  if (!Array.isArray(input) || !Array.isArray(stored)) return (name) => name;
-  const sources = input.map((item, at) => (isSame(item, stored[at]) ? at : undefined));
-  const taken = new Set(sources);
-  const take = (at: number, from: number | undefined): void => {
-    sources[at] = from;
-    taken.add(from);
-  };
-  const equals = positionsBy(stored, (item) => [digestOf(item)]);
-  for (const [at, item] of input.entries()) {
-    const alike = sources[at] === undefined ? (equals.get(digestOf(item)) ?? []) : [];
-    while (alike.length > 1 && taken.has(alike.at(-1))) alike.pop();
-    const from = alike.findLast((one) => isSame(item, stored[one]));
-    // An object that equals a stored one is a copy of it. A second number or text may well be new.
-    if (from !== undefined && (!taken.has(from) || isContainer(item))) take(at, from);
-  }
-  const digestsOf = (item: unknown): string[] =>
-    isPlain(item) ? fieldsOf(item).map(([name, field]) => `${name}:${digestOf(field)}`) : [];
-  const sharing = positionsBy(stored, (item, at) => (taken.has(at) ? [] : digestsOf(item)));
-  const pairs = input.flatMap((item, at) => {
-    if (sources[at] !== undefined) return [];
-    const own = new Set(digestsOf(item));
-    const candidates = [...own].flatMap((digest) => sharing.get(digest)?.slice(-MAX_CANDIDATES) ?? []);
-    const sharedWith = (from: number): number => digestsOf(stored[from]).filter((one) => own.has(one)).length;
-    return [...new Set([at, ...candidates])].map((from) => ({ at, from, shared: sharedWith(from) }));
-  });
-  for (const { at, from } of pairs.sort(
-    (a, b) => b.shared - a.shared || Math.abs(a.from - a.at) - Math.abs(b.from - b.at),
-  ))
-    if (sources[at] === undefined && !taken.has(from)) take(at, from);
-  return (at) => sources[Number(at)];
-}
-
 /** Groups the positions of items, the first one last. */
-function positionsBy(items: readonly unknown[], keysOf: (item: unknown, at: number) => string[]) {
+export function positionsBy(items: readonly unknown[], keysOf: (item: unknown, at: number) => string[]) {
   const positions = new Map<string, number[]>();
   for (let at = items.length - 1; at >= 0; at--)
     for (const key of keysOf(items[at], at))
       if (positions.get(key)?.push(at) === undefined) positions.set(key, [at]);
   return positions;
+}
+
+/** Lists the `patternOf` every part, undefined ones too. */
+export function patternsWithin(value: unknown, path: Path = []): string[] {
+  const parts = isContainer(value) && path.length < MAX_LEVELS ? partsOf(value) : [];
+  return [patternOf(path), ...parts.flatMap(([name, part]) => patternsWithin(part, [...path, name]))];
 }

@@ -1,0 +1,35 @@
+/** Finds changes in the stored form, such as a new `Date`, that the schema would replace by its fallback. */
+import { typeName } from '../../../client/codecs.ts';
+import { groupsOf, isAlike, isSame, keyOf, type Path, partOf, partsOf } from '../record_parts.ts';
+import { fieldsRead, uncheckedAmong } from '../schema_runs.ts';
+import type { Case } from './case.ts';
+import { sourcesOf } from './sources.ts';
+
+export async function changesLostToFallbacks({ root, run, whole, wholeAgain }: Case): Promise<Path[]> {
+  const suspectsIn = (path: Path, ...[stored, input, again, output]: unknown[]): { path: Path }[] => {
+    if (typeName(input) !== typeName(stored) || isSame(input, stored) || isSame(input, output)) return [];
+    const isUnmoved = typeof input !== 'string' && isSame(output, again) && !isSame(again, stored);
+    const own = isUnmoved || typeName(input) === 'Date' ? [{ path }] : [];
+    if (!isAlike(input, output)) return own;
+    const sourceOf = sourcesOf(input, stored)!;
+    const inner = partsOf(input).flatMap(([name, part]) => {
+      const from = sourceOf(name);
+      if (from === undefined) return [];
+      return suspectsIn(
+        [...path, name],
+        partOf(stored, from),
+        part,
+        partOf(again, from),
+        partOf(output, name),
+      );
+    });
+    return [...own, ...inner];
+  };
+  const suspects = suspectsIn([], root.stored, root.input, wholeAgain ?? root.again, root.output);
+  if (suspects.length === 0) return [];
+  const read = await fieldsRead(whole, root.input);
+  const named = suspects.filter(({ path }) => path.length === 0 || read.has(keyOf(path)));
+  const levels = [...groupsOf(named, ({ path }) => path.length).values()];
+  const found = await Promise.all(levels.map((level) => uncheckedAmong(run, root.input, level)));
+  return found.flat().map(({ path }) => path);
+}

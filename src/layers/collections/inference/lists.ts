@@ -1,0 +1,81 @@
+/** Finds the lists that a schema sorts or filters without doing harm to an item. */
+import { isPlain } from '../../../client/rich_codec.ts';
+import { originsOf } from '../item_origins.ts';
+import {
+  containerOf,
+  isAlike,
+  isContainer,
+  isList,
+  isSame,
+  keyOf,
+  type Path,
+  partAt,
+  partOf,
+  partsOf,
+  patternOf,
+  withParts,
+} from '../record_parts.ts';
+import { type Case, passOver, passWith } from './case.ts';
+import { type Cell, itemsOf } from './cells.ts';
+import { isRespelt, timeOf } from './values.ts';
+
+export async function tidiedLists(
+  given: Case,
+  lists: readonly Cell[],
+  read: ReadonlyMap<string, Path>,
+): Promise<Set<Cell>> {
+  if (lists.length === 0) return new Set();
+  const { isBlind, root } = given;
+  const pathOf = (cell: Cell): Path => (isBlind ? cell.path : cell.storedPath!);
+  const twice = await passOver(
+    given,
+    withParts(
+      isBlind ? root.input : root.stored,
+      lists.map((cell) => [pathOf(cell), cell.again]),
+    ),
+  );
+  const named = new Set(Array.from(read.values(), patternOf));
+  const outermost = new Set(lists.map(({ path }) => keyOf(path)));
+  function isTidied(before: unknown, after: unknown, path: Path): boolean {
+    const isSum = !named.has(patternOf(path)) && typeof after === 'number' && !(timeOf(after) > 0);
+    if (!isAlike(before, after)) return isSum || isRespelt(before, after);
+    if (!isList(before))
+      return partsOf(before).every(
+        ([name, part]) =>
+          (isPlain(after) && !Object.hasOwn(after, name)) ||
+          isTidied(part, partOf(after, name), [...path, name]),
+      );
+    const [old, items] = [itemsOf(before), itemsOf(after)];
+    if (old.every((item) => typeof item === 'string')) return true;
+    // Only the outermost lists get the trial with small numbers.
+    if (!given.runsInParts && items.length === 0 && typeof old[0] === 'number' && !outermost.has(keyOf(path)))
+      return false;
+    return originsOf(items, old, true).every(
+      (from, at) => from !== undefined && isTidied(old[from], items[at], [...path, at]),
+    );
+  }
+  // A filter may have dropped every item because its numbers were converted twice. Small numbers show that.
+  const emptied = given.runsInParts ? [] : lists.filter(({ again }) => itemsOf(again).length === 0);
+  const small = await passWith(given, emptied, ({ stored }) => withOnes(stored));
+  const converted = new Set(
+    emptied.filter(
+      ({ stored, path }) => small !== undefined && !isTidied(withOnes(stored), partAt(small, path), path),
+    ),
+  );
+  return new Set(
+    lists.filter(
+      (cell) =>
+        !converted.has(cell) &&
+        isSame(partAt(twice, pathOf(cell)), cell.again) &&
+        isTidied(isBlind ? cell.input : cell.stored, cell.laterAgain, cell.path),
+    ),
+  );
+}
+
+function withOnes(value: unknown): unknown {
+  if (!isContainer(value)) return typeof value === 'number' ? 1 : value;
+  return containerOf(
+    value,
+    partsOf(value).map(([name, part]) => [name, withOnes(part)]),
+  );
+}

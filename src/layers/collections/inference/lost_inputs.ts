@@ -1,0 +1,147 @@
+/**
+ * Finds the "lost" inputs of a schema: the fields that it reads but does not store, such as the old name of a
+ * renamed field. What it once derived from them cannot be derived again.
+ */
+import {
+  isList,
+  keyOf,
+  type Path,
+  partAt,
+  pathsTo,
+  patternOf,
+  patternsWithin,
+  withParts,
+} from '../record_parts.ts';
+import { fieldsRead, outputOf, type Run, refusedIn, tryRun } from '../schema_runs.ts';
+import { strippedFields } from '../unknown_fields.ts';
+import { type Case, isUntouched, passOver, type Verdict } from './case.ts';
+import { type Cell, fits } from './cells.ts';
+import { isAffected } from './stamps.ts';
+
+const MAX_OWN_SAMPLES = 8;
+const SAMPLES = [
+  3,
+  0.5,
+  70_000,
+  true,
+  false,
+  'sample',
+  'Sample-1@example.com',
+  '2001-02-03T04:05:06Z',
+  [3],
+  ['a'],
+];
+
+/** An optional field that is merely absent comes out again when it is given as undefined. */
+export async function lostInputs(run: Run, value: unknown, read: ReadonlyMap<string, Path>): Promise<Path[]> {
+  const absent = [...read.values()].filter((path) => partAt(value, path) === undefined);
+  if (absent.length === 0) return [];
+  const output = outputOf(
+    await tryRun(
+      run,
+      withParts(
+        value,
+        absent.map((path) => [path, undefined]),
+      ),
+    ),
+  );
+  const returned = new Set(patternsWithin(output));
+  return absent.filter((path) => !returned.has(patternOf(path)));
+}
+
+/** One value for each lost input that has one, by `patternOf`. */
+type Filling = ReadonlyMap<string, unknown>;
+
+const filled = (value: unknown, lost: readonly Path[], filling: Filling): unknown =>
+  withParts(
+    value,
+    lost.flatMap((path) =>
+      filling.has(patternOf(path)) ? [[path, filling.get(patternOf(path))] as const] : [],
+    ),
+  );
+
+/**
+ * Returns several sets of values that the schema accepts for the lost inputs.
+ * @param own Values of the record, of which one fits if its field was only renamed.
+ */
+async function fillingsOf(
+  run: Run,
+  value: unknown,
+  lost: readonly Path[],
+  own: readonly unknown[],
+): Promise<Filling[]> {
+  const fitting = new Map<string, unknown[]>();
+  const examples = new Map(lost.map((path) => [patternOf(path), `${keyOf(path)}\0`]));
+  for (const sample of [...SAMPLES, ...own]) {
+    // One text is enough, and hashing it may be slow.
+    if (typeof sample === 'string' && fitting.size === examples.size) break;
+    const result = await tryRun(
+      run,
+      withParts(
+        value,
+        lost.map((path) => [path, sample]),
+      ),
+    );
+    const refused = [...refusedIn(result)].map((key) => `${key}\0`);
+    for (const [pattern, key] of examples)
+      if (!refused.some((one) => one.startsWith(key) || key.startsWith(one)))
+        fitting.set(pattern, [...(fitting.get(pattern) ?? []), sample]);
+  }
+  const length = [...fitting.values()].reduce((most, samples) => Math.max(most, samples.length), 0);
+  return Array.from(
+    { length },
+    (_, at) => new Map([...fitting].map(([pattern, all]) => [pattern, all[at % all.length]])),
+  );
+}
+
+/**
+ * Decides the cells that depend on an input that is not stored. Such a cell stays only if the change does not
+ * affect it, whichever values stand in for those inputs.
+ */
+export async function verdictsOnLostInputs(
+  given: Case,
+  disturbed: readonly Cell[],
+  read: ReadonlyMap<string, Path>,
+): Promise<Map<Cell, Verdict>> {
+  const { root, run, isBlind } = given;
+  const verdicts = new Map<Cell, Verdict>();
+  const old = new Set(
+    [...given.branches, ...given.leaves.filter(({ stored }) => isList(stored))].map(({ path }) =>
+      keyOf(path),
+    ),
+  );
+  const lists = new Set(disturbed.filter(({ stored }) => isList(stored)).map(({ path }) => keyOf(path)));
+  const isOld = (path: Path): boolean =>
+    old.has(keyOf(path.slice(0, -1))) || pathsTo(path).some((one) => lists.has(keyOf(one)));
+  const lost = (await lostInputs(run, root.input, read)).filter(isOld);
+  if (lost.length === 0) return verdicts;
+  const own = new Map(disturbed.map(({ path, stored }) => [patternOf(path), stored]));
+  const fillings = await fillingsOf(run, root.input, lost, [...own.values()].slice(0, MAX_OWN_SAMPLES));
+  const lostInStored = isBlind
+    ? []
+    : await lostInputs(run, root.stored, await fieldsRead(given.whole, root.stored));
+  const trials: Record<'output' | 'again' | 'later', unknown>[] = [];
+  for (const filling of fillings) {
+    const input = filled(root.input, lost, filling);
+    const output = await passOver(given, input);
+    const again = isBlind ? undefined : await passOver(given, filled(root.stored, lostInStored, filling));
+    if (output !== undefined) trials.push({ output, again, later: await passOver(given, input) });
+  }
+  const last = await passOver(given, root.input);
+  const isValidInput = !(await tryRun(given.whole, root.input)).issues;
+  const isComplete = trials.length > 0 && lost.every((path) => fillings[0]!.has(patternOf(path)));
+  for (const cell of disturbed) {
+    const { path, storedPath, output } = cell;
+    const mayDepend = !isComplete && output !== undefined && !read.has(keyOf(path));
+    const isSteady = (found: unknown): boolean =>
+      fits(found, output, partAt(last, path)) && strippedFields(found, output).length === 0;
+    if (!mayDepend && trials.every((trial) => isSteady(partAt(trial.output, path)))) continue;
+    // The function has returned a fresh input, without what the schema derives.
+    if (cell.input === undefined && isValidInput) continue;
+    const isIndependent = (trial: (typeof trials)[number]): boolean =>
+      fits(partAt(trial.again, storedPath!), partAt(trial.output, path), partAt(trial.later, path));
+    const isProven = !isBlind && trials.every(isIndependent) && (isComplete || !Number.isNaN(output));
+    verdicts.set(cell, isUntouched(cell) && !isAffected(cell) && isProven ? 'keep' : 'refuse');
+  }
+  return verdicts;
+}

@@ -1,0 +1,145 @@
+/**
+ * Decides for each cell of a changed record: take the schema's output, keep the stored value, or refuse.
+ *
+ * A cell is "disturbed" if the schema changes it in the stored record. It "settles" if the schema returns it
+ * unchanged when the disturbed cells are fed back. A part that was transformed twice does not settle, nor
+ * does anything derived from it.
+ */
+import { isList, isSame, keyOf, type Path, partAt } from '../record_parts.ts';
+import { fieldsRead, uncheckedAmong } from '../schema_runs.ts';
+import { strippedFields } from '../unknown_fields.ts';
+import { type Case, hasSameType, isUntouched, passOver, passWith, type Verdict } from './case.ts';
+import { type Cell, fits, isReproduced, itemsOf } from './cells.ts';
+import { changesLostToFallbacks } from './fallbacks.ts';
+import { tidiedLists } from './lists.ts';
+import { verdictsOnLostInputs } from './lost_inputs.ts';
+import { isAffected } from './stamps.ts';
+import { isErased, textOf, timeOf, unitOf } from './values.ts';
+
+export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: Path[] }> {
+  const fallbacks = await changesLostToFallbacks(given);
+  const disturbed = given.leaves.filter((cell) => cell.stored !== undefined && !isReproduced(cell));
+  if (fallbacks.length > 0 || disturbed.length === 0) return { kept: [], refused: fallbacks };
+
+  const read = await fieldsRead(given.whole, given.root.input);
+  const verdicts = await verdictsOnLostInputs(given, disturbed, read);
+  const open = disturbed.filter((cell) => !verdicts.has(cell));
+  const facts = await factsAbout(given, open, read);
+  for (const cell of open) verdicts.set(cell, verdictOn(cell, given, facts));
+  for (const cell of disturbed)
+    if (facts.isWholeList(cell) && verdicts.get(cell) === 'keep')
+      verdicts.set(cell, verdictOnList(cell, given, facts));
+
+  const kept = disturbed.filter((cell) => verdicts.get(cell) === 'keep');
+  const redone = kept.filter((cell) => read.has(keyOf(cell.path)));
+  // Feeding these back changes nothing, so what is derived from them seems to settle.
+  const hasHiddenErrors = redone.some(
+    (cell) => facts.settles(cell) && (facts.ignored.has(cell) || facts.erased.has(cell)),
+  );
+  const isOrderUnsure = redone.some((cell) => cell.isSorted && !facts.settles(cell));
+  const isRefused = (cell: Cell): boolean => {
+    const verdict = verdicts.get(cell) ?? 'take';
+    if (verdict !== 'take') return verdict === 'refuse';
+    if (cell.output === undefined || isSame(cell.output, cell.input)) return false;
+    if (isOrderUnsure && cell.isSorted && !isUntouched(cell)) return true;
+    if (hasHiddenErrors && (verdicts.has(cell) || cell.stored === undefined) && !read.has(keyOf(cell.path)))
+      return true;
+    return kept.length > 0 && facts.isFed && !facts.settles(cell);
+  };
+  return { kept, refused: given.leaves.filter(isRefused).map(({ path }) => path) };
+}
+
+type Facts = Awaited<ReturnType<typeof factsAbout>>;
+
+async function factsAbout(given: Case, cells: readonly Cell[], read: ReadonlyMap<string, Path>) {
+  const { root, run } = given;
+  const isRead = (cell: Cell): boolean => cell.path.length === 0 || read.has(keyOf(cell.path));
+  const isConverted = (cell: Cell): boolean => given.converted.has(keyOf(cell.storedPath!));
+  const alone = cells.filter(isUntouched);
+  const stripped = new Set(strippedFields(root.input, root.output).map(({ path }) => keyOf(path)));
+  const named = alone.filter((cell) => isRead(cell) && !isConverted(cell) && !stripped.has(keyOf(cell.path)));
+  const ignored = new Set(await uncheckedAmong(run, root.input, named));
+  const feeding = alone.filter((cell) => ignored.has(cell) || (hasSameType(cell) && !isConverted(cell)));
+  // Only a valid input gets past a fallback, and most are text.
+  const feedOf = (cell: Cell): unknown => (ignored.has(cell) ? textOf(cell.stored) : cell.output);
+  const fed = await passWith(given, feeding, feedOf);
+  const last = await passOver(given, root.input);
+
+  const emptied = named.filter((cell) => isErased(cell.stored, cell.output));
+  const units = emptied.length > 0 && (await passWith(given, emptied, ({ stored }) => unitOf(stored)));
+  const hasNewInputs = given.leaves.some(
+    (cell) =>
+      isRead(cell) && cell.input !== undefined && cell.stored === undefined && cell.output === undefined,
+  );
+  const isWholeList = (cell: Cell): boolean =>
+    isRead(cell) && !ignored.has(cell) && [cell.stored, cell.input, cell.output].every(isList);
+  // What is derived has seen the lists as the schema tidies them, so all of these change together, or none.
+  const tidies =
+    given.isMigration ||
+    cells.some((cell) => isWholeList(cell) && !isUntouched(cell)) ||
+    given.leaves.some(
+      (cell) => !isRead(cell) && cell.output !== undefined && (given.isBlind || isAffected(cell)),
+    );
+  const isChangeHidden = given.isBlind || hasNewInputs;
+  const mayRenew = given.isMigration || isChangeHidden;
+  const followsLists = tidies && cells.some(isWholeList);
+  return {
+    /** A cell that the schema does not read is derived, or a stamp. */
+    isRead,
+    isConverted,
+    /** The function has given an input that the schema drops. */
+    hasNewInputs,
+    isChangeHidden,
+    /** A cell may have to change although the function does not seem to affect it. */
+    mayRenew,
+    isWholeList,
+    tidies,
+    followsLists,
+    isFed: fed !== undefined,
+    settles: (cell: Cell): boolean =>
+      fed !== undefined && fits(partAt(fed, cell.path), cell.output, partAt(last, cell.path)),
+    erased: new Set(emptied.filter((cell) => !isSame(partAt(units, cell.path), unitOf(cell.stored)))),
+    /** The schema reads these cells, but accepts anything there: it has a fallback. */
+    ignored,
+    stamps: await given.stamps.among(mayRenew || followsLists ? alone.filter(hasSameType) : [], () =>
+      passOver(given, root.input),
+    ),
+    lists: await tidiedLists(given, cells.filter(isWholeList), read),
+  };
+}
+
+function verdictOn(cell: Cell, given: Case, facts: Facts): Verdict {
+  const { stored, output } = cell;
+  if (facts.isWholeList(cell)) return verdictOnList(cell, given, facts);
+  if (!isUntouched(cell) || isSame(output, stored)) return 'take';
+  // An unknown field, which `update` puts back afterwards, or an input that is converted for the first time.
+  if (output === undefined && !facts.ignored.has(cell)) return 'take';
+  if (isAffected(cell)) return facts.settles(cell) ? 'take' : 'refuse';
+  const follows =
+    facts.followsLists && !facts.isRead(cell) && !given.stamps.mayBeCoarse(stored, output, false);
+  if (!(facts.mayRenew || follows) || facts.erased.has(cell)) return 'keep';
+  // A random id must stay, but the salted hash of a new password must not.
+  if (facts.stamps.has(cell))
+    return facts.hasNewInputs && !facts.isRead(cell) && !(timeOf(output) > 0) ? 'refuse' : 'keep';
+  if (!given.isMigration && facts.isRead(cell) && (facts.ignored.has(cell) || !hasSameType(cell)))
+    return 'keep';
+  if (!hasSameType(cell)) return 'take';
+  if (!facts.isConverted(cell) && !facts.settles(cell))
+    return facts.isChangeHidden && !facts.isRead(cell) ? 'refuse' : 'keep';
+  return facts.ignored.has(cell) || given.stamps.mayBeCoarse(stored, output, facts.isChangeHidden)
+    ? 'refuse'
+    : 'take';
+}
+
+function verdictOnList(cell: Cell, { isMigration }: Case, facts: Facts): Verdict {
+  const isAlone = isUntouched(cell) && !isAffected(cell);
+  if (isAlone && !facts.tidies) return 'keep';
+  if (facts.lists.has(cell)) return 'take';
+  const [old, items] = [itemsOf(cell.stored), itemsOf(cell.output)];
+  if (!isAlone || old.length !== items.length) return 'refuse';
+  // Numbers show that they are sorted already, even if they were converted twice.
+  const stepAt = (all: unknown[], at: number): number => Math.sign(Number(all[at + 1]) - Number(all[at]));
+  return !isMigration || old.slice(1).every((_, at) => stepAt(old, at) === stepAt(items, at))
+    ? 'keep'
+    : 'refuse';
+}

@@ -1,0 +1,74 @@
+/**
+ * Follows the items of a list through a schema, which may sort and filter them, and change their fields.
+ *
+ * Invariant: an item that has moved is recognized only by values that no other item has.
+ */
+import { digestOf, isContainer, isList, keyOf, partsOf, positionsBy } from './record_parts.ts';
+
+/** A part's place within its item, and its value. */
+type Leaf = readonly [place: string, digest: string];
+
+/** Ends the walk above any cycle in a caller's value. */
+const MAX_LEVELS = 6;
+
+function leavesOf(value: unknown, place = '', levels = MAX_LEVELS): Leaf[] {
+  if (!isContainer(value) || levels === 0) return [[place, digestOf(value, 0)]];
+  return partsOf(value).flatMap(([name, part]) =>
+    part === undefined ? [] : leavesOf(part, place + keyOf([isList(value) ? '' : name]), levels - 1),
+  );
+}
+
+/** Describes each item by its leaves, without those that the other list has in no item. */
+function marksOf(own: readonly Leaf[][], other: readonly Leaf[][]): string[][] {
+  const places = new Set(other.flat().map(([place]) => place));
+  return own.map((leaves) =>
+    leaves
+      .filter(([place]) => places.has(place))
+      .map((leaf) => leaf.join('='))
+      .sort(),
+  );
+}
+
+/**
+ * Returns the position in `inputs` of each of `outputs`, or undefined where that cannot be told.
+ * @param isReordered The schema is known to move items, so that a position proves nothing.
+ */
+export function originsOf(
+  outputs: readonly unknown[],
+  inputs: readonly unknown[],
+  isReordered = false,
+): (number | undefined)[] {
+  const [outputLeaves, inputLeaves] = [
+    outputs.map((one) => leavesOf(one)),
+    inputs.map((one) => leavesOf(one)),
+  ];
+  const [made, given] = [marksOf(outputLeaves, inputLeaves), marksOf(inputLeaves, outputLeaves)];
+  const isEqual = (at: number): boolean => made[at]?.join() === given[at]?.join();
+  const displaced = new Set(given.flatMap((marks, at) => (isEqual(at) ? [] : marks.join())));
+  const hasMoves =
+    isReordered ||
+    made.length !== given.length ||
+    made.some((marks, at) => !isEqual(at) && displaced.has(marks.join()));
+  const equals = positionsBy(given, (_, at) => [given[at]!.join()]);
+  const origins = made.map((marks, at) =>
+    hasMoves ? equals.get(marks.join())?.pop() : isEqual(at) ? at : undefined,
+  );
+
+  const taken = new Set(origins);
+  const owners = positionsBy(given, (_, at) => (taken.has(at) ? [] : [...new Set(given[at])]));
+  const heirs = positionsBy(made, (_, at) => (origins[at] === undefined ? [...new Set(made[at])] : []));
+  const votesFor = (at: number): number[] =>
+    made[at]!.flatMap((mark) =>
+      owners.get(mark)?.length === 1 && heirs.get(mark)!.length === 1 ? owners.get(mark)! : [],
+    );
+  const open = origins.flatMap((from, at) => (from === undefined ? { at, votes: votesFor(at) } : []));
+  const hasStayed = !hasMoves && open.every(({ at, votes }) => votes.length === 0 || votes.includes(at));
+  for (const { at, votes } of open) origins[at] = hasStayed ? at : majorityOf(votes);
+  const shares = positionsBy(origins, (from) => [String(from)]);
+  return origins.map((from) => (shares.get(String(from))!.length === 1 ? from : undefined));
+}
+
+function majorityOf(votes: readonly number[]): number | undefined {
+  const middle = votes.toSorted((a, b) => a - b)[votes.length >> 1];
+  return 2 * votes.filter((one) => one === middle).length > votes.length ? middle : undefined;
+}

@@ -1,0 +1,128 @@
+/** Runs a Standard Schema, and asks it which parts of a value it reads and checks. */
+import { isPlain } from '../../client/rich_codec.ts';
+import {
+  containerOf,
+  groupsOf,
+  isContainer,
+  keyOf,
+  MAX_LEVELS,
+  type Name,
+  type Path,
+  partsOf,
+  pathsTo,
+  withParts,
+} from './record_parts.ts';
+import type { SchemaIssue, SchemaResult, StandardSchema } from './types.ts';
+
+export type Result = SchemaResult<unknown>;
+export type Run = (value: unknown) => Promise<Result>;
+
+/** The result for a changed record, and the way in which the schema was run for it. */
+export interface Outcome {
+  readonly result: Result;
+  readonly run: Run;
+  /** Ends the message of a refusal. */
+  readonly remedy?: string;
+}
+
+/** Has no type that can be stored, and cannot be coerced to a number or to text. */
+const INVALID = Object.freeze(Object.setPrototypeOf(() => undefined, null));
+
+export const validate = async (schema: StandardSchema, value: unknown): Promise<Result> =>
+  schema['~standard'].validate(value);
+
+/** For a value that is not the caller's: if the schema throws on it, it is no valid input. */
+export const tryRun = (run: Run, value: unknown): Promise<Result> =>
+  run(value).catch(() => ({ issues: [{ message: 'a function of the schema has failed' }] }));
+
+export const outputOf = (result: Result): unknown => (result.issues ? undefined : result.value);
+
+export const pathOf = ({ path = [] }: SchemaIssue): Name[] =>
+  Array.from(path, (part) => {
+    const name = typeof part === 'object' ? part.key : part;
+    return typeof name === 'number' ? name : String(name);
+  });
+
+/** The `keyOf` each part that the schema complains about. */
+export const refusedIn = ({ issues = [] }: Result): Set<string> =>
+  new Set(issues.map((one) => keyOf(pathOf(one))));
+
+/**
+ * Returns the parts in whose place the schema accepts anything. Standard Schema cannot list its fields.
+ * REQUIRES: the schema accepts `value`.
+ */
+export async function uncheckedAmong<Part extends { readonly path: Path }>(
+  run: Run,
+  value: unknown,
+  parts: readonly Part[],
+): Promise<Part[]> {
+  if (parts.length === 0) return [];
+  const complaintsAbout = async (some: readonly Part[]) =>
+    refusedIn(
+      await tryRun(
+        run,
+        withParts(
+          value,
+          some.map(({ path }) => [path, INVALID]),
+        ),
+      ),
+    );
+  const all = await complaintsAbout(parts);
+  const rest = parts.filter(({ path }) => !all.has(keyOf(path)));
+  if (all.size === 0) return rest;
+  // A union complains about the whole object, and a schema may stop at its first complaint.
+  const unchecked: Part[][] = [];
+  for (const group of groupsOf(rest, ({ path }) =>
+    typeof path.at(-1) === 'number' ? 0 : path.at(-1),
+  ).values()) {
+    const found = await complaintsAbout(group);
+    unchecked.push(group.filter(({ path }) => !pathsTo(path).some((one) => found.has(keyOf(one)))));
+  }
+  return unchecked.flat();
+}
+
+/**
+ * Returns the paths of the fields that a schema asks for, present or not, by their `keyOf`.
+ * @param onlyByName Leaves out the fields that it finds by listing an object's keys, as `z.record` does.
+ */
+export async function fieldsRead(run: Run, value: unknown, onlyByName = false): Promise<Map<string, Path>> {
+  const read = new Map<string, Path>();
+  function watched(part: unknown, path: Path): unknown {
+    if (!isContainer(part) || path.length > MAX_LEVELS) return part;
+    const note = (name: string | number): void => void read.set(keyOf([...path, name]), [...path, name]);
+    if (!isPlain(part)) {
+      for (const [name] of partsOf(part)) note(name);
+      return containerOf(
+        part,
+        partsOf(part).map(([name, item]) => [name, watched(item, [...path, name])]),
+      );
+    }
+    let hasNames = false;
+    let isCopying = false;
+    const ask = (name: string | symbol): void => {
+      if (typeof name === 'symbol' || name === 'then' || name in Object.prototype) return;
+      hasNames = true;
+      if (!isCopying || !Object.hasOwn(part, name)) note(name);
+    };
+    return new Proxy(
+      { ...part },
+      {
+        has(target, name) {
+          ask(name);
+          return name in target;
+        },
+        get(target, name) {
+          ask(name);
+          return watched(Reflect.get(target, name), [...path, String(name)]);
+        },
+        ownKeys(target) {
+          // A loose object copies its other fields after the named ones. A record begins with the list.
+          isCopying = hasNames || onlyByName;
+          return Reflect.ownKeys(target);
+        },
+      },
+    );
+  }
+  await tryRun(run, watched(value, []));
+  return read;
+}
