@@ -31,7 +31,10 @@ export async function writeIf(
   } as const;
   const body = { compares: [revisionCompare(key, expected)], success: [operation], failure: [read] };
   for (;;) {
-    const result = core.accept('txn', await core.write({ type: 'txn', id: NO_WRITE_ID, ...body }, options));
+    const result = core.accept(
+      'txn',
+      await core.writeInOrder({ type: 'txn', id: NO_WRITE_ID, ...body }, options),
+    );
     if (result.succeeded) return result;
     const found = result.results[0]?.type === 'range' ? result.results[0].records[0] : undefined;
     // A comparison sees an expired key until it is deleted, which a linearizable read does at once.

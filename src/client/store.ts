@@ -13,7 +13,7 @@ import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { AuthAdmin } from './auth_admin.ts';
 import { checkedCodec } from './codecs.ts';
 import { writeIf } from './conditional_writes.ts';
-import { Counters } from './increment.ts';
+import { type CounterStore, Counters } from './increment.ts';
 import { INTERNALS, type StoreInternals } from './internals.ts';
 import { acquireLock, QueueElection } from './locks/locks.ts';
 import { MaintenanceAdmin } from './maintenance_admin.ts';
@@ -39,7 +39,8 @@ import { NO_OPTIONS, StoreCore, type StoreOptions } from './store_core.ts';
 import { LeaseClient } from './store_leases.ts';
 import { StoreReads } from './store_reads.ts';
 import { watchEventOf, watchEvents, watchRevisions } from './store_streams.ts';
-import { runTransaction } from './transactions/transaction.ts';
+import { runAfterEarlierWrites, runUpdate } from './transactions/transaction.ts';
+import { nameOf } from './transactions/write_buffer.ts';
 import type { StoreAuth } from './types/auth_types.ts';
 import type { ContendOptions, Election, Lock, StoreLeases } from './types/lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './types/maintenance_types.ts';
@@ -140,6 +141,8 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
       const isConditional = input !== NO_OPTIONS && (options.ifAbsent || 'ifRevision' in options);
       if (isConditional || options.lease !== undefined || options.keepTtl || options.appendRevision)
         return this.putCommand(key, value, options, isConditional);
+      if (!core.order.isIdle && !core.order.isFree({ keys: [nameOf(storedKeyOf(key, this.limits))] }))
+        return this.putCommand(key, value, options, false);
       const isPlainKey = !isTuple(key) && this.limits.below === undefined;
       const whole = isPlainKey ? key : userKey(storedKeyOf(key, this.limits));
       checkKey(whole, core.limits.maxKeyBytes);
@@ -155,7 +158,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     }
   }
 
-  /** The slow path for a put with more options than `ttlMs`, which builds a command. */
+  /** The slow path for a put that has to wait, or has more options than `ttlMs`. It builds a command. */
   private async putCommand(
     key: AnyKey,
     value: In,
@@ -164,7 +167,9 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   ): Promise<{ readonly revision: number }> {
     const operation = putOperation({ key, value, ...options }, this.form, this.limits);
     if (!isConditional)
-      return this.toPutResult(await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options));
+      return this.toPutResult(
+        await this.core.writeInOrder({ type: 'write', id: NO_WRITE_ID, operation }, options),
+      );
     // The write may be sent again after the caller has reused its buffer.
     const { revision } = await writeIf(
       this.core,
@@ -190,7 +195,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
       const { revision } = await writeIf(this.core, operation, options);
       return { revision, deleted: options.ifRevision !== 0 };
     }
-    const written = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
+    const written = await this.core.writeInOrder({ type: 'write', id: NO_WRITE_ID, operation }, options);
     const result = this.core.accept('delete', written);
     return { revision: result.revision, deleted: result.deleted > 0 };
   }
@@ -213,7 +218,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
   ): Promise<boolean> {
     const options = this.core.checked(OPTIONS.touch, input, extra);
     const operation = touchOperation(key, options.ttlMs, this.limits);
-    const written = await this.core.write({ type: 'write', id: NO_WRITE_ID, operation }, options);
+    const written = await this.core.writeInOrder({ type: 'write', id: NO_WRITE_ID, operation }, options);
     const result = this.core.accept('touch', written);
     return result.found;
   }
@@ -226,7 +231,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     const known = input !== NO_OPTIONS && hasLastingPut(operations) ? OPTIONS.batchOfPuts : OPTIONS.batch;
     const options = this.core.checked(known, input, extra);
     const success = batchOperations(operations, this.form, this.limits);
-    const written = this.core.write(
+    const written = this.core.writeInOrder(
       { type: 'txn', id: NO_WRITE_ID, compares: NONE, success, failure: NONE },
       options,
     );
@@ -239,7 +244,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     const hasPut = input !== NO_OPTIONS && (hasLastingPut(request?.then) || hasLastingPut(request?.else));
     const options = this.core.checked(hasPut ? OPTIONS.txnOfPuts : OPTIONS.txn, input, extra);
     const { compares, success, failure } = txnBody(request, form, this.limits);
-    const written = core.write({ type: 'txn', id: NO_WRITE_ID, compares, success, failure }, options);
+    const written = core.writeInOrder({ type: 'txn', id: NO_WRITE_ID, compares, success, failure }, options);
     const result = core.accept('txn', written instanceof Promise ? await written : written);
     return txnResponse(request, result, form);
   }
@@ -249,7 +254,11 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     input: TransactionOptions = NO_OPTIONS,
     extra?: unknown,
   ): Promise<T> {
-    return await runTransaction(this[INTERNALS], work, this.core.checked(OPTIONS.transaction, input, extra));
+    return await runAfterEarlierWrites(
+      this[INTERNALS],
+      work,
+      this.core.checked(OPTIONS.transaction, input, extra),
+    );
   }
 
   async update<V extends In | undefined>(
@@ -258,8 +267,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     input: UpdateOptions = NO_OPTIONS,
     extra?: unknown,
   ): Promise<V> {
-    const { ttlMs, ...options } = this.core.checked(OPTIONS.update, input, extra);
-    return await runTransaction(this[INTERNALS], (tx) => tx.update(key, change, { ttlMs }), options);
+    return await runUpdate(this[INTERNALS], key, change, this.core.checked(OPTIONS.update, input, extra));
   }
 
   watch(input: WatchOptions = NO_OPTIONS, extra?: unknown): AsyncIterable<WatchEvent<Out, K>> {
@@ -338,11 +346,17 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     const command = { type: 'write', id: NO_WRITE_ID, operation } as const;
     return counters.increment(
       operation,
-      async () => core.accept('increment', await core.write(command, options)).value,
-      async () =>
-        withSignalAndTimeout(options, true, core.ports.timers, () =>
-          counters.compareAndSet(new KvStore(core, BYTES, core.limits, userKey), operation),
-        ),
+      async () => core.accept('increment', await core.writeInOrder(command, options)).value,
+      async () => {
+        const root = new KvStore(core, BYTES, core.limits, userKey);
+        const store: CounterStore = {
+          getEntry: (counter) => root.getEntry(counter),
+          txn: (request) => root.txn(request, core.order.inTurn),
+        };
+        return core.order.run({ keys: [nameOf(operation.key)], group: counters }, options, (left) =>
+          withSignalAndTimeout(left, true, core.ports.timers, () => counters.compareAndSet(store, operation)),
+        );
+      },
     );
   }
 

@@ -1,10 +1,10 @@
 /** The state that a store shares with its views for other codecs: channel, limits and last seen revision. */
 
 import { KvError } from '../foundation/errors.ts';
-import type { Ports } from '../foundation/ports.ts';
+import type { Ports, Timers } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 import { REQUEST_SLAB_BYTES, Slab } from '../foundation/slab.ts';
-import type { Command, CommandResult } from '../kv/model/command.ts';
+import type { Command, CommandResult, TxnCommand, WriteCommand } from '../kv/model/command.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import {
   decodeCommand,
@@ -23,6 +23,8 @@ import { type SessionOptions, withSessions } from './retries/session_channel.ts'
 import type { StoreTime } from './store_time.ts';
 import type { KeyLocks } from './transactions/key_locks.ts';
 import type { NestedWrites } from './transactions/nested_writes.ts';
+import { WriteOrder } from './transactions/write_order.ts';
+import { PLAIN, scopeOf } from './transactions/write_scope.ts';
 import type { Channel, ChannelOptions } from './types/channel.ts';
 import { SeenRevisions } from './types/seen_revisions.ts';
 import type { CallOptions } from './types/store_types.ts';
@@ -31,10 +33,15 @@ import type { CallOptions } from './types/store_types.ts';
 const MAX_REUSED_BUFFER_BYTES = 256 * 1024;
 /** An asynchronous write's buffer is reused from this size on. Below it, the extra promise costs more. */
 const MIN_AWAITED_BUFFER_BYTES = 8 * 1024;
+/** A client that closes gives up its pending calls once they have sent nothing for this long. */
+const CLOSE_STALL_MS = 1_000;
+const DEFAULT_TIMEOUT_MS = 5_000;
 
 export interface StoreOptions extends SessionOptions {
   readonly channel: Channel;
   readonly limits: StoreLimits;
+  /** Timers that a test's fake ones do not stop. They end a deadlock between calls. */
+  readonly realTimers?: Pick<Timers, 'after'>;
   /** Called by `close` in place of the channel's `close`, which it must call. */
   readonly close?: () => Promise<void>;
 }
@@ -75,6 +82,7 @@ export class StoreCore implements ReadSource {
   readonly closeController = new AbortController();
   readonly ports: Ports;
   readonly keyBuffer = new KeyBuffer();
+  readonly order: WriteOrder;
   /** Created on the first increment. */
   counters: Counters | undefined;
   /** Created on the first conflict of a transaction. */
@@ -89,6 +97,8 @@ export class StoreCore implements ReadSource {
   readonly isRemote: boolean;
   private readonly closeChannel: () => Promise<void>;
   private closing: Promise<void> | undefined;
+  private isClosed = false;
+  private hasWritten = false;
   private spareWriter: ByteWriter | undefined;
   private readonly putSlab = new Slab(REQUEST_SLAB_BYTES);
   private sparePut: PutBuffer | undefined;
@@ -99,12 +109,16 @@ export class StoreCore implements ReadSource {
     this.isRemote = options.channel.needsSession;
     this.limits = options.limits;
     this.ports = options.ports;
+    this.order = new WriteOrder(options.ports, options.timeoutMs ?? DEFAULT_TIMEOUT_MS, options.realTimers);
     this.closeChannel = options.close ?? (() => this.channel.close());
   }
 
-  /** @throws KvError CLOSED */
+  /**
+   * Passes while `close` waits for pending writes, which still read. `order` refuses new writes meanwhile.
+   * @throws KvError CLOSED
+   */
   checkOpen(): void {
-    if (this.closing !== undefined) throw new KvError('CLOSED', 'the store was closed');
+    if (this.isClosed) throw new KvError('CLOSED', 'the store was closed');
   }
 
   checked<O extends object>(known: KnownOptions, options: O, extra: unknown): O {
@@ -130,7 +144,27 @@ export class StoreCore implements ReadSource {
     return result as CommandResult & { type: Type };
   }
 
+  /** Sends a plain write, after the earlier calls that have a turn on one of its keys. */
+  writeInOrder(command: WriteCommand | TxnCommand, options: CallOptions): MaybePromise<CommandResult> {
+    const { order } = this;
+    if (!order.isIdle && options !== order.inTurn) {
+      const scope = scopeOf([command.type === 'write' ? command.operation : command], PLAIN);
+      if (!order.isFree(scope)) {
+        // The caller may reuse its buffers during the wait.
+        const copy = decodeCommand(encodeCommand(command));
+        return order.run(scope, options, (left) => {
+          this.checkOpen();
+          return this.write(copy, left);
+        });
+      }
+    }
+    const result = this.write(command, options);
+    if (result instanceof Promise) order.lastPlainWrite = result;
+    return result;
+  }
+
   write(command: Command, options: CallOptions): MaybePromise<CommandResult> {
+    this.hasWritten = true;
     this.onWrite?.(command);
     if (this.isRemote) return this.channel.write(encodeCommand(command), options);
     const writer = this.spareWriter ?? new ByteWriter(estimateCommandBytes(command));
@@ -155,7 +189,8 @@ export class StoreCore implements ReadSource {
     const buffer = this.takePutBuffer(plainPutBytes(keyBytes, valueBytes, ttlMs), keyBytes, ttlMs);
     writePlainPut(buffer.bytes, 0, key, keyBytes, value, valueBytes, ttlMs);
     const result = this.channel.write(buffer.bytes, options, buffer.decoded);
-    if (!(result instanceof Promise)) this.sparePut = buffer;
+    if (result instanceof Promise) this.order.lastPlainWrite = result;
+    else this.sparePut = buffer;
     return result;
   }
 
@@ -186,6 +221,25 @@ export class StoreCore implements ReadSource {
 
   private async shutDown(): Promise<void> {
     this.closeController.abort();
+    if (!this.order.isIdle) await this.finishWrites();
+    this.isClosed = true;
     await this.closeChannel();
+  }
+
+  private finishWrites(): Promise<void> {
+    const drained = this.order.drain();
+    if (!this.isRemote) return drained;
+    this.hasWritten = false;
+    return new Promise((resolve) => {
+      const end = (): void => {
+        timer.cancel();
+        resolve();
+      };
+      const timer = this.ports.timers.every(CLOSE_STALL_MS, () => {
+        if (!this.hasWritten) end();
+        this.hasWritten = false;
+      });
+      void drained.then(end);
+    });
   }
 }

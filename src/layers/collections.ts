@@ -18,6 +18,7 @@ import { NO_OPTIONS } from '../client/store_core.ts';
 import type { CallOptions, Store, Transaction, Tuple } from '../client/types/store_types.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import { isObject, propertyOf } from '../foundation/is_object.ts';
+import { below } from '../foundation/tuple_layout.ts';
 import { clear, drop, migrate } from './collections/bulk.ts';
 import { check } from './collections/check.ts';
 import { CollectionContext, keysOf } from './collections/context.ts';
@@ -225,8 +226,9 @@ export function collection(
   /** For a call whose every option changes its result. */
   const exact = <O extends object>(known: KnownOptions, input: O): O => {
     core.checkOpen();
-    return known.check(input, true);
+    return { ...known.check(input, true) };
   };
+  const allRecords = { ranges: [below(context.keys.records)] };
   const handle: Untyped = {
     ...callsOf(parts, undefined),
     ready: async (input = {}) =>
@@ -257,7 +259,9 @@ export function collection(
     async migrate(change, input = {}) {
       if (typeof change !== 'function')
         throw invalidArgument('migrate takes a function from the old value to the new');
-      return migrate(parts, change as (value: unknown) => unknown, exact(ALONE.migrate, input));
+      // It may run for hours, so later writes do not wait for it.
+      const left = await core.order.after(allRecords, exact(ALONE.migrate, input));
+      return migrate(parts, change as (value: unknown) => unknown, left);
     },
     watch: (input = {}) =>
       withDeferredError(() => {
@@ -274,12 +278,18 @@ export function collection(
       );
       if (unset !== undefined)
         throw invalidArgument(`${unset} is empty: omit it to clear without that bound`);
-      let deleted = 0;
-      for (const range of selectIds(context.keys, known).ranges)
-        deleted += (await clear(context, range, known)).deleted;
-      return { deleted };
+      const { ranges } = selectIds(context.keys, known);
+      return core.order.run({ ranges }, known, async (left) => {
+        let deleted = 0;
+        for (const range of ranges) deleted += (await clear(context, range, left)).deleted;
+        return { deleted };
+      });
     },
-    drop: async (input = {}) => ({ deleted: await drop(context, builder, exact(ALONE.plain, input)) }),
+    drop: async (input = {}) => ({
+      deleted: await core.order.run(allRecords, exact(ALONE.plain, input), (left) =>
+        drop(context, builder, left),
+      ),
+    }),
     in(tx: AnyTransaction) {
       transactionInternalsOf(tx).hasCollections = true;
       return callsOf(parts, tx.join(view));
@@ -329,7 +339,7 @@ async function* recordEvents(
 
 /** @param tx The application's transaction. Without it, each call is atomic by itself. */
 function callsOf(
-  { context, view, validator, writes, finds }: Parts,
+  { context, view, writes, finds }: Parts,
   tx: Transaction<unknown, unknown, Tuple> | undefined,
 ): Calls {
   const { core, keys } = context;
@@ -345,7 +355,8 @@ function callsOf(
   ): Promise<T> {
     let result: Promise<T>;
     try {
-      result = Promise.resolve(run(core.checked(names, input, undefined)));
+      const options = core.checked(names, input, undefined);
+      result = Promise.resolve(run(options === NO_OPTIONS ? options : { ...options }));
     } catch (error) {
       result = Promise.reject(error);
     }
@@ -425,13 +436,7 @@ function callsOf(
         deleted: await writes.deleteMany(joined, ids, options),
       })),
     put: (id, value, input = NO_OPTIONS) =>
-      call(known.put, input, async (options) => {
-        const checked = RecordId.checked(id);
-        const output = validator.output(value);
-        const stored = output instanceof Promise ? await output : output;
-        await writes.put(joined, checked, stored, options);
-        return stored.value;
-      }),
+      call(known.put, input, (options) => writes.put(joined, RecordId.checked(id), value, options)),
     update: (id, change, input = NO_OPTIONS) =>
       call(known.update, input, (options) => {
         if (typeof change !== 'function')

@@ -7,6 +7,8 @@
 import { isRich } from '../client/codecs.ts';
 import { type AnyStore, internalsOf, transactionInternalsOf } from '../client/internals.ts';
 import type { KnownOptions } from '../client/requests/known_options.ts';
+import { NO_OPTIONS } from '../client/store_core.ts';
+import type { CallOptions } from '../client/types/store_types.ts';
 import { invalidArgument } from '../foundation/errors.ts';
 import { fieldsOf, isObject } from '../foundation/is_object.ts';
 import { isValidId } from '../wire/queue/job_keys.ts';
@@ -18,7 +20,7 @@ import { addInTransaction, additionOf, addJobs, addNow } from './queue/enqueue.t
 import { lagOf, peek } from './queue/next_jobs.ts';
 import { OPTIONS, shown, wholeRulesOf } from './queue/options.ts';
 import * as reads from './queue/reads.ts';
-import { schedule, schedules, unschedule } from './queue/schedules.ts';
+import { schedule, schedules, unschedule, withoutStatus } from './queue/schedules.ts';
 import type { EnqueueOptions, Queue, QueueOptions } from './queue/types.ts';
 import { WorkLoop } from './queue/worker.ts';
 
@@ -52,6 +54,9 @@ export type {
   WorkOptions,
 } from './queue/types.ts';
 
+const callOptionsOf = ({ signal, timeoutMs }: CallOptions): CallOptions =>
+  signal === undefined && timeoutMs === undefined ? NO_OPTIONS : { signal, timeoutMs };
+
 /**
  * Returns the named queue, whose keys lie below `['queue', name]`. Payloads are stored as JSON by default.
  * @throws KvError INVALID_ARGUMENT
@@ -70,11 +75,12 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
   const { codec = form, ...rules } = checked(OPTIONS.queue, options);
   const context = new QueueContext(store, name, { ...DEFAULT_RULES, ...wholeRulesOf(rules) }, isRich(codec));
   const { view } = context;
-  const addition = (payload: unknown, given: EnqueueOptions) => {
+  const jobOptions = <O extends EnqueueOptions>(known: KnownOptions, given: O): O => {
     if (fieldsOf(given)['jobId'] !== undefined) throw invalidArgument('enqueue has no option jobId: use id');
-    const known = checked(OPTIONS.enqueue, given);
-    return additionOf(context, context.encode(payload), known);
+    return checked(known, given);
   };
+  const addition = (payload: unknown, known: EnqueueOptions) =>
+    additionOf(context, context.encode(payload), known);
   /** No job has an id that is not valid. */
   const mayExist = (id: unknown, subject = 'the id of a job'): boolean => {
     core.checkOpen();
@@ -84,25 +90,32 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
 
   const handle: Queue<unknown> = {
     async enqueue(payload, given = {}) {
-      const one = addition(payload, given);
-      await addJobs(context, [one]);
+      const known = jobOptions(OPTIONS.enqueue, given);
+      const one = addition(payload, known);
+      await addJobs(context, [one], callOptionsOf(known));
       return one.id;
     },
     async add(payload, given = {}) {
-      const one = addition(payload, given);
-      return { id: one.id, outcome: await addJobs(context, [one]) };
+      const known = jobOptions(OPTIONS.enqueue, given);
+      const one = addition(payload, known);
+      return { id: one.id, outcome: await addJobs(context, [one], callOptionsOf(known)) };
     },
-    async enqueueMany(jobs, ...more: unknown[]) {
+    async enqueueMany(jobs, given?: CallOptions) {
       core.checkOpen();
-      if (isObject(more[0]) && Object.keys(more[0]).length > 0)
-        throw invalidArgument('enqueueMany has no second argument: give the options with each job');
+      // `map` passes an index.
+      const { signal, timeoutMs, ...others } = isObject(given) ? given : NO_OPTIONS;
+      if (Object.keys(others).length > 0)
+        throw invalidArgument(
+          'enqueueMany takes only signal and timeoutMs as its second argument: give the options with each job',
+        );
+      const call = checked(OPTIONS.allJobs, { signal, timeoutMs } as CallOptions);
       if (!Array.isArray(jobs) || !jobs.every((job) => fieldsOf(job)['payload'] !== undefined))
         throw invalidArgument('enqueueMany takes an array of objects such as { payload, delayMs }');
       const additions = jobs.map((job) => {
         const known = exact(OPTIONS.enqueueMany, job);
-        return additionOf(context, context.encode(known.payload), known);
+        return addition(known.payload, known);
       });
-      await addJobs(context, additions);
+      await addJobs(context, additions, callOptionsOf(call));
       return additions.map(({ id }) => id);
     },
     in(tx) {
@@ -111,15 +124,14 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
       return {
         enqueue(payload, given = {}) {
           attempt.checkOpen();
-          const one = addition(payload, given);
+          const one = addition(payload, jobOptions(OPTIONS.enqueueInTransaction, given));
           addInTransaction(context, attempt, one);
           return one.id;
         },
-        add: (payload, given = {}) =>
-          attempt.exclusively(async () => {
-            const one = addition(payload, given);
-            return { id: one.id, outcome: await addNow(context, joined, one) };
-          }),
+        async add(payload, given = {}) {
+          const one = addition(payload, jobOptions(OPTIONS.enqueueInTransaction, given));
+          return { id: one.id, outcome: await attempt.exclusively(() => addNow(context, joined, one)) };
+        },
         cancel: (id) => attempt.exclusively(async () => mayExist(id) && admin.cancelIn(context, joined, id)),
         ack(job) {
           attempt.checkOpen();
@@ -138,14 +150,16 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     peek: async (given = {}) => peek(context, Number(checked(OPTIONS.peek, given).limit ?? 10)),
     get: async (id) => (mayExist(id) ? reads.get(context, id) : undefined),
     list: async (given) => reads.list(context, exact(OPTIONS.list, given ?? {})),
-    cancel: async (id) => mayExist(id) && view.transaction((tx) => admin.cancelIn(context, tx, id)),
-    runNow: async (id) => mayExist(id) && admin.runNow(context, id),
+    cancel: async (id) =>
+      mayExist(id) && context.inTurn(id, () => context.transaction((tx) => admin.cancelIn(context, tx, id))),
+    runNow: async (id) => mayExist(id) && context.inTurn(id, () => admin.runNow(context, id)),
     clear: async (given = {}) => admin.clear(context, exact(OPTIONS.clear, given)),
     pause: async () => void (await view.put(['paused'], true)),
     resume: async () => void (await view.delete(['paused'])),
     isPaused: async () => (await view.getEntry(['paused'])) !== undefined,
     async setRules(given) {
       const stored = wholeRulesOf(exact(OPTIONS.setRules, given));
+      core.order.checkOpen();
       await context.commit([
         Object.keys(stored).length > 0
           ? context.moves.put(['rules'], stored)
@@ -154,11 +168,11 @@ export function queue<T = unknown>(store: AnyStore, name: string, options: Queue
     },
     rules: async () => rulesOf(await view.get(['rules'])),
     deadLetters: async (given = {}) => reads.deadLetters(context, checked(OPTIONS.deadLetters, given)),
-    retryDead: async (id) => mayExist(id) && admin.retryDead(context, id),
+    retryDead: async (id) => mayExist(id) && context.inTurn(id, () => admin.retryDead(context, id)),
     retryAllDead: () => admin.retryAllDead(context),
-    deleteDead: async (id) => mayExist(id) && admin.deleteDead(context, id),
+    deleteDead: async (id) => mayExist(id) && context.inTurn(id, () => admin.deleteDead(context, id)),
     schedule: async (name, payload, given) =>
-      schedule(context, name, payload, exact(OPTIONS.schedule, given ?? {})),
+      schedule(context, name, payload, exact(OPTIONS.schedule, withoutStatus(given ?? {}))),
     unschedule: async (name) => mayExist(name, 'the name of a schedule') && unschedule(context, name),
     schedules: () => schedules(context),
   };

@@ -64,6 +64,9 @@ export class Attempt implements ReadSource, TransactionInternals {
   revision = 0;
   /** A collection has joined it, or runs the application's function in it. */
   hasCollections = false;
+  turnPrefix: string | undefined;
+  /** May delay the commit. */
+  beforeSend: ((writes: readonly Write[], options: ChannelOptions) => unknown) | undefined;
   /** What is read from here directly is not compared in the commit. */
   readonly snapshot: Snapshot;
   readonly #callOptions: CallOptionsOf;
@@ -366,6 +369,8 @@ export class Attempt implements ReadSource, TransactionInternals {
     if (this.writes.requiredSize < this.writes.size && mayNotFit(success, core.limits))
       success = await withNeededCleanups(this.snapshot, success, core.limits);
     checkCount(Math.max(compares.length, success.length), core.limits);
+    const delay = this.beforeSend?.(success, this.#callOptions());
+    if (delay instanceof Promise) await delay;
     if (this.#guards !== undefined) return this.#commitGuarded(this.#guards, compares, success);
     const written = core.write(
       { type: 'txn', id: NO_WRITE_ID, compares, success, failure: [] },

@@ -9,22 +9,28 @@ import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { Footprint } from './key_locks.ts';
 import { nameOf } from './write_buffer.ts';
 
-export class NestedWrites {
-  readonly #context: AsyncLocalStorage<Uint8Array[]> = new (process.getBuiltinModule(
+export class NestedWrites<Note = Uint8Array[]> {
+  readonly #context: AsyncLocalStorage<Note | undefined> = new (process.getBuiltinModule(
     'node:async_hooks',
   ).AsyncLocalStorage)();
   #running = 0;
 
-  /** The list of the function from which the caller was called, if that is being followed. */
-  get enclosing(): Uint8Array[] | undefined {
+  /** The note of the function from which the caller was called, if that is being followed. */
+  get enclosing(): Note | undefined {
     return this.#context.getStore();
   }
 
-  /** Runs a function, whose nested transactions add the keys that they write to `written`. */
-  async follow<T>(written: Uint8Array[], run: () => T | Promise<T>): Promise<T> {
+  /** Starts background work, whose writes are not those of the function that has caused it. */
+  outside(start: () => void): void {
+    if (this.enclosing === undefined) start();
+    else this.#context.run(undefined, start);
+  }
+
+  /** Runs a function, whose nested calls see `note`, such as a list for the keys that they write. */
+  async follow<T>(note: Note, run: () => T | Promise<T>): Promise<T> {
     this.#running++;
     try {
-      return await this.#context.run(written, run);
+      return await this.#context.run(note, run);
     } finally {
       if (--this.#running === 0) this.#context.disable();
     }

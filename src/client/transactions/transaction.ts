@@ -3,6 +3,7 @@ import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { PutOp } from '../../kv/model/command.ts';
 import { addToCounter, counterBytes } from '../../kv/model/counters.ts';
+import { userKey } from '../../kv/model/keyspace.ts';
 import { inheritTypes } from '../codecs.ts';
 import {
   INTERNALS,
@@ -11,6 +12,7 @@ import {
   type StoreInternals,
   type TransactionInternals,
 } from '../internals.ts';
+import { withSignalAndTimeout } from '../requests/call_options.ts';
 import { hasSelection, selectedRange, storedKeyOf } from '../requests/key_range.ts';
 import {
   batchOperations,
@@ -44,17 +46,78 @@ import type {
 } from '../types/store_types.ts';
 import { Attempt } from './attempt.ts';
 import { runAttempts } from './attempts.ts';
-import { deletion, type Write } from './write_buffer.ts';
+import { deletion, nameOf, type Write } from './write_buffer.ts';
+import { scopeOf } from './write_scope.ts';
 
-/** @throws KvError as `runAttempts` */
+/**
+ * For a layer that has the turn on its keys.
+ * @throws KvError as `runAttempts`
+ */
 export function runTransaction<In, Out, K, T>(
+  view: StoreInternals<In, Out, K>,
+  work: (tx: Transaction<In, Out, K>) => T | Promise<T>,
+  options: TransactionOptions,
+): Promise<T> {
+  return runAttempts(view.core, (attempt) => work(new BufferedTransaction(attempt, view)), options);
+}
+
+/**
+ * Runs a transaction of the application. Its keys are not known at its call, so it takes no turn.
+ * @throws KvError as `runAttempts`
+ */
+export function runAfterEarlierWrites<In, Out, K, T>(
   view: StoreInternals<In, Out, K>,
   work: (tx: Transaction<In, Out, K>) => T | Promise<T>,
   options: TransactionOptions,
 ): Promise<T> {
   if (typeof work !== 'function')
     throw invalidArgument('transaction takes a function; for an object with compare and then, use txn');
-  return runAttempts(view.core, (attempt) => work(new BufferedTransaction(attempt, view)), options);
+  const { order } = view.core;
+  if (order.isIdle) return runTransaction(view, work, options);
+  order.checkOpen();
+  const { sequence } = order;
+  return runAttempts(
+    view.core,
+    (attempt) => {
+      attempt.beforeSend = (writes, left) => order.after(scopeOf(writes), left, sequence);
+      return work(new BufferedTransaction(attempt, view));
+    },
+    options,
+  );
+}
+
+/** @throws KvError as `runAttempts` */
+export function runUpdate<In, Out, K, V extends In | undefined>(
+  { core, form, limits }: StoreInternals<In, Out, K>,
+  key: AnyKey,
+  change: (value: Out | undefined) => V | Promise<V>,
+  { ttlMs, ...options }: UpdateOptions,
+): Promise<V> {
+  const { order } = core;
+  const stored = storedKeyOf(key, limits);
+  checkChange(change);
+  let unseen = order.lastPlainWrite;
+  return order.run({ keys: [nameOf(stored)] }, options, (left, turn) => {
+    const work = async (attempt: Attempt): Promise<V> => {
+      const tx = new BufferedTransaction(attempt, { core, form, limits: core.limits });
+      try {
+        return await tx.update(userKey(stored), (old) => order.callOut(turn, () => change(old)), { ttlMs });
+      } finally {
+        // The read may have passed an earlier put, and without a commit nothing would compare it.
+        if (unseen !== undefined && attempt.writes.size === 0) {
+          await withSignalAndTimeout(left, false, core.ports.timers, () => order.afterPlainWrites(unseen));
+          unseen = undefined;
+          attempt.isOutdated ||= (await attempt.changedKeys()).length > 0;
+        }
+      }
+    };
+    return runAttempts(core, work, left);
+  });
+}
+
+function checkChange(change: unknown): void {
+  if (typeof change !== 'function')
+    throw invalidArgument('update takes a function from the old value to the new');
 }
 
 class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements Transaction<In, Out, K> {
@@ -173,8 +236,7 @@ class BufferedTransaction<In, Out, K> extends StoreReads<In, Out, K> implements 
     return this.#modify(key, (stored) => {
       const options = attempt.checked(BUFFERED_OPTIONS.update, input, extra);
       const ttlMs = checkTtl(options.ttlMs);
-      if (typeof change !== 'function')
-        throw invalidArgument('update takes a function from the old value to the new');
+      checkChange(change);
       return async (record) => {
         const before = attempt.writes.find(stored);
         const old = record && this.form.decode(record.value, stored);

@@ -34,6 +34,8 @@ export class AdapterView<V> {
   /** Undefined until the store is open. */
   opened: Store<V, V, Tuple> | undefined;
   readonly #opening: Promise<Store<V, V, Tuple>> | undefined;
+  /** The calls that wait for the store. */
+  #waiting = 0;
 
   /** @throws KvError INVALID_ARGUMENT if `given` is neither a store nor a promise */
   constructor(given: StoreOrPromise, prefix: Tuple, codec: Codec<V>) {
@@ -48,9 +50,18 @@ export class AdapterView<V> {
     this.#opening?.catch(() => undefined);
   }
 
-  /** Runs `work` within this call if the store is open. */
+  /** Whether `use` runs its work within the call. */
+  get isReady(): boolean {
+    return this.opened !== undefined && this.#waiting === 0;
+  }
+
   use<T>(work: (view: Store<V, V, Tuple>) => Promise<T>): Promise<T> {
-    return this.opened === undefined ? this.#opening!.then(work) : work(this.opened);
+    if (this.isReady) return work(this.opened!);
+    this.#waiting++;
+    return this.#opening!.then((view) => {
+      this.#waiting--;
+      return work(view);
+    });
   }
 }
 

@@ -15,17 +15,14 @@ import { KnownOptions } from '../../client/requests/known_options.ts';
 import type { KeyBounds, Store, Tuple } from '../../client/types/store_types.ts';
 import { invalidArgument, type KvError } from '../../foundation/errors.ts';
 import { AdapterView, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
-import { deleteKeys } from './delete_keys.ts';
+import { deleteInSteps, inTurnOf } from './delete_keys.ts';
 
 const OPTIONS = new KnownOptions('KvorumKeyv', []);
 const SEPARATOR = '::';
 const MAX_PREFIXES = 1_000;
+const MARKS: KeyBounds = { prefix: [true] };
 
 type View = Store<string, string, Tuple>;
-interface Selection {
-  readonly bounds: KeyBounds;
-  isOwn(key: string): boolean;
-}
 
 /** Returns '' for a key that cannot have a namespace. */
 const prefixOf = (key: string): string => key.slice(0, Math.max(0, key.indexOf(SEPARATOR)));
@@ -129,38 +126,49 @@ export class KvorumKeyv {
   /** @param namespace A namespace of Keyv 6, whose own `clear` deletes the entries one by one. */
   async clear(namespace?: string): Promise<void> {
     if (this.#namespaces.size > 1) throw this.#shared('clear');
-    await this.#view.use(async (view) => {
-      const { bounds, isOwn } = await this.#selection(view, namespace);
-      await deleteKeys(view, bounds, { only: (key) => isOwn(String(key[1])) });
-      if (namespace || this.#namespaces.size > 0 || this.#instances > 1) return;
-      const own = this.#prefixes.add('');
-      await deleteKeys(view, { prefix: [true] }, { only: (key) => own.has(String(key[1])) });
+    await this.#view.use((view) => {
+      const bounds = this.#boundsOf(namespace);
+      const clearsMarks = !namespace && this.#namespaces.size === 0 && this.#instances <= 1;
+      // A later `set` must not widen what this call deletes.
+      const own = new Set(this.#prefixes);
+      if (clearsMarks) this.#prefixes.add('');
+      return inTurnOf(view, clearsMarks ? [bounds, MARKS] : [bounds], async () => {
+        const isOwn = await this.#filterOf(view, namespace, own);
+        await deleteInSteps(view, bounds, { only: (key) => isOwn(String(key[1])) });
+        if (clearsMarks) await deleteInSteps(view, MARKS, { only: (key) => own.has(String(key[1])) });
+      });
     });
   }
 
   async *iterator(namespace?: string): AsyncGenerator<[string, string], void> {
     const view = await this.#view.use(async (opened) => opened);
-    const { bounds, isOwn } = await this.#selection(view, namespace);
-    for await (const { key, value } of view.scan(bounds))
+    const isOwn = await this.#filterOf(view, namespace, this.#prefixes);
+    for await (const { key, value } of view.scan(this.#boundsOf(namespace)))
       if (isOwn(String(key[1]))) yield [String(key[1]), value];
   }
 
-  async #selection(view: View, namespace: string | undefined): Promise<Selection> {
+  #boundsOf(namespace: string | undefined): KeyBounds {
+    if (this.#namespaces.size > 0) return { prefix: [namespace ?? this.#namespace ?? ''] };
+    return namespace
+      ? { gte: ['', `${namespace}${SEPARATOR}`], lt: ['', `${namespace}:;`] }
+      : { prefix: [''] };
+  }
+
+  /** Tells which keys within the bounds belong to the namespace. */
+  async #filterOf(
+    view: View,
+    namespace: string | undefined,
+    ownPrefixes: ReadonlySet<string>,
+  ): Promise<(key: string) => boolean> {
     const users = this.#namespaces.size;
-    if (users > 0) {
-      const own = namespace ?? this.#namespace ?? '';
-      return { bounds: { prefix: [own] }, isOwn: (key) => users === 1 || key.startsWith(`${own}:`) };
-    }
-    if (namespace)
-      return {
-        bounds: { gte: ['', `${namespace}${SEPARATOR}`], lt: ['', `${namespace}:;`] },
-        isOwn: () => true,
-      };
+    const own = namespace ?? this.#namespace ?? '';
+    if (users > 0) return (key) => users === 1 || key.startsWith(`${own}:`);
+    if (namespace) return () => true;
     // Any of the instances may have written a prefix.
-    if (this.#instances > 1) return { bounds: { prefix: [''] }, isOwn: (key) => prefixOf(key) === '' };
+    if (this.#instances > 1) return (key) => prefixOf(key) === '';
     const others = new Set<string>();
-    for await (const { key } of view.scan([true])) others.add(String(key[1]));
-    for (const prefix of this.#prefixes) others.delete(prefix);
-    return { bounds: { prefix: [''] }, isOwn: (key) => !others.has(prefixOf(key)) };
+    for await (const { key } of view.scan(MARKS)) others.add(String(key[1]));
+    for (const prefix of ownPrefixes) others.delete(prefix);
+    return (key) => !others.has(prefixOf(key));
   }
 }

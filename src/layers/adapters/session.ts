@@ -10,14 +10,21 @@
 import expressSession from 'express-session';
 import { jsonCodec } from '../../client/codecs.ts';
 import { internalsOf } from '../../client/internals.ts';
+import { storedKeyOf } from '../../client/requests/key_range.ts';
 import { KnownOptions } from '../../client/requests/known_options.ts';
+import { checkTtl, checkValue } from '../../client/requests/operations.ts';
 import { wholeFrom } from '../../client/requests/option_names.ts';
-import type { Store, Tuple } from '../../client/types/store_types.ts';
+import { NO_OPTIONS } from '../../client/store_core.ts';
+import { runTransaction } from '../../client/transactions/transaction.ts';
+import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
+import type { CallOptions, Store, Transaction, Tuple } from '../../client/types/store_types.ts';
 import { DAY_MS } from '../../foundation/durations.ts';
 import { asError } from '../../foundation/errors.ts';
 import { fieldsOf, isObject } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
+import { userKey } from '../../kv/model/keyspace.ts';
 import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
@@ -46,13 +53,14 @@ interface Save {
   readonly expected: string;
   readonly generation: unknown;
   readonly bytes: Uint8Array;
-  readonly session: StoredSession;
+  ttlMsOf(view: View): number;
   settle(error?: unknown): void;
 }
 
 const OPTIONS = new KnownOptions<SessionStoreOptions>('KvorumSessionStore', { ttlMs: wholeFrom(1) });
 /** express-session computes a cookie's lifetime anew from two readings of the clock. */
 const LIFETIME_DRIFT_MS = 50;
+const EXTENSIONS = 'extensions';
 
 /** As in the frameworks' own stores, whatever JSON makes of a value is stored. */
 const encoded = (session: object): Buffer => Buffer.from(JSON.stringify(session));
@@ -65,6 +73,8 @@ function decoded(bytes: Uint8Array): StoredSession | undefined {
 }
 
 const lifetimeOf = ({ cookie }: StoredSession): number => cookie?.originalMaxAge ?? Number.MAX_SAFE_INTEGER;
+const hasLifetimeOf = (session: StoredSession, { lifetimeMs }: Origin): boolean =>
+  Math.abs(lifetimeOf(session) - lifetimeMs) <= LIFETIME_DRIFT_MS;
 const originOf = ({ value }: StoredRecord, session = decoded(value) ?? {}): Origin => ({
   bytes: value,
   lifetimeMs: lifetimeOf(session),
@@ -72,6 +82,22 @@ const originOf = ({ value }: StoredRecord, session = decoded(value) ?? {}): Orig
 const generationOf = (session: unknown, id: string): unknown =>
   fieldsOf(fieldsOf(session)['__fastifySessionMetadata'])['generation'] ?? id;
 const nowMsOf = (view: View): number => internalsOf(view).core.ports.clock.wallMs();
+
+async function inTurn(
+  view: View,
+  id: string,
+  group: Scope['group'],
+  work: () => Promise<unknown>,
+): Promise<void> {
+  const { core, limits } = internalsOf(view);
+  await core.order.run({ keys: [nameOf(storedKeyOf([id], limits))], group }, NO_OPTIONS, work);
+}
+
+const inTurnOptions = (view: View): CallOptions => internalsOf(view).core.order.inTurn;
+const transaction = <T>(
+  view: View,
+  work: (tx: Transaction<Uint8Array, Uint8Array, Tuple>) => Promise<T>,
+): Promise<T> => runTransaction(internalsOf(view), work, NO_OPTIONS);
 
 /** Keeps sessions below `['session']`. */
 export class KvorumSessionStore extends expressSession.Store {
@@ -113,85 +139,106 @@ export class KvorumSessionStore extends expressSession.Store {
   }
 
   set(id: string, session: StoredSession, callback?: Callback): void {
-    this.#answer(callback, async (view) => {
-      const ttlMs = this.#ttlMsOf(view, session);
-      const bytes = encoded(session);
-      await (ttlMs <= 0 ? view.delete([id]) : view.put([id], bytes, { ttlMs }));
-      if (this.#origins.has(session)) this.#origins.set(session, { bytes, lifetimeMs: lifetimeOf(session) });
+    this.#report(callback, async () => {
+      const [ttlMsOf, bytes, lifetimeMs] = [this.#ttlOf(session), encoded(session), lifetimeOf(session)];
+      await this.#view.use((view) => this.#replace(view, id, bytes, ttlMsOf(view)));
+      if (this.#origins.has(session)) this.#origins.set(session, { bytes, lifetimeMs });
+    });
+  }
+
+  /** Takes a turn although it is a plain write, so that the read of a later call cannot pass it. */
+  #replace(view: View, id: string, value: Uint8Array, ttlMs: number): Promise<void> {
+    const { core, limits } = internalsOf(view);
+    const key = userKey(storedKeyOf([id], limits));
+    return inTurn(view, id, PLAIN, async () => {
+      core.checkOpen();
+      if (ttlMs <= 0) return view.delete([id], inTurnOptions(view));
+      checkValue(value, limits.maxValueBytes);
+      return core.accept('put', await core.put(key, value, checkTtl(ttlMs), NO_OPTIONS));
     });
   }
 
   /** For Fastify: replaces a session unless it was destroyed or regenerated, which fails with ENOENT. */
-  compareAndSet(id: string, generation: string, session: StoredSession, callback?: Callback): void {
-    this.#answer(
-      callback,
-      (view) =>
-        new Promise<void>((resolve, reject) => {
-          const bytes = encoded(session);
+  compareAndSet(id: string, expected: string, session: StoredSession, callback?: Callback): void {
+    this.#report(callback, async () => {
+      const [ttlMsOf, bytes] = [this.#ttlOf(session), encoded(session)];
+      const generation = generationOf(decoded(bytes), id);
+      const saved = (view: View): Promise<void> =>
+        new Promise((resolve, reject) => {
           const settle = (error: unknown): void => (error === undefined ? resolve() : reject(error));
-          const save = {
-            expected: generation,
-            generation: generationOf(decoded(bytes), id),
-            bytes,
-            session,
-            settle,
-          };
+          const save = { expected, generation, bytes, ttlMsOf, settle };
           if (this.#saves.get(id)?.push(save) === undefined) void this.#saveAll(view, id, [save]);
-        }),
-    );
+        });
+      await this.#view.use((view) => inTurn(view, id, this.#saves, () => saved(view)));
+    });
   }
 
   /** Parallel requests of one visitor would conflict, so those that have waited share a transaction. */
   async #saveAll(view: View, id: string, first: Save[]): Promise<void> {
     for (let saves = first; saves.length > 0; saves = this.#saves.get(id)!) {
       this.#saves.set(id, []);
-      const errors = await view
-        .transaction(async (tx) => {
-          const stored = await tx.get([id]);
-          let generation = stored && generationOf(decoded(stored), id);
-          return saves.map((save) => {
-            if (generation !== save.expected)
-              return Object.assign(new Error('the session was destroyed or regenerated'), { code: 'ENOENT' });
-            try {
-              const ttlMs = this.#ttlMsOf(view, save.session);
-              if (ttlMs <= 0) tx.delete([id]);
-              else tx.put([id], save.bytes, { ttlMs });
-              generation = ttlMs <= 0 ? undefined : save.generation;
-              return undefined;
-            } catch (error) {
-              return error;
-            }
-          });
-        })
-        .catch((error: unknown) => saves.map(() => error));
+      const errors = await transaction(view, async (tx) => {
+        const stored = await tx.get([id]);
+        let generation = stored && generationOf(decoded(stored), id);
+        return saves.map((save) => {
+          if (generation !== save.expected)
+            return Object.assign(new Error('the session was destroyed or regenerated'), { code: 'ENOENT' });
+          try {
+            const ttlMs = save.ttlMsOf(view);
+            if (ttlMs <= 0) tx.delete([id]);
+            else tx.put([id], save.bytes, { ttlMs });
+            generation = ttlMs <= 0 ? undefined : save.generation;
+            return undefined;
+          } catch (error) {
+            return error;
+          }
+        });
+      }).catch((error: unknown) => saves.map(() => error));
       for (const [at, { settle }] of saves.entries()) settle(errors[at]);
     }
     this.#saves.delete(id);
   }
 
   override touch(id: string, session: StoredSession, callback?: Callback): void {
-    this.#answer(callback, async (view) => {
-      const key = [id];
-      const ttlMs = this.#ttlMsOf(view, session);
-      const extend = async ({ bytes }: Origin): Promise<boolean> =>
-        (await view.txn({ compare: [{ key, value: bytes }], then: [{ type: 'touch', key, ttlMs }] }))
-          .succeeded;
-      const keepsLifetime = ({ lifetimeMs }: Origin): boolean =>
-        ttlMs > 0 && Math.abs(lifetimeOf(session) - lifetimeMs) <= LIFETIME_DRIFT_MS;
+    this.#report(callback, async () => {
+      const ttlMsOf = this.#ttlOf(session);
+      const copy = decoded(encoded({ cookie: session.cookie }))!;
       const known = this.#origins.get(session);
-      if (known !== undefined && keepsLifetime(known) && (await extend(known))) return;
-      const entry = await readRecord(view, key);
-      if (entry === undefined) return;
-      const present = originOf(entry);
-      if (!keepsLifetime(known ?? present)) await this.#replaceCookie(view, key, session, ttlMs);
-      // If the comparison fails, a newer request has set the expiry or ended the session.
-      else if (keepsLifetime(present) && nowMsOf(view) + ttlMs > entry.expiresAtMs) await extend(present);
+      // Touches that only extend a session give the same result in any order.
+      const group = known !== undefined && hasLifetimeOf(copy, known) ? EXTENSIONS : undefined;
+      await this.#view.use((view) =>
+        inTurn(view, id, group, () => this.#touch(view, [id], copy, ttlMsOf(view), known)),
+      );
     });
+  }
+
+  async #touch(
+    view: View,
+    key: Tuple,
+    session: StoredSession,
+    ttlMs: number,
+    known: Origin | undefined,
+  ): Promise<void> {
+    const extend = async ({ bytes }: Origin): Promise<boolean> =>
+      (
+        await view.txn(
+          { compare: [{ key, value: bytes }], then: [{ type: 'touch', key, ttlMs }] },
+          inTurnOptions(view),
+        )
+      ).succeeded;
+    const keepsLifetime = (origin: Origin): boolean => ttlMs > 0 && hasLifetimeOf(session, origin);
+    if (known !== undefined && keepsLifetime(known) && (await extend(known))) return;
+    const entry = await readRecord(view, key);
+    if (entry === undefined) return;
+    const present = originOf(entry);
+    if (!keepsLifetime(known ?? present)) await this.#replaceCookie(view, key, session, ttlMs);
+    // If the comparison fails, a newer request has set the expiry or ended the session.
+    else if (keepsLifetime(present) && nowMsOf(view) + ttlMs > entry.expiresAtMs) await extend(present);
   }
 
   /** Later requests take their lifetime from the stored cookie. */
   #replaceCookie(view: View, key: Tuple, { cookie }: StoredSession, ttlMs: number): Promise<void> {
-    return view.transaction(async (tx) => {
+    return transaction(view, async (tx) => {
       const stored = await tx.get(key);
       if (stored === undefined) return;
       if (ttlMs <= 0) tx.delete(key);
@@ -220,19 +267,23 @@ export class KvorumSessionStore extends expressSession.Store {
     this.#answer(callback, deleteKeys);
   }
 
-  #ttlMsOf(view: View, { cookie }: StoredSession): number {
-    if (!cookie?.expires) return this.#ttlMs;
+  /** Reads the cookie now, and the store's clock once that is open. */
+  #ttlOf({ cookie }: StoredSession): (view: View) => number {
+    if (!cookie?.expires) return () => this.#ttlMs;
     // A framework's cookie tells what is left by its own clock, which `advanceTime` does not move.
     const leftMs = Object.hasOwn(cookie, 'maxAge') ? undefined : fieldsOf(cookie)['maxAge'];
-    return Math.ceil(
-      typeof leftMs === 'number' ? leftMs : new Date(cookie.expires).getTime() - nowMsOf(view),
-    );
+    const endMs = new Date(cookie.expires).getTime();
+    return (view) => Math.ceil(typeof leftMs === 'number' ? leftMs : endMs - nowMsOf(view));
+  }
+
+  #answer<T>(callback: Callback<T> | undefined, work: (view: View) => Promise<T>): void {
+    this.#report(callback, () => this.#view.use(work));
   }
 
   /** Calls back once, even if the callback throws. Without a callback, an error becomes a process warning. */
-  #answer<T>(callback: Callback<T> | undefined, work: (view: View) => Promise<T>): void {
+  #report<T>(callback: Callback<T> | undefined, work: () => Promise<T>): void {
     const report: Callback<T> = callback ?? ((error) => error && emitWarning(error));
-    this.#view.use(work).then(
+    work().then(
       (result) => report(null, result),
       (error: unknown) => report(asError(error)),
     );

@@ -87,7 +87,8 @@ export function kvorumDriver(store: StoreOrPromise, options: DriverOptions = {})
 
   async function put(key: string, value: RawValue, item?: ItemOptions): Promise<void> {
     const [encoded, ttlMs] = [bytesOf(value), ttlMsOf(item, ttl)];
-    await bytes.use((view) => view.put(keyOf(key), encoded, { ttlMs }));
+    const kept = bytes.isReady ? encoded : Buffer.from(encoded);
+    await bytes.use((view) => view.put(keyOf(key), kept, { ttlMs }));
   }
 
   return {

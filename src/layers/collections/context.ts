@@ -15,6 +15,7 @@ import { StoreTime } from '../../client/store_time.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
 import { runAttempts } from '../../client/transactions/attempts.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { NO_KEY, type Scope } from '../../client/transactions/write_scope.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
@@ -22,7 +23,7 @@ import type { MaybePromise, StoredRecord } from '../../foundation/record.ts';
 import { below } from '../../foundation/tuple_layout.ts';
 import type { GetResponse, ScanPageRequest, ScanPageResponse } from '../../wire/messages/messages.ts';
 import type { Declaration } from './indexes.ts';
-import { bytesOf, CollectionKeys, type KeyRange } from './keys.ts';
+import { bytesOf, CollectionKeys, type KeyRange, type RecordId } from './keys.ts';
 import { type Indexes, isLive, MAX_INDEXES, Registry, registered, withChanged } from './registry.ts';
 import { Plan, type Reads } from './rules.ts';
 
@@ -105,6 +106,13 @@ export class CollectionContext {
     this.limits = core.limits;
     this.keys = keys;
     this.registry = new Registry(keys, core.limits.maxKeyBytes, declared);
+  }
+
+  /** REQUIRES: the caller takes the turn at once, so that no two transactions get one prefix. */
+  scopeOf(joined: Tx | undefined, ids: readonly RecordId[]): Scope {
+    if (joined !== undefined) joined.turnPrefix ??= `${NO_KEY}${this.core.order.sequence}:`;
+    const prefix = joined?.turnPrefix ?? '';
+    return { keys: ids.map((id) => prefix + this.keys.record(id)) };
   }
 
   reads(tx: Tx): TransactionReads {

@@ -98,6 +98,8 @@ export class Loader {
   readonly #core: StoreCore;
   readonly #isDryRun: boolean;
   readonly #targets = new Map<string, Target>();
+  /** By key, the refused records that no later one has replaced. */
+  readonly #retriable = new Map<string, Set<Item>>();
 
   constructor(core: StoreCore, isDryRun = false) {
     this.#core = core;
@@ -109,6 +111,19 @@ export class Loader {
    * @throws KvError if a transaction fails. Earlier ones remain.
    */
   async load(items: readonly Item[]): Promise<Outcome[]> {
+    const keys = items.map(({ key }) => nameOf(key));
+    const outcomes = await this.#core.order.run({ keys }, NO_OPTIONS, () => this.#write(items));
+    for (const [at, outcome] of outcomes.entries()) {
+      const [item, key] = [items[at]!, keys[at]!];
+      if (outcome === 'written') this.#retriable.delete(key);
+      if (!(outcome instanceof KvError) || this.refused++ >= MAX_KEPT_REFUSALS) continue;
+      this.refusals.push({ item, error: outcome });
+      this.#retriable.set(key, (this.#retriable.get(key) ?? new Set()).add(item));
+    }
+    return outcomes;
+  }
+
+  async #write(items: readonly Item[]): Promise<Outcome[]> {
     const outcomes: Outcome[] = [];
     while (outcomes.length < items.length) {
       const { keys } = items[outcomes.length]!.place;
@@ -135,9 +150,6 @@ export class Loader {
         ),
       );
     }
-    for (const [at, error] of outcomes.entries())
-      if (error instanceof KvError && this.refused++ < MAX_KEPT_REFUSALS)
-        this.refusals.push({ item: items[at]!, error });
     return outcomes;
   }
 
@@ -152,9 +164,14 @@ export class Loader {
     const written: Item[] = [];
     for (let before = -1; written.length > before && this.refusals.length > 0; ) {
       before = written.length;
-      const items = this.refusals.map(({ item }) => item);
-      const beyond = this.refused - items.length;
-      [this.refusals, this.refused] = [[], 0];
+      // A second try must not overwrite a later record with the same id.
+      const items = this.refusals
+        .map(({ item }) => item)
+        .filter((item) => this.#retriable.get(nameOf(item.key))?.has(item));
+      const retried = new Set(items);
+      const beyond = this.refused - this.refusals.length;
+      this.refusals = this.refusals.filter(({ item }) => !retried.has(item));
+      this.refused = this.refusals.length;
       const outcomes = await this.load(items);
       this.refused += beyond;
       for (const [at, item] of items.entries()) if (outcomes[at] === 'written') written.push(item);

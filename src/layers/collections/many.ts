@@ -1,14 +1,20 @@
 /**
  * Puts or deletes any number of records, in batches.
  *
- * Invariant: the input is written in order, so after a failure exactly its first `done` items are written.
+ * Invariants:
+ * - The input is written in order, so after a failure exactly its first `done` items are written.
+ * - A list takes one turn on all its ids, within the call. A stream takes one for each batch, and has none
+ *   while it is read, so it may write too.
  */
 
+import { typeName } from '../../client/stored_value.ts';
+import { SCHEMA_HOLD_MS, type Turn } from '../../client/transactions/write_order.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
-import { hasProperty } from '../../foundation/is_object.ts';
+import { hasProperty, propertyOf } from '../../foundation/is_object.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { type CollectionContext, evenIfFull, FULL, type Tx } from './context.ts';
+import { KeptArgument } from './kept_argument.ts';
 import { RecordId } from './keys.ts';
 import type { Change } from './rules.ts';
 import { stoppedAt } from './stopped_at.ts';
@@ -17,6 +23,8 @@ const MAX_BUFFERED_RECORDS = 1_000;
 const MAX_BUFFERED_BYTES = 4 * 1024 * 1024;
 /** One record may have caused these, so its batch is halved until that record is alone. */
 const REFUSALS = ['UNIQUE_VIOLATION', 'CONDITION_FAILED', 'INVALID_ARGUMENT', 'KEY_TOO_LARGE', ...FULL];
+/** These are in memory already, and reading them runs no code of the application. */
+const LISTS = ['Array', 'Set', 'Array Iterator', 'Set Iterator', 'Map Iterator'];
 
 export type Items<Item> = Iterable<Item> | AsyncIterable<Item>;
 
@@ -30,6 +38,8 @@ export interface ManyCall<Item> {
   write(tx: Tx, changes: readonly Change[], isRetry: boolean): Promise<(() => void) | undefined>;
 }
 
+const isPromised = (item: unknown): boolean => typeof propertyOf(item, 'then') === 'function';
+
 /** Returns the number of items. */
 export async function writeMany<Item>(
   context: CollectionContext,
@@ -42,6 +52,40 @@ export async function writeMany<Item>(
     !(hasProperty(items, Symbol.iterator) || hasProperty(items, Symbol.asyncIterator))
   )
     throw invalidArgument(`${name} takes an array, or any other iterable`);
+  if (!LISTS.includes(typeName(items))) return writeBatches(context, items, call, undefined);
+  const list = [...(items as Iterable<Item>)];
+  if (list.some(isPromised)) return writeBatches(context, list, call, undefined);
+  const kept = list.map((item) => new KeptArgument(item));
+  const ids: RecordId[] = [];
+  try {
+    for (const item of list) ids.push(RecordId.checked(call.idOf(item)));
+  } catch {
+    // The call stops at this item, and reports it once those before it are written.
+  }
+  let hasStarted = false;
+  try {
+    return await context.core.order.run(context.scopeOf(joined, ids), options, (left, turn) => {
+      hasStarted = true;
+      return writeBatches(context, valuesOf(kept), call, { turn, left });
+    });
+  } catch (error) {
+    throw hasStarted ? error : stoppedAt(error, name, ids[0], 0);
+  }
+}
+
+function* valuesOf<Item>(kept: readonly KeptArgument<Item>[]): Generator<Item> {
+  for (const { value } of kept) yield value;
+}
+
+/** @param held The turn on all ids, and the options that its wait has left for the first batch. */
+async function writeBatches<Item>(
+  context: CollectionContext,
+  items: Items<Item>,
+  call: ManyCall<Item>,
+  held: { readonly turn: Turn; readonly left: CallOptions } | undefined,
+): Promise<number> {
+  const { name, joined, options } = call;
+  const { order } = context.core;
   const buffered = new Map<string, Change>();
   let [done, bytes] = [0, 0];
   /** The record that is being checked or written. */
@@ -65,26 +109,44 @@ export async function writeMany<Item>(
       return { more: left.length > size, done: onCommit };
     };
     if (left.length === 0) return;
-    if (left[0]!.stored !== undefined)
-      return context.inBatches(step, options, { joined, halvesOn: REFUSALS });
-    await evenIfFull((withoutMarks) => {
-      left = left.map((change) => ({ ...change, withoutMarks }));
-      return context.inBatches(step, options, { joined });
-    });
+    const write = (own: CallOptions): Promise<void> =>
+      left[0]!.stored !== undefined
+        ? context.inBatches(step, own, { joined, halvesOn: REFUSALS })
+        : evenIfFull((withoutMarks) => {
+            left = left.map((change) => ({ ...change, withoutMarks }));
+            return context.inBatches(step, own, { joined });
+          });
+    if (held !== undefined) return write(done === 0 ? held.left : options);
+    const ids = left.map(({ id }) => id);
+    current = ids[0];
+    return order.run(context.scopeOf(joined, ids), options, write);
+  };
+  const buffer = (change: Change): MaybePromise<void> => {
+    if (buffered.has(change.id.encoded)) return flush().then(() => buffer(change));
+    buffered.set(change.id.encoded, change);
+    bytes += change.stored?.bytes.length ?? 0;
+    return buffered.size >= MAX_BUFFERED_RECORDS || bytes >= MAX_BUFFERED_BYTES ? flush() : undefined;
+  };
+  const take = (item: Item): MaybePromise<void> => {
+    current = RecordId.checked(call.idOf(item));
+    const change = call.changeOf(current, item);
+    if (!(change instanceof Promise)) return buffer(change);
+    return (held === undefined ? change : order.holdFor(held.turn, change, SCHEMA_HOLD_MS)).then(buffer);
   };
   try {
     try {
-      for await (const item of items) {
-        const id = RecordId.checked(call.idOf(item));
-        if (buffered.has(id.encoded)) await flush();
-        current = id;
-        const checking = call.changeOf(id, item);
-        const change = checking instanceof Promise ? await checking : checking;
-        buffered.set(id.encoded, change);
-        bytes += change.stored?.bytes.length ?? 0;
-        if (buffered.size >= MAX_BUFFERED_RECORDS || bytes >= MAX_BUFFERED_BYTES) await flush();
-        current = undefined;
-      }
+      if (Symbol.asyncIterator in items)
+        for await (const item of items) {
+          await take(item);
+          current = undefined;
+        }
+      // Without a needless await, the first batch of a generator takes its turn within the call.
+      else
+        for (const item of items) {
+          const taking = take(isPromised(item) ? await item : item);
+          if (taking !== undefined) await taking;
+          current = undefined;
+        }
     } finally {
       // The records before one that cannot be read or checked are written too.
       const failed = current;

@@ -1,19 +1,22 @@
 /**
  * Writes the records of a collection for a program, in a transaction of its own or of the application.
  *
- * Invariant: within the application's transaction each write runs exclusively, but its `change` and the
- * schema do not.
+ * Invariants:
+ * - A write takes its turn on its record within its call.
+ * - Within the application's transaction each write runs exclusively, but its `change` and the schema do not.
  */
 import { nothingReturned } from '../../client/internals.ts';
-import { describe, type Storable } from '../../client/rich_codec.ts';
+import { describe, isPlain, type Storable } from '../../client/rich_codec.ts';
 import { TRANSIENT } from '../../client/store_core.ts';
 import type { Attempt } from '../../client/transactions/attempt.ts';
+import { SCHEMA_HOLD_MS, type Turn, type TurnWork } from '../../client/transactions/write_order.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { compareKeys, type MaybePromise, type StoredRecord } from '../../foundation/record.ts';
 import { type CollectionContext, evenIfFull, type Tx } from './context.ts';
 import type { IndexBuilder } from './index_builder.ts';
+import { KeptArgument } from './kept_argument.ts';
 import { bytesOf, type RecordId } from './keys.ts';
 import { type Items, writeMany } from './many.ts';
 import { readRecords } from './matches.ts';
@@ -42,14 +45,47 @@ export class Writes {
     this.#validator = validator;
   }
 
-  /** @param joined The application's transaction. */
+  /**
+   * Returns the stored value.
+   * @param joined The application's transaction.
+   */
   put(
     joined: Tx | undefined,
     id: RecordId,
-    stored: Storable,
+    value: unknown,
     options: RecordPutOptions & CallOptions,
   ): Promise<unknown> {
-    const change = { id, stored, ttlMs: options.ttlMs, check: this.#checkOf(id, options) };
+    const check = this.#checkOf(id, options);
+    const output = this.#output(value);
+    // The call reports a refusal in its turn, unless it has failed before.
+    if (output instanceof Promise) output.catch(() => undefined);
+    return this.#inTurn(joined, id, options, async (left, turn) => {
+      const { order } = this.#context.core;
+      const stored = output instanceof Promise ? await order.holdFor(turn, output, SCHEMA_HOLD_MS) : output;
+      await this.#put(joined, { id, stored, ttlMs: left.ttlMs, check }, left);
+      return stored.value;
+    });
+  }
+
+  #inTurn<O extends CallOptions, T>(
+    joined: Tx | undefined,
+    id: RecordId,
+    options: O,
+    work: TurnWork<O, T>,
+  ): Promise<T> {
+    return this.#context.core.order.run(this.#context.scopeOf(joined, [id]), options, work);
+  }
+
+  /** An asynchronous schema runs again, on a copy, if the caller has changed the value meanwhile. */
+  #output(value: unknown): MaybePromise<Storable> {
+    const output = this.#validator.output(value);
+    if (!(output instanceof Promise)) return output;
+    const settled = Promise.allSettled([output]);
+    const kept = new KeptArgument(value);
+    return settled.then(() => (Object.is(kept.value, value) ? output : this.#validator.output(kept.value)));
+  }
+
+  #put(joined: Tx | undefined, change: Change, options: Condition & CallOptions): Promise<unknown> {
     if (joined !== undefined) return joined.exclusively(async () => this.apply(joined, [change]));
     let mayGuess = !options.ifRevision && (this.#expectsInsert || options.ifAbsent === true);
     return this.#context.transaction((attempt) => {
@@ -83,7 +119,7 @@ export class Writes {
           ttlMs,
           check: this.#checkOf(id, options),
         });
-        const output = this.#validator.output(value);
+        const output = this.#output(value);
         return output instanceof Promise ? output.then(changeOf) : changeOf(output);
       },
       write: async (tx, changes, isRetry) => {
@@ -102,7 +138,8 @@ export class Writes {
       name: 'deleteMany',
       joined,
       options,
-      idOf: (id) => id,
+      // A scan yields records.
+      idOf: (item) => (isPlain(item) && 'id' in item && 'value' in item ? item['id'] : item),
       changeOf: (id) => ({ id, stored: undefined }),
       write: async (tx, changes) => {
         const olds = await readRecords(
@@ -156,8 +193,11 @@ export class Writes {
       await this.apply(tx, [{ id, stored: undefined, check, withoutMarks }]);
       return existed;
     };
-    if (joined !== undefined) return joined.exclusively(() => run(joined, false));
-    return evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), options));
+    return this.#inTurn(joined, id, options, (left) =>
+      joined === undefined
+        ? evenIfFull((withoutMarks) => this.#context.transaction((tx) => run(tx, withoutMarks), left))
+        : joined.exclusively(() => run(joined, false)),
+    );
   }
 
   update(
@@ -169,16 +209,21 @@ export class Writes {
     const context = this.#context;
     const key = bytesOf(context.keys.record(id));
     const check = this.#checkOf(id, options);
-    const run = async (tx: Tx): Promise<unknown> => {
+    const { order } = context.core;
+    const run = async (tx: Tx, turn: Turn): Promise<unknown> => {
       tx.hasCollections = true;
       for (let runs = 0; runs < MAX_CHANGE_RUNS; runs++) {
         const reading = tx.read(key, TRANSIENT);
         const before = reading instanceof Promise ? await reading : reading;
         check?.(before);
-        const input = await change(decodeRecord(before));
+        const input = await order.callOut(turn, () => change(decodeRecord(before)));
         if (input === undefined && before !== undefined) throw nothingReturned();
         if (input === undefined) return undefined;
-        const stored = await this.#validator.updated(before, input, false);
+        const stored = await order.holdFor(
+          turn,
+          this.#validator.updated(before, input, false),
+          SCHEMA_HOLD_MS,
+        );
         const write = async (): Promise<boolean> => {
           // A parallel call in the application's transaction may have written the record.
           const current = joined?.writes.find(key) === undefined ? before : await tx.read(key, TRANSIENT);
@@ -193,7 +238,9 @@ export class Writes {
           'an update: await its updates one by one, and do not write the record within change',
       );
     };
-    return joined === undefined ? context.transaction(run, options) : run(joined);
+    return this.#inTurn(joined, id, options, (left, turn) =>
+      joined === undefined ? context.transaction((tx) => run(tx, turn), left) : run(joined, turn),
+    );
   }
 
   /**
@@ -234,10 +281,17 @@ export class Writes {
           .then(() => context.noteMarks(tx))
           .then(() => this.apply(tx, changes, olds, false));
       for (const { name, isDeclared, isReady } of indexes.live)
-        if (isDeclared && !isReady) this.#builder.completeInBackground(name);
+        if (isDeclared && !isReady) this.#startBuild(name);
       return undefined;
     };
     return planned instanceof Promise ? planned.then(finish) : finish(planned);
+  }
+
+  #startBuild(index: string): void {
+    const { nestedWrites } = this.#context.core;
+    const start = (): void => this.#builder.completeInBackground(index);
+    if (nestedWrites === undefined) start();
+    else nestedWrites.outside(start);
   }
 
   /** @throws KvError INVALID_ARGUMENT */

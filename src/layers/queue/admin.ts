@@ -4,6 +4,7 @@
  * Invariant: a job is moved only if its key is as it was read, so no running job is touched.
  */
 import { transactionInternalsOf } from '../../client/internals.ts';
+import { NO_OPTIONS } from '../../client/store_core.ts';
 import { BatchSize } from '../../foundation/batch_size.ts';
 import { hasCode } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, TxnOp } from '../../kv/model/command.ts';
@@ -57,7 +58,7 @@ export async function cancelIn(
 /** Returns false unless the job waits. */
 export async function runNow(queue: QueueContext, id: string): Promise<boolean> {
   const now = await queue.time.sync();
-  return queue.view.transaction(async (tx) => {
+  return queue.transaction(async (tx) => {
     const entry = await locate(tx, id);
     const parts = entry && partsOfText(entry.key);
     if (parts?.[0] !== 'delayed') return parts?.[0] === 'ready';
@@ -109,11 +110,21 @@ export function clear(queue: QueueContext, { state }: ClearOptions): Promise<num
   );
 }
 
+type Move = (entries: readonly Entry[]) => Promise<boolean[]>;
+
+async function moveAll(queue: QueueContext, states: readonly JobState[], move: Move): Promise<number> {
+  const { order } = queue.core;
+  return order.run({ ranges: queue.turnRanges(!states.includes('dead')) }, NO_OPTIONS, async () => {
+    await order.afterPlainWrites();
+    return moveInBatches(queue, states, move);
+  });
+}
+
 /** Goes up to the key that is last when it reaches a range, so that producers cannot keep it running. */
-async function moveAll(
+async function moveInBatches(
   { view, time }: QueueContext,
   states: readonly JobState[],
-  move: (entries: readonly Entry[]) => Promise<boolean[]>,
+  move: Move,
 ): Promise<number> {
   let count = 0;
   const size = new BatchSize(BATCH_JOBS);

@@ -13,7 +13,10 @@ import { richCodec, storedValueOf } from '../../client/rich_codec.ts';
 import { NO_OPTIONS, type StoreCore } from '../../client/store_core.ts';
 import { streamSignal } from '../../client/store_streams.ts';
 import { StoreTime } from '../../client/store_time.ts';
-import type { Codec, Store } from '../../client/types/store_types.ts';
+import { runTransaction } from '../../client/transactions/transaction.ts';
+import { nameOf } from '../../client/transactions/write_buffer.ts';
+import { type NameRange, NO_KEY, namesOf } from '../../client/transactions/write_scope.ts';
+import type { CallOptions, Codec, Store, Transaction } from '../../client/types/store_types.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Operation, TxnOp, TxnResult } from '../../kv/model/command.ts';
@@ -80,22 +83,49 @@ export class QueueContext {
     return valueBytes(payload, form, limits);
   }
 
+  /** The key on which the calls for a job or a schedule take turns. */
+  turnKey(id: string, section: 'value' | 'schedule' = 'value'): string {
+    return nameOf(this.keys.key([section, id]));
+  }
+
+  /** The same for a new job with a generated id, which only a clear of waiting jobs has to wait for. */
+  newJobKey(id: string): string {
+    return NO_KEY + nameOf(this.keys.prefix) + id;
+  }
+
+  turnRanges(withNewJobs: boolean): NameRange[] {
+    const known = namesOf(this.keys.range('value'));
+    return withNewJobs ? [known, { start: this.newJobKey(''), end: this.newJobKey(NO_KEY) }] : [known];
+  }
+
+  inTurn<T>(id: string, work: () => Promise<T>, section?: 'schedule'): Promise<T> {
+    return this.core.order.run({ keys: [this.turnKey(id, section)] }, NO_OPTIONS, work);
+  }
+
+  /** REQUIRES: the caller has the turn. */
+  transaction<T>(
+    work: (tx: Transaction<unknown, unknown, string>) => Promise<T>,
+    options = NO_OPTIONS,
+  ): Promise<T> {
+    return runTransaction(internalsOf(this.view), work, options);
+  }
+
   /** Writes the operations in one transaction. Returns for each whether it took effect. */
-  async commit(success: readonly Operation[]): Promise<boolean[]> {
-    const { results } = await this.#write(when([], success));
+  async commit(success: readonly Operation[], options = NO_OPTIONS): Promise<boolean[]> {
+    const { results } = await this.#write(when([], success), options);
     return results.map((result) => result.type !== 'txn' || result.succeeded);
   }
 
   async commitOne(move: TxnOp): Promise<boolean> {
-    return (await this.#write(move)).succeeded;
+    return (await this.#write(move, NO_OPTIONS)).succeeded;
   }
 
-  async #write({ compares, success, failure }: TxnOp): Promise<TxnResult> {
+  async #write({ compares, success, failure }: TxnOp, options: CallOptions): Promise<TxnResult> {
     const { core } = this;
     core.checkOpen();
     checkCount(success.length, core.limits);
     const command = { type: 'txn', id: NO_WRITE_ID, compares, success, failure } as const;
-    return core.accept('txn', await core.write(command, NO_OPTIONS));
+    return core.accept('txn', await core.write(command, options));
   }
 
   /**
@@ -125,6 +155,7 @@ export class QueueContext {
         return { nowMs, applied, jobs, wasRepeated: request.isRetry, sentAtMs };
       } catch (error) {
         core.checkOpen();
+        core.order.checkOpen();
         if (namesClaims && hasCode(error, 'UNSUPPORTED')) {
           this.#earlierFormUntilMs = clock.monotonicMs() + EARLIER_FORM_MS;
           continue;
@@ -146,6 +177,7 @@ export class QueueContext {
     const { core } = this;
     const { call } = core.channel;
     core.checkOpen();
+    if (request.limit > 0) core.order.checkOpen();
     if (call === undefined) throw new KvError('INVALID_ARGUMENT', 'the store of a reader cannot claim jobs');
     if (request.waitMs === 0 && stop === undefined) return call('work', [request], NO_OPTIONS);
     const giveUp = new AbortController();

@@ -1,12 +1,16 @@
 /**
  * Adds jobs. It needs only plain writes, so it works with nodes of every release.
  *
- * Invariant: a job gets its id and its payload's bytes within the call, before any wait.
+ * Invariant: a job gets its id, its payload's bytes and its turn within the call, before any wait.
  */
 import { type TransactionInternals, transactionInternalsOf } from '../../client/internals.ts';
+import { withSignalAndTimeout } from '../../client/requests/call_options.ts';
 import { checkCount } from '../../client/requests/operations.ts';
+import { NO_OPTIONS } from '../../client/store_core.ts';
 import { mayNotFit } from '../../client/transactions/cleanups.ts';
 import { isCleanup } from '../../client/transactions/write_buffer.ts';
+import { PLAIN } from '../../client/transactions/write_scope.ts';
+import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import type { DeleteOp, Operation, PutOp } from '../../kv/model/command.ts';
 import { generatedId, partsOfText, turnOf } from '../../wire/queue/job_keys.ts';
@@ -95,14 +99,43 @@ export function additionOf(
 const readsState = ({ replaces, asNext }: Addition): boolean => replaces || asNext !== undefined;
 
 /** Adds the jobs in one transaction, and returns what became of the last one. */
-export async function addJobs(queue: QueueContext, additions: readonly Addition[]): Promise<AddOutcome> {
-  if (additions.some(readsState))
-    return queue.view.transaction(async (tx) => {
+export function addJobs(
+  queue: QueueContext,
+  additions: readonly Addition[],
+  options = NO_OPTIONS,
+): Promise<AddOutcome> {
+  const { order, ports } = queue.core;
+  const needsTime = additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced;
+  const reads = additions.some(readsState);
+  const isPlain = !needsTime && !reads;
+  if (isPlain && order.isIdle && !additions.some(({ hasOwnId }) => hasOwnId)) {
+    const adding = addUnread(queue, additions, options);
+    order.lastPlainWrite = adding;
+    return adding;
+  }
+  const keys = additions.map(({ id, hasOwnId }) => (hasOwnId ? queue.turnKey(id) : queue.newJobKey(id)));
+  return order.run({ keys, group: isPlain ? PLAIN : undefined }, options, async ({ signal, timeoutMs }) => {
+    if (needsTime) {
+      const startMs = ports.clock.monotonicMs();
+      await withSignalAndTimeout({ signal, timeoutMs }, false, ports.timers, () => queue.time.sync());
+      timeoutMs &&= Math.max(1, Math.ceil(startMs + timeoutMs - ports.clock.monotonicMs()));
+    }
+    const left = { signal, timeoutMs };
+    if (!reads) return addUnread(queue, additions, left);
+    return queue.transaction(async (tx) => {
       let outcome: AddOutcome = 'kept';
       for (const addition of additions) outcome = await addNow(queue, tx, addition);
       return outcome;
-    });
-  if (additions.some(({ isTimed }) => isTimed) && !queue.time.isSynced) await queue.time.sync();
+    }, left);
+  });
+}
+
+/** Sends the jobs within this call. */
+async function addUnread(
+  queue: QueueContext,
+  additions: readonly Addition[],
+  options: CallOptions,
+): Promise<AddOutcome> {
   const operations: Operation[] = [];
   const ownIds = new Set<string>();
   for (const { id, hasOwnId, writes } of additions) {
@@ -112,7 +145,9 @@ export async function addJobs(queue: QueueContext, additions: readonly Addition[
   }
   if (operations.length === 0) return 'kept';
   const isTight = ownIds.size > 0 && mayNotFit(flattened(operations), queue.core.limits);
-  const results = await (isTight ? commitAfterCleanups(queue, operations) : queue.commit(operations));
+  const results = await (isTight
+    ? commitAfterCleanups(queue, operations, options)
+    : queue.commit(operations, options));
   return results.at(-1) ? 'added' : 'kept';
 }
 
@@ -123,6 +158,7 @@ const flattened = (operations: readonly Operation[]): Operation[] =>
 async function commitAfterCleanups(
   queue: QueueContext,
   operations: readonly Operation[],
+  options: CallOptions,
 ): Promise<boolean[]> {
   const room = queue.core.limits.maxTxnOperations;
   const cleanups: Operation[] = [];
@@ -134,8 +170,8 @@ async function commitAfterCleanups(
   checkCount(flattened(jobs).length, queue.core.limits);
   const sent: Promise<boolean[]>[] = [];
   const idsPerWrite = Math.max(1, Math.floor(room / OPERATIONS_PER_CLEANUP));
-  while (cleanups.length > 0) sent.push(queue.commit(cleanups.splice(0, idsPerWrite)));
-  const added = queue.commit(jobs);
+  while (cleanups.length > 0) sent.push(queue.commit(cleanups.splice(0, idsPerWrite), options));
+  const added = queue.commit(jobs, options);
   // A failed cleanup loses no job, and its error would make the caller add the jobs again.
   await Promise.allSettled([...sent, added]);
   return added;

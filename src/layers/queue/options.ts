@@ -1,7 +1,8 @@
 /** The options and arguments of a queue's calls. */
 import { ANY, KnownOptions, type ValueRule } from '../../client/requests/known_options.ts';
-import { oneOf, SIGNAL, wholeFrom } from '../../client/requests/option_names.ts';
+import { CALL, oneOf, SIGNAL, wholeFrom } from '../../client/requests/option_names.ts';
 import { LAYER_CODEC } from '../../client/rich_codec.ts';
+import type { CallOptions } from '../../client/types/store_types.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import {
   isOwnId,
@@ -88,7 +89,9 @@ export const wholeRulesOf = ({
 export const OPTIONS = {
   queue: new KnownOptions<QueueOptions>('queue', { ...RULES, codec: LAYER_CODEC }),
   setRules: new KnownOptions<QueueRules>('setRules', RULES),
-  enqueue: new KnownOptions<EnqueueOptions>('enqueue', JOB),
+  enqueue: new KnownOptions<EnqueueOptions & CallOptions>('enqueue', { ...JOB, ...CALL }),
+  enqueueInTransaction: new KnownOptions<EnqueueOptions>('enqueue', JOB),
+  allJobs: new KnownOptions<CallOptions>('enqueueMany', CALL),
   enqueueMany: new KnownOptions<JobToEnqueue<unknown>>('a job of enqueueMany', { payload: ANY, ...JOB }),
   claim: new KnownOptions<ClaimOptions>('claim', { waitMs: duration(0, UNLIMITED), signal: SIGNAL }),
   work: new KnownOptions<WorkOptions<unknown>>('work', {

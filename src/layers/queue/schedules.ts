@@ -6,8 +6,8 @@
  */
 
 import { transactionInternalsOf } from '../../client/internals.ts';
-import { revived } from '../../client/rich_codec.ts';
-import type { Page } from '../../client/types/store_types.ts';
+import { isPlain, revived } from '../../client/rich_codec.ts';
+import type { Page, Transaction } from '../../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../../foundation/errors.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
 import { type Clocks, isValidId, partsOfText } from '../../wire/queue/job_keys.ts';
@@ -34,6 +34,21 @@ const SCHEDULE_NAME = {
   accepts: (name: unknown) => isValidId(name) && name.length <= 200,
 };
 
+function change<T>(
+  queue: QueueContext,
+  name: string,
+  work: (tx: Transaction<unknown, unknown, string>) => Promise<T>,
+): Promise<T> {
+  return queue.inTurn(name, () => queue.transaction(work), 'schedule');
+}
+
+/** Lets an entry of `schedules` serve as options. */
+export function withoutStatus(given: ScheduleOptions): ScheduleOptions {
+  if (!isPlain(given)) return given;
+  const { name, payload, nextRunMs, lastRunMs, lastEnd, overdueMs, ...options } = given;
+  return options;
+}
+
 /** REQUIRES: each option is valid. */
 export async function schedule(
   queue: QueueContext,
@@ -47,7 +62,7 @@ export async function schedule(
     throw invalidArgument('a schedule takes either everyMs or cron, in the options after its payload');
   const payload = tryParseJson(queue.encode(given));
   const rule = { everyMs, cron, timeZone };
-  await queue.view.transaction(async (tx) => {
+  await change(queue, name, async (tx) => {
     const old = scheduleOf(await tx.get(['schedule', name]));
     const isKept = old?.nextRunMs !== undefined && isSameRule(old, rule);
     const now = isKept ? undefined : await queue.time.read();
@@ -67,7 +82,7 @@ export async function schedule(
 
 /** Also deletes the last run, unless it has begun. */
 export function unschedule(queue: QueueContext, name: string): Promise<boolean> {
-  return queue.view.transaction(async (tx) => {
+  return change(queue, name, async (tx) => {
     const entry = await tx.getEntry(['schedule', name]);
     if (entry === undefined) return false;
     const old = scheduleOf(entry.value);

@@ -1,6 +1,6 @@
 /** The public types of `kvorum/queue`. */
 import type { AnyTransaction } from '../../client/internals.ts';
-import type { Codec, Page } from '../../client/types/store_types.ts';
+import type { CallOptions, Codec, Page } from '../../client/types/store_types.ts';
 import type { RunEnd } from '../../wire/queue/schedule_rule.ts';
 
 /** The rules that `setRules` has stored override those that a process gives to `queue`. */
@@ -167,10 +167,12 @@ export interface QueueInTransaction<T> {
 /** A durable queue that delivers each job at least once. */
 export interface Queue<T> {
   /** Adds a job and returns its id. */
-  enqueue(payload: T, options?: EnqueueOptions): Promise<string>;
+  enqueue(payload: T, options?: EnqueueOptions & CallOptions): Promise<string>;
   /** Like `enqueue`, and tells what became of the job if its id was taken. */
-  add(payload: T, options?: EnqueueOptions): Promise<AddResult>;
+  add(payload: T, options?: EnqueueOptions & CallOptions): Promise<AddResult>;
   /** Adds all of the jobs or none, and returns their ids. */
+  enqueueMany(jobs: readonly JobToEnqueue<T>[], options?: CallOptions): Promise<string[]>;
+  /** The form for `batches.map(enqueueMany)`. */
   enqueueMany(jobs: readonly JobToEnqueue<T>[]): Promise<string[]>;
   in(tx: AnyTransaction): QueueInTransaction<T>;
   /** Claims a job, or returns undefined if there is none within `waitMs`. */

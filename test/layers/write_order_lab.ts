@@ -1,0 +1,37 @@
+/** Runs a test of overlapping calls on a store with a disk, and over TCP. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { jsonCodec, open, type Store, startTestCluster } from '../../src/index.ts';
+import { test } from '../suite.ts';
+
+export type JsonStore = Store<unknown, unknown>;
+/** @param reopen Opens the same data again, once the store is closed. */
+type Body = (store: JsonStore, reopen: () => Promise<JsonStore>) => Promise<void>;
+
+export function everywhere(title: string, body: Body): void {
+  const codec = jsonCodec<unknown>();
+  test(`${title}, embedded`, async () => {
+    const path = mkdtempSync(join(tmpdir(), 'kvorum-order-'));
+    const stores: JsonStore[] = [];
+    const reopen = async (): Promise<JsonStore> => {
+      stores.push(await open({ path, codec }));
+      return stores.at(-1)!;
+    };
+    try {
+      await body(await reopen(), reopen);
+    } finally {
+      for (const store of stores) await store.close();
+      rmSync(path, { recursive: true });
+    }
+  });
+  test(`${title}, over TCP`, async () => {
+    const cluster = await startTestCluster({ nodes: 1 });
+    const connect = (): Promise<JsonStore> => cluster.connect({ codec, timeoutMs: 30_000 });
+    try {
+      await body(await connect(), connect);
+    } finally {
+      await cluster.close();
+    }
+  });
+}
