@@ -1,85 +1,162 @@
-/** Tests the turns of writes, with timers that the test fires. */
-
+/** Tests the order in which a client sends its writes again, against a scripted node and in virtual time. */
 import * as assert from 'uvu/assert';
-import { WriteOrder } from '../../src/client/transactions/write_order.ts';
-import { PLAIN } from '../../src/client/transactions/write_scope.ts';
-import { KvError } from '../../src/foundation/errors.ts';
-import { realPorts } from '../../src/foundation/real_ports.ts';
-import { codeOf } from '../outcomes.ts';
+import { ClusterClient } from '../../src/client/cluster/cluster_client.ts';
+import { TcpChannel } from '../../src/client/cluster/tcp_channel.ts';
+import { type ErrorCode, KvError } from '../../src/foundation/errors.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { type ByteStream, StreamEvents } from '../../src/foundation/streams/byte_stream.ts';
+import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
+import { PROTOCOL_VERSION, writeWelcome } from '../../src/wire/client/client_codec.ts';
+import { beginFrame, endFrame, FrameReader, OPCODE } from '../../src/wire/client/client_frames.ts';
+import { encodeError } from '../../src/wire/error_codec.ts';
 import { test } from '../suite.ts';
-import { pending, turns } from '../waiting.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
 
-const A = { keys: ['a'] };
+useVirtualTime();
 
-function setUp() {
-  const time = { nowMs: 0 };
-  const timers = new Set<() => void>();
-  const after = (_: number, run: () => void) => {
-    timers.add(run);
-    return { cancel: () => void timers.delete(run) };
-  };
-  const clock = { wallMs: () => time.nowMs, monotonicMs: () => time.nowMs };
-  const order = new WriteOrder({ ...realPorts(), clock }, 5_000, { after });
-  let release = (): void => undefined;
-  const gate = new Promise<void>((resolve) => (release = resolve));
-  const update = (key: string, change: () => Promise<unknown>) =>
-    order.run({ keys: [key] }, {}, (_, turn) => order.callOut(turn, change));
-  return { order, time, timers, gate, release, update };
+/** A connection to a node that answers only HELLO by itself. A write is one byte, its number. */
+class ScriptedStream extends StreamEvents implements ByteStream {
+  readonly writableLength = 0;
+  destroyed = false;
+  readonly writes: number[] = [];
+  readonly #requestIds = new Map<number, number>();
+  readonly #frames = new FrameReader(4096);
+
+  write(bytes: Uint8Array): void {
+    const frames = this.#frames;
+    for (frames.push(new Uint8Array(bytes)); frames.next(); ) {
+      if (frames.opcode === OPCODE.HELLO) setImmediate(() => this.#greet());
+      if (frames.opcode !== OPCODE.WRITE) continue;
+      const reader = frames.payload(new ByteReader(new Uint8Array(0)));
+      reader.varint();
+      const write = reader.u8();
+      this.writes.push(write);
+      this.#requestIds.set(write, frames.requestId);
+    }
+  }
+
+  goAway(): void {
+    this.#send(OPCODE.GOAWAY, 0, (out) => encodeError(out, new KvError('UNAVAILABLE', 'closing')));
+  }
+
+  refuse(write: number, code: ErrorCode): void {
+    this.#send(OPCODE.ERROR, this.#requestIds.get(write)!, (out) =>
+      encodeError(out, new KvError(code, 'no')),
+    );
+  }
+
+  end(): void {}
+  pause(): void {}
+  resume(): void {}
+
+  destroy(): void {
+    if (this.destroyed) return;
+    this.destroyed = true;
+    this.emit('close');
+  }
+
+  #greet(): void {
+    const limits = {
+      ...parseConfig({}).limits,
+      maxFrameBytes: 4096,
+      maxRequests: 100,
+      idleTimeoutMs: 60_000,
+    };
+    const welcome = { version: PROTOCOL_VERSION, nodeId: 1, leader: 1, clusterId: '1', limits };
+    this.#send(OPCODE.WELCOME, 0, (out) => writeWelcome(out, welcome));
+  }
+
+  #send(opcode: number, requestId: number, write: (out: ByteWriter) => void): void {
+    const out = new ByteWriter();
+    const start = beginFrame(out, opcode, requestId);
+    write(out);
+    endFrame(out, start);
+    this.emit('data', out.copy());
+  }
 }
 
-test('holds up only its own keys, and keeps nothing when many calls give up', async () => {
-  const { order, gate, release, timers, update } = setUp();
-  const controller = new AbortController();
-  const { signal } = controller;
-  const first = update('a', () => gate);
-  const aborted = Array.from({ length: 10_000 }, (_, n) =>
-    codeOf(order.run(n % 2 ? A : { ranges: [{ start: 'a', end: 'b' }] }, { signal }, () => n)),
+interface Scene {
+  readonly client: ClusterClient;
+  /** The first connection, which has received writes 1 and 2. */
+  readonly first: ScriptedStream;
+  write(number: number, signal?: AbortSignal): void;
+  /** Resolves to the writes of the latest connection, once it has received `count`. */
+  received(count: number): Promise<number[]>;
+}
+
+function scenario(title: string, keepsWriteOrder: boolean, run: (scene: Scene) => Promise<void>): void {
+  test(title, async () => {
+    const streams: ScriptedStream[] = [];
+    const dial = (): ByteStream => streams[streams.push(new ScriptedStream()) - 1]!;
+    // Every backoff is as long as it can be.
+    const ports = { ...testPorts, random: { bytes: testPorts.random.bytes, next: () => 0.999 } };
+    const client = new ClusterClient({ endpoints: ['node:1'], ports, dial, keepsWriteOrder });
+    const channel = new TcpChannel(client);
+    const write: Scene['write'] = (number, signal) =>
+      void Promise.allSettled([channel.write(Uint8Array.of(number), { signal })]);
+    const received: Scene['received'] = async (count) => {
+      await until(() => !streams.at(-1)!.destroyed && streams.at(-1)!.writes.length >= count);
+      return streams.at(-1)!.writes;
+    };
+    try {
+      write(1);
+      write(2);
+      await received(2);
+      await run({ client, first: streams[0]!, write, received });
+    } finally {
+      client.close();
+    }
+  });
+}
+
+for (const keepsOrder of [true, false])
+  scenario(
+    `sends a ${keepsOrder ? 'guest' : 'client'}'s lost writes before those made while the node closed`,
+    keepsOrder,
+    async ({ first, write, received }) => {
+      first.goAway();
+      write(3);
+      first.destroy();
+      assert.equal(await received(3), [1, 2, 3]);
+    },
   );
-  const last = order.run(A, {}, () => 'last');
-  assert.is(order.size, 3);
+
+scenario('holds later writes while a refused one backs off', true, async (scene) => {
+  scene.first.goAway();
+  scene.first.refuse(1, 'UNAVAILABLE');
+  scene.first.destroy();
+  scene.client.endpoints.redial();
+  await until(() => scene.client.endpoints.usable.length > 0);
+  scene.write(3);
+  assert.equal(await scene.received(3), [1, 2, 3]);
+});
+
+scenario('holds later writes while the closing node has not answered earlier ones', true, async (scene) => {
+  scene.first.goAway();
+  scene.client.endpoints.redial();
+  await until(() => scene.client.endpoints.usable.length > 0);
+  scene.write(3);
+  await sleep(100);
+  scene.first.destroy();
+  assert.equal(await scene.received(3), [1, 2, 3]);
+});
+
+scenario('sends refused writes in call order when the refusals come in another', true, async (scene) => {
+  scene.first.refuse(2, 'OVERLOADED');
+  scene.first.refuse(1, 'OVERLOADED');
+  scene.write(3);
+  assert.equal(await scene.received(5), [1, 2, 1, 2, 3]);
+});
+
+scenario('sends a held write when the one before it is cancelled', true, async (scene) => {
+  const controller = new AbortController();
+  scene.write(3, controller.signal);
+  await scene.received(3);
+  scene.first.refuse(3, 'OVERLOADED');
+  scene.write(4);
   controller.abort();
-  assert.equal([...new Set(await Promise.all(aborted))], ['CANCELLED']);
-  await order.run({ keys: ['b'] }, {}, () => 'other');
-  assert.ok(await pending(last));
-  release();
-  await Promise.all([first, last]);
-  assert.equal([order.size, order.isIdle, timers.size], [0, true, 0]);
-});
-
-test('pipelines plain writes, and starts the next call when all have ended', async () => {
-  const { order, gate, release } = setUp();
-  void order.run(A, {}, () => turns(1));
-  void order.run({ ...A, group: PLAIN }, {}, () => gate);
-  await order.run({ ...A, group: PLAIN }, {}, () => undefined);
-  const last = order.run(A, {}, () => undefined);
-  assert.ok(await pending(last));
-  release();
-  await last;
-});
-
-test('needs no timer for crossing functions once one has stalled', async () => {
-  const { order, timers, update } = setUp();
-  const nesting = (key: string, other: string) =>
-    update(key, () => turns(1).then(() => update(other, async () => undefined)));
-  await update('a', () => update('a', async () => undefined));
-  const stalled = nesting('a', 'a');
-  await turns(3);
-  assert.ok(await pending(stalled));
-  for (const run of timers) if (timers.delete(run)) run();
-  await stalled;
-  await Promise.all([nesting('a', 'b'), nesting('b', 'c'), nesting('c', 'a'), nesting('d', 'd')]);
-  assert.equal([order.size, order.isIdle, timers.size], [0, true, 0]);
-});
-
-test('fails the calls that have waited a whole timeout when the store is unreachable', async () => {
-  const { order, time, gate, release } = setUp();
-  const write = () => codeOf(order.run(A, {}, () => undefined));
-  const failing = () => gate.then(() => Promise.reject(new KvError('UNAVAILABLE', 'no node answers')));
-  const calls = [codeOf(order.run(A, {}, failing)), write(), write()];
-  time.nowMs = 5_000;
-  calls.push(write());
-  release();
-  assert.equal(await Promise.all(calls), ['UNAVAILABLE', 'UNAVAILABLE', 'UNAVAILABLE', 'fine']);
+  assert.equal(await scene.received(4), [1, 2, 3, 4]);
 });
 
 test.run();

@@ -159,14 +159,14 @@ export class KvorumSessionStore extends expressSession.Store {
   }
 
   /** For Fastify: replaces a session unless it was destroyed or regenerated, which fails with ENOENT. */
-  compareAndSet(id: string, expected: string, session: StoredSession, callback?: Callback): void {
+  compareAndSet(id: string, generation: string, session: StoredSession, callback?: Callback): void {
     this.#report(callback, async () => {
       const [ttlMsOf, bytes] = [this.#ttlOf(session), encoded(session)];
-      const generation = generationOf(decoded(bytes), id);
+      const next = generationOf(decoded(bytes), id);
       const saved = (view: View): Promise<void> =>
         new Promise((resolve, reject) => {
           const settle = (error: unknown): void => (error === undefined ? resolve() : reject(error));
-          const save = { expected, generation, bytes, ttlMsOf, settle };
+          const save = { expected: generation, generation: next, bytes, ttlMsOf, settle };
           if (this.#saves.get(id)?.push(save) === undefined) void this.#saveAll(view, id, [save]);
         });
       await this.#view.use((view) => inTurn(view, id, this.#saves, () => saved(view)));

@@ -165,10 +165,13 @@ export interface CollectionCalls<
     options?: Omit<RecordPutOptions, 'ifRevision'> & Call,
   ): Promise<{ readonly written: number }>;
   /**
-   * Deletes records in order, in as many transactions as they need.
+   * Deletes records in order, in as many transactions as they need. Takes ids, or the records of a scan.
    * @throws KvError whose `details.done` counts the ids that were handled
    */
-  deleteMany(ids: Many<IdArgument<RecordId>>, options?: Call): Promise<{ readonly deleted: number }>;
+  deleteMany(
+    ids: Many<IdArgument<RecordId> | { readonly id: IdArgument<RecordId>; readonly value: unknown }>,
+    options?: Call,
+  ): Promise<{ readonly deleted: number }>;
   /** Counts what `find` returns for a value, or `findRange` for bounds. */
   count<Name extends Index, Given = never>(
     index: Name,

@@ -29,7 +29,8 @@ async function beside(quick: (n: number) => Promise<unknown>, slow: () => Promis
 
 test('commits a slow update when a quick one keeps changing its key', async () => {
   await using store = await numbers();
-  const slow = () => store.update('n', (n = 0) => dawdle().then(() => n + 1_000), { maxAttempts: 5 });
+  const slow = () =>
+    store.transaction((tx) => tx.update('n', (n = 0) => dawdle().then(() => n + 1_000)), { maxAttempts: 5 });
   const count = await beside(() => add(store, 'n'), slow);
   assert.is(await store.get('n'), 1_000 + count);
   await until(() => internalsOf(store).core.keyLocks!.isEmpty);
@@ -55,7 +56,11 @@ test('needs two attempts each and no timer when a thousand updates meet on one k
   const { timers } = internalsOf(store).core.ports;
   Object.assign(timers, { after: () => ({ cancel: () => undefined }) });
   let attempts = 0;
-  await Promise.all(Array.from({ length: 1_000 }, () => store.update('n', (n = 0) => ++attempts && n + 1)));
+  await Promise.all(
+    Array.from({ length: 1_000 }, () =>
+      store.transaction((tx) => tx.update('n', (n = 0) => ++attempts && n + 1)),
+    ),
+  );
   assert.is(await store.get('n'), 1_000);
   assert.ok(attempts <= 2_000, `${attempts} attempts`);
 });

@@ -1,0 +1,85 @@
+/** Tests the turns of writes, with timers that the test fires. */
+
+import * as assert from 'uvu/assert';
+import { WriteOrder } from '../../src/client/transactions/write_order.ts';
+import { PLAIN } from '../../src/client/transactions/write_scope.ts';
+import { KvError } from '../../src/foundation/errors.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
+import { codeOf } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { pending, turns } from '../waiting.ts';
+
+const A = { keys: ['a'] };
+
+function setUp() {
+  const time = { nowMs: 0 };
+  const timers = new Set<() => void>();
+  const after = (_: number, run: () => void) => {
+    timers.add(run);
+    return { cancel: () => void timers.delete(run) };
+  };
+  const clock = { wallMs: () => time.nowMs, monotonicMs: () => time.nowMs };
+  const order = new WriteOrder({ ...realPorts(), clock }, 5_000, { after });
+  let release = (): void => undefined;
+  const gate = new Promise<void>((resolve) => (release = resolve));
+  const update = (key: string, change: () => Promise<unknown>) =>
+    order.run({ keys: [key] }, {}, (_, turn) => order.callOut(turn, change));
+  return { order, time, timers, gate, release, update };
+}
+
+test('holds up only its own keys, and keeps nothing when many calls give up', async () => {
+  const { order, gate, release, timers, update } = setUp();
+  const controller = new AbortController();
+  const { signal } = controller;
+  const first = update('a', () => gate);
+  const aborted = Array.from({ length: 10_000 }, (_, n) =>
+    codeOf(order.run(n % 2 ? A : { ranges: [{ start: 'a', end: 'b' }] }, { signal }, () => n)),
+  );
+  const last = order.run(A, {}, () => 'last');
+  assert.is(order.size, 3);
+  controller.abort();
+  assert.equal([...new Set(await Promise.all(aborted))], ['CANCELLED']);
+  await order.run({ keys: ['b'] }, {}, () => 'other');
+  assert.ok(await pending(last));
+  release();
+  await Promise.all([first, last]);
+  assert.equal([order.size, order.isIdle, timers.size], [0, true, 0]);
+});
+
+test('pipelines plain writes, and starts the next call when all have ended', async () => {
+  const { order, gate, release } = setUp();
+  void order.run(A, {}, () => turns(1));
+  void order.run({ ...A, group: PLAIN }, {}, () => gate);
+  await order.run({ ...A, group: PLAIN }, {}, () => undefined);
+  const last = order.run(A, {}, () => undefined);
+  assert.ok(await pending(last));
+  release();
+  await last;
+});
+
+test('needs no timer for crossing functions once one has stalled', async () => {
+  const { order, timers, update } = setUp();
+  const nesting = (key: string, other: string) =>
+    update(key, () => turns(1).then(() => update(other, async () => undefined)));
+  await update('a', () => update('a', async () => undefined));
+  const stalled = nesting('a', 'a');
+  await turns(3);
+  assert.ok(await pending(stalled));
+  for (const run of timers) if (timers.delete(run)) run();
+  await stalled;
+  await Promise.all([nesting('a', 'b'), nesting('b', 'c'), nesting('c', 'a'), nesting('d', 'd')]);
+  assert.equal([order.size, order.isIdle, timers.size], [0, true, 0]);
+});
+
+test('fails the calls that have waited a whole timeout when the store is unreachable', async () => {
+  const { order, time, gate, release } = setUp();
+  const write = () => codeOf(order.run(A, {}, () => undefined));
+  const failing = () => gate.then(() => Promise.reject(new KvError('UNAVAILABLE', 'no node answers')));
+  const calls = [codeOf(order.run(A, {}, failing)), write(), write()];
+  time.nowMs = 5_000;
+  calls.push(write());
+  release();
+  assert.equal(await Promise.all(calls), ['UNAVAILABLE', 'UNAVAILABLE', 'UNAVAILABLE', 'fine']);
+});
+
+test.run();
