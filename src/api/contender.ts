@@ -164,16 +164,3 @@ export function recipeStoreOf(service: Service, ports: Ports, options: CallOptio
     waitBeforeRetry: (error, signal) => backoffOrThrow(error, signal, ports),
   };
 }
-
-/**
- * Wraps a store so that `deadline` aborts only its watches and retries. A free lock is still acquired even
- * with a zero timeout.
- */
-export function withWaitDeadline(store: RecipeStore, deadline: AbortSignal): RecipeStore {
-  return {
-    ...store,
-    watch: (request, signal) => store.watch(request, AbortSignal.any([signal, deadline])),
-    waitBeforeRetry: (error, signal) =>
-      deadline.aborted ? Promise.reject(deadline.reason) : store.waitBeforeRetry(error, signal),
-  };
-}

@@ -258,20 +258,21 @@ test('an election has one leader, observed by the other candidates, until it res
   }, 3);
 });
 
-test('a leader that campaigns again with the same lease stays leader and updates its value', async () => {
+test('a leader that campaigns again with its lease through another store stays leader with the new value', async () => {
   await withLab(async (lab) => {
-    const { store } = await lab.leader();
+    const leader = await lab.leader();
+    const { store } = leader;
     const lease = await store.leases.keepAlive((await store.leases.grant({ ttlMs: 5_000 })).id);
     const election = store.election('office');
     const first = await election.campaign('one', { lease });
-    const again = await election.campaign('two', { lease });
+    const again = await lab.follower(leader).store.election('office').campaign('two', { lease });
     assert.is(again.fence, first.fence);
     assert.is(text((await election.leader())?.value), 'two');
     await again.resign();
     await until(() => first.signal.aborted, 'the loss');
     assert.is(await election.leader(), undefined);
     lease.close();
-  });
+  }, 3);
 });
 
 test('closing the store ends the locks and elections that use its leases', async () => {

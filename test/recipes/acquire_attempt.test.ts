@@ -85,4 +85,11 @@ test('removes a lock waiter that gives up, and keeps the one ahead of it', async
   assert.is(await countKeys('waited'), 1);
 });
 
+test('takes a free lock without waiting when its history exceeds the read budget of a write', async () => {
+  const refusing = withFirstTxn(() => Promise.reject(new KvError('REQUEST_TOO_LARGE', 'too many keys')));
+  const store = { ...refusing, deadline: AbortSignal.abort() };
+  await new AcquireAttempt(queueOf(Buffer.from('old')), 1n).acquire(store, VALUE, neverAborted);
+  assert.is(await countKeys('old'), 1);
+});
+
 test.run();

@@ -3,11 +3,12 @@
  *
  * Invariants:
  * - A failed attempt removes its queue entry, or leaves one that expires with a lease that is no longer
- *   renewed.
+ *   renewed. With the caller's lease, the removal is retried until the store is reachable.
+ * - No two holders of one store have the same entry, even if they share a lease.
  * - The holder is notified of a loss before the store can grant the lock to another client, unless this
  *   process is paused. The fencing token covers that case.
  */
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type { TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
@@ -21,13 +22,21 @@ import {
   type LockQueue,
   observeLeader,
   type QueueEntry,
+  queueEntryKey,
   queueOf,
   type RecipeStore,
   readQueueHead,
   setEntryValue,
   waitForDeletion,
 } from '../recipes/lock_queue.ts';
-import { backoffOrThrow, WaitDeadline } from '../recipes/waiting.ts';
+import {
+  ANSWER_TIMEOUT_MS,
+  AnswerDeadline,
+  backoffOrThrow,
+  isLockHeldError,
+  WaitDeadline,
+  withWaitDeadline,
+} from '../recipes/waiting.ts';
 import { storedKeyOf } from '../requests/key_range.ts';
 import { withDeferredError } from '../requests/known_options.ts';
 import { checkTtl, type EntryCodec, type StoreLimits, valueBytes } from '../requests/operations.ts';
@@ -45,6 +54,7 @@ import type {
   Lock,
 } from '../types/lease_types.ts';
 import type { CallOptions, Key } from '../types/store_types.ts';
+import { LocalTurns, type Turn } from './local_turns.ts';
 
 /** The length of the key suffix after the name: a slash and a signed hexadecimal lease id. */
 const ENTRY_SUFFIX_BYTES = 18;
@@ -149,8 +159,16 @@ export class QueueElection<In, Out> implements Election<In, Out> {
 }
 
 const DEFAULT_TTL_MS = 60_000;
-/** The timeout for cleaning up a failed attempt. Anything left expires with the lease. */
-const CLEANUP_TIMEOUT_MS = 2_000;
+/** For cleaning up after a failure. */
+const CLEANUP: CallOptions = { timeoutMs: 2_000 };
+
+const localTurns = new WeakMap<StoreCore, LocalTurns>();
+
+function turnsOf(core: StoreCore): LocalTurns {
+  const turns = localTurns.get(core) ?? new LocalTurns();
+  localTurns.set(core, turns);
+  return turns;
+}
 
 /**
  * Joins the queue and waits until this client is first.
@@ -168,64 +186,123 @@ async function contend(
     const message = `ttlMs is ${options.ttlMs}, but the lease has ${options.lease.ttlMs}: remove ttlMs or lease`;
     throw new KvError('INVALID_ARGUMENT', message);
   }
-  const backoff = new WaitDeadline(core.ports, options.timeoutMs, options.signal);
+  if (options.signal) checkSignal(options.signal);
+  const deadline = new WaitDeadline(core.ports, options.timeoutMs, undefined);
+  let answers: AnswerDeadline | undefined;
   try {
-    checkSignal(backoff.signal);
-    const { timeoutMs } = options;
-    const grant = { ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, timeoutMs, signal: options.signal };
-    const lease = options.lease ?? (await new LeaseClient(core).grantAndKeepAlive(grant));
+    const lease = options.lease ?? (await grantLease(core, options));
+    answers = new AnswerDeadline(core.ports, deadline.signal);
+    const signal = AbortSignal.any([
+      ...(options.signal ? [options.signal] : []),
+      lease.signal,
+      answers.signal,
+    ]);
+    // A lease of its own needs a turn too: the holder may pass `lock.lease` on to other takers.
+    const turn = await turnsOf(core).take(queueEntryKey(queue, lease.id), signal, deadline.signal);
+    answers.restart();
     const contention = new AcquireAttempt(queue, lease.id);
-    const releaser = new EntryReleaser(core, contention, lease, options.lease === undefined);
-    const signal = AbortSignal.any([backoff.signal, lease.signal]);
+    const releaser = new EntryReleaser(core, contention, turn, lease, options.lease === undefined);
+    const store = withWaitDeadline(
+      answers.wrap(recipeStore(core, { signal })),
+      deadline.signal,
+      turn.setHeld,
+    );
     try {
-      const { place, revision } = await contention.acquire(recipeStore(core, { signal }), value, signal);
+      if (turn.leftover !== undefined) await dequeue(store, turn.leftover);
+      const { place, revision } = await contention.acquire(store, value, signal);
+      turn.setHeld(true);
       return new HeldEntry(core, releaser, place, lease, revision);
     } catch (error) {
+      answers.end();
+      if (isLockHeldError(error)) turn.setHeld(true);
       await releaser.afterFailure();
       // An aborted call hides the cause. Throw the signal's reason instead: a timeout or a lost lease.
       checkSignal(signal);
-      throw error;
+      throw turn.hasWaited && hasCode(error, 'LEASE_NOT_FOUND') ? entryLostError() : error;
     }
   } finally {
-    backoff.end();
+    answers?.end();
+    deadline.end();
   }
+}
+
+function grantLease(core: StoreCore, { ttlMs, timeoutMs, signal }: ContendOptions): Promise<KeptLease> {
+  return new LeaseClient(core).grantAndKeepAlive({
+    ttlMs: ttlMs ?? DEFAULT_TTL_MS,
+    timeoutMs: timeoutMs === undefined ? undefined : Math.max(timeoutMs, ANSWER_TIMEOUT_MS),
+    signal,
+  });
 }
 
 /**
  * Releases a queue entry by revoking its lease, or by deleting only the key if the caller supplied the lease.
+ * Then it passes the turn on.
  */
 class EntryReleaser {
   readonly #core: StoreCore;
   readonly #contention: AcquireAttempt;
+  readonly #turn: Turn;
   readonly #lease: KeptLease;
   readonly #ownsLease: boolean;
 
-  constructor(core: StoreCore, contention: AcquireAttempt, lease: KeptLease, ownsLease: boolean) {
+  constructor(core: StoreCore, contention: AcquireAttempt, turn: Turn, lease: KeptLease, ownsLease: boolean) {
     this.#core = core;
     this.#contention = contention;
+    this.#turn = turn;
     this.#lease = lease;
     this.#ownsLease = ownsLease;
   }
 
   async run(entry: QueueEntry, options: CallOptions): Promise<void> {
-    if (this.#ownsLease) await this.#revoke(options);
-    else await dequeue(recipeStore(this.#core, options), entry);
+    this.#turn.setHeld(false);
+    try {
+      if (this.#ownsLease) await this.#revoke(options);
+      else await dequeue(recipeStore(this.#core, options), entry);
+      this.#turn.end();
+    } catch (error) {
+      this.#turn.end(entry);
+      void this.#retryRemoval(error, (store) => dequeue(store, entry));
+      throw error;
+    }
   }
 
   /** Stops renewing a lease that was granted only for the lost entry. */
-  lost(): void {
+  lost(entry: QueueEntry): void {
     if (this.#ownsLease) this.#lease.close();
+    this.#turn.end(entry);
   }
 
   /** Cleans up after a failed attempt. Swallows store errors so that the original error is reported. */
   async afterFailure(): Promise<void> {
-    const options = { timeoutMs: CLEANUP_TIMEOUT_MS };
+    const leave = (store: RecipeStore): Promise<void> => this.#contention.leave(store);
+    const endTurn = (): void => this.#turn.end(this.#turn.leftover);
+    this.#turn.setHeld(false);
     try {
-      if (this.#ownsLease) await this.#revoke(options);
-      else await this.#contention.leave(recipeStore(this.#core, options));
+      if (this.#ownsLease) await this.#revoke(CLEANUP);
+      else await leave(recipeStore(this.#core, CLEANUP));
+      endTurn();
     } catch (error) {
-      // An owned lease is no longer renewed, so the entry expires with it.
+      // Keep the turn, because `leave` would delete the next taker's entry too.
+      void this.#retryRemoval(error, leave).then(endTurn);
       if (!(error instanceof KvError)) throw error;
+    }
+  }
+
+  /**
+   * An entry of the caller's lease would block the lock for as long as that is renewed. An owned lease is no
+   * longer renewed, so its entry expires. Never rejects: the caller has been given the first error.
+   */
+  async #retryRemoval(firstError: unknown, remove: (store: RecipeStore) => Promise<unknown>): Promise<void> {
+    if (this.#ownsLease) return;
+    const signal = AbortSignal.any([this.#lease.signal, this.#core.closeController.signal]);
+    const store = recipeStore(this.#core, CLEANUP);
+    for (let error = firstError; error instanceof KvError && error.retryable; ) {
+      await store.waitBeforeRetry(error, signal);
+      if (signal.aborted) return;
+      error = await remove(store).then(
+        () => undefined,
+        (next: unknown) => next,
+      );
     }
   }
 
@@ -328,7 +405,7 @@ class HeldEntry implements Held {
   #markLost(reason: unknown): void {
     if (this.#holding.signal.aborted) return;
     this.#holding.abort();
-    this.#releaser.lost();
+    this.#releaser.lost(this.entry);
     this.#loss.abort(reason);
   }
 }

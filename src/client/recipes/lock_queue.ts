@@ -10,7 +10,7 @@
  * - Removing an entry compares its create revision, so a later entry under the same key is never deleted.
  * - The create revision is the fencing token, since it increases with every holder.
  */
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import { compareKeys, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import type { Compare, Operation, PutOp, TxnBody, TxnResult } from '../../kv/model/command.ts';
 import { storedKey, userKey } from '../../kv/model/keyspace.ts';
@@ -36,6 +36,11 @@ export interface LockQueue {
   readonly end: Uint8Array;
 }
 
+interface Enqueued {
+  readonly place: QueueEntry;
+  readonly before: Uint8Array | undefined;
+}
+
 interface EntryRead {
   readonly record: StoredRecord | undefined;
   /** The revision that was read. */
@@ -51,7 +56,7 @@ export function queueOf(name: Uint8Array): LockQueue {
 }
 
 /** Returns the queue key for a lease. The lease id is in signed hexadecimal, as etcd clients write it. */
-function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
+export function queueEntryKey({ start }: LockQueue, lease: bigint): Uint8Array {
   return Buffer.concat([start, Buffer.from(lease.toString(16))]);
 }
 
@@ -82,7 +87,7 @@ export async function enqueue(
   queue: LockQueue,
   lease: bigint,
   value: Uint8Array,
-): Promise<{ readonly place: QueueEntry; readonly before: Uint8Array | undefined }> {
+): Promise<Enqueued> {
   const key = queueEntryKey(queue, lease);
   const { succeeded, revision, results } = await store.txn({
     compares: [createRevisionEquals(key, 0)],
@@ -99,6 +104,38 @@ export async function enqueue(
     throw new KvError('INVALID_ARGUMENT', message, { details: { key: name } });
   }
   return { place: { key, createRevision: record.createRevision, lease }, before: record.value };
+}
+
+/**
+ * Like `enqueue`, for a contender that will not wait. It stays out of the queue of a held lock, where its
+ * entry would make the lock look held to other tries after the release.
+ * @returns undefined if the lock is held and the lease is not queued
+ */
+async function enqueueIfFree(
+  store: RecipeStore,
+  queue: LockQueue,
+  lease: bigint,
+  value: Uint8Array,
+): Promise<Enqueued | undefined> {
+  const key = queueEntryKey(queue, lease);
+  try {
+    const { succeeded, revision, results } = await store.txn({
+      compares: [{ ...createRevisionEquals(queue.start, 0), end: queue.end }],
+      success: [leasedPut(key, value, lease)],
+      failure: [getOperation(key), getOperation(queue.start, queue.end)],
+    });
+    if (succeeded) return { place: { key, createRevision: revision, lease }, before: undefined };
+    const [own, first] = results.map((got) => (got.type === 'range' ? got.records[0] : undefined));
+    if (own === undefined) {
+      if (first !== undefined && isQueueEntry(queue, first)) return undefined;
+      // Other keys below the name may hide an entry.
+      if ((await readQueueHead(store, queue)).record !== undefined) return undefined;
+    }
+  } catch (error) {
+    // The deleted entries of a busy lock can exceed a write's read budget. `enqueue` reads only one key.
+    if (!hasCode(error, 'REQUEST_TOO_LARGE')) throw error;
+  }
+  return enqueue(store, queue, lease, value);
 }
 
 /**
@@ -305,8 +342,8 @@ function leasedPut(key: Uint8Array, value: Uint8Array, lease: bigint): PutOp {
   return { type: 'put', key, value, ttlMs: 0, lease, ...defaults };
 }
 
-function getOperation(key: Uint8Array): Operation {
-  return { type: 'range', key, end: undefined, revision: 0, ...PLAIN_SELECTION, limit: 1 };
+function getOperation(key: Uint8Array, end?: Uint8Array): Operation {
+  return { type: 'range', key, end, revision: 0, ...PLAIN_SELECTION, limit: 1 };
 }
 
 /**
@@ -314,6 +351,8 @@ function getOperation(key: Uint8Array): Operation {
  * over the service.
  */
 export interface RecipeStore {
+  /** Aborts when the contender no longer waits for a held lock. */
+  readonly deadline?: AbortSignal;
   /** @throws KvError, including when the state machine rejects the transaction */
   txn(body: TxnBody): Promise<TxnResult>;
   range(request: RangeRequest): Promise<RangeResponse>;
@@ -367,10 +406,13 @@ export class AcquireAttempt {
     if (this.#mayBeQueued) await dequeueLease(store, this.#queue, this.#lease);
   }
 
-  async #enqueue(store: RecipeStore, value: Uint8Array): ReturnType<typeof enqueue> {
+  async #enqueue(store: RecipeStore, value: Uint8Array): Promise<Enqueued> {
     this.#mayBeQueued = true;
     try {
-      return await enqueue(store, this.#queue, this.#lease, value);
+      const join = store.deadline?.aborted ? enqueueIfFree : enqueue;
+      const enqueued = await join(store, this.#queue, this.#lease, value);
+      if (enqueued === undefined) throw store.deadline?.reason;
+      return enqueued;
     } catch (error) {
       this.#mayBeQueued = !(error instanceof KvError) || error.maybeApplied;
       throw error;

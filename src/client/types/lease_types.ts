@@ -66,11 +66,14 @@ export interface ContendOptions {
    */
   readonly ttlMs?: number | undefined;
   /**
-   * Uses this lease instead of granting a new one. Several locks may share it, and it outlives them. One
-   * lease can hold a given name only once.
+   * Uses this lease instead of granting a new one. Several locks may share it, and it outlives them. Takers
+   * of one name through one store wait for each other. Another store with this lease adopts its locks.
    */
   readonly lease?: KeptLease | undefined;
-  /** The total time to wait before failing with TIMEOUT. Unlimited by default. */
+  /**
+   * How long to wait while the lock is held, before failing with TIMEOUT and `details.reason` "lockHeld".
+   * 0 takes only a free lock. Unlimited by default.
+   */
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }

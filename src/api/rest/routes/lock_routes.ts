@@ -11,11 +11,11 @@ import {
   readQueueHead,
   setEntryValue,
 } from '../../../client/recipes/lock_queue.ts';
-import { WaitDeadline } from '../../../client/recipes/waiting.ts';
+import { WaitDeadline, withWaitDeadline } from '../../../client/recipes/waiting.ts';
 import { KvError } from '../../../foundation/errors.ts';
 import { userKey } from '../../../kv/model/keyspace.ts';
 import { leaseText as textOf } from '../../../wire/commands/lease_codec.ts';
-import { Contender, withWaitDeadline } from '../../contender.ts';
+import { Contender } from '../../contender.ts';
 import { LazySignal } from '../../lazy_signal.ts';
 import {
   component,
