@@ -7,25 +7,28 @@
  * - The exit status is that of the command, 128 + N if signal N killed it, or 1 if the lock was lost.
  */
 
-import { type ChildProcess, spawn } from 'node:child_process';
 import type { Command } from 'commander';
+import { isLockHeldError } from '../../client/recipes/waiting.ts';
 import type { ContendOptions, Lock } from '../../client/types/lease_types.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { leaseText } from '../../wire/commands/lease_codec.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
-import { isInScript } from '../terminal/input.ts';
-import { displayBytes, displayKey, note, print, printJson } from '../terminal/output.ts';
-import { onSignals, signalExitStatus, type TerminationSignal } from '../terminal/signals.ts';
+import { displayBytes, displayKey, EXIT_FAILED, fail, note, print, printJson } from '../terminal/output.ts';
+import { onSignals, signalExitStatus } from '../terminal/signals.ts';
 import { waitForSignal } from './lease_commands.ts';
+import { runWithLock } from './locked_run.ts';
 
-/** Grace period between SIGTERM and SIGKILL after the lock is lost. */
-const KILL_GRACE_MS = 10_000;
+/** EX_TEMPFAIL of sysexits.h, which few commands use themselves. */
+const EXIT_HELD = 75;
+const MAX_EXIT_STATUS = 255;
+const HELD_STATUS_HELP = `exit status if another client still holds it after --wait (default ${EXIT_HELD} with --wait 0, otherwise ${EXIT_FAILED})`;
 
 interface AcquireFlags {
   ttl?: string;
   wait?: string;
+  heldStatus?: string;
 }
 
 export function addLockCommands(program: Command): void {
@@ -40,21 +43,21 @@ export function addLockCommands(program: Command): void {
       '--ttl <time>',
       "TTL of the lock's lease, which releases the lock if its holder dies (default 1m; a bare number is milliseconds)",
     )
-    .option('--wait <time>', 'maximum time to wait for the lock')
+    .option('--wait <time>', 'maximum time to wait for the lock; 0 takes only a free lock')
+    .option('--held-status <number>', HELD_STATUS_HELP)
     .addHelpText(
       'after',
       `
-The command receives KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in its environment. It is terminated if the lock is lost.
+The command receives KVORUM_LOCK_KEY, KVORUM_LOCK_FENCE and KVORUM_LOCK_LEASE in its environment. It is terminated with its subprocesses if the lock is lost.
 
 Examples:
   kvorum lock jobs/nightly -- ./nightly.sh
+  kvorum lock jobs/nightly --wait 0 -- ./nightly.sh
   kvorum lock jobs/nightly --wait 5000 -- sh -c 'echo "fence $KVORUM_LOCK_FENCE"'`,
     )
     .action((name: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {
-        const lock = await runInterruptible((signal) =>
-          store.lock(name, { ...parseAcquireFlags(flags), signal }),
-        );
+        const lock = await acquire(flags, globals().json === true, (options) => store.lock(name, options));
         if (lock === undefined) return;
         try {
           if (command.length === 0) await holdLock(lock, globals().json === true);
@@ -77,7 +80,8 @@ Examples:
       '--ttl <time>',
       "TTL of the leader's lease, which ends its leadership if it dies (default 1m; a bare number is milliseconds)",
     )
-    .option('--wait <time>', 'maximum time to wait for leadership')
+    .option('--wait <time>', 'maximum time to wait for leadership; 0 leads only if there is no leader')
+    .option('--held-status <number>', HELD_STATUS_HELP)
     .addHelpText(
       'after',
       '\nExamples:\n  kvorum elect scheduler 10.0.0.7:9000\n  kvorum elect scheduler --listen',
@@ -98,11 +102,32 @@ Examples:
     });
 }
 
-function parseAcquireFlags({ ttl, wait }: AcquireFlags): ContendOptions {
-  return {
-    ttlMs: ttl === undefined ? undefined : parseDurationMs('--ttl', ttl),
-    timeoutMs: wait === undefined ? undefined : parseDurationMs('--wait', wait),
-  };
+/** Sets the exit status and returns undefined if the lock stays held, or a signal ends the wait. */
+async function acquire<T>(
+  { ttl, wait, heldStatus }: AcquireFlags,
+  json: boolean,
+  take: (options: ContendOptions) => Promise<T>,
+): Promise<T | undefined> {
+  const ttlMs = ttl === undefined ? undefined : parseDurationMs('--ttl', ttl);
+  const timeoutMs = wait === undefined ? undefined : parseDurationMs('--wait', wait, 0);
+  const status = parseHeldStatus(heldStatus, timeoutMs);
+  try {
+    return await runInterruptible((signal) => take({ ttlMs, timeoutMs, signal }));
+  } catch (error) {
+    if (!isLockHeldError(error)) throw error;
+    if (status !== 0) fail(error, json);
+    process.exitCode = status;
+    return undefined;
+  }
+}
+
+function parseHeldStatus(text: string | undefined, timeoutMs: number | undefined): number {
+  // Scripts for releases up to 0.5.0, which had no --wait 0, expect status 1 after a wait.
+  if (text === undefined) return timeoutMs === 0 ? EXIT_HELD : EXIT_FAILED;
+  if (timeoutMs === undefined) throw new KvError('INVALID_ARGUMENT', '--held-status needs --wait');
+  if (/^\d+$/.test(text) && Number(text) <= MAX_EXIT_STATUS) return Number(text);
+  const message = `--held-status is ${JSON.stringify(text)}, allowed: 0 to ${MAX_EXIT_STATUS}`;
+  throw new KvError('INVALID_ARGUMENT', message);
 }
 
 /**
@@ -150,53 +175,6 @@ async function holdLock(lock: Lock, json: boolean): Promise<void> {
   });
 }
 
-/**
- * Runs a command while holding the lock and returns its exit status.
- * @throws KvError if the lock is lost or the command cannot start.
- */
-async function runWithLock(lock: Lock, [command = '', ...args]: readonly string[]): Promise<number> {
-  const child = spawn(command, args, {
-    stdio: [isInScript() ? 'ignore' : 'inherit', 'inherit', 'inherit'],
-    env: {
-      ...process.env,
-      KVORUM_LOCK_KEY: displayBytes(lock.key),
-      KVORUM_LOCK_FENCE: String(lock.fence),
-      KVORUM_LOCK_LEASE: leaseText(lock.lease),
-    },
-  });
-  // A terminal sends SIGINT to the whole process group, so the child has already received it.
-  const forwardSignal = (signal: TerminationSignal): void => {
-    if (signal !== 'SIGINT' || process.stdin.isTTY !== true) child.kill(signal);
-  };
-  const removeHandlers = onSignals(forwardSignal);
-  let killTimer: NodeJS.Timeout | undefined;
-  const terminateChild = (): void => {
-    note('kvorum: lock lost, terminating the command');
-    child.kill('SIGTERM');
-    killTimer = setTimeout(() => child.kill('SIGKILL'), KILL_GRACE_MS);
-  };
-  lock.signal.addEventListener('abort', terminateChild, { once: true });
-  if (lock.signal.aborted) terminateChild();
-  try {
-    const status = await waitForExit(child, command);
-    if (lock.signal.aborted) throw lock.signal.reason;
-    return status;
-  } finally {
-    lock.signal.removeEventListener('abort', terminateChild);
-    clearTimeout(killTimer);
-    removeHandlers();
-  }
-}
-
-function waitForExit(child: ChildProcess, command: string): Promise<number> {
-  return new Promise((resolve, reject) => {
-    child.once('error', (cause) =>
-      reject(new KvError('NOT_FOUND', `cannot run ${JSON.stringify(command)}: ${cause.message}`, { cause })),
-    );
-    child.once('close', (code, signal) => resolve(signal === null ? (code ?? 1) : signalExitStatus(signal)));
-  });
-}
-
 async function campaignAndHold(
   store: Store,
   name: string,
@@ -204,9 +182,7 @@ async function campaignAndHold(
   flags: AcquireFlags,
   json: boolean,
 ): Promise<void> {
-  const leadership = await runInterruptible((signal) =>
-    store.election(name).campaign(value, { ...parseAcquireFlags(flags), signal }),
-  );
+  const leadership = await acquire(flags, json, (options) => store.election(name).campaign(value, options));
   if (leadership === undefined) return;
   try {
     const key = displayBytes(leadership.key);
