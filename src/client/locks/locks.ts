@@ -30,7 +30,6 @@ import {
   waitForDeletion,
 } from '../recipes/lock_queue.ts';
 import {
-  ANSWER_TIMEOUT_MS,
   AnswerDeadline,
   backoffOrThrow,
   isLockHeldError,
@@ -159,6 +158,8 @@ export class QueueElection<In, Out> implements Election<In, Out> {
 }
 
 const DEFAULT_TTL_MS = 60_000;
+/** Lets a try get its lease, and still fail within a second in an outage, like other calls. */
+const MIN_GRANT_TIMEOUT_MS = 750;
 /** For cleaning up after a failure. */
 const CLEANUP: CallOptions = { timeoutMs: 2_000 };
 
@@ -229,7 +230,7 @@ async function contend(
 function grantLease(core: StoreCore, { ttlMs, timeoutMs, signal }: ContendOptions): Promise<KeptLease> {
   return new LeaseClient(core).grantAndKeepAlive({
     ttlMs: ttlMs ?? DEFAULT_TTL_MS,
-    timeoutMs: timeoutMs === undefined ? undefined : Math.max(timeoutMs, ANSWER_TIMEOUT_MS),
+    timeoutMs: timeoutMs === undefined ? undefined : Math.max(timeoutMs, MIN_GRANT_TIMEOUT_MS),
     signal,
   });
 }

@@ -81,7 +81,7 @@ export function withWaitDeadline(
 }
 
 /** How long a taker whose deadline has passed still waits for each answer of the store. */
-export const ANSWER_TIMEOUT_MS = 2_000;
+const ANSWER_TIMEOUT_MS = 2_000;
 
 /** Bounds the calls that go on after a deadline to find out whether a lock is free. */
 export class AnswerDeadline {
