@@ -3,7 +3,10 @@
  */
 
 import type { Command } from 'commander';
+import { foreignEndpointIn } from '../../foundation/address.ts';
 import { counted } from '../../foundation/counted.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { Config } from '../../foundation/settings/config.ts';
 import { certsDirOf, type GlobalOptions } from '../endpoints.ts';
 import { note, print, printJson } from '../terminal/output.ts';
 import { readSettings, type SettingOptions, withSettingOptions } from './setting_options.ts';
@@ -25,7 +28,8 @@ export function addConfigCommands(program: Command): void {
         import('./config_file.ts'),
         import('./effective_settings.ts'),
       ]);
-      const { given } = effectiveSettings([readConfigFile(file)]);
+      const { given, config } = effectiveSettings([readConfigFile(file)]);
+      checkScheme(config);
       const count = Object.values(given).reduce((sum, section) => sum + Object.keys(section ?? {}).length, 0);
       if (count === 0) note(`warning: ${file} holds no settings, so all defaults apply`);
       if (globals().json) printJson({ file, settings: count });
@@ -40,6 +44,7 @@ export function addConfigCommands(program: Command): void {
       const { settingsAsYaml, settingsAsJson } = await import('./config_file.ts');
       const { unknownVariables } = await import('./effective_settings.ts');
       const settings = await readSettings(options, certsDirOf(globals()));
+      checkScheme(settings.config);
       for (const line of unknownVariables(process.env)) note(`kvorum: ${line}`);
       if (globals().json) printJson(settingsAsJson(settings, options.given === true));
       else print(settingsAsYaml(settings, options.given === true));
@@ -53,4 +58,14 @@ export function addConfigCommands(program: Command): void {
       const { errorsPage, settingsPage } = await import('./reference_pages.ts');
       process.stdout.write(errors === true ? errorsPage() : settingsPage());
     });
+}
+
+/** The schema admits any scheme, for `startServer`. `kvorum serve` has no custom transport. */
+function checkScheme({ server }: Config): void {
+  const foreign = foreignEndpointIn(server.peerAdvertise ?? '', undefined);
+  if (foreign === undefined) return;
+  throw new KvError(
+    'CONFIG_INVALID',
+    `server.peerAdvertise is ${JSON.stringify(foreign)}, allowed with kvorum serve: HOST:PORT or nats://NAME`,
+  );
 }

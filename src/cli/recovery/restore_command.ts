@@ -15,6 +15,7 @@ import type { ChangeKind, PastEntry, PrefixDifference, RestoreMode } from '../..
 import { flatKey } from '../../client/requests/key_range.ts';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store } from '../../client/types/store_types.ts';
+import { foreignEndpointIn, schemeOf } from '../../foundation/address.ts';
 import { counted } from '../../foundation/counted.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
@@ -50,6 +51,7 @@ interface RestoreFlags extends PrefixFlags {
   readonly peerListen: string;
   readonly id?: string;
   readonly cluster?: string;
+  readonly transport?: string;
   readonly tree: string;
   readonly bumpRevision?: string;
   readonly at?: string;
@@ -88,6 +90,7 @@ export function addRestore(program: Command, parent = program): void {
     .option('--peer-listen <host:port>', 'peer address of the restored node', '127.0.0.1:7401')
     .option('--id <n>', 'id of this node in --cluster')
     .option('--cluster <list>', 'initial members, as for serve: ID=PEERHOST:PORT/CLIENTHOST:PORT,...')
+    .option('--transport <scheme>', 'scheme of the custom transport that addresses in --cluster use')
     .option('--tree <kind>', 'storage engine: tables or rocksdb', 'tables')
     .option(
       '--bump-revision <n>',
@@ -158,6 +161,7 @@ function checkOptions(
   };
   const hasRestorePoint = (timeMs ?? revision) !== undefined;
   if (file !== undefined && from !== undefined) refuse('give either a snapshot file or --from');
+  if (flags.transport !== undefined && flags.cluster === undefined) refuse('--transport requires --cluster');
   if (flags.generation !== undefined && from === undefined) refuse('--generation requires --from');
   if (file !== undefined && hasRestorePoint)
     refuse('a snapshot file has a single revision: --at and --revision require --from or --into-cluster');
@@ -207,6 +211,14 @@ async function directoryOptions(flags: RestoreFlags): Promise<NewDirectoryOption
   checkFounders(members);
   // Validates the addresses.
   parseConfig({ server: { clientListen: listen, peerListen } });
+  for (const member of members) {
+    const foreign = foreignEndpointIn(member.peerAddress, flags.transport);
+    if (foreign !== undefined)
+      throw new KvError(
+        'CONFIG_INVALID',
+        `the address of node ${member.id} is ${JSON.stringify(foreign)}, allowed: HOST:PORT or nats://NAME; for a custom transport, add --transport ${schemeOf(foreign)}`,
+      );
+  }
   return {
     disk: new NodeDisk(),
     ports: realPorts(),
