@@ -17,7 +17,8 @@ const TAGS: Readonly<Record<string, string>> = {
   param: 'Parameter',
 };
 /** The files whose types are shown wherever a declaration names them, although they are not exported. */
-const PUBLIC_TYPES = /client[\\/]types[\\/](?!channel|seen_revisions)|replica_options|key_range|adapter_view/;
+const PUBLIC_TYPES =
+  /client[\\/]types[\\/](?!channel|seen_revisions)|replica_options|key_range|key_types|adapter_view/;
 
 interface Placed extends Declaration {
   readonly page: ApiPage;

@@ -1,5 +1,5 @@
 /**
- * The bytes of the tuple encoding (client/requests/tuples.ts) that code outside the codec relies on. A key is
+ * The bytes of the tuple encoding (tuple_format.ts) that code outside the codec relies on. A key is
  * a string here, with one character for each byte. The web console uses this file too.
  */
 

@@ -3,9 +3,9 @@
  * (docs/operations/maintenance.md).
  */
 
+import type { Tuple } from '../../foundation/key_types.ts';
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { CallOptions } from './call_types.ts';
-import type { Tuple } from './key_types.ts';
 
 type Prefix = string | Uint8Array | Tuple;
 

@@ -5,10 +5,10 @@
  * Every call accepts `signal` and `timeoutMs`, and fails only with a KvError.
  */
 
+import type { KeyPart, Tuple } from '../../foundation/key_types.ts';
 import type { ReadLevel } from '../../wire/messages/messages.ts';
 import type { StoreAuth } from './auth_types.ts';
 import type { CallOptions } from './call_types.ts';
-import type { KeyPart, Tuple } from './key_types.ts';
 import type { ContendOptions, Election, Lock, StoreLeases } from './lease_types.ts';
 import type { StoreMaintenance, StoreSnapshot } from './maintenance_types.ts';
 

@@ -1,4 +1,4 @@
-/** The types of tuple keys, which the store's calls and its maintenance calls share. */
+/** The types of tuple keys. */
 
 export type KeyPart = Uint8Array | string | bigint | number | boolean;
 /** A key of several parts, such as `['users', 42]`. Parts sort by type in the order of `KeyPart`. */
