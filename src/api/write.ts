@@ -50,9 +50,9 @@ function expectResult<T extends CommandResult['type']>(
 export const keyReused = (): KvError =>
   new KvError('INVALID_ARGUMENT', 'idempotency key was already used for a different write');
 
-function toKvError({ code, message }: FailedResult): KvError {
+function toKvError({ code, message, details = {} }: FailedResult): KvError {
   // An earlier attempt may have been applied. Without the session, its outcome is unknown.
   if (code === 'SESSION_EXPIRED')
     return new KvError(code, `${message}; open a new session`, { maybeApplied: true });
-  return new KvError(code, message);
+  return new KvError(code, message, { details });
 }

@@ -7,8 +7,11 @@
  * - A watch starts at the revision of its call. Until it is iterated it holds only that number.
  * - A watch ends normally when its signal aborts or the store closes. Any other end throws.
  */
-import { KvError } from '../foundation/errors.ts';
+
+import { withCallerStack } from '../foundation/caller_stack.ts';
+import { hasCode, KvError, refusalError } from '../foundation/errors.ts';
 import { keyAfter, type MaybePromise, type StoredRecord } from '../foundation/record.ts';
+import { keysDenial } from '../kv/auth/denial.ts';
 import type { KvEvent } from '../kv/model/command.ts';
 import type { ScanPageRequest, ScanPageResponse, WatchBatch } from '../wire/messages/messages.ts';
 import { splitByRevision } from '../wire/messages/watch_revisions.ts';
@@ -65,7 +68,12 @@ async function* scanPages(
   };
   let nextPage: MaybePromise<ScanPageResponse> | undefined = core.channel.scan(request, options);
   while (nextPage !== undefined) {
-    const page: ScanPageResponse = await nextPage;
+    let page: ScanPageResponse;
+    try {
+      page = await nextPage;
+    } catch (error) {
+      throw withCallerStack(error);
+    }
     core.observeRevision(page.revision);
     const records = plan.select(page.records, remaining);
     remaining -= records.length;
@@ -228,7 +236,11 @@ function openWatch(core: StoreCore, scope: KeyScope, options: RevisionWatchOptio
             : { ...batch, events: batch.events.filter(({ record }) => record.modRevision > seen) };
         }
       } catch (error) {
-        if (!signal.aborted) throw error;
+        if (signal.aborted) return;
+        // The read of the start revision is denied only the first of the watched keys.
+        if (hasCode(error, 'PERMISSION_DENIED') && 'key' in error.details)
+          throw withCallerStack(refusalError(keysDenial(String(error.details['user']), 'read', start, end)));
+        throw withCallerStack(error);
       }
     },
   };

@@ -193,6 +193,15 @@ export function isCorruptionError(error: unknown): boolean {
 export const brokenInvariant = (problem: string): KvError =>
   new KvError('INTERNAL', `broken invariant: ${problem}`);
 
+/** The error for a refusal, or for the result of a write that was refused. */
+export function refusalError({
+  code,
+  message,
+  details = {},
+}: Pick<KvError, 'code' | 'message'> & KvErrorOptions): KvError {
+  return new KvError(code, message, { details });
+}
+
 /** The error for an argument that the caller must correct. */
 export const invalidArgument = (message: string): KvError => new KvError('INVALID_ARGUMENT', message);
 

@@ -213,7 +213,7 @@ export class StateMachine {
     if (!this.auth.enabled || user === '') return this.executePlain(context, command);
     if (this.auth.user(user)?.generation !== generation) return this.refuse(STALE_AUTH);
     const refusal = checkCommandAccess(this.auth, user, command, this.leaseKeys);
-    if (refusal !== undefined) return this.refuse(refusal);
+    if (refusal !== undefined) return { type: 'failed', revision: this.writer.revision, ...refusal };
     const result = this.executePlain(context, command);
     if (result.type === 'session') this.auth.sessionOwners.setOwner(result.session, user);
     return result;

@@ -17,6 +17,7 @@ import { decodeTuple, encodeTuple, isTuple, tupleText } from '../client/requests
 import { streamSignal } from '../client/store_streams.ts';
 import type { CallOptions, Codec, Store, Tuple } from '../client/types/store_types.ts';
 import { backoffMs, withJitter } from '../foundation/backoff.ts';
+import { withCallerStack } from '../foundation/caller_stack.ts';
 import { asError, invalidArgument, KvError, messageOf } from '../foundation/errors.ts';
 import { elapsedMs, type Moment, momentOf } from '../foundation/moment.ts';
 import type { Ports } from '../foundation/ports.ts';
@@ -195,7 +196,7 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
       return this;
     } catch (error) {
       await this.close();
-      throw error;
+      throw withCallerStack(error);
     }
   }
 

@@ -6,7 +6,7 @@
  * `requestTimeoutMs`.
  */
 
-import { KvError } from '../foundation/errors.ts';
+import { refusalError } from '../foundation/errors.ts';
 import type { Span, TraceContext } from '../foundation/observability/tracing/tracer.ts';
 import type { MaybePromise, StoredRecord } from '../foundation/record.ts';
 import type {
@@ -393,6 +393,6 @@ export interface RequestContext {
 
 /** Turns a command that the state machine rejected into an exception. */
 export function throwIfFailed(result: CommandResult): Exclude<CommandResult, FailedResult> {
-  if (result.type === 'failed') throw new KvError(result.code, result.message);
+  if (result.type === 'failed') throw refusalError(result);
   return result;
 }

@@ -14,10 +14,14 @@ const FLAG_MAYBE_APPLIED = 2;
 const MAX_DETAILS = 64;
 
 export function encodeError(writer: ByteWriter, error: KvError): void {
-  const details = Object.entries(error.details).slice(0, MAX_DETAILS);
   writer.u16(errorNumber(error.code));
   writer.u8((error.retryable ? FLAG_RETRYABLE : 0) | (error.maybeApplied ? FLAG_MAYBE_APPLIED : 0));
-  writer.string(error.message).varint(details.length);
+  encodeDetails(writer.string(error.message), error.details);
+}
+
+export function encodeDetails(writer: ByteWriter, all: KvError['details']): void {
+  const details = Object.entries(all).slice(0, MAX_DETAILS);
+  writer.varint(details.length);
   for (const [name, value] of details) writer.string(name).string(JSON.stringify(toJsonSafe(value)));
 }
 
@@ -34,13 +38,18 @@ export function decodeError(reader: ByteReader): KvError {
   const code = errorCodeOf(reader.u16());
   const flags = reader.u8();
   const message = reader.string();
+  const details = decodeDetails(reader);
+  return new KvError(code, message, { maybeApplied: (flags & FLAG_MAYBE_APPLIED) !== 0, details });
+}
+
+export function decodeDetails(reader: ByteReader): KvError['details'] {
   const count = reader.varintUpTo(MAX_DETAILS, 'number of details');
   const details: Record<string, string | number | boolean> = {};
   for (let i = 0; i < count; i++) {
     const name = reader.string();
     details[name] = detailValue(reader.string());
   }
-  return new KvError(code, message, { maybeApplied: (flags & FLAG_MAYBE_APPLIED) !== 0, details });
+  return details;
 }
 
 function detailValue(text: string): string | number | boolean {

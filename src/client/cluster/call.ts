@@ -6,6 +6,7 @@
  * - By default, a retryable attempt is limited to `ATTEMPT_TIMEOUT_MS` plus its transfer time on a slow link.
  *   A stuck node thus leaves time to try another. Each timeout doubles the limit, for a node that is slow.
  */
+import { failureForCaller } from '../../foundation/caller_stack.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { TraceContext } from '../../foundation/observability/tracing/tracer.ts';
 import type { TcpCall } from '../../service/calls.ts';
@@ -118,7 +119,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   avoid: TcpConnection | undefined;
   reauthentication: Reauthentication | undefined;
   private readonly owner: CallOwner;
-  private readonly resolve: (value: T) => void;
+  private readonly resolve: (value: T | Promise<T>) => void;
   private readonly reject: (error: KvError) => void;
   private ignoreSignal: (() => void) | undefined;
   private connection: TcpConnection | undefined;
@@ -129,7 +130,7 @@ export class Call<T> implements ConnectionCall, PendingCall {
   constructor(
     request: CallRequest<T>,
     owner: CallOwner,
-    resolve: (value: T) => void,
+    resolve: (value: T | Promise<T>) => void,
     reject: (error: KvError) => void,
     deadlineMs: number,
     trace?: TraceContext,
@@ -192,12 +193,14 @@ export class Call<T> implements ConnectionCall, PendingCall {
 
   fail(error: KvError): void {
     if (!this.settle()) return;
-    if (this.outcomeUnknown && !error.maybeApplied) {
-      const { details, cause } = error;
-      this.reject(new KvError(error.code, error.message, { maybeApplied: true, details, cause }));
-    } else {
-      this.reject(error);
-    }
+    const { code, message, details, cause } = error;
+    const failure =
+      this.outcomeUnknown && !error.maybeApplied
+        ? new KvError(code, message, { maybeApplied: true, details, cause })
+        : error;
+    // A routed call is one copy of a read, whose caller awaits the router.
+    if (this.route === undefined) this.resolve(failureForCaller(failure));
+    else this.reject(failure);
   }
 
   abort(): void {

@@ -6,6 +6,7 @@
  * - The client switches nodes only before any data has arrived, because no two snapshots are byte-identical.
  * - A truncated stream always throws.
  */
+import { withCallerStack } from '../../foundation/caller_stack.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { MAX_TIMEOUT_MS, wireTimeoutMs } from '../../wire/client/client_codec.ts';
@@ -40,7 +41,7 @@ export async function snapshotOfCluster(
     return await snapshotOf(cluster, options, () => cluster.end());
   } catch (error) {
     cluster.end();
-    throw error;
+    throw withCallerStack(error);
   }
 }
 

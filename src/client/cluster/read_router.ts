@@ -9,6 +9,7 @@
  * - Without a fit node, a read prefers the leader.
  * - A read has at most `MAX_COPIES` calls in flight. They share one deadline, and none outlives the read.
  */
+import { failureForCaller } from '../../foundation/caller_stack.ts';
 import type { KvError } from '../../foundation/errors.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
 import type { ChannelOptions } from '../types/channel.ts';
@@ -36,8 +37,7 @@ interface Read<T extends Revisioned> {
   readonly request: RoutedRequest<T>;
   readonly options: ChannelOptions;
   readonly copies: Copy[];
-  resolve(response: T): void;
-  reject(error: KvError): void;
+  resolve(response: T | Promise<T>): void;
 }
 
 export class ReadRouter {
@@ -56,8 +56,8 @@ export class ReadRouter {
   }
 
   read<T extends Revisioned>(request: RoutedRequest<T>, options: ChannelOptions): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const read: Read<T> = { id: ++this.#lastId, request, options, copies: [], resolve, reject };
+    return new Promise((resolve) => {
+      const read: Read<T> = { id: ++this.#lastId, request, options, copies: [], resolve };
       this.#reads.set(read.id, read);
       this.#send(read, options);
     });
@@ -81,7 +81,7 @@ export class ReadRouter {
         // A hedge that is turned away, as by a rate limit, must not fail a read that may still succeed.
         const mayStillSucceed = error.retryable && read.copies.some(({ call }) => call?.settled === false);
         copy.connection = undefined;
-        if (!mayStillSucceed && this.#end(read)) read.reject(error);
+        if (!mayStillSucceed && this.#end(read)) read.resolve(failureForCaller(error));
       },
     );
   }

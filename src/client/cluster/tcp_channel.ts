@@ -7,7 +7,7 @@
  * - A watch delivers every batch once and in order across reconnects.
  * - Returned records are private copies.
  */
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, refusalError } from '../../foundation/errors.ts';
 import { copyRecord, keyAfter, type StoredRecord, withBytes } from '../../foundation/record.ts';
 import type { CommandResult } from '../../kv/model/command.ts';
 import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
@@ -21,7 +21,7 @@ import {
   writeScan,
 } from '../../wire/client/client_codec.ts';
 import { OPCODE } from '../../wire/client/client_frames.ts';
-import { decodeResult } from '../../wire/commands/result_codec.ts';
+import { decodeWriteResponse } from '../../wire/commands/result_codec.ts';
 import type {
   GetRequest,
   GetResponse,
@@ -173,7 +173,7 @@ const SINGLE_ATTEMPT_ERRORS: ReadonlySet<string> = new Set([
 export function refusalOfAttempt(result: CommandResult): KvError | undefined {
   if (result.type !== 'failed') return undefined;
   if (!SINGLE_ATTEMPT_ERRORS.has(result.code)) return undefined;
-  return new KvError(result.code, result.message);
+  return refusalError(result);
 }
 
 class WriteRequest implements CallRequest<CommandResult> {
@@ -195,7 +195,7 @@ class WriteRequest implements CallRequest<CommandResult> {
   }
 
   read(reader: ByteReader): CommandResult {
-    return decodeResult(reader);
+    return decodeWriteResponse(reader);
   }
 
   refusal(result: CommandResult): KvError | undefined {

@@ -14,6 +14,7 @@
  * - Nothing refers to a write after it has settled.
  */
 
+import { failureForCaller } from '../../foundation/caller_stack.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -60,7 +61,6 @@ interface Write {
   /** How many start revisions this write waits for. */
   readonly holds: number;
   readonly resolve: (result: Promise<CommandResult>) => void;
-  readonly reject: (error: unknown) => void;
   readonly ignoreSignal: (() => void) | undefined;
   previous: Write | undefined;
   next: Write | undefined;
@@ -155,7 +155,7 @@ class SessionWriter {
     deadlineMs: number,
     expiries: number,
   ): Promise<CommandResult> {
-    return new Promise((resolve, reject) => {
+    return new Promise((resolve) => {
       if (signal?.aborted) throw cancelled(false);
       const write: Write = {
         command,
@@ -165,7 +165,6 @@ class SessionWriter {
         // A retry was sent before any start revision that is pending now was requested.
         holds: expiries === 0 ? this.#holds : 0,
         resolve,
-        reject,
         ignoreSignal: signal && onAbort(signal, () => this.#refuse(write, cancelled(false))),
         previous: undefined,
         next: undefined,
@@ -185,7 +184,7 @@ class SessionWriter {
 
   #refuse(write: Write, error: unknown): void {
     this.#dequeue(write);
-    write.reject(error);
+    write.resolve(failureForCaller(error));
   }
 
   /** Sends queued writes until one has to wait. */

@@ -18,26 +18,26 @@
 
 import { compareKeys } from '../../foundation/record.ts';
 import type { Compare, Operation, PlainCommand, Refusal, TxnBody, WriteId } from '../model/command.ts';
+import { prefixEnd } from '../model/keyspace.ts';
 import { keyWithRevision } from '../model/revision_keys.ts';
-import type { AuthTable, KeysOrRange, UserPermissions } from './auth.ts';
+import type { AuthTable, UserPermissions } from './auth.ts';
+import { denial, type KeyPermission, keysDenial, leaseDenial, rootDenial } from './denial.ts';
 
 /** Returns the keys attached to a lease. An unknown lease has none. */
 export type LeaseKeys = (lease: bigint) => Iterable<Uint8Array>;
 
-const DENIED: Refusal = { code: 'PERMISSION_DENIED', message: 'permission denied' };
 const SESSION_NOT_OWNED: Refusal = {
   code: 'SESSION_EXPIRED',
   message: 'the session belongs to another user',
 };
 
-/**
- * Returns a refusal if `permissions` do not allow reading the key or range, otherwise undefined.
- * REQUIRES: auth is enabled.
- */
-export function checkReadAccess(permissions: UserPermissions, keys: KeysOrRange): Refusal | undefined {
-  if (permissions.root) return undefined;
-  if (keys.end === undefined) return permissions.read.coversKey(keys.key) ? undefined : DENIED;
-  return permissions.read.coversRange(keys.key, keys.end) ? undefined : DENIED;
+/** Whether `permissions` allow reading [key, end), or `key` if there is no `end`. */
+export function mayRead(
+  { root, read }: UserPermissions,
+  key: Uint8Array,
+  end: Uint8Array | undefined,
+): boolean {
+  return root || (end === undefined ? read.coversKey(key) : read.coversRange(key, end));
 }
 
 /**
@@ -50,8 +50,8 @@ export function checkCommandAccess(
   command: PlainCommand,
   leaseKeys: LeaseKeys,
 ): Refusal | undefined {
-  if (auth.user(user) === undefined) return DENIED;
-  const refusal = new CommandCheck(auth.permissionsOf(user), leaseKeys).command(command);
+  if (auth.user(user) === undefined) return denial(user, 'an account', {});
+  const refusal = new CommandCheck(user, auth.permissionsOf(user), leaseKeys).command(command);
   if (refusal !== undefined) return refusal;
   return auth.sessionOwners.deniesAccess(user, sessionOf(command)) ? SESSION_NOT_OWNED : undefined;
 }
@@ -78,12 +78,14 @@ function sessionOf(command: PlainCommand): number {
 }
 
 class CommandCheck {
+  private readonly user: string;
   private readonly permissions: UserPermissions;
   private readonly leaseKeys: LeaseKeys;
   private checkedLeases: Set<bigint> | undefined;
   private allowsEmptyRanges = false;
 
-  constructor(permissions: UserPermissions, leaseKeys: LeaseKeys) {
+  constructor(user: string, permissions: UserPermissions, leaseKeys: LeaseKeys) {
+    this.user = user;
     this.permissions = permissions;
     this.leaseKeys = leaseKeys;
   }
@@ -103,7 +105,7 @@ class CommandCheck {
       case 'leaseRevoke':
         return this.lease(command.lease);
       default:
-        return DENIED;
+        return rootDenial(this.user, `run the command ${command.type}`);
     }
   }
 
@@ -130,14 +132,11 @@ class CommandCheck {
   private operation(operation: Operation): Refusal | undefined {
     switch (operation.type) {
       case 'put': {
-        const { appendRevision, prevKv, lease } = operation;
-        const key = appendRevision ? keyWithRevision(operation.key, 0) : operation.key;
-        const end = appendRevision ? keyWithRevision(operation.key, Number.MAX_SAFE_INTEGER) : undefined;
-        return (
-          this.write(key, end) ??
-          (prevKv ? this.read(key, end) : undefined) ??
-          (lease === 0n ? undefined : this.lease(lease))
-        );
+        const { key, appendRevision, prevKv, lease } = operation;
+        const refusal = appendRevision
+          ? (this.appended('write', key) ?? (prevKv ? this.appended('read', key) : undefined))
+          : (this.write(key, undefined) ?? (prevKv ? this.read(key, undefined) : undefined));
+        return refusal ?? (lease === 0n ? undefined : this.lease(lease));
       }
       case 'delete':
         return (
@@ -155,25 +154,32 @@ class CommandCheck {
     }
   }
 
+  private appended(permission: KeyPermission, prefix: Uint8Array): Refusal | undefined {
+    const end = keyWithRevision(prefix, Number.MAX_SAFE_INTEGER);
+    if (this.permissions[permission].coversRange(keyWithRevision(prefix, 0), end)) return undefined;
+    return keysDenial(this.user, permission, prefix, prefixEnd(prefix));
+  }
+
   /** Revoking a lease or attaching a key to it requires write permission on all of its keys. */
   private lease(lease: bigint): Refusal | undefined {
     this.checkedLeases ??= new Set();
     if (this.checkedLeases.has(lease)) return undefined;
     this.checkedLeases.add(lease);
     for (const key of this.leaseKeys(lease)) {
-      if (!this.permissions.write.coversKey(key)) return DENIED;
+      if (!this.permissions.write.coversKey(key)) return leaseDenial(this.user, 'write', lease);
     }
     return undefined;
   }
 
   private read(key: Uint8Array, end: Uint8Array | undefined): Refusal | undefined {
     if (this.allowsEmptyRanges && isEmptyRange(key, end)) return undefined;
-    return checkReadAccess(this.permissions, { key, end });
+    return mayRead(this.permissions, key, end) ? undefined : keysDenial(this.user, 'read', key, end);
   }
 
   private write(key: Uint8Array, end: Uint8Array | undefined): Refusal | undefined {
     if (this.allowsEmptyRanges && isEmptyRange(key, end)) return undefined;
-    if (end === undefined) return this.permissions.write.coversKey(key) ? undefined : DENIED;
-    return this.permissions.write.coversRange(key, end) ? undefined : DENIED;
+    const { write } = this.permissions;
+    const isCovered = end === undefined ? write.coversKey(key) : write.coversRange(key, end);
+    return isCovered ? undefined : keysDenial(this.user, 'write', key, end);
   }
 }

@@ -301,11 +301,9 @@ interface LeaseResult {
   readonly ttlMs: number;
 }
 /** Result of a command that every node rejects during apply. The command has no effect. */
-export interface FailedResult {
+export interface FailedResult extends Refusal {
   readonly type: 'failed';
   readonly revision: number;
-  readonly code: ErrorCode;
-  readonly message: string;
 }
 /** Result without a payload, such as that of expire, compact, closeSession and most lease commands. */
 interface DoneResult {
@@ -409,4 +407,6 @@ export interface QuotaCountedCommand {
 export interface Refusal {
   readonly code: ErrorCode;
   readonly message: string;
+  /** Only a denial may have them, because no session keeps it (wire/commands/result_codec.ts). */
+  readonly details?: Readonly<Record<string, string | number | boolean>>;
 }

@@ -9,7 +9,7 @@
  * - A node that is set to JWTs accepts no simple token by default, because any backup can sign one.
  */
 
-import { KvError } from '../../foundation/errors.ts';
+import { KvError, refusalError } from '../../foundation/errors.ts';
 import type { Clock, Random } from '../../foundation/ports.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { type AuthChange, SECRET_BYTES } from '../../kv/model/auth_types.ts';
@@ -169,7 +169,7 @@ export class NodeAuthService implements AuthService {
   /** @throws KvError if the change is rejected during apply */
   async #write(change: AuthChange, options: CallOptions): Promise<void> {
     const result = await this.#options.submitter.submitInternal({ type: 'authChange', change }, options);
-    if (result.type === 'failed') throw new KvError(result.code, result.message);
+    if (result.type === 'failed') throw refusalError(result);
   }
 
   async status(options?: CallOptions): Promise<AuthStatus> {

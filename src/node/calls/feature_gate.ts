@@ -16,7 +16,7 @@
  */
 
 import * as z from 'zod';
-import { KvError, messageOf } from '../../foundation/errors.ts';
+import { KvError, messageOf, refusalError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
@@ -276,7 +276,7 @@ export class FeatureGate {
       this.#replicator.encodeAsCluster(levelCommand(target)),
       deadline(),
     );
-    if (result.type === 'failed') throw new KvError(result.code, result.message);
+    if (result.type === 'failed') throw refusalError(result);
     this.#level = Math.max(this.#level, target);
     logger.info('raised the feature level of the cluster; older releases can no longer join', {
       featureLevel: target,

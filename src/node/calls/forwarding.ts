@@ -18,7 +18,7 @@ import { traceStages } from '../../service/write_stages.ts';
 import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import { readTrace, writeTrace } from '../../wire/client/client_codec.ts';
 import { readLeaseIds, writeLeaseIds } from '../../wire/commands/lease_codec.ts';
-import { decodeResult, encodeResult } from '../../wire/commands/result_codec.ts';
+import { decodeWriteResponse, encodeResult } from '../../wire/commands/result_codec.ts';
 import type {
   MemberAddRequest,
   MemberAddResponse,
@@ -180,7 +180,7 @@ export class Forwarding {
     } finally {
       this.pendingWrites--;
     }
-    const result = decodeResult(new ByteReader(body));
+    const result = decodeWriteResponse(new ByteReader(body));
     if (result.revision > this.#replicator.stateMachine.revision) await this.#awaitApplied(result.revision);
     return result;
   }

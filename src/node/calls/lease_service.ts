@@ -90,7 +90,7 @@ export class NodeLeaseService implements LeaseService {
     const leftMs = Math.min(Math.max(0, lease.expiresAtMs - storeClock.estimateMs()), ttlMs);
     const remainingMs = stateMachine.imports.state === undefined ? leftMs : ttlMs;
     const keys = withKeys && lease.keys > 0 ? await this.#keysOf(id, revision) : [];
-    for (const key of keys) gate.checkKeys(options?.identity, key, undefined);
+    gate.checkLeaseKeys(options?.identity, id, keys);
     return { revision, lease: id, ttlMs, remainingMs, keys };
   }
 

@@ -5,7 +5,7 @@
  * - Every call requires the `quotas` action.
  * - A listing sees everything that was committed before the call.
  */
-import { KvError } from '../../foundation/errors.ts';
+import { refusalError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import { keyAfter } from '../../foundation/record.ts';
 import type { CommandResult, QuotaLimits } from '../../kv/model/command.ts';
@@ -67,7 +67,7 @@ export class NodeQuotaService implements QuotaService {
   ): Promise<number> {
     const command = encodeCommand({ type: 'quota', prefix, limits });
     const result = await this.#options.submitter.submit(command, options);
-    if (result.type === 'failed') throw new KvError(result.code, result.message);
+    if (result.type === 'failed') throw refusalError(result);
     return result.revision;
   }
 }

@@ -10,6 +10,7 @@
  *     kind 6  txn        succeeded:u8 count*result      (results of kinds 1 to 6, 11 and 12)
  *     kind 7  session    session:varint
  *     kind 8  failed     code:u8 message:string         (code numbers: errors.ts)
+ *                        [details]                      (of a denial, as in error_codec.ts; never stored)
  *     kind 9  done       -
  *     kind 10 lease      lease:u64 ttlMs:varint
  *     kind 11 range      count:varint more:u8 count*record
@@ -23,6 +24,7 @@
  *
  * Invariant: decoding allows at most `MAX_TXN_DEPTH` nested transactions.
  */
+
 import { errorCodeOf, errorNumber, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import type {
@@ -35,6 +37,7 @@ import type {
 import { MAX_TXN_DEPTH } from '../../kv/model/limits.ts';
 import type { KeptResult, ResultCodec } from '../../kv/sessions.ts';
 import { ByteReader, ByteWriter, malformed } from '../bytes/varint.ts';
+import { decodeDetails, encodeDetails } from '../error_codec.ts';
 import { readLease } from './lease_codec.ts';
 import { KIND_ALARMS_RESULT, readAlarms, writeAlarms } from './maintenance_codec.ts';
 
@@ -87,6 +90,7 @@ export function encodeResult(result: CommandResult, writer: ByteWriter): void {
       return;
     case 'failed':
       writer.u8(KIND_FAILED).varint(result.revision).u8(errorNumber(result.code)).string(result.message);
+      if (result.details !== undefined) encodeDetails(writer, result.details);
       return;
     case 'done':
       writer.u8(KIND_DONE).varint(result.revision);
@@ -124,6 +128,14 @@ export function decodeResult(reader: ByteReader): CommandResult {
     default:
       throw new KvError('UNSUPPORTED', `unknown result kind ${kind}`);
   }
+}
+
+/** Decodes a result that ends its message, and so may have details. Releases before 0.6.0 ignore them. */
+export function decodeWriteResponse(reader: ByteReader): CommandResult {
+  const result = decodeResult(reader);
+  return result.type === 'failed' && reader.remaining > 0
+    ? { ...result, details: decodeDetails(reader) }
+    : result;
 }
 
 const keptWriter = new ByteWriter();

@@ -62,6 +62,10 @@ export const Problem = component(
       .describe('Error code from docs/reference/errors.md, or PRECONDITION_FAILED for status 412.'),
     retryable: z.boolean().optional().describe('The same request may succeed later.'),
     maybeApplied: z.boolean().optional().describe('The write may have been applied despite the error.'),
+    details: z
+      .record(z.string(), z.string())
+      .optional()
+      .describe('With PERMISSION_DENIED: the user, the missing right and the keys.'),
   }),
 );
 

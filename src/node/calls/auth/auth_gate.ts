@@ -5,16 +5,18 @@
  *
  * Invariant: with auth enabled, a caller with a missing or stale identity is always denied.
  */
-import { KvError } from '../../../foundation/errors.ts';
+
+import { KvError, refusalError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable, UserPermissions } from '../../../kv/auth/auth.ts';
 import {
   allowingEmptyRanges,
   checkCommandAccess,
-  checkReadAccess,
   isEmptyRange,
+  mayRead,
 } from '../../../kv/auth/auth_check.ts';
+import { denial, keysDenial, leaseDenial, rootDenial } from '../../../kv/auth/denial.ts';
 import { type AuthChange, ROOT } from '../../../kv/model/auth_types.ts';
 import type { PlainCommand, Refusal } from '../../../kv/model/command.ts';
 import { USER_SPACE_END } from '../../../kv/model/keyspace.ts';
@@ -84,7 +86,16 @@ export class AuthGate {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
     if (user === '' || isEmptyRange(key, end)) return;
-    throwIfRefused(checkReadAccess(this.auth.permissionsOf(user), { key, end }));
+    if (!mayRead(this.auth.permissionsOf(user), key, end))
+      throw refusalError(keysDenial(user, 'read', key, end));
+  }
+
+  /** Like `checkKeys`, for the keys of a lease. They may be another user's, so the denial names none. */
+  checkLeaseKeys(identity: Identity | undefined, lease: bigint, keys: readonly Uint8Array[]): void {
+    if (!this.auth.enabled) return;
+    const user = this.userOf(identity);
+    if (user !== '' && !keys.every((key) => mayRead(this.auth.permissionsOf(user), key, undefined)))
+      throw refusalError(leaseDenial(user, 'read', lease));
   }
 
   /**
@@ -101,11 +112,9 @@ export class AuthGate {
     if (identity === undefined || this.#validateIdentity(identity) !== undefined) return false;
     const { user } = identity;
     if (user === '') return true;
-    const refusal =
-      'type' in access
-        ? checkCommandAccess(this.auth, user, allowingEmptyRanges(access), noKeys)
-        : checkReadAccess(this.auth.permissionsOf(user), access);
-    return refusal === undefined;
+    return 'type' in access
+      ? checkCommandAccess(this.auth, user, allowingEmptyRanges(access), noKeys) === undefined
+      : mayRead(this.auth.permissionsOf(user), access.key, access.end);
   };
 
   /**
@@ -121,8 +130,7 @@ export class AuthGate {
     if (!this.auth.enabled) return;
     const user = this.userOf(identity);
     if (user === '' || [action, instead].some((one) => hasAction(this.auth.permissionsOf(user), one))) return;
-    const message = `permission denied: requires the admin action ${action} or the root role`;
-    throw new KvError('PERMISSION_DENIED', message);
+    throw refusalError(denial(user, `the admin action ${action} or the root role`, { action }));
   }
 
   /**
@@ -150,7 +158,7 @@ export class AuthGate {
 const noKeys = (): readonly Uint8Array[] => [];
 
 function throwIfRefused(refusal: Refusal | undefined): void {
-  if (refusal !== undefined) throw new KvError(refusal.code, refusal.message);
+  if (refusal !== undefined) throw refusalError(refusal);
 }
 
 /**
@@ -250,57 +258,60 @@ export function refuseEscalation(
   switch (change.type) {
     case 'enable':
     case 'disable':
-      return rootRequired('enable or disable authentication');
+      return rootDenial(user, 'enable or disable authentication');
     case 'rotate':
-      return rootRequired('replace the token secret');
+      return rootDenial(user, 'replace the token secret');
     case 'userAdd':
       return undefined;
     case 'userDelete':
     case 'userRevokeRole':
-      return refuseRootUser(auth, change.user);
+      return refuseRootUser(auth, user, change.user);
     case 'userChangePassword':
-      return refuseRootUser(auth, change.user) ?? refuseExtraActions(caller, auth.permissionsOf(change.user));
+      return (
+        refuseRootUser(auth, user, change.user) ??
+        refuseExtraActions(user, caller, auth.permissionsOf(change.user))
+      );
     case 'userGrantRole':
-      return refuseRootUser(auth, change.user) ?? refuseRole(auth, caller, change.role);
+      return refuseRootUser(auth, user, change.user) ?? refuseRole(auth, user, change.role);
     case 'roleAdd':
     case 'roleDelete':
     case 'roleRevoke':
-      return refuseRootRole(change.role);
+      return refuseRootRole(user, change.role);
     case 'roleGrant': {
       const action = actionOf(change.grant);
-      const lacking = action !== undefined && !hasAction(caller, action) ? missingAction(action) : undefined;
-      return refuseRootRole(change.role) ?? lacking;
+      const lacking =
+        action !== undefined && !hasAction(caller, action) ? missingAction(user, action) : undefined;
+      return refuseRootRole(user, change.role) ?? lacking;
     }
   }
 }
 
-function refuseRootUser(auth: AuthTable, user: string): Refusal | undefined {
-  return auth.permissionsOf(user).root ? rootRequired('change a user who has the root role') : undefined;
+function refuseRootUser(auth: AuthTable, user: string, target: string): Refusal | undefined {
+  return auth.permissionsOf(target).root
+    ? rootDenial(user, 'change a user who has the root role')
+    : undefined;
 }
 
-function refuseRootRole(role: string): Refusal | undefined {
-  return role === ROOT ? rootRequired('change, grant or revoke the root role') : undefined;
+function refuseRootRole(user: string, role: string): Refusal | undefined {
+  return role === ROOT ? rootDenial(user, 'change, grant or revoke the root role') : undefined;
 }
 
-function refuseRole(auth: AuthTable, caller: UserPermissions, role: string): Refusal | undefined {
+function refuseRole(auth: AuthTable, user: string, role: string): Refusal | undefined {
+  const caller = auth.permissionsOf(user);
   const granted = auth.role(role)?.grants.map(actionOf) ?? [];
   const lacking = granted.find((action) => action !== undefined && !hasAction(caller, action));
-  return refuseRootRole(role) ?? (lacking && missingAction(lacking));
+  return refuseRootRole(user, role) ?? (lacking && missingAction(user, lacking));
 }
 
-function refuseExtraActions(caller: UserPermissions, target: UserPermissions): Refusal | undefined {
+function refuseExtraActions(
+  user: string,
+  caller: UserPermissions,
+  target: UserPermissions,
+): Refusal | undefined {
   const lacking = ACTIONS.find((action) => hasAction(target, action) && !hasAction(caller, action));
-  return lacking && missingAction(lacking);
+  return lacking && missingAction(user, lacking);
 }
 
-function rootRequired(operation: string): Refusal {
-  return {
-    code: 'PERMISSION_DENIED',
-    message: `permission denied: the root role is required to ${operation}`,
-  };
-}
-
-function missingAction(action: AdminAction): Refusal {
-  const message = `permission denied: you need the admin action ${action} to grant it, or to manage a user who has it`;
-  return { code: 'PERMISSION_DENIED', message };
+function missingAction(user: string, action: AdminAction): Refusal {
+  return denial(user, `the admin action ${action} to grant it, or to manage a user who has it`, { action });
 }
