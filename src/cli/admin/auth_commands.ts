@@ -18,8 +18,10 @@ import { prefixEnd } from '../../kv/model/keyspace.ts';
 import { ACTIONS, type AdminAction, parseAction } from '../../wire/commands/actions.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import {
+  collectionTuple,
   inStore,
   type KeyFlags,
+  type KeyUse,
   keyParser,
   readableKey,
   TEXT_OPTION,
@@ -39,6 +41,7 @@ interface GrantFlags extends KeyFlags {
   readonly fromKey?: boolean;
   readonly action?: string;
   readonly queue?: boolean;
+  readonly collection?: boolean;
 }
 const PERMISSIONS = ['read', 'write', 'readwrite'] as const;
 
@@ -182,7 +185,7 @@ export function addAuthCommands(program: Command): void {
             'INVALID_ARGUMENT',
             `the permission is ${JSON.stringify(permission)}, allowed: ${PERMISSIONS.join(', ')}`,
           );
-        await store.auth.grant(name, kind, await keysOf(store, name, key, flags));
+        await store.auth.grant(name, kind, await keysOf(store, name, key, flags, 'governs'));
         // An unset shell variable gives the empty prefix too.
         const keys = key === '' && flags.prefix === true ? 'ALL keys' : 'these keys';
         reportSuccess(`granted ${kind} on ${keys} to role ${name}`);
@@ -202,7 +205,7 @@ export function addAuthCommands(program: Command): void {
           return;
         }
         if (key === undefined) throw missingArgumentError('a key');
-        await store.auth.revoke(name, await keysOf(store, name, key, flags));
+        await store.auth.revoke(name, await keysOf(store, name, key, flags, 'reads'));
         reportSuccess(`revoked the permission on these keys from role ${name}`);
       }),
     );
@@ -232,7 +235,7 @@ export function addAuthCommands(program: Command): void {
   );
   role.addHelpText(
     'after',
-    '\nExamples:\n  kvorum role add app\n  kvorum role grant app readwrite app/ --prefix\n  kvorum role grant app read motd\n  kvorum role revoke app motd\n  kvorum role grant ops --action members,backup',
+    '\nExamples:\n  kvorum role add app\n  kvorum role grant app readwrite app/ --prefix\n  kvorum role grant app readwrite orders --collection\n  kvorum role grant app read motd\n  kvorum role revoke app motd\n  kvorum role grant ops --action members,backup',
   );
 }
 
@@ -251,6 +254,15 @@ function withGrantOptions(command: Command): Command {
     .option('--action <names>', `admin actions instead of keys: ${ACTIONS.join(', ')}`)
     .option('--prefix', 'apply to all keys with the prefix <key>')
     .addOption(new Option('--queue', 'apply to the queue named <key>').conflicts(['prefix', 'to', 'fromKey']))
+    .addOption(
+      new Option('--collection', 'apply to the collection named <key>').conflicts([
+        'queue',
+        'prefix',
+        'to',
+        'fromKey',
+        'action',
+      ]),
+    )
     .option('--to <key>', 'apply to the range from <key> to this key (exclusive)')
     .option('--from-key', 'apply to all keys greater than or equal to <key>')
     .option(...TUPLE_OPTION)
@@ -296,7 +308,13 @@ async function newPassword(): Promise<string> {
 }
 
 /** A tuple may name a grant of the role, or keys. As a prefix it selects the longer tuples. */
-async function keysOf(store: Store, role: string, key: string, flags: GrantFlags): Promise<GrantKeys> {
+async function keysOf(
+  store: Store,
+  role: string,
+  key: string,
+  flags: GrantFlags,
+  use: KeyUse,
+): Promise<GrantKeys> {
   if (flags.queue === true) return { prefix: encodeTuple(['queue', key]) };
   const { prefix, to, fromKey } = flags;
   const bytesOf = (one: AnyKey): Buffer => Buffer.from(flatKey(one));
@@ -309,17 +327,19 @@ async function keysOf(store: Store, role: string, key: string, flags: GrantFlags
         (end === undefined || Buffer.from(end).equals(grant.end ?? start)),
     );
   };
-  const parse = await keyParser(
-    prefix || fromKey || to !== undefined ? { prefixes: [key, to] } : { keys: [key] },
-    flags,
-    async (one, isPrefix) =>
-      (await hasGrant(bytesOf(one))) ||
-      (await hasGrant(bytesBelow(bytesOf(one)).start)) ||
-      inStore(store)(one, isPrefix),
-  );
+  const parse = flags.collection
+    ? collectionTuple
+    : await keyParser(
+        prefix || fromKey || to !== undefined ? { use, prefixes: [key, to] } : { use, keys: [key] },
+        flags,
+        async (one, isPrefix) =>
+          (await hasGrant(bytesOf(one))) ||
+          (await hasGrant(bytesBelow(bytesOf(one)).start)) ||
+          inStore(store)(one, isPrefix),
+      );
   const typed = parse(key);
   const first = flatKey(typed);
-  if (!prefix) {
+  if (!prefix && !flags.collection) {
     if (to !== undefined) return { start: first, end: flatKey(parse(to)) };
     return fromKey ? { start: first } : { key: first };
   }

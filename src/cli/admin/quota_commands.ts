@@ -1,13 +1,15 @@
 /** `kvorum quota`: manages the storage and request rate limits of key prefixes. */
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { flatKey } from '../../client/requests/key_range.ts';
 import { encodeTuple } from '../../client/requests/tuples.ts';
 import type { Key } from '../../client/types/store_types.ts';
 import { parseSizeBytes } from '../config/amounts.ts';
 import { type GlobalOptions, positiveInteger, withAdmin, withStore } from '../endpoints.ts';
 import {
+  collectionTuple,
   inStore,
   type KeyFlags,
+  type KeyUse,
   keyParser,
   readableKey,
   TEXT_OPTION,
@@ -20,12 +22,17 @@ interface SetOptions extends KeyFlags {
   readonly keys?: string;
   readonly rate?: string;
   readonly queue?: boolean;
+  readonly collection?: boolean;
 }
 
+const collectionOption = (): Option =>
+  new Option('--collection', '<prefix> is the name of a collection').conflicts('queue');
+
 /** A tuple may name a quota that exists, or keys. */
-async function prefixOf(text: string, flags: SetOptions, globals: GlobalOptions): Promise<Key> {
+async function prefixOf(text: string, flags: SetOptions, globals: GlobalOptions, use: KeyUse): Promise<Key> {
   if (flags.queue) return encodeTuple(['queue', text]);
-  const parse = await keyParser({ prefixes: [text] }, flags, (key) =>
+  if (flags.collection) return encodeTuple(collectionTuple(text));
+  const parse = await keyParser({ use, prefixes: [text] }, flags, (key) =>
     withStore(globals, async (store) => {
       const quotas = await store.maintenance.quotas();
       return (
@@ -66,6 +73,7 @@ export function addQuotaCommands(program: Command): void {
     .description('set the quota of a prefix; the empty prefix covers all keys')
     .argument('<prefix>')
     .option('--queue', '<prefix> is the name of a queue')
+    .addOption(collectionOption())
     .option(...TUPLE_OPTION)
     .option(...TEXT_OPTION)
     .option('--bytes <count>', 'maximum total size of keys and values, such as 64MB')
@@ -75,11 +83,14 @@ export function addQuotaCommands(program: Command): void {
     .action((prefix: string, flags: SetOptions) =>
       withAdmin(globals(), async (admin) => {
         const { bytes, keys, rate } = flags;
-        const revision = await admin.maintenance.setQuota(await prefixOf(prefix, flags, globals()), {
-          maxBytes: bytes === undefined ? 0 : parseSizeBytes('--bytes', bytes),
-          maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
-          maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
-        });
+        const revision = await admin.maintenance.setQuota(
+          await prefixOf(prefix, flags, globals(), 'governs'),
+          {
+            maxBytes: bytes === undefined ? 0 : parseSizeBytes('--bytes', bytes),
+            maxKeys: keys === undefined ? 0 : positiveInteger('--keys', keys),
+            maxRequestsPerSecond: rate === undefined ? 0 : positiveInteger('--rate', rate),
+          },
+        );
         if (globals().json) printJson({ prefix, revision });
         else print('set');
       }),
@@ -91,11 +102,14 @@ export function addQuotaCommands(program: Command): void {
     .description('remove the quota of a prefix')
     .argument('<prefix>')
     .option('--queue', '<prefix> is the name of a queue')
+    .addOption(collectionOption())
     .option(...TUPLE_OPTION)
     .option(...TEXT_OPTION)
     .action((prefix: string, flags: SetOptions) =>
       withAdmin(globals(), async (admin) => {
-        const revision = await admin.maintenance.removeQuota(await prefixOf(prefix, flags, globals()));
+        const revision = await admin.maintenance.removeQuota(
+          await prefixOf(prefix, flags, globals(), 'reads'),
+        );
         if (globals().json) printJson({ prefix, revision });
         else print('removed');
       }),

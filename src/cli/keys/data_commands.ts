@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import { isTuple } from '../../client/requests/tuples.ts';
 import type { AnyKey, Store, WatchOptions } from '../../client/types/store_types.ts';
 import { parseDurationMs } from '../../foundation/durations.ts';
-import { KvError } from '../../foundation/errors.ts';
+import { hasCode, KvError } from '../../foundation/errors.ts';
 import { revisionSuffix } from '../../kv/model/revision_keys.ts';
 import { deletePrefix } from '../../layers/delete_prefix.ts';
 import { type GlobalOptions, positiveInteger, withStore } from '../endpoints.ts';
@@ -12,7 +12,7 @@ import { standardInput } from '../terminal/input.ts';
 import { deleteAliases, EXIT_ABSENT, note, print, printJson } from '../terminal/output.ts';
 import { confirmDeleting, YES_OPTION } from './deleting_everything.ts';
 import { entryJson, eventJson, eventLine, printEntries } from './entry_format.ts';
-import { type KeyFlags, keyIn, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
+import { type KeyFlags, keyIn, keysToWatch, TEXT_OPTION, TUPLE_OPTION } from './key_syntax.ts';
 import { parseLeaseId, reportTtl } from './lease_commands.ts';
 import { type ReadFlags, readOptions, withReadFlags, withStoreToRead } from './read_flags.ts';
 import { warnOfBypass, writeRecord } from './record_writes.ts';
@@ -159,17 +159,23 @@ export function addDataCommands(program: Command): void {
         const stop = new AbortController();
         process.once('SIGINT', () => stop.abort());
         const fromRevision = flags.from === undefined ? undefined : positiveInteger('--from', flags.from);
-        const target = key === undefined ? undefined : await keyIn(store, key, flags, 'reads');
-        const watchOptions: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
-        note(describeWatch(key, target, flags));
-        try {
-          for await (const event of store.watch({ ...watchOptions, fromRevision, signal: stop.signal })) {
-            if (globals().json) printJson(eventJson(event, flags));
-            else print(eventLine(event, flags));
+        const targets = key === undefined ? [undefined] : await keysToWatch(store, key, flags);
+        let watches = targets.length;
+        const watch = async (target: AnyKey | undefined): Promise<void> => {
+          const watchOptions: WatchOptions = flags.prefix ? { prefix: target } : { key: target };
+          note(describeWatch(key, target, flags));
+          try {
+            for await (const event of store.watch({ ...watchOptions, fromRevision, signal: stop.signal })) {
+              if (globals().json) printJson(eventJson(event, flags));
+              else print(eventLine(event, flags));
+            }
+          } catch (error) {
+            if (hasCode(error, 'PERMISSION_DENIED') && --watches > 0)
+              note(`one watch ended: ${error.message}`);
+            else if (!stop.signal.aborted) throw error;
           }
-        } catch (error) {
-          if (!stop.signal.aborted) throw error;
-        }
+        };
+        await Promise.all(targets.map(watch)).finally(() => stop.abort());
       });
     });
 }

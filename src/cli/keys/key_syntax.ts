@@ -6,12 +6,13 @@
  * - Without a flag, a read takes text that looks like a tuple for one only if the store has that tuple and
  *   lacks that text.
  * - Without a flag, a write never changes a tuple, and creates no text key that looks like one.
+ * - Without a flag, no grant or quota is set on such text unless the store shows which it is.
  * - Without `--tuple`, a pipe gets a tuple as base64, which programs may rely on.
  */
 
 import { parseTuple, tupleIfAny } from '../../client/requests/tuple_syntax.ts';
 import { decodeTuple, tupleText } from '../../client/requests/tuples.ts';
-import type { AnyKey, ReadCallOptions, Store } from '../../client/types/store_types.ts';
+import type { AnyKey, ReadCallOptions, Store, Tuple } from '../../client/types/store_types.ts';
 import { hasCode, invalidArgument } from '../../foundation/errors.ts';
 import { escapeJson } from '../../foundation/observability/text_lines.ts';
 import { displayKey, note, parseKeyArgument } from '../terminal/output.ts';
@@ -31,8 +32,11 @@ export type KeyParser = (input: string) => AnyKey;
 /** Tells whether a command would find something under this reading of a key. */
 export type Finder = (key: AnyKey, isPrefix: boolean) => Promise<boolean>;
 
-/** A command that `changes` keys acts only on what the finder sees. One that `creates` them needs nothing. */
-export type KeyUse = 'reads' | 'changes' | 'creates';
+/**
+ * A command that `changes` keys acts only on what the finder sees. One that `creates` them needs nothing. One
+ * that `governs` them sets a rule, also for keys that do not exist yet.
+ */
+export type KeyUse = 'reads' | 'changes' | 'creates' | 'governs';
 
 export interface TypedKeys {
   readonly use?: KeyUse;
@@ -43,7 +47,7 @@ export interface TypedKeys {
 
 /**
  * Decides once for all keys of a command whether those that look like tuples are tuples.
- * @throws KvError INVALID_ARGUMENT if a write could mean either
+ * @throws KvError INVALID_ARGUMENT if a write or a rule could mean either
  */
 export async function keyParser(
   { use = 'reads', keys = [], prefixes = [] }: TypedKeys,
@@ -59,16 +63,28 @@ export async function keyParser(
     const isText = await finds(input, at >= keys.length);
     hasText ||= isText;
     hasTuple ||= await finds(tuple, at >= keys.length);
-    if (use !== 'reads' && (hasTuple || (use === 'creates' && !isText)))
-      throw invalidArgument(
-        `${escapeJson(input)} may be a tuple or a text key: add --tuple for the tuple, or --no-tuple for the text`,
-      );
+    if ((use === 'changes' && hasTuple) || (use === 'creates' && (hasTuple || !isText)))
+      throw ambiguous(input);
   }
+  if (use === 'governs' && first && !hasText && !hasTuple) throw ambiguous(first);
   if (hasTuple && !hasText) return (input) => tupleIfAny(input) ?? parseKeyArgument(input);
   if (hasTuple) note(`${first} is read as text, but the store has it as a tuple too: for that, add --tuple`);
   else if (first && !hasText)
     note(`${first} is read as text, since there is no such tuple; for a tuple, add --tuple`);
   return parseKeyArgument;
+}
+
+const ambiguous = (input: string): Error =>
+  invalidArgument(
+    `${escapeJson(input)} may be a tuple or a text key: add --tuple for the tuple, or --no-tuple for the text`,
+  );
+
+/** Returns the tuple below which the collection of `--collection` lies. */
+export function collectionTuple(name: string): Tuple {
+  if (name !== '' && tupleIfAny(name) === undefined) return ['collection', name];
+  throw invalidArgument(
+    `--collection takes the name of a collection, such as orders, not ${JSON.stringify(name)}`,
+  );
 }
 
 /** What the user may not read counts as absent. */
@@ -96,6 +112,18 @@ export async function keyIn(
 ): Promise<AnyKey> {
   const typed = flags.prefix ? { use, prefixes: [input] } : { use, keys: [input] };
   return (await keyParser(typed, flags, inStore(store, read)))(input);
+}
+
+/** Like `keyIn` for a read, but returns the text and the tuple if the store has neither yet. */
+export async function keysToWatch(
+  store: Store,
+  input: string,
+  flags: KeyFlags & { readonly prefix?: boolean },
+): Promise<AnyKey[]> {
+  const tuple = flags.tuple === undefined ? tupleIfAny(input) : undefined;
+  const has = (key: AnyKey): Promise<boolean> => inStore(store)(key, flags.prefix === true);
+  if (tuple?.length && !(await has(input)) && !(await has(tuple))) return [input, tuple];
+  return [await keyIn(store, input, flags, 'reads')];
 }
 
 /** Returns undefined without `--tuple`, and for a key that is no tuple. */

@@ -39,6 +39,7 @@ import type { Footprint } from './key_locks.ts';
 import { type CallOptionsOf, LATEST, Snapshot } from './snapshot.ts';
 import { isCleanup, mergedRanges, nameOf, type Write, WriteBuffer } from './write_buffer.ts';
 
+const SETTLED = Promise.resolve();
 const IGNORE = (): void => undefined;
 const MAX_RANGE_BYTES = 64 * 1024 * 1024;
 const MAX_RECHECKED_KEYS = 500;
@@ -107,6 +108,14 @@ export class Attempt implements ReadSource, TransactionInternals {
   /** Counts a read as pending until it settles. */
   pending<T>(read: Promise<T>): Promise<T> {
     this.#pendingCalls++;
+    if (this.core.isRemote) {
+      // A second reaction on `read` would hide the caller from its error's stack (caller_stack.ts).
+      const result: Promise<T> = read.then(this.#settleWith, (error: unknown) => {
+        result.catch(IGNORE);
+        throw this.#settleWith(error);
+      });
+      return result;
+    }
     this.#lastRead = read;
     // One step later than the read's own caller, so that an embedded read without `await` still counts.
     read.then(IGNORE, IGNORE).then(this.#settle);
@@ -145,6 +154,11 @@ export class Attempt implements ReadSource, TransactionInternals {
 
   readonly #settle = (): void => {
     this.#pendingCalls--;
+  };
+
+  readonly #settleWith = <T>(outcome: T): T => {
+    SETTLED.then(this.#settle);
+    return outcome;
   };
 
   exclusively<T>(work: () => Promise<T>): Promise<T> {

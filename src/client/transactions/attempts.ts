@@ -3,7 +3,9 @@
  *
  * Invariant: the function runs again only after an attempt that is known to have written nothing.
  */
+
 import { backoffMs } from '../../foundation/backoff.ts';
+import { withCallerStack } from '../../foundation/caller_stack.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import { cancelled } from '../requests/call_options.ts';
@@ -78,7 +80,7 @@ export async function runAttempts<T>(
       attempt.end();
       if (error instanceof KvError && error.code === 'COMPACTED' && !error.maybeApplied) {
         if (++compacted >= Math.min(MAX_COMPACTED_ATTEMPTS, maxAttempts)) throw tooOld(error);
-      } else if (!attempt.isOutdated) throw error;
+      } else if (!attempt.isOutdated) throw withCallerStack(error);
     } finally {
       limit?.cancel();
       lock?.end();

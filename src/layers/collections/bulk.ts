@@ -9,6 +9,7 @@ import { nothingReturned } from '../../client/internals.ts';
 import { checkCount } from '../../client/requests/operations.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import type { CallOptions } from '../../client/types/store_types.ts';
+import { withCallerStack } from '../../foundation/caller_stack.ts';
 import { invalidArgument } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import { tryParseJson } from '../../foundation/stored_json.ts';
@@ -144,7 +145,7 @@ export async function migrate(
     startsAfter,
     ended: Promise.allSettled([earlier?.ended, run]).then(ignore),
   });
-  return run;
+  return run.catch((error: unknown) => Promise.reject(withCallerStack(error)));
 }
 
 function ignore(): void {}
