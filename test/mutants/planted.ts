@@ -771,7 +771,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     by: ['schedule'],
     settings: QUEUES_UNDER_WRONG_CLOCKS,
     ops: 60,
-    edits: [{ find: 'rewoundRunMs(record, wallMs)', replace: 'undefined' }],
+    edits: [{ find: 'rewoundRunMs(record, now)', replace: 'undefined' }],
   },
   {
     name: 'job-pays-for-a-lost-claim',

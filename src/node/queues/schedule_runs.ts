@@ -18,11 +18,13 @@ import {
 import { type NewJob, when } from '../../wire/queue/job_moves.ts';
 import {
   afterRun,
+  correctedRunMs,
   duePartsOf,
   rewoundRunMs,
   runIdOf,
   type ScheduleRecord,
   scheduleOf,
+  waitsForClock,
 } from '../../wire/queue/schedule_rule.ts';
 import type { Batch, Entry, QueueStore } from './queue_store.ts';
 
@@ -30,6 +32,8 @@ const MAX_CHANGED_NAMES = 10_000;
 /** A smaller step back leaves out no run of a pattern. */
 const MIN_STEP_BACK_MS = 1_000;
 const NOT_VALID = 'a queue has a schedule that is not valid, and skips it';
+const WAITS =
+  'a schedule waits because the clock has gone back; if the clock is right, remove the schedule and add it again';
 
 export class ScheduleRuns {
   /** How many schedules have been read to check them. */
@@ -67,13 +71,13 @@ export class ScheduleRuns {
   }
 
   /** Checks as many schedules as the batch takes. If it is not committed, `checkAll` must follow. */
-  async check(batch: Batch, { wallMs }: Clocks): Promise<void> {
+  async check(batch: Batch, now: Clocks): Promise<void> {
     const store = this.#store;
     for (const name of this.#changed) {
       if (batch.isFull) return;
       this.#changed.delete(name);
       const entry = await store.get(['schedule', name]);
-      if (entry !== undefined) await this.#check(batch, entry, wallMs);
+      if (entry !== undefined) await this.#check(batch, entry, now);
     }
     let range = this.#unchecked;
     if (range === undefined) return;
@@ -83,16 +87,18 @@ export class ScheduleRuns {
       range = { start: keyAfter(store.keys.key(entry.parts)), end: range.end };
       this.#unchecked = range;
       this.checked++;
-      await this.#check(batch, entry, wallMs);
+      await this.#check(batch, entry, now);
     }
     if (range === this.#unchecked) this.#unchecked = undefined;
   }
 
-  async #check(batch: Batch, { parts, value, modRevision }: Entry, wallMs: number): Promise<void> {
+  async #check(batch: Batch, { parts, value, modRevision }: Entry, now: Clocks): Promise<void> {
     const { moves } = this.#store;
     const [name, record] = [parts.at(-1)!, scheduleOf(value)];
     if (record === undefined || parts.length !== 2 || batch.has(name)) return;
-    const nextRunMs = this.#tried(() => rewoundRunMs(record, wallMs));
+    const nextRunMs = this.#tried(() => rewoundRunMs(record, now));
+    if (nextRunMs === undefined && this.#tried(() => waitsForClock(record, now.wallMs)))
+      this.#warn(WAITS, new Error(`the next run of ${name} is at ${new Date(record.nextRunMs!).toJSON()}`));
     const due = duePartsOf(name, record);
     const isMissing = due !== undefined && (await this.#store.get(due)) === undefined;
     if (nextRunMs === undefined && !isMissing) return;
@@ -136,10 +142,12 @@ export class ScheduleRuns {
 
   #run(name: string, record: ScheduleRecord, clock: ClockName, now: Clocks, isLeftOut: boolean) {
     const { moves } = this.#store;
-    const dueMs = record.nextRunMs!;
-    const id = runIdOf(name, dueMs);
     // Writing a payload fails too, if it is nested more deeply than the stack allows.
     return this.#tried(() => {
+      const dueMs = correctedRunMs(record, record.nextRunMs!, now);
+      if (dueMs === undefined || dueMs > now[clock])
+        return moves.schedule(name, record, { ...record, nextRunMs: dueMs });
+      const id = runIdOf(name, dueMs);
       if (!isValidId(id)) throw new Error('its name is too long');
       const position = afterRun(record, dueMs, now);
       if (isLeftOut) return moves.schedule(name, record, { ...record, ...position });

@@ -290,7 +290,14 @@ export class Scheduling {
     const name = random.pick(NAMES);
     if (random.chance(0.12)) return void (await timed.unschedule(name));
     const [[payload, write], before] = [this.#newWrite(false), this.#leaderClocks()];
-    await timed.schedule(name, payload, RULES[name]![release]);
+    const noteClocks = (): void => {
+      for (const { clock, node } of this.#world.running()) {
+        const storeMs = node?.parts.replication.storeClock.estimateMs() ?? 0;
+        write.setMs = Math.max(write.setMs ?? 0, Math.min(storeMs, clock.wallMs()));
+      }
+    };
+    noteClocks();
+    await timed.schedule(name, payload, RULES[name]![release]).finally(noteClocks);
     const after = this.#leaderClocks();
     if (before !== undefined && before.era === after?.era) write.clocks = [before.clocks, after.clocks];
   }

@@ -4,6 +4,7 @@
  * Invariants:
  * - A run stands for its own time and for the last one that has passed, so missed runs become one.
  * - No time that a run has stood for fires again. Any other does, if the wall clock returns there.
+ * - A schedule has no times before its first pattern was set, by the earlier of the two clocks.
  */
 
 import { Cron } from 'croner';
@@ -21,6 +22,8 @@ import {
 
 const MAX_CRON_LENGTH = 200;
 const MAX_GAPS = 8;
+/** A smaller difference between two times is no sign of a wrong clock. */
+const CLOCK_TOLERANCE_MS = 60_000;
 /** The leader parses a schedule's record at every run. */
 export const MAX_SCHEDULE_BYTES = 128 * 1024;
 
@@ -31,7 +34,7 @@ export interface ScheduleRule {
 }
 
 /**
- * No run has stood for the times after `fromMs`, up to `toMs`. Unless the gap is whole, one has stood for the
+ * No run has stood for the times after `fromMs`, up to `toMs`. Unless the gap is whole, one stands for the
  * last of them.
  */
 type Gap = readonly [fromMs: number, toMs: number, isWhole?: boolean];
@@ -131,6 +134,22 @@ const intervalOf = ({ everyMs, cron }: ScheduleRule): number | undefined =>
 const reachedOf = ({ reachedMs = 0, lastRunMs = 0 }: SchedulePosition): number =>
   Math.max(reachedMs, lastRunMs);
 
+/**
+ * Returns the gaps without the times before the schedule existed. Release 0.5.0 begins with a whole gap from
+ * 0, which its runs may have cut into pieces.
+ */
+function gapsOf(
+  { gaps = [], nextRunMs = Number.POSITIVE_INFINITY }: SchedulePosition,
+  storeMs: number,
+): readonly Gap[] {
+  if (!gaps.some(([fromMs]) => fromMs === 0)) return gaps;
+  const setMs = Math.max(0, ...gaps.map(([, toMs, isWhole]) => (isWhole ? toMs : 0)));
+  const sinceMs = Math.min(setMs, storeMs, nextRunMs - 1);
+  return gaps
+    .filter(([, toMs]) => toMs > sinceMs)
+    .map(([fromMs, ...rest]) => [Math.max(fromMs, sinceMs), ...rest]);
+}
+
 /** Returns the first time of a gap that lies after `afterMs`. */
 function firstIn(after: Pattern, [fromMs, toMs, isWhole]: Gap, afterMs = 0): number | undefined {
   const startMs = Math.max(afterMs, fromMs);
@@ -172,11 +191,12 @@ export function afterRun(
   if (everyMs !== undefined)
     return { nextRunMs: dueMs + (Math.floor((storeMs - dueMs) / everyMs) + 1) * everyMs };
   const after = patternOf(record);
-  const reachedMs = reachedOf(record);
+  // Release 0.4.0 does not note when a pattern was set.
+  const reachedMs = reachedOf(record) || Math.min(dueMs - 1, storeMs);
   const [added, others]: [Gap[], Gap[]] = [[], []];
   // The run cuts its own time and the present one out of the gaps, and out of all that was not reached yet.
   const unreached: Gap = [reachedMs, Number.POSITIVE_INFINITY, true];
-  for (const gap of [...(record.gaps ?? []), unreached]) {
+  for (const gap of [...gapsOf(record, storeMs), unreached]) {
     const [fromMs, toMs, isWhole = false] = gap;
     const isCutAt = (ms: number): boolean => fromMs < ms && ms <= toMs;
     const [hasDue, hasNow] = [isCutAt(dueMs), isCutAt(wallMs)];
@@ -194,18 +214,52 @@ export function afterRun(
  * Returns an earlier next run if the wall clock has gone back to times that were left out.
  * @throws KvError INVALID_ARGUMENT
  */
-export function rewoundRunMs(record: ScheduleRecord, wallMs: number): number | undefined {
-  if (record.cron === undefined || !record.gaps?.some(([, toMs]) => wallMs < toMs)) return undefined;
-  const nextMs = nextOfPattern(patternOf(record), record, wallMs) ?? Number.POSITIVE_INFINITY;
+export function rewoundRunMs(record: ScheduleRecord, { storeMs, wallMs }: Clocks): number | undefined {
+  const gaps = gapsOf(record, storeMs);
+  if (record.cron === undefined || !gaps.some(([, toMs]) => wallMs < toMs)) return undefined;
+  const nextMs = nextOfPattern(patternOf(record), { ...record, gaps }, wallMs) ?? Number.POSITIVE_INFINITY;
   return nextMs < (record.nextRunMs ?? Number.POSITIVE_INFINITY) ? nextMs : undefined;
+}
+
+/**
+ * Returns `dueMs`, unless a wall clock that was behind has chosen it and is right again. A later run stands
+ * for such a time, so the schedule resumes where it was.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function correctedRunMs(
+  record: ScheduleRecord,
+  dueMs: number,
+  { storeMs, wallMs }: Clocks,
+): number | undefined {
+  const { cron, gaps = [], lastRunMs = 0 } = record;
+  const reachedMs = reachedOf(record);
+  const isBehind = wallMs < Math.max(reachedMs, storeMs - CLOCK_TOLERANCE_MS);
+  if (cron === undefined || isBehind || wallMs - dueMs <= CLOCK_TOLERANCE_MS) return dueMs;
+  const gap = gaps.find(
+    ([fromMs, toMs, isWhole]) => fromMs < dueMs && dueMs < toMs && (!isWhole || dueMs < lastRunMs),
+  );
+  if (gap === undefined) return dueMs;
+  const after = patternOf(record);
+  if (firstIn(after, gap, wallMs) !== undefined) return dueMs;
+  return after(Math.max(reachedMs, gap[1] - 1));
+}
+
+/**
+ * Whether a pattern leaves out its next time, because the wall clock is far behind an earlier reading.
+ * @throws KvError INVALID_ARGUMENT
+ */
+export function waitsForClock(record: ScheduleRecord, wallMs: number): boolean {
+  const { cron, nextRunMs = 0 } = record;
+  if (cron === undefined || wallMs >= reachedOf(record) - CLOCK_TOLERANCE_MS) return false;
+  return nextRunMs > reachedOf(record) && (patternOf(record)(wallMs) ?? nextRunMs) < nextRunMs;
 }
 
 export const isSameRule = (a: ScheduleRule, b: ScheduleRule): boolean =>
   a.everyMs === b.everyMs && a.cron === b.cron && (a.timeZone ?? 'UTC') === (b.timeZone ?? 'UTC');
 
 /**
- * Returns what a new or changed rule remembers. The times that a pattern passes over become a gap, because
- * the wall clock may be ahead.
+ * Returns what a new or changed rule remembers. The times between the two clocks become a gap, because
+ * either may be wrong.
  * @throws KvError INVALID_ARGUMENT
  */
 export function positionUnder(
@@ -213,12 +267,25 @@ export function positionUnder(
   old: ScheduleRecord | undefined,
   { storeMs, wallMs }: Clocks,
 ): SchedulePosition {
-  const { lastRunMs, reachedMs, gaps } = old ?? {};
+  const { lastRunMs, reachedMs } = old ?? {};
+  // A gap that ends after `reachedMs` ends at a time of the old pattern.
+  const gaps = old?.gaps && gapsOf(old, storeMs).filter(([, toMs]) => toMs <= reachedOf(old));
   if (intervalOf(rule) !== undefined) return { lastRunMs, reachedMs, gaps };
   // The last run of an interval has a time of the store clock, which stands for no date.
   const fromMs = old?.cron === undefined ? (reachedMs ?? 0) : reachedOf(old);
   const toMs = Math.max(fromMs, wallMs, lastRunMs ?? 0);
-  const kept = keptGaps(patternOf(rule), [[fromMs, toMs, true]], gaps ?? [], storeMs);
+  const after = patternOf(rule);
+  const setMs = Math.max(fromMs, Math.min(storeMs, wallMs));
+  const added: Gap[] = [[setMs, toMs, true]];
+  if (old?.nextRunMs !== undefined && fromMs > 0) {
+    // Both clocks may be ahead. The runs of the old rule stand for the times up to the change.
+    const dueMs = old.nextRunMs + (old.cron === undefined ? wallMs - storeMs : 0);
+    added.push([dueMs <= wallMs ? Math.max(fromMs, dueMs) : fromMs, setMs]);
+  }
+  // If the wall clock turns out to be behind, the first run by the store clock stands for the earlier times.
+  const firstMs = storeMs - toMs > CLOCK_TOLERANCE_MS ? after(storeMs) : undefined;
+  if (firstMs !== undefined) added.push([toMs, firstMs]);
+  const kept = keptGaps(after, added, gaps ?? [], storeMs);
   return { lastRunMs, reachedMs: toMs, gaps: kept };
 }
 

@@ -2,8 +2,9 @@
  * Checks schedules against every revision of their queue, the calls that wrote them, and the runs that began.
  *
  * - A due run is added, unless the last one still waits. A change keeps it, and only a removal deletes it.
+ *   A time that a later run stands for may go back into its gap.
  * - No time runs twice in a schedule's life, which ends with its removal or a write of release 0.4.0.
- * - Once all clocks are right, each run begins at its time.
+ * - Once all clocks are right, each run begins at its time, from the schedule's creation on.
  */
 import { type Violation, Violations } from '../events/observations.ts';
 
@@ -26,6 +27,7 @@ interface ScheduleRecord {
   readonly cron?: string;
   readonly nextRunMs?: number;
   readonly lastRunMs?: number;
+  readonly gaps?: readonly (readonly [fromMs: number, toMs: number, isWhole?: boolean])[];
   readonly payload: unknown;
 }
 
@@ -42,6 +44,8 @@ export interface QueueUpdate {
 
 export interface ScheduleWrite {
   readonly isEarlierRelease: boolean;
+  /** The latest time that both clocks of any node had reached at the start or the end of the call. */
+  setMs?: number;
   /** The leader's clocks before and after the call, if it succeeded and neither leader nor clock changed. */
   clocks?: readonly [before: Clocks, after: Clocks] | undefined;
 }
@@ -81,6 +85,8 @@ export function checkSchedules(history: ScheduleHistory): readonly Violation[] {
 /** A schedule since its creation, or since release 0.4.0 last wrote it. */
 interface Life {
   readonly runs: Set<number>;
+  /** When its first pattern was set, by clocks that may have been ahead. */
+  sinceMs?: number | undefined;
   /** The time of the last run, if the schedule has been an interval ever since. */
   lastIntervalMs?: number | undefined;
 }
@@ -148,11 +154,14 @@ class Replay {
     if (old === undefined || old.payload !== next.payload) {
       this.#noteWriter(name, next);
       const write = this.#history.writes.get(next.payload);
+      if (next.cron !== undefined) life.sinceMs ??= write?.setMs;
       const fault = write?.isEarlierRelease === false && faultOfChange(old, next, write);
       if (fault) report(fault);
       return;
     }
-    const [dueMs = 0, nextMs = 0] = [old.nextRunMs, next.nextRunMs];
+    const isCovered = isCoveredByLaterRun(old);
+    if (isCovered && writes.get(`value/${name}@${next.lastRunMs}`) === undefined) return;
+    const [dueMs = 0, nextMs = 0] = [isCovered ? next.lastRunMs : old.nextRunMs, next.nextRunMs];
     if (writes.get(`value/${name}@${dueMs}`) !== undefined) {
       if (life.runs.has(dueMs)) report(`has fired twice for ${dueMs}`);
       const sinceMs = dueMs - (life.lastIntervalMs ?? Number.NEGATIVE_INFINITY);
@@ -193,6 +202,7 @@ class Replay {
       }
       if (this.#forgetful.has(name) && shown.some(([, endMs]) => endMs > fromMs)) continue;
       for (let ms = Math.ceil(fromMs / periodMs) * periodMs; ms < toMs - LATE_MS; ms += periodMs) {
+        if (ms <= (this.#lives.get(name)?.sinceMs ?? 0)) continue;
         // A late run also stands for the last time before it.
         const wasShown = shown.some(([startMs, endMs]) => startMs - MAX_PERIOD_MS <= ms && ms <= endMs);
         if (!wasShown && !ids.has(`${name}@${ms}`)) report(`has no run for ${ms}, with right clocks`);
@@ -200,6 +210,13 @@ class Replay {
     }
   }
 }
+
+const isCoveredByLaterRun = ({ cron, gaps = [], nextRunMs = 0, lastRunMs = 0 }: ScheduleRecord): boolean =>
+  cron !== undefined &&
+  gaps.some(
+    ([fromMs, toMs, isWhole]) =>
+      fromMs < nextRunMs && nextRunMs < toMs && (!isWhole || nextRunMs < lastRunMs),
+  );
 
 function faultOfChange(
   old: ScheduleRecord | undefined,
