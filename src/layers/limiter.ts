@@ -14,10 +14,14 @@ import { internalsOf } from '../client/internals.ts';
 import { checkKey, flatKey, storedKeyOf } from '../client/requests/key_range.ts';
 import { KnownOptions } from '../client/requests/known_options.ts';
 import { CALL, wholeFrom } from '../client/requests/option_names.ts';
+import { readOptionsOf } from '../client/requests/ranges.ts';
 import { isTuple } from '../client/requests/tuples.ts';
+import { KeyRequest } from '../client/store_reads.ts';
+import { StoreTime } from '../client/store_time.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
 import type { AnyKey, CallOptions, Store } from '../client/types/store_types.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
+import type { StoredRecord } from '../foundation/record.ts';
 import type { Compare, Operation, TxnCommand } from '../kv/model/command.ts';
 import { NO_WRITE_ID } from '../wire/commands/operation_codec.ts';
 import { PLAIN_SELECTION } from '../wire/commands/selection_codec.ts';
@@ -28,11 +32,12 @@ export interface RateLimitOptions extends CallOptions {
   readonly limit: number;
   /** The length of a window, which begins with its first call. Each length has a counter of its own. */
   readonly windowMs: number;
-  /** What this call uses up if it is allowed. Defaults to 1. */
+  /** What this call uses up if it is allowed. Defaults to 1. With 0, it only reads the counter. */
   readonly cost?: number | undefined;
 }
 
 export interface RateLimitResult {
+  /** With a cost of 0, whether anything remains. */
   readonly allowed: boolean;
   /** The cost allowed before in this window, plus this call's. Above `limit` if the call is refused. */
   readonly count: number;
@@ -45,7 +50,7 @@ export interface RateLimitResult {
 const OPTIONS = new KnownOptions<RateLimitOptions>('rateLimit', {
   limit: wholeFrom(0),
   windowMs: wholeFrom(1),
-  cost: wholeFrom(1),
+  cost: wholeFrom(0),
   ...CALL,
 });
 const FULL = 9e15;
@@ -77,6 +82,14 @@ export async function rateLimit<In, Out, K>(
     remaining: Math.max(0, limit - used),
     resetAtMs,
   });
+  if (cost === 0) {
+    const request = new KeyRequest(counter, readOptionsOf({}));
+    const { revision, record } = await core.channel.get(request, checked);
+    core.observeRevision(revision);
+    const used = record && usedOf(record);
+    if (used !== undefined) return resultOf(used < maxUsed, used, record!.expiresAtMs);
+    return resultOf(limit > 0, 0, StoreTime.of(core).nowMs() + windowMs);
+  }
   const spent = spentCountersOf(core);
   const known = spent.find(counter);
   if (known !== undefined && known.used > maxUsed && !signal?.aborted)
@@ -88,17 +101,26 @@ export async function rateLimit<In, Out, K>(
     const { succeeded, results } = core.accept('txn', await core.write(command, checked));
     const [write, read] = results;
     const record = read?.type === 'range' ? read.records[0] : undefined;
-    const left = Number(record && nameOf(record.value));
-    if (left <= 0) continue;
-    if (!record?.expiresAtMs || record.value.length !== String(FULL).length)
-      throw invalidArgument("the key of this rate limit holds other data: keep keys below ['limiter'] free");
+    const used = record && usedOf(record);
+    if (record === undefined || used === undefined) continue;
     const isNew = write?.type === 'txn' && !write.succeeded;
-    const used = FULL - left;
     if (deletes === spent.deletes && (used > maxUsed || known !== undefined))
       spent.note(counter, used, record.expiresAtMs, windowMs);
     return resultOf(maxUsed >= 0 && (succeeded || isNew), used, record.expiresAtMs);
   }
   throw new KvError('CONFLICT', `a window of ${windowMs} ms ends faster than a write: raise windowMs`);
+}
+
+/**
+ * Returns undefined for a counter that counts as missing.
+ * @throws KvError INVALID_ARGUMENT
+ */
+function usedOf({ value, expiresAtMs }: StoredRecord): number | undefined {
+  const left = Number(nameOf(value));
+  if (left <= 0) return undefined;
+  if (!expiresAtMs || value.length !== String(FULL).length)
+    throw invalidArgument("the key of this rate limit holds other data: keep keys below ['limiter'] free");
+  return FULL - left;
 }
 
 /** Spends `cost` if at most `maxUsed` is used up, and then reads the counter. */

@@ -99,4 +99,21 @@ test('fails and writes nothing when the key or an option is wrong', () =>
     assert.match((await rejects(rateLimit(store, 'ann', good), 'INVALID_ARGUMENT')).message, 'other data');
   }));
 
+test('reads a limit without a write when the cost is 0', () =>
+  withLab(1, async (lab) => {
+    const { store } = lab.node(1);
+    const call = (cost: number, limit = 3) => rateLimit(store, 'ann', { limit, windowMs, cost });
+    const { resetAtMs: _, ...unused } = await call(0);
+    assert.equal([unused, await store.count()], [{ allowed: true, count: 0, remaining: 3 }, 0]);
+    assert.is((await call(0, 0)).allowed, false);
+    const { resetAtMs } = await call(2);
+    const { revision } = await store.range({});
+    assert.equal(await call(0), { allowed: true, count: 2, remaining: 1, resetAtMs });
+    assert.is((await store.range({})).revision, revision);
+    await call(1);
+    assert.equal(await call(0), { allowed: false, count: 3, remaining: 0, resetAtMs });
+    blockFor(2 * windowMs);
+    assert.is((await call(0)).remaining, 3);
+  }));
+
 test.run();
