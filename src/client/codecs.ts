@@ -25,7 +25,22 @@ const EXACT = Symbol.for('kvorum.exactEncoder');
 /** Marks the encoder of `richCodec`. */
 export const RICH = Symbol.for('kvorum.richEncoder');
 export const isRich = (codec: unknown): boolean => hasProperty(propertyOf(codec, 'encode'), RICH);
+const JSON_ENCODER = Symbol.for('kvorum.jsonEncoder');
+export const isJson = (codec: unknown): boolean => hasProperty(propertyOf(codec, 'encode'), JSON_ENCODER);
+/** Marks the encoder of a store whose codec is the application's own. */
+const CUSTOM = Symbol.for('kvorum.customEncoder');
 const warnings = new Warnings('KVORUM_ALTERED_VALUE');
+const skippedCodecs = new Warnings('KVORUM_SKIPPED_CODEC');
+
+/** For a layer with a stored format of its own. The codec that it skips may be there to encrypt. */
+export function warnOfSkippedCodec(codec: unknown, layer: string): void {
+  if (!hasProperty(propertyOf(codec, 'encode'), CUSTOM)) return;
+  skippedCodecs.warnOnce(
+    layer,
+    `${layer} does not use the store's codec, so its values are stored unencrypted even if that codec ` +
+      'encrypts; to accept this, give it store.withCodec(jsonCodec())',
+  );
+}
 
 /** Is told of a value that will be read back as another one. */
 type OnAltered = (subject: string, problem: string) => void;
@@ -87,6 +102,8 @@ function bytesOf(value: unknown): Uint8Array | undefined {
   if (value instanceof ArrayBuffer) return new Uint8Array(value);
   if (Array.isArray(value))
     return value.every((one) => one === (Number(one) & 0xff)) ? Buffer.from(value) : undefined;
+  // Its `valueOf` throws.
+  if (typeName(value).startsWith('Temporal.')) return undefined;
   const object = value as { [Symbol.toPrimitive]?(hint: string): unknown } | null | undefined;
   const text = object?.[Symbol.toPrimitive]?.('string') ?? object?.valueOf?.();
   return typeof text === 'string' ? Buffer.from(text, 'utf8') : undefined;
@@ -115,13 +132,15 @@ function holdsRich(value: unknown, rich: WeakSet<object>): boolean {
   return false;
 }
 
-const encodeJson = encoderOf((value, onAltered) => {
+const encodeJson = Object.assign(encoderOf(jsonBytesOf), { [JSON_ENCODER]: true });
+
+function jsonBytesOf(value: unknown, onAltered: OnAltered): Uint8Array {
   let text: string | undefined;
   try {
     const stored = readAsRich && holdsRich(value, readAsRich) ? wrapped(value) : escaped(value);
     text = JSON.stringify(stored, function (this: Readonly<Record<string, unknown>>, name, part: unknown) {
       if (typeof part !== 'string') checkJsonPart(this, name, part, onAltered);
-      else if (this[name] !== part && typeName(this[name]) === 'Date') warnOfDate(name);
+      else if (this[name] !== part) warnOfTime(typeName(this[name]), name);
       return part;
     });
   } catch (cause) {
@@ -131,7 +150,7 @@ const encodeJson = encoderOf((value, onAltered) => {
   }
   if (text === undefined) throw invalid('the value is not JSON-serializable');
   return Buffer.from(text, 'utf8');
-});
+}
 
 /**
  * Stores values as JSON. The type `V` is not validated when a value is read. A value that JSON alters, such
@@ -182,12 +201,16 @@ function checkJsonPart(
   (isLost ? reject : onAltered)(what, problem);
 }
 
-/** Even a strict store takes a Date, because many programs expect its text. */
-function warnOfDate(name: string): void {
-  const remedy = 'call toISOString() to say that you mean it, or use richCodec()';
+/** Even a strict store takes a Date or a Temporal value, because many programs expect its text. */
+function warnOfTime(type: string, name: string): void {
+  if (type !== 'Date' && !type.startsWith('Temporal.')) return;
+  const remedy =
+    type === 'Date'
+      ? 'call toISOString() to say that you mean it, or use richCodec()'
+      : `call toString() to say that you mean it, and read it with ${type}.from()`;
   warnings.warnOnce(
-    'Date',
-    `JSON stores a Date as text, and ${partName(name)} will be read as a string: ${remedy}`,
+    type,
+    `JSON stores a ${type} as text, and ${partName(name)} will be read as a string: ${remedy}`,
   );
 }
 
@@ -212,8 +235,10 @@ export function checkedCodec<V>(given: Codec<V>, strict?: boolean): Omit<EntryCo
       throw cause instanceof KvError ? cause : invalid(`cannot encode the value: ${messageOf(cause)}`, cause);
     }
   };
+  if (isRich(given)) Object.assign(encode, { [RICH]: true });
+  else if (!hasProperty(given.encode, EXACT)) Object.assign(encode, { [CUSTOM]: true });
   return {
-    encode: isRich(given) ? Object.assign(encode, { [RICH]: true }) : encode,
+    encode,
     decode(bytes, storedKey) {
       try {
         return codec.decode(bytes);

@@ -5,9 +5,8 @@
  */
 
 import { invalidArgument, type KvError, messageOf } from '../foundation/errors.ts';
-import { propertyOf } from '../foundation/is_object.ts';
 import { tryParseJson } from '../foundation/stored_json.ts';
-import { isRich, jsonCodec, parseJson, RICH } from './codecs.ts';
+import { isJson, isRich, parseJson, RICH } from './codecs.ts';
 import type { ValueRule } from './requests/known_options.ts';
 import { escaped, isPlain, revived, typeName, wrapped } from './stored_value.ts';
 import type { Codec } from './types/store_types.ts';
@@ -131,5 +130,5 @@ export function richCodec<V>(): Codec<V> {
 /** For the option `codec` of collections and queues, whose values must stay readable to the tools. */
 export const LAYER_CODEC: ValueRule = {
   allowed: 'richCodec() or jsonCodec()',
-  accepts: (codec) => isRich(codec) || propertyOf(codec, 'encode') === jsonCodec().encode,
+  accepts: (codec) => isRich(codec) || isJson(codec),
 };

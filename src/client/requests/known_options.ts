@@ -6,8 +6,10 @@
  * other calls' options and spread results, so any other name causes one process warning, unless the store is
  * strict.
  */
+
 import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { invalidArgument, type KvError } from '../../foundation/errors.ts';
+import { warnOfTimestamp } from '../../foundation/mistaken_timestamp.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import {
   isDefault,
@@ -31,6 +33,17 @@ export type Rules<T> = Readonly<Record<keyof T, ValueRule>>;
 
 /** For a value that is validated where it is used. */
 export const ANY: ValueRule = { allowed: 'any value', accepts: () => true };
+
+/** The options for which a timestamp would store something that lasts or waits for decades. */
+const DURATIONS = ['ttlMs', 'delayMs', 'rememberMs', 'backoffMs', 'visibilityMs', 'everyMs', 'windowMs'];
+
+const asDuration = (subject: string, rule: ValueRule): ValueRule => ({
+  ...rule,
+  accepts(value) {
+    warnOfTimestamp(subject, value);
+    return rule.accepts(value);
+  },
+});
 
 const HINTS: Readonly<Record<string, string>> = {
   ttlMs: ', in milliseconds',
@@ -73,7 +86,12 @@ export class KnownOptions<T extends object = object> {
    */
   constructor(call: string, rules: Rules<T> | readonly string[], topics?: readonly Topic[]) {
     this.#call = call;
-    this.#rules = new Map(Array.isArray(rules) ? rules.map((name) => [name, ANY]) : Object.entries(rules));
+    const all = new Map<string, ValueRule>(
+      Array.isArray(rules) ? rules.map((name) => [name, ANY]) : Object.entries(rules),
+    );
+    for (const name of DURATIONS)
+      if (all.has(name)) all.set(name, asDuration(`${name} of ${call}`, all.get(name)!));
+    this.#rules = all;
     this.names = [...this.#rules.keys()];
     this.#ruleList = [...this.#rules.values()];
     this.#topics = topics;

@@ -19,6 +19,7 @@ import { below } from '../../foundation/tuple_layout.ts';
 import { Warnings } from '../../foundation/warnings.ts';
 import { removeExtraEntries } from './check.ts';
 import { type CollectionContext, FULL, type Tx } from './context.ts';
+import { warnOfChangedIndex } from './index_sample.ts';
 import { bytesOf, idAfter, RecordId } from './keys.ts';
 import { type Indexes, isDeclaredAs, isLive, type LiveIndex, withChanged } from './registry.ts';
 import { needsSweep, type Plan } from './rules.ts';
@@ -71,11 +72,12 @@ export class IndexBuilder {
         .catch((error: unknown) => {
           if (!hasCode(error, ...CANNOT_WRITE)) throw error;
         });
-    for (const { name, isDeclared, isReady } of live) {
+    for (const { name, fields, isDeclared, isReady } of live) {
       if (!isDeclared) continue;
       await this.complete(name).catch((error: unknown) => {
         if (!isReady || !hasCode(error, ...CANNOT_WRITE)) throw error;
       });
+      if (fields === undefined) await warnOfChangedIndex(context, name);
     }
   }
 

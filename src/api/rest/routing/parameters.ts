@@ -5,6 +5,7 @@
 import * as z from 'zod';
 import { parseDurationMs } from '../../../foundation/durations.ts';
 import { invalidArgument } from '../../../foundation/errors.ts';
+import { warnOfTimestamp } from '../../../foundation/mistaken_timestamp.ts';
 import { prefixEnd, storedKey, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
 import { leaseFromText } from '../../../wire/commands/lease_codec.ts';
 import type { ReadLevel, ReadOptions } from '../../../wire/messages/messages.ts';
@@ -40,7 +41,11 @@ export const wholeNumber = text
 /** @param name the parameter name for error messages */
 export function duration(name: string, minMs = 1) {
   return text
-    .transform((input) => parseDurationMs(name, input, minMs))
+    .transform((input) => {
+      const ms = parseDurationMs(name, input, minMs);
+      warnOfTimestamp(`${name} of a request`, ms);
+      return ms;
+    })
     .meta({ description: 'A duration with a unit, or a number of milliseconds.', example: '30s' });
 }
 

@@ -1,0 +1,144 @@
+/** Calls that succeed but probably do not do what was meant cause a warning, and others cause none. */
+// alone: each warning appears once in a process
+import * as assert from 'uvu/assert';
+import { jsonCodec, open, richCodec, stringCodec } from '../../src/index.ts';
+import { KvorumKeyv } from '../../src/layers/adapters/keyv.ts';
+import { KvorumLevel } from '../../src/layers/adapters/level.ts';
+import { KvorumSessionStore } from '../../src/layers/adapters/session.ts';
+import { kvorumDriver } from '../../src/layers/adapters/unstorage.ts';
+import { collection } from '../../src/layers/collections.ts';
+import { rateLimit } from '../../src/layers/limiter.ts';
+import { queue } from '../../src/layers/queue.ts';
+import { warningsOf } from '../client/options/words.ts';
+import { rejects } from '../outcomes.ts';
+import { test } from '../suite.ts';
+import { claimed } from './queue_lab.ts';
+
+const DAY_MS = 86_400_000;
+const isQuiet = async (work: () => unknown) => assert.equal(await warningsOf(work), [], String(work));
+const warns = async (work: () => unknown, text: RegExp) =>
+  assert.match((await warningsOf(work)).join(), text, String(work));
+
+test("warns once when a layer skips the store's own codec, unless a built-in one is named", async () => {
+  const codec = { encode: (text: string) => Buffer.from(text).reverse(), decode: String };
+  await using store = await open({ memory: true, strict: true, codec });
+  await isQuiet(() => collection(store, 'a', { codec: jsonCodec() }));
+  await isQuiet(() => queue(store, 'a', { codec: richCodec() }));
+  const layers: ((view: Parameters<typeof queue>[0]) => unknown)[] = [
+    (view) => collection(view, 'a'),
+    (view) => queue(view, 'a'),
+    (view) => new KvorumKeyv(Promise.resolve(view)),
+    (view) => new KvorumLevel(view),
+    (view) => new KvorumSessionStore(view),
+    (view) => kvorumDriver(view),
+  ];
+  for (const layer of layers) {
+    for (const builtIn of [stringCodec, jsonCodec<string>(), richCodec<string>()])
+      await isQuiet(() => layer(store.withCodec(builtIn)));
+    await warns(() => layer(store.withPrefix(['shop']).withTextKeys()), /does not use the store's codec/);
+    await isQuiet(() => layer(store));
+  }
+});
+
+test('takes jsonCodec from another copy of its module, as each CommonJS entry point has one', async () => {
+  const copy = await import(new URL('../../src/client/codecs.js?copy', import.meta.url).href);
+  await using store = await open({ memory: true });
+  await isQuiet(() => queue(store, 'copy', { codec: copy.jsonCodec() }));
+  await isQuiet(() => queue(store.withCodec(copy.jsonCodec()), 'copy'));
+});
+
+/** A real value where the runtime has Temporal. */
+function temporal(type: string, text: string): unknown {
+  class StandIn {
+    readonly [Symbol.toStringTag] = `Temporal.${type}`;
+    toJSON = () => text;
+  }
+  return Reflect.get(globalThis, 'Temporal')?.[type].from(text) ?? new StandIn();
+}
+
+test('warns when JSON turns a Temporal value into text', async () => {
+  await using store = await open({ memory: true, strict: true, codec: jsonCodec() });
+  const day = temporal('PlainDate', '2027-01-31');
+  await isQuiet(() => store.put('k', { url: new URL('https://example.com'), day: '2027-01-31' }));
+  await warns(() => store.put('k', { day }), /Temporal.PlainDate as text, and "day"/);
+  assert.equal(await store.get('k'), { day: '2027-01-31' });
+  const jobs = queue(store, 'q');
+  await warns(() => jobs.enqueue([temporal('Instant', '2027-01-31T00:00:00Z')]), /Temporal.Instant/);
+  await warns(() => jobs.schedule('s', temporal('Duration', 'PT1H'), { everyMs: DAY_MS }), /Duration/);
+  await rejects(collection(store, 'c').put(1, { day }), 'SCHEMA_VIOLATION');
+  await rejects(store.withCodec(richCodec()).put('k', { day }), 'INVALID_ARGUMENT');
+  await rejects(store.withCodec(stringCodec).put('k', day as string), 'INVALID_ARGUMENT');
+});
+
+test('warns of a timestamp in place of a duration, but not of a long duration', async () => {
+  await using store = await open({ memory: true, strict: true });
+  const [jobs, records] = [queue(store, 'q'), collection(store, 'c')];
+  await jobs.enqueue(1);
+  const job = await claimed(jobs);
+  const calls: ((ms: number) => unknown)[] = [
+    (ttlMs) => store.put('k', '1', { ttlMs }),
+    (ttlMs) => store.touch('k', { ttlMs }),
+    (ttlMs) => store.increment('k', { ttlMs }),
+    (ttlMs) => store.update('k', () => '1', { ttlMs }),
+    (ttlMs) => store.batch([{ type: 'put', key: 'k', value: '', ttlMs }]),
+    (ttlMs) => store.txn({ then: [{ type: 'touch', key: 'k', ttlMs }] }),
+    (ttlMs) => store.transaction((tx) => tx.put('k', '', { ttlMs })),
+    (ttlMs) => store.leases.grant({ ttlMs }),
+    (ttlMs) => store.lock(`lock${ttlMs}`, { ttlMs }),
+    (ttlMs) => records.put(1, {}, { ttlMs }),
+    (ttlMs) => new KvorumSessionStore(store, { ttlMs }),
+    (delayMs) => jobs.enqueue(1, { delayMs }),
+    (delayMs) => jobs.enqueueMany([{ payload: 1, delayMs }]),
+    (rememberMs) => jobs.enqueue(1, { id: 'a', rememberMs }),
+    (everyMs) => jobs.schedule('s', 1, { everyMs }),
+    (windowMs) => rateLimit(store, 'k', { limit: 1, windowMs }),
+    (ms) => job.extend(ms),
+    (ttl) => kvorumDriver(store).setItem('k', '', { ttl }),
+  ];
+  const long = [100 * 365, 100 * 365.25, 60 * 365, 21].map((days) => days * DAY_MS);
+  for (const call of calls) {
+    for (const ms of [...long, 2e12, (2 ** 31 - 1) * 1_000]) await isQuiet(() => call(ms));
+    await warns(() => call(Date.parse('2027-03-01')), /looks like the timestamp 2027-03-01/);
+  }
+});
+
+type By = (user: { mail: string }) => string | string[] | undefined;
+const byMail: By = ({ mail }) => mail;
+const usersOf = (store: Parameters<typeof queue>[0], name: string, by: By, unique = false) =>
+  collection<{ mail: string }>(store, name, { indexes: { mail: { by, unique } } });
+
+test('warns in ready when the function of an index has changed', async () => {
+  await using store = await open({ memory: true });
+  const changes: By[] = [({ mail }) => mail.toLowerCase(), ({ mail }) => [mail, `${mail}!`], () => undefined];
+  for (const unique of [false, true])
+    for (const [at, by] of changes.entries()) {
+      const name = `users${at}${unique}`;
+      await usersOf(store, name, byMail, unique).put(1, { mail: 'Ann' });
+      await isQuiet(() => usersOf(store, name, byMail, unique).ready());
+      await warns(() => usersOf(store, name, by, unique).ready(), /index mail of users.*record 1/);
+    }
+});
+
+test('samples few records, and raises no alarm beside writers with and without the function', async () => {
+  await using store = await open({ memory: true });
+  let calls = 0;
+  const users = usersOf(store, 'busy', (user) => (++calls ? user.mail : ''));
+  for (let id = 0; id < 400; id++) await users.put(id, { mail: `m${id}` });
+  calls = 0;
+  await users.ready();
+  assert.ok(calls > 0 && calls < 150, `${calls} calls`);
+  let isWriting = true;
+  const writers = [users, collection(store, 'busy')].map(async (writer) => {
+    for (let n = 0; isWriting; n++) {
+      await (n % 5 === 0 ? writer.delete(n % 7) : writer.put(n % 7, { mail: `a${n}` }, { ttlMs: n % 3 }));
+      if (n % 4 === 0) await new Promise(setImmediate);
+    }
+  });
+  await isQuiet(async () => {
+    for (let round = 0; round < 40; round++) await users.ready();
+    isWriting = false;
+    await Promise.all(writers);
+  });
+});
+
+test.run();
