@@ -8,6 +8,7 @@ import { type ErrorCode, hasCode } from '../foundation/errors.ts';
 import { QueueContext } from '../layers/queue/context.ts';
 import { countOverdueSchedules } from '../layers/queue/next_jobs.ts';
 import { queue } from '../layers/queue.ts';
+import { partsOfText } from '../wire/queue/job_keys.ts';
 import { DEFAULT_RULES } from '../wire/queue/job_notes.ts';
 
 const OWN_FAILURES: readonly ErrorCode[] = [
@@ -18,6 +19,7 @@ const OWN_FAILURES: readonly ErrorCode[] = [
   'REQUEST_TOO_LARGE',
   'UNSUPPORTED',
 ];
+const SETTINGS = ['paused', 'rules'];
 
 export type QueueFigures = Awaited<ReturnType<typeof figuresOf>>;
 export interface UnreadableQueue {
@@ -35,6 +37,22 @@ export async function figuresOf(store: Store, name: string) {
     paused: await jobs.isPaused(),
     overdueSchedules: await countOverdueSchedules(new QueueContext(store, name, DEFAULT_RULES)),
   };
+}
+
+/**
+ * Whether a queue is known to hold nothing but its settings. Queues are not registered, so that is the only
+ * sign of a misspelt name.
+ */
+export async function isKnownEmpty(store: Store, name: string): Promise<boolean> {
+  const { view } = new QueueContext(store, name, DEFAULT_RULES);
+  try {
+    const { entries } = await view.range({ limit: SETTINGS.length + 1, keysOnly: true });
+    return entries.every(({ key }) => SETTINGS.includes(partsOfText(key)[0]!));
+  } catch (error) {
+    // A user who may only write can still pause the queue.
+    if (hasCode(error, ...OWN_FAILURES)) return false;
+    throw error;
+  }
 }
 
 /** @throws KvError for a failure that the other queues would have too */

@@ -5,12 +5,13 @@
  * stores unchanged, and its value in `plain`.
  */
 import type { Command } from 'commander';
-import { figuresOf, figuresOrProblemOf } from '../../api/queue_figures.ts';
+import { figuresOf, figuresOrProblemOf, isKnownEmpty } from '../../api/queue_figures.ts';
 import { parseRunTime } from '../../api/run_time.ts';
 import { richCodec } from '../../client/rich_codec.ts';
 import { isWrapped, revived, split, wrapped } from '../../client/stored_value.ts';
 import type { Store } from '../../client/types/store_types.ts';
 import { counted } from '../../foundation/counted.ts';
+import { findSimilarWord } from '../../foundation/did_you_mean.ts';
 import { formatDuration, parseDurationMs } from '../../foundation/durations.ts';
 import { hasCode, invalidArgument, KvError, messageOf, shortened } from '../../foundation/errors.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
@@ -97,13 +98,32 @@ async function readableQueues(store: Store, options: GlobalOptions): Promise<str
   });
 }
 
+/** Only a note, because a queue is also empty before its first job and after its last. */
+async function noteIfEmpty(store: Store, name: string): Promise<void> {
+  if (!(await isKnownEmpty(store, name))) return;
+  const { names } = await queueNames(store, NAMES_PER_PAGE, '').catch((error: unknown) => {
+    if (!hasCode(error, 'PERMISSION_DENIED', 'RATE_LIMITED')) throw error;
+    return { names: [] };
+  });
+  const meant = findSimilarWord(
+    name,
+    names.filter((other) => other !== name),
+  );
+  const advice = meant === undefined ? 'check its name' : `did you mean ${JSON.stringify(meant)}?`;
+  note(`warning: the queue ${JSON.stringify(name)} has no jobs or schedules; ${advice}`);
+}
+
 export function addQueueCommands(program: Command): void {
   const globals = (): GlobalOptions => program.opts<GlobalOptions>();
   const parent = program.command('queue').description('inspect and manage job queues');
   const command = (name: string, description: string): Command =>
     parent.command(name).description(description).argument('<queue>');
   const withQueue = (name: string, use: (jobs: Queue<unknown>) => Promise<void>): Promise<void> =>
-    withStore(globals(), (store) => use(queue(store, name)));
+    withStore(globals(), async (store) => {
+      const jobs = queue(store, name);
+      await noteIfEmpty(store, name);
+      await use(jobs);
+    });
   const report = (json: object, text: string): void => (globals().json ? printJson(json) : print(text));
 
   parent
@@ -115,6 +135,7 @@ export function addQueueCommands(program: Command): void {
         const queues = [];
         for (const name of given.length > 0 ? given : await readableQueues(store, globals()))
           queues.push(await (given.length === 1 ? figuresOf : figuresOrProblemOf)(store, name));
+        for (const name of given) await noteIfEmpty(store, name);
         if (queues.some((one) => 'problem' in one)) process.exitCode = EXIT_FAILED;
         if (globals().json) return printJson(queues);
         if (queues.length === 0) return note('no queues');

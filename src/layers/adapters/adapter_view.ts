@@ -4,7 +4,7 @@
  * Invariant: calls that are made before a promised store is open run in their order once it is.
  */
 
-import { exactCodec } from '../../client/codecs.ts';
+import { exactCodec, warnOfSkippedCodec } from '../../client/codecs.ts';
 import { type AnyStore, internalsOf } from '../../client/internals.ts';
 import { storedKeyOf } from '../../client/requests/key_range.ts';
 import { readOptionsOf } from '../../client/requests/ranges.ts';
@@ -40,7 +40,7 @@ export class AdapterView<V> {
   /** @throws KvError INVALID_ARGUMENT if `given` is neither a store nor a promise */
   constructor(given: StoreOrPromise, prefix: Tuple, codec: Codec<V>) {
     const open = (store: AnyStore): Store<V, V, Tuple> => {
-      internalsOf(store);
+      warnOfSkippedCodec(internalsOf(store).form, `the ${prefix[0]} adapter`);
       this.opened = store.withPrefix(prefix).withTupleKeys().withCodec(exactCodec(codec));
       return this.opened;
     };

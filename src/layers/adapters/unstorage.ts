@@ -10,6 +10,7 @@ import { KnownOptions } from '../../client/requests/known_options.ts';
 import type { Tuple } from '../../client/types/store_types.ts';
 import { asError, invalidArgument } from '../../foundation/errors.ts';
 import { hasProperty } from '../../foundation/is_object.ts';
+import { warnOfTimestamp } from '../../foundation/mistaken_timestamp.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
 import { AdapterView, bufferCodec, isStrict, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
@@ -65,6 +66,7 @@ function ttlMsOf(options: ItemOptions | undefined, defaultTtl: number): number {
   if (hasProperty(options, 'ttlMs'))
     throw invalidArgument('unstorage has no option ttlMs: use ttl, in seconds');
   const ttl = options?.ttl ?? defaultTtl;
+  warnOfTimestamp('ttl of unstorage', ttl);
   if (Number.isFinite(ttl) && ttl >= 0) return Math.ceil(ttl * 1_000);
   throw invalidArgument(`ttl is the ${typeof ttl} ${ttl}, allowed: a number of seconds from 0`);
 }

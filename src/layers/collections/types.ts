@@ -61,7 +61,7 @@ export interface CollectionOptions<In, Out, Index extends string, Changed = In> 
    * it in place of `schema`, and use its output. It must leave its own output as it is.
    */
   readonly stored?: StandardSchema<Changed, Out> | undefined;
-  /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
+  /** `richCodec()` lets records hold dates, maps, sets, bigints and bytes. Default: rich if the store is. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
   /** An index that is not named after a field needs `fields` or `by`. */
   readonly indexes?: DeclaredIndexes<Out, Index> | undefined;

@@ -15,7 +15,7 @@ export interface QueueRules {
   readonly concurrency?: number | undefined;
 }
 export interface QueueOptions extends QueueRules {
-  /** `richCodec()` lets payloads hold dates, maps, sets, bigints and bytes. Default: the store's, or JSON. */
+  /** `richCodec()` lets payloads hold dates, maps, sets, bigints and bytes. Default: rich if the store is. */
   readonly codec?: Pick<Codec<never>, 'encode'> | undefined;
 }
 /** These override the queue's rules for one job. */
@@ -118,7 +118,7 @@ export interface Job<T> {
   fail(error?: unknown, options?: FailOptions): Promise<void>;
   /** Gives the job back for `ms`, by default 0, without using an attempt. */
   postpone(ms?: number): Promise<void>;
-  /** Makes the claim last `ms` from now, by default `visibilityMs`. */
+  /** Makes the claim last `ms` from now, by default at least `visibilityMs`. */
   extend(ms?: number): Promise<void>;
 }
 export interface WaitingJob<T> {

@@ -4,6 +4,7 @@ import { encodeTuple } from '../../../src/client/requests/tuples.ts';
 import { richCodec } from '../../../src/client/rich_codec.ts';
 import type { Store } from '../../../src/client/types/store_types.ts';
 import { queue } from '../../../src/layers/queue.ts';
+import { warningsOf } from '../../client/options/words.ts';
 import { killAll, kvorum, reuseCommandProcess } from '../../end_to_end/processes.ts';
 import { claimed, drain } from '../../layers/queue_lab.ts';
 import { test } from '../../suite.ts';
@@ -297,6 +298,55 @@ test('metrics count the attempts of at most 100 queues, also when they are empty
     assert.is(text.split(`\nkvorum_queue_${name}_seconds_count{`).length - 1, 100);
   }
   assert.not.match(text, /secret|queue="a+"/);
+});
+
+test('extend shortens a claim only when it is given a length', async () => {
+  const minutesLeft = async () =>
+    Math.round(((await listed('active'))[0].claimedUntilMs - Date.now()) / 600_000) * 10;
+  await add('id=a');
+  const [{ fence }] = (await rest.post('queues/q/claims?visibility=1h')).jobs;
+  await rest.post(`queues/q/jobs/a/extend?fence=${fence}`);
+  assert.is(await minutesLeft(), 60);
+  await rest.post(`queues/q/jobs/a/extend?fence=${fence}&visibility=10m`);
+  assert.is(await minutesLeft(), 10);
+  await rest.post(`queues/q/jobs/a/postpone?fence=${fence}`);
+  await rest.json(`queues/q/jobs/a/extend?fence=${fence}`, { method: 'POST' }, 409);
+
+  const job = await claimed(queue(store, 'q'));
+  await job.extend(HOUR_MS);
+  await job.extend();
+  assert.is(await minutesLeft(), 60);
+  await job.extend(HOUR_MS / 6);
+  assert.is(await minutesLeft(), 10);
+});
+
+test('says that a queue is empty when its name may be misspelt, and still pauses it', async () => {
+  await queue(store, 'mails').enqueue(1);
+  for (const line of [
+    'resume',
+    'rules --concurrency 1',
+    'clear --yes',
+    'retry --all',
+    'list',
+    'pause',
+    'pause',
+  ]) {
+    const [verb, ...flags] = line.split(' ');
+    assert.match(
+      (await run(0, verb!, 'mials', ...flags)).stderr,
+      /"mials" has no jobs.*did you mean "mails"/,
+    );
+  }
+  assert.ok(await queue(store, 'mials').isPaused());
+  assert.is((await run(0, 'pause', 'mails')).stderr, '');
+  assert.equal(await rest.post('queues/mials/pause'), { paused: true, empty: true });
+  assert.equal(await rest.post('queues/mails/resume'), { paused: false });
+});
+
+test('warns on the node when a request has a timestamp in place of a duration', async () => {
+  const ms = Date.parse('2027-03-01');
+  for (const request of [() => add(`delay=${ms}`), () => rest.post('increment', { key: 'n', ttlMs: ms })])
+    assert.match((await warningsOf(request)).join(), 'looks like the timestamp');
 });
 
 test.run();

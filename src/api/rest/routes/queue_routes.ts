@@ -72,7 +72,13 @@ const Failure = z.object({
   failedAtMs: count,
 });
 const state = z.enum(['ready', 'delayed', 'active', 'dead']);
-const Paused = component('Paused', z.object({ paused: z.boolean() }));
+const Paused = component(
+  'Paused',
+  z.object({
+    paused: z.boolean(),
+    empty: z.literal(true).optional().describe('The queue has no jobs or schedules: check its name.'),
+  }),
+);
 export const JobMoved = component('JobMoved', z.object({ id: z.string() }));
 
 async function queueIn(store: Store, name: string) {
@@ -126,7 +132,9 @@ const pauseRoute = (verb: 'pause' | 'resume', summary: string): Route =>
     answer: Paused,
     async handle(call) {
       await (await queueOf(call, call.path.queue))[verb]();
-      return { paused: verb === 'pause' };
+      const { isKnownEmpty } = await import('../../queue_figures.ts');
+      const isEmpty = await isKnownEmpty(await storeOf(call), call.path.queue);
+      return { paused: verb === 'pause', empty: isEmpty || undefined };
     },
   });
 

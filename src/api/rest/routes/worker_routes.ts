@@ -13,6 +13,7 @@ import type { MaybePromise } from '../../../foundation/record.ts';
 import { tryParseJson } from '../../../foundation/stored_json.ts';
 import { isJsonByTokens } from '../../../wire/bytes/json_outline.ts';
 import {
+  activeRecordOf,
   isOwnId,
   isValidId,
   MAX_CONCURRENCY,
@@ -22,7 +23,7 @@ import {
   NOT_JSON,
 } from '../../../wire/queue/job_keys.ts';
 import type { JobAction, JobChange } from '../../../wire/queue/job_moves.ts';
-import { DEFAULT_RULES } from '../../../wire/queue/job_notes.ts';
+import { DEFAULT_RULES, rulesOf } from '../../../wire/queue/job_notes.ts';
 import {
   type ClaimedJob,
   MAX_CALL_JOBS,
@@ -117,6 +118,19 @@ function work(call: WorkerCall, changes: JobChange[], limit = 0, waitMs = 0): Pr
   );
 }
 
+/** Returns the queue's visibility, or what is left of a job's claim if that is more. */
+async function defaultExtensionMs(call: WorkerCall, id: string): Promise<number> {
+  const { QueueContext } = await import('../../../layers/queue/context.ts');
+  const { view, time } = new QueueContext(await storeOf(call), call.path.queue, DEFAULT_RULES);
+  const [rules, active, now] = await Promise.all([
+    view.get(['rules']),
+    view.get(['active', id]),
+    time.read(),
+  ]);
+  const leftMs = Math.min((Number(activeRecordOf(active).until) || 0) - now.storeMs, MAX_DURATION_MS);
+  return Math.max(rulesOf(rules).visibilityMs ?? DEFAULT_RULES.visibilityMs, leftMs);
+}
+
 function changeRoute<Query extends Shape>(
   verb: JobAction['type'],
   summary: string,
@@ -124,6 +138,7 @@ function changeRoute<Query extends Shape>(
   actionOf: (
     query: ParsedParams<Query> & ParsedParams<typeof RULES>,
     call: WorkerCall,
+    id: string,
   ) => MaybePromise<JobAction>,
 ): Route {
   return jsonRoute({
@@ -138,7 +153,7 @@ function changeRoute<Query extends Shape>(
     answer: JobMoved,
     async handle(call) {
       const [id, { fence }] = [call.path.job, call.query];
-      const action = await actionOf(call.query as Parameters<typeof actionOf>[0], call);
+      const action = await actionOf(call.query as Parameters<typeof actionOf>[0], call, id);
       if ((await work(call, [{ id, fence, action }])).applied[0]) return { id };
       const message = `job ${JSON.stringify(id)} has no claim with the fence ${fence}: it is finished, or was taken back`;
       throw new KvError('JOB_LOST', message, { details: { id, fence } });
@@ -273,12 +288,12 @@ export const WORKER_ROUTES: readonly Route[] = [
   ),
   changeRoute(
     'extend',
-    'Makes a claim last `visibility` from now. The default is the stored visibility, if there is one.',
+    'Makes a claim last `visibility` from now. Without it, the claim lasts at least the stored visibility, or 30s.',
     { query: {} },
-    async ({ visibility }, call) => {
-      const ms = visibility ?? (await (await queueOf(call, call.path.queue)).rules()).visibilityMs;
-      return { type: 'extend', ms: Math.ceil(ms ?? DEFAULT_RULES.visibilityMs) };
-    },
+    async ({ visibility }, call, id) => ({
+      type: 'extend',
+      ms: Math.ceil(visibility ?? (await defaultExtensionMs(call, id))),
+    }),
   ),
   changeRoute(
     'postpone',
