@@ -95,10 +95,14 @@ export class IndexBuilder {
 
   completeInBackground(name: string): void {
     if (this.#stopped.has(name) || this.#runs.has(name)) return;
-    this.#shared(name).catch((error) => {
-      // `ready` and the finds resume the work, and report what stops it.
-      if (!(error instanceof KvError && error.retryable)) this.#stopped.add(name);
-    });
+    const start = (): void =>
+      void this.#shared(name).catch((error) => {
+        // `ready` and the finds resume the work, and report what stops it.
+        if (!(error instanceof KvError && error.retryable)) this.#stopped.add(name);
+      });
+    const { nestedWrites } = this.#context.core;
+    if (nestedWrites === undefined) start();
+    else nestedWrites.outside(start);
   }
 
   /** Removes the entries that writes around the rules have left. */

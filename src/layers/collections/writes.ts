@@ -281,17 +281,10 @@ export class Writes {
           .then(() => context.noteMarks(tx))
           .then(() => this.apply(tx, changes, olds, false));
       for (const { name, isDeclared, isReady } of indexes.live)
-        if (isDeclared && !isReady) this.#startBuild(name);
+        if (isDeclared && !isReady) this.#builder.completeInBackground(name);
       return undefined;
     };
     return planned instanceof Promise ? planned.then(finish) : finish(planned);
-  }
-
-  #startBuild(index: string): void {
-    const { nestedWrites } = this.#context.core;
-    const start = (): void => this.#builder.completeInBackground(index);
-    if (nestedWrites === undefined) start();
-    else nestedWrites.outside(start);
   }
 
   /** @throws KvError INVALID_ARGUMENT */

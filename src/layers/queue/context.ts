@@ -166,7 +166,11 @@ export class QueueContext {
         if (!error.maybeApplied && !request.isRetry) throw error;
         endMs ??= clock.monotonicMs() + CALL_MS;
         if (!isPassing || stop?.aborted || clock.monotonicMs() > endMs)
-          throw new KvError(error.code, error.message, { maybeApplied: true, cause: error });
+          throw new KvError(error.code, error.message, {
+            maybeApplied: true,
+            details: error.details,
+            cause: error,
+          });
         await sleep(core.ports, RETRY_MS * random.next(), streamSignal(core));
         request = { ...request, isRetry: true, waitMs: 0 };
       }
