@@ -215,4 +215,10 @@ test('takes a free lock with --wait 0, and exits with its own status when the lo
   }
 });
 
+test('names the cause when the command is empty', async () => {
+  const { status, stderr } = await new Command(['--data', data, 'lock', 'free', '--', '']).ended;
+  assert.is(status, 1);
+  assert.match(stderr, 'the command is empty');
+});
+
 test.run();

@@ -57,6 +57,7 @@ Examples:
     )
     .action((name: string, command: string[], flags: AcquireFlags) =>
       withStore(globals(), async (store) => {
+        if (command[0] === '') throw new KvError('INVALID_ARGUMENT', 'the command is empty');
         const lock = await acquire(flags, globals().json === true, (options) => store.lock(name, options));
         if (lock === undefined) return;
         try {
