@@ -232,4 +232,90 @@ test('updates a record when a part of its zod schema is from zod/mini', async ()
   assert.equal(await rows.set({ home: { tags: ['a'] } }), { price: 200, home: { tags: ['a'] } });
 });
 
+test('keeps unknown fields with their items when the schema sorts and numbers them', async () => {
+  const steps = z
+    .array(z.object({ rank: z.int(), at: z.int() }))
+    .transform((all) => byRank(all).map((step, at) => ({ ...step, at })));
+  const [first, second] = [
+    { rank: 1, at: 0, later: 'a' },
+    { rank: 2, at: 1, later: 'b' },
+  ];
+  await using rows = await holding({ steps: [first, second] }, { stored: z.object({ steps }) });
+  assert.equal(await rows.set({ steps: [{ ...first, rank: 3 }, second] }), {
+    steps: [
+      { ...second, at: 0 },
+      { ...first, rank: 3, at: 1 },
+    ],
+  });
+});
+
+test('keeps the unknown fields of an object that the function moves', async () => {
+  const [list, tasks] = [z.array(z.object({ n: z.int() })), [{ n: 1, later: 'a' }]];
+  await using rows = await holding(
+    { open: tasks, done: [] },
+    { schema: z.object({ open: list, done: list }) },
+  );
+  assert.equal(await rows.set({ open: [], done: tasks }), { open: [], done: tasks });
+});
+
+test('does not put back the old name of a field that a preprocess renames', async () => {
+  const stored = z.preprocess(
+    (row: Row) => ({ title: row['name'], ...row }),
+    z.object({ title: z.string() }),
+  );
+  await using rows = await holding({ name: 'a', later: 1 }, { stored });
+  assert.equal(await rows.set({}), { title: 'a', later: 1 });
+});
+
+test('refuses to transform twice when the schema itself is given as stored', async () => {
+  const schema = z.object({ price: cents });
+  await using rows = await holding({ price: 100 }, { schema, stored: schema });
+  await rows.refuses(rows.set({}));
+});
+
+test('keeps a converted part of a tuple, and a list that the schema has reversed', async () => {
+  const schema = z.object({
+    line: z.tuple([cents, z.int()]),
+    log: z.array(z.int()).transform((all) => all.toReversed()),
+  });
+  await using rows = await holding({ line: [100, 1], log: [2, 1] }, { schema });
+  await rows.set({ line: [100, 2] });
+  assert.equal(await rows.migrated(), { line: [100, 2], log: [2, 1] });
+});
+
+test('adds a required field when the library takes a function for an object, as ArkType does', async () => {
+  const validate = (row: Row) =>
+    'unit' in row ? { value: { paid: false, ...row } } : { issues: [{ path: ['unit'], message: 'missing' }] };
+  await using rows = await holding(
+    { n: 1 },
+    { schema: { '~standard': { version: 1, vendor: 'own', validate } } },
+  );
+  assert.equal(await rows.set({ unit: 'EUR' }), { n: 1, unit: 'EUR', paid: false });
+});
+
+test('refuses to transform an object again that the function moves to another list', async () => {
+  const [list, lines] = [z.array(z.object({ price: cents })), [{ price: 100 }]];
+  await using rows = await holding(
+    { open: lines, paid: [] },
+    { schema: z.object({ open: list, paid: list }) },
+  );
+  await rows.refuses(rows.set({ open: [], paid: lines }));
+});
+
+test('renews a time stamp when the schema itself is given as stored', async () => {
+  let nowMs = +NOON;
+  const schema = z.object({}).transform(() => ({ updatedAt: ++nowMs }));
+  await using rows = await holding({ updatedAt: nowMs }, { schema, stored: schema });
+  assert.equal(await rows.set({}), { updatedAt: +NOON + 1 });
+});
+
+test('keeps a caught date when a migration switches a plain union', async () => {
+  const date = z.string().transform(toDate);
+  const at = date.catch(new Date(0));
+  const schema = z.union([z.object({ at, due: date }), z.object({ at, n: z.int() })]);
+  await using rows = await holding({ at: NOON, due: NOON }, { schema });
+  await rows.migrate((old) => ({ at: old['at'], n: 1 }));
+  assert.equal(await rows.get(1), { at: NOON, n: 1 });
+});
+
 test.run();

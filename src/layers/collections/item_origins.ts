@@ -1,7 +1,8 @@
 /**
  * Follows the items of a list through a schema, which may sort and filter them, and change their fields.
  *
- * Invariant: an item that has moved is recognized only by values that no other item has.
+ * Invariant: an item that has moved is recognized only by values that no other item has, and only if
+ * they all agree.
  */
 import { digestOf, isContainer, isList, keyOf, partsOf, positionsBy } from './record_parts.ts';
 
@@ -62,13 +63,9 @@ export function originsOf(
       owners.get(mark)?.length === 1 && heirs.get(mark)!.length === 1 ? owners.get(mark)! : [],
     );
   const open = origins.flatMap((from, at) => (from === undefined ? { at, votes: votesFor(at) } : []));
-  const hasStayed = !hasMoves && open.every(({ at, votes }) => votes.length === 0 || votes.includes(at));
-  for (const { at, votes } of open) origins[at] = hasStayed ? at : majorityOf(votes);
+  const hasStayed = !hasMoves && open.every(({ at, votes }) => votes.every((from) => from === at));
+  for (const { at, votes } of open)
+    origins[at] = hasStayed ? at : new Set(votes).size === 1 ? votes[0] : undefined;
   const shares = positionsBy(origins, (from) => [String(from)]);
   return origins.map((from) => (shares.get(String(from))!.length === 1 ? from : undefined));
-}
-
-function majorityOf(votes: readonly number[]): number | undefined {
-  const middle = votes.toSorted((a, b) => a - b)[votes.length >> 1];
-  return 2 * votes.filter((one) => one === middle).length > votes.length ? middle : undefined;
 }

@@ -76,7 +76,9 @@ export async function uncheckedAmong<Part extends { readonly path: Path }>(
     typeof path.at(-1) === 'number' ? 0 : path.at(-1),
   ).values()) {
     const found = await complaintsAbout(group);
-    unchecked.push(group.filter(({ path }) => !pathsTo(path).some((one) => found.has(keyOf(one)))));
+    const spared = group.filter(({ path }) => !pathsTo(path).some((one) => found.has(keyOf(one))));
+    // A complaint about another place, such as a field's new name, may come from any of them.
+    if (found.size === 0 || spared.length < group.length) unchecked.push(spared);
   }
   return unchecked.flat();
 }

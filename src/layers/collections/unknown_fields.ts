@@ -44,6 +44,8 @@ interface Stripped extends Field {
   readonly outputPath: Path | undefined;
 }
 
+/** Each costs a pass of the schema. */
+const MAX_TRIED_FIELDS = 64;
 const UNPLACED = 'is unknown to the schema, which changes the list too much to keep it: add it to the schema';
 
 /** Lists the fields of `input` that `output` lacks. Those of an item that was filtered out do not count. */
@@ -62,7 +64,7 @@ export function strippedFields(
     });
   const [given, made] = [[...input], [...(output as Iterable<unknown>)]];
   if (!given.some(isContainer) || isSame(given, made)) return [];
-  const origins = originsOf(made, given);
+  const origins = isWithin(made, given) ? [...made.keys()] : originsOf(made, given);
   const followed = origins.flatMap((from, at) =>
     from === undefined ? [] : strippedFields(given[from], made[at], [...path, from], [...outputPath, at]),
   );
@@ -73,24 +75,59 @@ export function strippedFields(
   return [...followed, ...lost.map((field) => ({ ...field, outputPath: undefined }))];
 }
 
-function fieldsWithin(value: unknown, path: Path = []): Field[] {
-  if (!isContainer(value)) return [];
+/** Whether `part` is `whole` without some of its fields. */
+function isWithin(part: unknown, whole: unknown): boolean {
+  if (part === whole || !isAlike(part, whole)) return isSame(part, whole);
+  const parts = partsOf(part);
+  if (isList(part) && parts.length !== partsOf(whole as object).length) return false;
+  return parts.every(([name, one]) => isWithin(one, partOf(whole, name)));
+}
+
+/** @param places Limits the walk to these patterns, because a caller's value may have a cycle. */
+function fieldsWithin(value: unknown, places?: ReadonlySet<string>, path: Path = []): Field[] {
+  if (!isContainer(value) || places?.has(patternOf(path)) === false) return [];
   const own: Field[] = isPlain(value)
     ? fieldsOf(value).map(([name, field]) => ({ path: [...path, name], value: field }))
     : [];
-  return own.concat(partsOf(value).flatMap(([name, part]) => fieldsWithin(part, [...path, name])));
+  return own.concat(partsOf(value).flatMap(([name, part]) => fieldsWithin(part, places, [...path, name])));
 }
 
-/** Returns those of `fields` that one of `others` equals, in any item of the same list. */
+/** Returns those of `fields` whose name and value one of `others` has. The function may have moved them. */
 function sharedWith<Own extends Field>(fields: readonly Own[], others: readonly Field[]): Own[] {
-  const patterns = new Set(others.map(({ path }) => patternOf(path)));
-  const markOf = ({ path, value }: Field): string => `${patternOf(path)}=${digestOf(value)}`;
+  const names = new Set(others.map(({ path }) => path.at(-1)));
+  const markOf = ({ path, value }: Field): string => `${path.at(-1)}=${digestOf(value)}`;
   const byMark = groupsOf(others, markOf);
   return fields.filter(
     (field) =>
-      patterns.has(patternOf(field.path)) &&
+      names.has(field.path.at(-1)) &&
       byMark.get(markOf(field))?.some(({ value }) => isSame(value, field.value)),
   );
+}
+
+const isInList = ({ path }: Field): boolean => path.some((name) => typeof name === 'number');
+
+/**
+ * Removes the fields of items that the schema overwrites, such as their positions, because those would point
+ * to the wrong item. Given one value in all items, such a field still comes out with several.
+ */
+async function withoutOverwritten(run: Run, input: unknown, output: unknown): Promise<unknown> {
+  const places = new Set(patternsWithin(output));
+  const columnsOf = (value: unknown): Map<string, Field[]> => {
+    const plain = fieldsWithin(value, places).filter((field) => isInList(field) && !isContainer(field.value));
+    return groupsOf(plain, ({ path }) => patternOf(path));
+  };
+  const isVaried = (column: readonly Field[] = []): boolean =>
+    column.some(({ value }) => !isSame(value, column[0]!.value));
+  const made = columnsOf(output);
+  const varied = [...columnsOf(input)].filter(([pattern]) => isVaried(made.get(pattern)));
+  if (varied.every(([pattern, column]) => isSame(column, made.get(pattern)))) return input;
+  let rest = input;
+  for (const [pattern, column] of varied.slice(0, MAX_TRIED_FIELDS)) {
+    const allSetTo = (value: unknown) => column.map(({ path }) => [path, value] as const);
+    const result = await tryRun(run, withParts(input, allSetTo(column[0]!.value)));
+    if (isVaried(columnsOf(outputOf(result)).get(pattern))) rest = withParts(rest, allSetTo(undefined));
+  }
+  return rest;
 }
 
 /**
@@ -119,12 +156,11 @@ export async function withUnknownFields(
   const again = outputOf(result.issues ? await tryRun(run, mended) : result);
   const returned = new Set(patternsWithin(again));
   const gone = new Set(sharedWith(unread, strippedFields(mended, again)));
-  const unknown = sharedWith(
-    stripped,
-    unread.filter((field) => gone.has(field) || !returned.has(patternOf(field.path))),
-  );
+  const unknown = unread.filter((field) => gone.has(field) || !returned.has(patternOf(field.path)));
 
-  const kept = result.issues ? await uncheckedAmong(run, input, unknown) : unknown;
+  const comparable = stripped.some(isInList) ? await withoutOverwritten(run, input, output) : input;
+  const passed = sharedWith(comparable === input ? stripped : strippedFields(comparable, output), unknown);
+  const kept = await uncheckedAmong(run, input, passed);
   const unplaced = kept.filter(({ outputPath }) => outputPath === undefined);
   if (unplaced.length > 0) return { issues: unplaced.map(({ path }) => ({ path, message: UNPLACED })) };
   return {

@@ -2,7 +2,7 @@
  * Turns what an application passes to a collection into the value that is stored, and back.
  *
  * A changed record takes one pass of `stored`, or of a schema that leaves the stored record as it is. Only
- * the other schemas reach inference/.
+ * the other schemas need `Inference`.
  */
 import { checkedCodec } from '../../client/codecs.ts';
 import { checkValue } from '../../client/requests/operations.ts';
@@ -12,6 +12,7 @@ import { startsAsWrapper } from '../../client/stored_value.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
 import { Inference } from './inference/inference.ts';
+import { isSameButForTimes } from './inference/values.ts';
 import { isSame } from './record_parts.ts';
 import { type Outcome, outputOf, pathOf, type Result, tryRun, validate } from './schema_runs.ts';
 import type { SchemaIssue, StandardSchema } from './types.ts';
@@ -21,6 +22,8 @@ type Stored = { readonly key: Uint8Array; readonly value: Uint8Array };
 type Schemas = { readonly [Name in 'schema' | 'stored']: StandardSchema | undefined };
 
 const MAX_SHOWN_ISSUES = 5;
+const NOT_SETTLED =
+  'the option stored is the schema itself, which changes its own output: describe the stored form';
 /** Reads JSON too, so a program without the codec can read what another release has written with it. */
 export const RECORD_CODEC = richCodec<unknown>();
 const { decode } = checkedCodec(RECORD_CODEC);
@@ -36,6 +39,8 @@ export class Validator {
   /** For the values that `update` and `migrate` make. */
   readonly #changeSchema: StandardSchema | undefined;
   readonly #inference: Inference | undefined;
+  /** The obvious way to end the warning, and wrong for most schemas that cause it. */
+  readonly #isGivenTwice: boolean;
   readonly #isRich: boolean;
   readonly #maxValueBytes: number;
 
@@ -44,6 +49,7 @@ export class Validator {
     this.#schema = schema ?? stored;
     this.#changeSchema = stored ?? schema;
     this.#inference = schema && !stored ? new Inference(core.ports, collection, schema) : undefined;
+    this.#isGivenTwice = stored === schema;
     this.#isRich = isRich;
     this.#maxValueBytes = core.limits.maxValueBytes;
   }
@@ -77,6 +83,8 @@ export class Validator {
     }
     if (outcome.result.issues) throw this.#violation(outcome.result.issues, outcome.remedy);
     const output = outcome.result.value;
+    if (this.#isGivenTwice && !isSameButForTimes(outputOf(await tryRun(outcome.run, output)), output))
+      throw this.#violation([{ message: NOT_SETTLED }]);
     if (isMigration) return this.#storable(output, isRich);
     const complete = await withUnknownFields(schema, outcome.run, { stored, input, output });
     if (complete.issues) throw this.#violation(complete.issues, outcome.remedy);

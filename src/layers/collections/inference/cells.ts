@@ -140,7 +140,12 @@ async function sortedAmong(
       const [given, first, found, last] = [value, ...passes].map((one) => partAt(one, pathOf(cell)));
       const origins = originsOf(itemsOf(first), itemsOf(given));
       const isPermuted = !origins.includes(undefined) && origins.some((from, at) => from !== at);
-      return isPermuted || (passes[1] !== undefined && !fits(found, rotated(first), rotated(last)));
+      // Each position of a tuple has its own schema, so a rotation gives other values.
+      const values = new Set(itemsOf(first));
+      const isTuple = itemsOf(found).some((item) => typeof item !== 'object' && !values.has(item));
+      return (
+        isPermuted || (passes[1] !== undefined && !isTuple && !fits(found, rotated(first), rotated(last)))
+      );
     }),
   );
 }

@@ -5,7 +5,13 @@ import { fieldsRead, uncheckedAmong } from '../schema_runs.ts';
 import type { Case } from './case.ts';
 import { sourcesOf } from './sources.ts';
 
-export async function changesLostToFallbacks({ root, run, whole, wholeAgain }: Case): Promise<Path[]> {
+export async function changesLostToFallbacks({
+  root,
+  run,
+  whole,
+  wholeAgain,
+  isBlind,
+}: Case): Promise<Path[]> {
   const suspectsIn = (path: Path, ...[stored, input, again, output]: unknown[]): { path: Path }[] => {
     if (typeName(input) !== typeName(stored) || isSame(input, stored) || isSame(input, output)) return [];
     const isUnmoved = typeof input !== 'string' && isSame(output, again) && !isSame(again, stored);
@@ -25,7 +31,13 @@ export async function changesLostToFallbacks({ root, run, whole, wholeAgain }: C
     });
     return [...own, ...inner];
   };
-  const suspects = suspectsIn([], root.stored, root.input, wholeAgain ?? root.again, root.output);
+  const suspects = suspectsIn(
+    [],
+    root.stored,
+    root.input,
+    wholeAgain ?? (isBlind ? root.stored : root.again),
+    root.output,
+  );
   if (suspects.length === 0) return [];
   const read = await fieldsRead(whole, root.input);
   const named = suspects.filter(({ path }) => path.length === 0 || read.has(keyOf(path)));

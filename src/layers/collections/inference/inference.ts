@@ -21,6 +21,7 @@ import type { StandardSchema } from '../types.ts';
 import { strippedFields } from '../unknown_fields.ts';
 import { cellsOf, isReproduced } from './cells.ts';
 import { lostInputs } from './lost_inputs.ts';
+import { movedAndRedone } from './moves.ts';
 import { Stamps } from './stamps.ts';
 import { verdictsOn } from './verdicts.ts';
 import { runsInParts, StoredParts } from './zod_parts.ts';
@@ -34,7 +35,7 @@ interface Change {
 }
 
 const ADVICE = 'give the collection the option stored, a schema of its records as they are stored';
-const REMEDY = `the schema alone does not fit the stored record: ${ADVICE}`;
+const REMEDY = `if the schema transforms, ${ADVICE}`;
 const UNDECIDED = 'cannot be derived from the stored record';
 const warnings = new Warnings('KVORUM_NO_STORED_SCHEMA');
 
@@ -52,14 +53,17 @@ export class Inference {
   /** Takes back what one pass has done a second time to the parts that the function left alone. */
   async revise(plain: Outcome, change: Change): Promise<Outcome> {
     if (await onlyAddsOrStrips(plain.run, change)) return plain;
-    warnings.warnOnce(
-      this.#collection,
-      `the schema of the collection ${JSON.stringify(this.#collection)} changes or refuses a stored record, so ` +
-        `update and migrate must infer what it has done, and fail where they cannot: ${ADVICE}`,
-    );
     const parts = new StoredParts(this.#schema, change.stored, change.isMigration);
     const run: Run = (value) => parts.parse(value);
-    return { result: await this.#inferred(plain.run, parts, change), run, remedy: REMEDY };
+    const result = await this.#inferred(plain.run, parts, change);
+    // An invalid record that one pass repairs or refuses is no sign of a transform.
+    if (change.again !== undefined || !isSame(outputOf(result), outputOf(plain.result)))
+      warnings.warnOnce(
+        this.#collection,
+        `the schema of the collection ${JSON.stringify(this.#collection)} changes or refuses a stored record, so ` +
+          `update and migrate must infer what it has done, and fail where they cannot: ${ADVICE}`,
+      );
+    return { result, run, remedy: REMEDY };
   }
 
   async #inferred(whole: Run, parts: StoredParts, change: Change): Promise<Result> {
@@ -96,18 +100,14 @@ export class Inference {
       wholeAgain: change.again,
       runsInParts: runsInParts(this.#schema),
       stamps: this.#stamps,
-      converted: parts.hasBlindSpot ? new Set() : parts.converted,
+      converted: parts.converted,
       isBlind,
       isMigration,
     });
-    if (verdicts.refused.length > 0)
-      return { issues: verdicts.refused.map((path) => ({ path, message: UNDECIDED })) };
-    return {
-      value: withParts(
-        output,
-        verdicts.kept.map((cell) => [cell.path, cell.stored]),
-      ),
-    };
+    const kept = verdicts.kept.map((cell) => [cell.path, cell.stored] as const);
+    const value = withParts(output, kept);
+    const refused = [...verdicts.refused, ...movedAndRedone(stored, change.again ?? learnt, input, value)];
+    return refused.length > 0 ? { issues: refused.map((path) => ({ path, message: UNDECIDED })) } : { value };
   }
 }
 

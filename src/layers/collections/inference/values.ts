@@ -1,6 +1,6 @@
 /** What single values tell about the transform that has made them. */
 import { typeName } from '../../../client/codecs.ts';
-import { isSame } from '../record_parts.ts';
+import { isAlike, isSame, partOf, partsOf } from '../record_parts.ts';
 
 /** The years 2001 to 2286. */
 const FIRST_SECOND = 1e9;
@@ -32,4 +32,14 @@ export function isRespelt(before: unknown, after: unknown): boolean {
   if (typeName(after) === 'Date') return Date.parse(before) === Number(after);
   if (typeof after === 'number') return Number(before) === after;
   return typeof after === 'string' && before.trim().toLowerCase() === after.trim().toLowerCase();
+}
+
+/** Compares the outputs of two passes, between which the clock may have ticked. */
+export function isSameButForTimes(a: unknown, b: unknown): boolean {
+  if (!isAlike(a, b)) return isSame(a, b) || (timeOf(a) > 0 && timeOf(b) > 0);
+  const parts = partsOf(a);
+  return (
+    parts.length === partsOf(b as object).length &&
+    parts.every(([name, part]) => isSameButForTimes(part, partOf(b, name)))
+  );
 }

@@ -34,7 +34,9 @@ export async function verdictsOn(given: Case): Promise<{ kept: Cell[]; refused: 
   const redone = kept.filter((cell) => read.has(keyOf(cell.path)));
   // Feeding these back changes nothing, so what is derived from them seems to settle.
   const hasHiddenErrors = redone.some(
-    (cell) => facts.settles(cell) && (facts.ignored.has(cell) || facts.erased.has(cell)),
+    (cell) =>
+      facts.settles(cell) &&
+      (facts.ignored.has(cell) || facts.erased.has(cell) || (facts.tidies && facts.isWholeList(cell))),
   );
   const isOrderUnsure = redone.some((cell) => cell.isSorted && !facts.settles(cell));
   const isRefused = (cell: Cell): boolean => {
@@ -137,6 +139,8 @@ function verdictOnList(cell: Cell, { isMigration }: Case, facts: Facts): Verdict
   if (facts.lists.has(cell)) return 'take';
   const [old, items] = [itemsOf(cell.stored), itemsOf(cell.output)];
   if (!isAlone || old.length !== items.length) return 'refuse';
+  // A second reversal would undo the first.
+  if (isSame(old.toReversed(), items) && !facts.settles(cell)) return 'keep';
   // Numbers show that they are sorted already, even if they were converted twice.
   const stepAt = (all: unknown[], at: number): number => Math.sign(Number(all[at + 1]) - Number(all[at]));
   return !isMigration || old.slice(1).every((_, at) => stepAt(old, at) === stepAt(items, at))

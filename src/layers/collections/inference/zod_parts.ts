@@ -143,7 +143,7 @@ export class StoredParts {
     if (learns && (!this.#isMigration || (await this.#isConverted(schema, input, result))))
       for (const effect of effects) this.#excused.add(effect);
     if (!effects.every((effect) => this.#excused.has(effect))) {
-      if (isRedone) this.converted.add(path);
+      if (isRedone && learns) this.converted.add(path);
       return result;
     }
     if (learns) this.#sparedWhole.add(path);

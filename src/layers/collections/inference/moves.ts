@@ -1,0 +1,44 @@
+/** Finds stored objects that the function has moved to a place where they look like new input. */
+import { isPlain } from '../../../client/rich_codec.ts';
+import {
+  digestOf,
+  groupsOf,
+  isAlike,
+  isSame,
+  type Path,
+  partOf,
+  partsOf,
+  patternOf,
+} from '../record_parts.ts';
+import { isRespelt } from './values.ts';
+
+interface Transformed {
+  readonly path: Path;
+  readonly value: unknown;
+}
+
+/** Lists the objects of `value` that have a plain field with another value in `output`. */
+function transformedIn(value: unknown, output: unknown, path: Path = []): Transformed[] {
+  if (value === output || !isAlike(value, output)) return [];
+  const parts = partsOf(value).map(([name, part]) => ({ name, part, made: partOf(output, name) }));
+  const inner = parts.flatMap(({ name, part, made }) => transformedIn(part, made, [...path, name]));
+  const isChanged = parts.some(
+    ({ part, made }) => made !== undefined && !isAlike(part, made) && !isRespelt(part, made),
+  );
+  return isPlain(value) && isChanged ? [{ path, value }, ...inner] : inner;
+}
+
+/**
+ * Returns the paths of the moved objects that `result` has transformed a second time.
+ * @param again The schema's output for `stored`.
+ */
+export function movedAndRedone(stored: unknown, again: unknown, input: unknown, result: unknown): Path[] {
+  const redone = transformedIn(input, result);
+  if (redone.length === 0) return [];
+  const sensitive = groupsOf(transformedIn(stored, again), ({ value }) => digestOf(value));
+  return redone.flatMap(({ path, value }) => {
+    const equals = sensitive.get(digestOf(value)) ?? [];
+    const hasStayed = equals.some((one) => patternOf(one.path) === patternOf(path));
+    return !hasStayed && equals.some((one) => isSame(one.value, value)) ? [path] : [];
+  });
+}
