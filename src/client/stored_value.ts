@@ -34,6 +34,7 @@ export const isWrapped = (json: unknown): json is Readonly<Fields> => isObject(j
 const WRAPPER_START = `{"${MARK}":`;
 /** A cheap test that holds for every wrapper that `wrapped` has made. */
 export const startsAsWrapper = (bytes: Uint8Array): boolean =>
+  bytes[2] === MARK.charCodeAt(0) &&
   String.fromCharCode(...bytes.subarray(0, WRAPPER_START.length)) === WRAPPER_START;
 
 /** Returns undefined unless the text is an ISO 8601 day, or a time with its zone. */

@@ -80,6 +80,8 @@ export class WriteOrder {
   /** By key, the turns whose functions have made calls. */
   readonly #enclosingOfKey = new Map<string, Turn>();
   #pending = 0;
+  /** The only turn. Its keys enter the maps when another call looks there, so a lone caller hashes none. */
+  #unlisted: Turn | undefined;
   /** The turn whose function is on the stack. */
   #calling: Turn | undefined;
   #followed: NestedWrites<Turn> | undefined;
@@ -116,7 +118,18 @@ export class WriteOrder {
    * @throws KvError CLOSED, CANCELLED, TIMEOUT, or what `work` throws
    */
   run<O extends CallOptions, T>(scope: Scope, options: O, work: TurnWork<O, T>): Promise<T> {
+    if (this.isIdle) {
+      this.#pending = 1;
+      this.#unlisted = new Turn(scope, ++this.sequence);
+      return this.#start(this.#unlisted, options, work);
+    }
     const turn = this.#newTurn(scope, this.#lastOf(scope));
+    this.#list(turn);
+    return turn.blockers === 0 ? this.#start(turn, options, work) : this.#wait(turn, options, work);
+  }
+
+  #list(turn: Turn): void {
+    const { scope } = turn;
     for (const range of scope.ranges ?? NONE) {
       // Later calls wait for these through the new turn.
       for (const key of this.#lastOfKey.keys()) if (contains(range, key)) this.#lastOfKey.delete(key);
@@ -124,7 +137,6 @@ export class WriteOrder {
       this.#lastOfRange.set(range, turn);
     }
     for (const key of scope.keys ?? NONE) this.#lastOfKey.set(key, turn);
-    return turn.blockers === 0 ? this.#start(turn, options, work) : this.#wait(turn, options, work);
   }
 
   /** Waits for the turns up to `sequence`, and holds up no later call. Returns the remaining options. */
@@ -177,6 +189,8 @@ export class WriteOrder {
   }
 
   #lastOf({ keys = NONE, ranges = NONE, ignoresRanges }: Scope): Set<Turn> | undefined {
+    if (this.#unlisted !== undefined) this.#list(this.#unlisted);
+    this.#unlisted = undefined;
     let found: Set<Turn> | undefined;
     for (const key of keys) {
       const turn = this.#lastOfKey.get(key);
@@ -308,6 +322,12 @@ export class WriteOrder {
     if (ended.hasEnded) return;
     ended.hasEnded = true;
     if (this.#awaiting.size > 0) this.#stopAwaiting(ended);
+    if (ended === this.#unlisted) {
+      this.#unlisted = undefined;
+      this.#pending = 0;
+      this.#onDrained?.();
+      return;
+    }
     ended.enclosing?.nested?.delete(ended);
     ended.enclosing = undefined;
     // A call that gives up its wait must not let the next one pass those before it.

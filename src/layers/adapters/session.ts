@@ -18,13 +18,15 @@ import { NO_OPTIONS } from '../../client/store_core.ts';
 import { runTransaction } from '../../client/transactions/transaction.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
-import type { CallOptions, Store, Transaction, Tuple } from '../../client/types/store_types.ts';
+import type { Store, Transaction, Tuple } from '../../client/types/store_types.ts';
 import { DAY_MS } from '../../foundation/durations.ts';
 import { asError } from '../../foundation/errors.ts';
 import { fieldsOf, isObject } from '../../foundation/is_object.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { emitWarning } from '../../foundation/warnings.ts';
+import type { TxnCommand } from '../../kv/model/command.ts';
 import { userKey } from '../../kv/model/keyspace.ts';
+import { NO_WRITE_ID } from '../../wire/commands/operation_codec.ts';
 import { AdapterView, bufferCodec, isStrict, readRecord, type StoreOrPromise } from './adapter_view.ts';
 import { deleteKeys } from './delete_keys.ts';
 
@@ -83,17 +85,32 @@ const generationOf = (session: unknown, id: string): unknown =>
   fieldsOf(fieldsOf(session)['__fastifySessionMetadata'])['generation'] ?? id;
 const nowMsOf = (view: View): number => internalsOf(view).core.ports.clock.wallMs();
 
-async function inTurn(
+/** @param work Gets the session's stored key. */
+function inTurn<T>(
   view: View,
   id: string,
   group: Scope['group'],
-  work: () => Promise<unknown>,
-): Promise<void> {
+  work: (key: Uint8Array) => Promise<T>,
+): Promise<T> {
   const { core, limits } = internalsOf(view);
-  await core.order.run({ keys: [nameOf(storedKeyOf([id], limits))], group }, NO_OPTIONS, work);
+  const key = storedKeyOf([id], limits);
+  return core.order.run({ keys: [nameOf(key)], group }, NO_OPTIONS, () => work(key));
 }
 
-const inTurnOptions = (view: View): CallOptions => internalsOf(view).core.order.inTurn;
+/** Nearly every request ends with this, so it skips the checks and conversions of `txn`. */
+async function extendIfSame(view: View, key: Uint8Array, value: Uint8Array, ttlMs: number): Promise<boolean> {
+  const { core } = internalsOf(view);
+  core.checkOpen();
+  const command: TxnCommand = {
+    type: 'txn',
+    id: NO_WRITE_ID,
+    compares: [{ target: 'value', result: '=', key, end: undefined, value, lease: 0n, number: 0 }],
+    success: [{ type: 'touch', key, ttlMs: checkTtl(ttlMs) }],
+    failure: [],
+  };
+  return core.accept('txn', await core.write(command, NO_OPTIONS)).succeeded;
+}
+
 const transaction = <T>(
   view: View,
   work: (tx: Transaction<Uint8Array, Uint8Array, Tuple>) => Promise<T>,
@@ -147,14 +164,13 @@ export class KvorumSessionStore extends expressSession.Store {
   }
 
   /** Takes a turn although it is a plain write, so that the read of a later call cannot pass it. */
-  #replace(view: View, id: string, value: Uint8Array, ttlMs: number): Promise<void> {
+  #replace(view: View, id: string, value: Uint8Array, ttlMs: number): Promise<unknown> {
     const { core, limits } = internalsOf(view);
-    const key = userKey(storedKeyOf([id], limits));
-    return inTurn(view, id, PLAIN, async () => {
+    return inTurn(view, id, PLAIN, async (key) => {
       core.checkOpen();
-      if (ttlMs <= 0) return view.delete([id], inTurnOptions(view));
+      if (ttlMs <= 0) return view.delete([id], core.order.inTurn);
       checkValue(value, limits.maxValueBytes);
-      return core.accept('put', await core.put(key, value, checkTtl(ttlMs), NO_OPTIONS));
+      return core.accept('put', await core.put(userKey(key), value, checkTtl(ttlMs), NO_OPTIONS));
     });
   }
 
@@ -202,12 +218,16 @@ export class KvorumSessionStore extends expressSession.Store {
   override touch(id: string, session: StoredSession, callback?: Callback): void {
     this.#report(callback, async () => {
       const ttlMsOf = this.#ttlOf(session);
-      const copy = decoded(encoded({ cookie: session.cookie }))!;
       const known = this.#origins.get(session);
-      // Touches that only extend a session give the same result in any order.
-      const group = known !== undefined && hasLifetimeOf(copy, known) ? EXTENSIONS : undefined;
+      // Touches that only extend a session give the same result in any order, and store no cookie.
+      const onlyExtends = known !== undefined && hasLifetimeOf(session, known);
+      const copy = onlyExtends
+        ? { cookie: { originalMaxAge: lifetimeOf(session) } }
+        : decoded(encoded({ cookie: session.cookie }))!;
       await this.#view.use((view) =>
-        inTurn(view, id, group, () => this.#touch(view, [id], copy, ttlMsOf(view), known)),
+        inTurn(view, id, onlyExtends ? EXTENSIONS : undefined, (stored) =>
+          this.#touch(view, [id], stored, copy, ttlMsOf(view), known),
+        ),
       );
     });
   }
@@ -215,17 +235,12 @@ export class KvorumSessionStore extends expressSession.Store {
   async #touch(
     view: View,
     key: Tuple,
+    stored: Uint8Array,
     session: StoredSession,
     ttlMs: number,
     known: Origin | undefined,
   ): Promise<void> {
-    const extend = async ({ bytes }: Origin): Promise<boolean> =>
-      (
-        await view.txn(
-          { compare: [{ key, value: bytes }], then: [{ type: 'touch', key, ttlMs }] },
-          inTurnOptions(view),
-        )
-      ).succeeded;
+    const extend = ({ bytes }: Origin): Promise<boolean> => extendIfSame(view, stored, bytes, ttlMs);
     const keepsLifetime = (origin: Origin): boolean => ttlMs > 0 && hasLifetimeOf(session, origin);
     if (known !== undefined && keepsLifetime(known) && (await extend(known))) return;
     const entry = await readRecord(view, key);

@@ -65,14 +65,28 @@ export class Validator {
    * Like `output`, for the result of the function of `update` or `migrate`.
    * @param isMigration Removes the fields that the schema does not know.
    */
-  async updated(old: Stored | undefined, input: unknown, isMigration: boolean): Promise<Storable> {
+  updated(old: Stored | undefined, input: unknown, isMigration: boolean): MaybePromise<Storable> {
     const isRich = this.#isRich || (old !== undefined && startsAsWrapper(old.value));
     const schema = this.#changeSchema;
     if (schema === undefined) return this.#storable(input, isRich);
-    const result = await validate(schema, input);
-    if (old === undefined || (!result.issues && isSame(input, result.value)))
-      return this.#storable(this.#valueOf(result), isRich);
+    const finish = (result: Result): MaybePromise<Storable> =>
+      old === undefined || (!result.issues && isSame(input, result.value))
+        ? this.#storable(this.#valueOf(result), isRich)
+        : this.#revised(schema, result, old, input, isMigration).then((value) =>
+            this.#storable(value, isRich),
+          );
+    const first = schema['~standard'].validate(input);
+    return 'then' in first ? Promise.resolve(first).then(finish) : finish(first);
+  }
 
+  /** Returns the value to store if the first pass has changed or refused the input. */
+  async #revised(
+    schema: StandardSchema,
+    result: Result,
+    old: Stored,
+    input: unknown,
+    isMigration: boolean,
+  ): Promise<unknown> {
     const stored = decodeRecord(old);
     let outcome: Outcome = { result, run: (value) => validate(schema, value) };
     if (this.#inference !== undefined) {
@@ -85,16 +99,17 @@ export class Validator {
     const output = outcome.result.value;
     if (this.#isGivenTwice && !isSameButForTimes(outputOf(await tryRun(outcome.run, output)), output))
       throw this.#violation([{ message: NOT_SETTLED }]);
-    if (isMigration) return this.#storable(output, isRich);
+    if (isMigration) return output;
     const complete = await withUnknownFields(schema, outcome.run, { stored, input, output });
     if (complete.issues) throw this.#violation(complete.issues, outcome.remedy);
-    return this.#storable(complete.value, isRich);
+    return complete.value;
   }
 
   /** Returns why a record is not as the schema would store it, if so. */
   async problemOf(old: Stored): Promise<string | undefined> {
     const value = decodeRecord(old);
-    const next = await this.updated(old, decodeRecord(old), true).catch((error: Error) => error);
+    const migrate = async (): Promise<Storable> => this.updated(old, decodeRecord(old), true);
+    const next = await migrate().catch((error: Error) => error);
     if (!(next instanceof Storable)) return next.message;
     return isSame(next.value, value)
       ? undefined

@@ -219,11 +219,8 @@ export class Writes {
         const input = await order.callOut(turn, () => change(decodeRecord(before)));
         if (input === undefined && before !== undefined) throw nothingReturned();
         if (input === undefined) return undefined;
-        const stored = await order.holdFor(
-          turn,
-          this.#validator.updated(before, input, false),
-          SCHEMA_HOLD_MS,
-        );
+        const output = this.#validator.updated(before, input, false);
+        const stored = output instanceof Promise ? await order.holdFor(turn, output, SCHEMA_HOLD_MS) : output;
         const write = async (): Promise<boolean> => {
           // A parallel call in the application's transaction may have written the record.
           const current = joined?.writes.find(key) === undefined ? before : await tx.read(key, TRANSIENT);
