@@ -119,10 +119,9 @@ export class Plan {
   #roomBytes = 0;
   #roomOperations = 0;
   /** What each record implies whose entry was in the way. */
-  readonly #owners = new WeakMap<
-    object,
-    { readonly value: unknown; readonly entries: Map<Computable, Entries> }
-  >();
+  #owners:
+    | WeakMap<object, { readonly value: unknown; readonly entries: Map<Computable, Entries> }>
+    | undefined;
 
   constructor(keys: CollectionKeys, reads: Reads, limits: StoreLimits) {
     this.#keys = keys;
@@ -293,6 +292,7 @@ export class Plan {
 
   /** Returns false, and removes nothing, if there are too many for one transaction. */
   #remove(id: RecordId, old: Entries, kept: Entries): boolean {
+    if (old.size === 0) return true;
     const lost = [...old].filter(([key]) => !kept.has(key));
     if (lost.length === 0) return true;
     const bytes = lost.reduce(
@@ -336,6 +336,7 @@ export class Plan {
   counts({ computable }: LiveIndex, key: string, id: RecordId, onEntries?: Change['onEntries']): boolean {
     const record = this.read(this.#keys.record(id));
     if (computable === undefined || record === undefined) return record !== undefined;
+    this.#owners ??= new WeakMap();
     const owner = this.#owners.get(record) ?? {
       value: storedValueOf(record),
       entries: new Map<Computable, Entries>(),
