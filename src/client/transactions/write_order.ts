@@ -66,6 +66,8 @@ export type TurnWork<O, T> = (options: O, turn: Turn) => MaybePromise<T>;
 export class WriteOrder {
   /** Counts the turns that were taken. */
   sequence = 0;
+  /** No turn is pending, and the store is not closing. A field, because every plain write reads it. */
+  isIdle = true;
   /** As the options of a plain write, says that its caller has the turn. */
   readonly inTurn: CallOptions = {};
   /** A plain write takes no turn unless it has to wait, because the channel keeps such writes in order. */
@@ -94,10 +96,6 @@ export class WriteOrder {
     this.#holdTimers = holdTimers;
   }
 
-  get isIdle(): boolean {
-    return this.#pending === 0 && this.#onDrained === undefined;
-  }
-
   /** The number of entries that it keeps. */
   get size(): number {
     return this.#lastOfKey.size + this.#lastOfRange.size + this.#awaiting.size + this.#enclosingOfKey.size;
@@ -119,7 +117,7 @@ export class WriteOrder {
    */
   run<O extends CallOptions, T>(scope: Scope, options: O, work: TurnWork<O, T>): Promise<T> {
     if (this.isIdle) {
-      this.#pending = 1;
+      this.#count(1);
       this.#unlisted = new Turn(scope, ++this.sequence);
       return this.#start(this.#unlisted, options, work);
     }
@@ -209,7 +207,7 @@ export class WriteOrder {
   #newTurn(scope: Scope, earlier: Set<Turn> | undefined): Turn {
     this.checkOpen();
     const turn = new Turn(scope, ++this.sequence);
-    this.#pending++;
+    this.#count(1);
     turn.earlier = earlier;
     for (const one of earlier ?? NONE) {
       one.later ??= [];
@@ -324,8 +322,7 @@ export class WriteOrder {
     if (this.#awaiting.size > 0) this.#stopAwaiting(ended);
     if (ended === this.#unlisted) {
       this.#unlisted = undefined;
-      this.#pending = 0;
-      this.#onDrained?.();
+      this.#count(-1);
       return;
     }
     ended.enclosing?.nested?.delete(ended);
@@ -348,7 +345,12 @@ export class WriteOrder {
       }
       turn.later = undefined;
     }
-    this.#pending -= removable.length;
+    this.#count(-removable.length);
+  }
+
+  #count(turns: number): void {
+    this.#pending += turns;
+    this.isIdle = this.#pending === 0 && this.#onDrained === undefined;
     if (this.#pending === 0) this.#onDrained?.();
   }
 }
