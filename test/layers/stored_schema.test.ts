@@ -318,4 +318,19 @@ test('keeps a caught date when a migration switches a plain union', async () => 
   assert.equal(await rows.get(1), { at: NOON, n: 1 });
 });
 
+test('leaves no rejection unhandled when an asynchronous transform fails on a sample', async () => {
+  const schema = z.object({ n: z.int(), code: z.string().optional() }).transform(async ({ n, code }) => {
+    if (code !== undefined && code !== 'known') throw new Error('no such code');
+    return { n, off: code ? 5 : 0 };
+  });
+  await using rows = await holding({ n: 1, off: 5 }, { schema });
+  const unhandled: unknown[] = [];
+  const note = (error: unknown) => unhandled.push(error);
+  process.on('unhandledRejection', note);
+  const updated = await rows.set({ n: 2 });
+  await new Promise(setImmediate);
+  process.off('unhandledRejection', note);
+  assert.equal([updated, unhandled], [{ n: 2, off: 5 }, []]);
+});
+
 test.run();

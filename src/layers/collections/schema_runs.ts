@@ -28,8 +28,20 @@ export interface Outcome {
 /** Has no type that can be stored, and cannot be coerced to a number or to text. */
 const INVALID = Object.freeze(Object.setPrototypeOf(() => undefined, null));
 
-export const validate = async (schema: StandardSchema, value: unknown): Promise<Result> =>
-  schema['~standard'].validate(value);
+interface ZodParser {
+  safeParseAsync?(value: unknown): Promise<{ data?: unknown; error?: { issues: readonly SchemaIssue[] } }>;
+}
+
+/**
+ * zod's `validate` tries a synchronous pass first, and drops the promises of that pass. One that rejected on
+ * a sample value would end the process.
+ */
+export async function validate(schema: StandardSchema & ZodParser, value: unknown): Promise<Result> {
+  const standard = schema['~standard'];
+  if (standard.vendor !== 'zod' || schema.safeParseAsync === undefined) return standard.validate(value);
+  const { data, error } = await schema.safeParseAsync(value);
+  return error === undefined ? { value: data } : { issues: error.issues };
+}
 
 /** For a value that is not the caller's: if the schema throws on it, it is no valid input. */
 export const tryRun = (run: Run, value: unknown): Promise<Result> =>
