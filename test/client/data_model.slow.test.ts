@@ -224,7 +224,7 @@ testOnBothStores('every read supports a past revision or timestamp', async (stor
   const before = one.server.service.status().revision;
   const { revision } = await store.put(`${prefix}l`, 'old');
   // Let a second pass on the store's clock, so that the next writes fall after `atTimeMs`.
-  const atTimeMs = await timeOf(store, revision);
+  const atTimeMs = await timeOf(store, `${prefix}l`, revision);
   await until(() => Date.now() > atTimeMs + 1_100);
   await store.put(key, 'new');
   await store.put(`${prefix}m`, 'new');
@@ -245,13 +245,12 @@ testOnBothStores('every read supports a past revision or timestamp', async (stor
   );
 });
 
-/** Polls with reads to find a time at which the store was at exactly `revision`. */
-async function timeOf(store: Store, revision: number): Promise<number> {
+/** Polls to find a time at which reads see the write of `key` at `revision`. */
+async function timeOf(store: Store, key: string, revision: number): Promise<number> {
   for (;;) {
     const now = Date.now();
     try {
-      const { revision: shown } = await store.range({ atTimeMs: now, limit: 1 });
-      if (shown === revision) return now;
+      if ((await store.getEntry(key, { atTimeMs: now }))?.modRevision === revision) return now;
     } catch (error) {
       if (!(error instanceof KvError) || error.code !== 'FUTURE_REVISION') throw error;
     }
@@ -264,7 +263,7 @@ testOnBothStores('a scan of past data stays at the same revision across pages', 
   for (let i = 0; i < 2_500; i++)
     written.push({ type: 'put', key: `${prefix}${String(i).padStart(5, '0')}`, value: 'v' });
   const { revision } = await store.batch(written);
-  const atTimeMs = await timeOf(store, revision);
+  const atTimeMs = await timeOf(store, written[0]!.key, revision);
   let count = 0;
   for await (const { modRevision } of store.scan({ prefix, atTimeMs, reverse: true })) {
     if (count++ === 500) await store.put(`${prefix}99999`, 'later');
