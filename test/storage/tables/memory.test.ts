@@ -5,8 +5,8 @@
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../../src/foundation/errors.ts';
+import { ExtentAllocator } from '../../../src/storage/tables/lookup/extent_allocator.ts';
 import {
-  ExtentAllocator,
   MAX_READERS,
   SCRATCH_BYTES,
   TableMemory,
