@@ -1,5 +1,6 @@
 // Point reads of immutable tables. A lookup descends the levels, checks key bounds, revisions, bloom filters
-// and block indexes, and searches cached blocks. If it finds a handle, it goes on in that value table.
+// and block indexes, and searches cached blocks. If it finds a handle and the value is wanted, it goes on in
+// that value table.
 //
 //   version  +0 u32 levelCount  +4 u32 number  +8 {u32 first, u32 count} x (levelCount + 1)
 //            `first` points to the level's table slots; the last pair is that of the value tables
@@ -353,20 +354,21 @@ function followHandle(scratch: u32, status: u32): u32 {
  * On NEED_BLOCK, the caller loads the block of the entry named in the scratch area and calls `resume`. It may
  * save and restore the lookup state (offsets 64 to 104) in between.
  */
-export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64): u32 {
+export function lookup(scratch: u32, version: u32, keyLength: u32, revision: f64, wantsValue: bool): u32 {
   assert(keyLength <= MAX_ENTRY_KEY, 'a key to look for is too long');
   store<u32>(scratch, version, 64);
   store<u32>(scratch, keyLength, 84);
   store<f64>(scratch, revision, 88);
   store<u64>(scratch, hashBytes(scratch + KEY, keyLength, BLOOM_SEED), 96);
-  return followHandle(scratch, walk(scratch, version, 0, 0));
+  const status = walk(scratch, version, 0, 0);
+  return wantsValue ? followHandle(scratch, status) : status;
 }
 
 /**
  * Resumes a lookup that returned NEED_BLOCK. `frame` is the loaded block's payload.
  * REQUIRES: the lookup state and the key are in the scratch area.
  */
-export function resume(scratch: u32, frame: u32): u32 {
+export function resume(scratch: u32, frame: u32, wantsValue: bool): u32 {
   const level = load<u32>(scratch, 68);
   if (level == IN_VALUES) return finishInValues(scratch, frame);
   let status = searchFrom(scratch, load<u32>(scratch, 76), load<u32>(scratch, 80), frame);
@@ -377,7 +379,7 @@ export function resume(scratch: u32, frame: u32): u32 {
         ? walk(scratch, version, 0, load<u32>(scratch, 72) + 1)
         : walk(scratch, version, level + 1, 0);
   }
-  return followHandle(scratch, status);
+  return wantsValue ? followHandle(scratch, status) : status;
 }
 
 /** Returns 0 only if no table of the version contains the key in the scratch area. Reads no blocks. */

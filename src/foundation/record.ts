@@ -30,6 +30,18 @@ export interface StoredRecord {
   readonly expiresAtMs: number;
 }
 
+/** What a write needs to know of the version that it replaces. Reading it follows no handle to a value. */
+export type RecordHeader = StoredRecord | BareHeader;
+
+export interface BareHeader extends Omit<StoredRecord, 'value'> {
+  readonly value?: undefined;
+  readonly valueLength: number;
+}
+
+export function valueLengthOf(header: RecordHeader): number {
+  return header.value === undefined ? header.valueLength : header.value.length;
+}
+
 /** The key range [start, end). An undefined `end` means no upper bound. */
 export interface KeyRange {
   readonly start: Uint8Array;
@@ -140,17 +152,17 @@ export function copyRecord(record: StoredRecord): StoredRecord {
 }
 
 /** Copies a record, leaving the value empty. */
-export function copyWithoutValue(record: StoredRecord): StoredRecord {
+export function copyWithoutValue(record: RecordHeader): StoredRecord {
   return copyWithValue(record, NO_BYTES);
 }
 
 /** Copies a record, using a `value` that the caller has already copied. */
-export function copyWithValue(record: StoredRecord, value: Uint8Array): StoredRecord {
+export function copyWithValue(record: RecordHeader, value: Uint8Array): StoredRecord {
   // Avoid `slice()`: on a Buffer it returns a view, not a copy.
   return withBytes(record, new Uint8Array(record.key), value);
 }
 
-export function withBytes(record: StoredRecord, key: Uint8Array, value: Uint8Array): StoredRecord {
+export function withBytes(record: RecordHeader, key: Uint8Array, value: Uint8Array): StoredRecord {
   return {
     key,
     value,
@@ -165,6 +177,6 @@ export function withBytes(record: StoredRecord, key: Uint8Array, value: Uint8Arr
 }
 
 /** Returns undefined for a tombstone. */
-export function liveRecord(record: StoredRecord | undefined): StoredRecord | undefined {
+export function liveRecord<T extends RecordHeader>(record: T | undefined): T | undefined {
   return record === undefined || (record.flags & FLAG_TOMBSTONE) !== 0 ? undefined : record;
 }

@@ -9,7 +9,7 @@
  * - All checks precede the first write of a step.
  * - A step may write many revisions, and a large revision may take several steps.
  */
-import { copyRecord, liveRecord } from '../foundation/record.ts';
+import { copyWithoutValue, liveRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { changesKeys } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -194,7 +194,7 @@ export class Imports {
       const { key, revision, version, lease } = change;
       const name = nameOf(key);
       const earlier = newest.get(name);
-      const stored = earlier === undefined ? engine.latest(key) : undefined;
+      const stored = earlier === undefined ? engine.header(key) : undefined;
       const before: KeyState = earlier ?? liveRecord(stored) ?? ABSENT;
       if (earlier?.revision === revision) replaced.add(earlier);
       newest.set(name, change);
@@ -216,12 +216,12 @@ export class Imports {
   /** Only leases with keys exist meanwhile, because the history does not say when a lease ended. */
   #write(change: ImportedChange, limits: StateMachineLimits): void {
     const { engine, writer, leases } = this.#options;
-    const old = liveRecord(engine.latest(change.key));
+    const old = liveRecord(engine.header(change.key));
     const oldLease = old?.lease ?? 0n;
     if (change.version !== 0) {
       if (change.lease !== 0n) this.#grant(change, limits);
       writer.putImported(change);
-    } else if (old !== undefined) writer.remove(copyRecord(old), change.sub);
+    } else if (old !== undefined) writer.remove(copyWithoutValue(old), change.sub);
     if (leases.get(oldLease)?.keys === 0) leases.remove(oldLease);
   }
 

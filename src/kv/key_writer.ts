@@ -8,7 +8,14 @@
  * - Records in results and events are copies.
  */
 import { isCorruptionError } from '../foundation/errors.ts';
-import { copyRecord, FLAG_TOMBSTONE, liveRecord, type StoredRecord } from '../foundation/record.ts';
+import {
+  copyRecord,
+  FLAG_TOMBSTONE,
+  liveRecord,
+  type RecordHeader,
+  type StoredRecord,
+  valueLengthOf,
+} from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { expiryRowKey } from './expiry.ts';
 import type { LeaseTable } from './lease_table.ts';
@@ -17,7 +24,7 @@ import { counterBytes, unexpiredRecord } from './model/counters.ts';
 import type { ImportedChange } from './model/import_types.ts';
 import { hashKey, SPACE_USER } from './model/keyspace.ts';
 import { leaseRowKey } from './model/lease_rows.ts';
-import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES, recordBytes } from './model/limits.ts';
+import { EMPTY_BYTES, MAX_WRITE_AMPLIFICATION_BYTES, RECORD_OVERHEAD_BYTES } from './model/limits.ts';
 import { type QuotaTable, quotaBytes } from './quotas.ts';
 import { RangeCounts } from './ranges/range_counts.ts';
 
@@ -33,7 +40,7 @@ export class KeyWriter {
   /**
    * Receives the events of each command that changed user keys, in subRevision order. Must not throw. If
    * unset, no events are built. `lacksPrevious` means that the command has replaced more than
-   * `MAX_EVENT_PREVIOUS_BYTES`, so that some events do not carry the previous version.
+   * `MAX_EVENT_PREVIOUS_BYTES` or a damaged value, so that some events do not carry the previous version.
    */
   onEvents: ((revision: number, events: KvEvent[], lacksPrevious: boolean) => void) | undefined = undefined;
   /** Whether events carry the version that was replaced. */
@@ -113,7 +120,8 @@ export class KeyWriter {
     const isForEvent = isWatched && this.wantsPrevious;
     const needsValue = prevKv || isForEvent || this.quotas.active;
     const isCached = versions.find(key) && !needsValue;
-    const old = isCached ? undefined : this.readPrevious(key, needsValue);
+    const whole = prevKv ? this.engine.latest(key) : undefined;
+    const old = prevKv || isCached ? whole : this.readPrevious(key);
     let createRevision = isCached ? versions.createRevision : revision;
     let version = isCached ? versions.version + 1 : 1;
     let oldExpiresAtMs = 0;
@@ -125,12 +133,12 @@ export class KeyWriter {
       version = old.version + 1;
       oldExpiresAtMs = old.expiresAtMs;
       oldLease = old.lease;
-      if (prevKv) previous = copyRecord(old);
+      previous = whole && copyRecord(whole);
       if (isForEvent) replaced = this.copyForEvent(old);
     }
     if (this.quotas.active) {
-      if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value), 1);
-      else this.quotas.addUsage(key, value.length - (old as StoredRecord).value.length, 0);
+      if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value.length), 1);
+      else this.quotas.addUsage(key, value.length - valueLengthOf(old as RecordHeader), 0);
     }
     // A key that is due has ended, although the leader has not deleted it yet.
     const keepsExpiry = keepTtl && version > 1 && (oldExpiresAtMs === 0 || oldExpiresAtMs > this.timeMs);
@@ -164,13 +172,13 @@ export class KeyWriter {
    */
   putImported({ key, value, createRevision, version, sub, lease }: ImportedChange): void {
     const { revision } = this;
-    const old = liveRecord(this.engine.latest(key));
+    const old = liveRecord(this.engine.header(key));
     const isWatched = this.onEvents !== undefined && this.isWatched(key);
     const previous =
       old !== undefined && isWatched && this.wantsPrevious ? this.copyForEvent(old) : undefined;
     const oldLease = old?.lease ?? 0n;
-    const oldBytes = old === undefined ? 0 : quotaBytes(key, old.value);
-    if (this.quotas.active) this.quotas.addUsage(key, quotaBytes(key, value) - oldBytes, old ? 0 : 1);
+    const oldBytes = old === undefined ? 0 : quotaBytes(key, valueLengthOf(old));
+    if (this.quotas.active) this.quotas.addUsage(key, quotaBytes(key, value.length) - oldBytes, old ? 0 : 1);
     if (old === undefined) this.counts?.changed(key, 1, revision);
     this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, 0);
     this.versions.invalidate(key);
@@ -203,16 +211,16 @@ export class KeyWriter {
    * Writes a tombstone over a live record at the current revision.
    * REQUIRES: `victim` is a copy, with or without its value.
    */
-  remove(victim: StoredRecord, sub: number): void {
+  remove(victim: RecordHeader, sub: number): void {
     const revision = this.revision;
     const isWatched = this.onEvents !== undefined && this.isWatched(victim.key);
     const previous =
       isWatched && this.wantsPrevious
-        ? this.copyForEvent(this.engine.latest(victim.key) as StoredRecord)
+        ? this.copyForEvent(this.engine.header(victim.key) as RecordHeader)
         : undefined;
     if (this.quotas.active && this.quotas.covers(victim.key)) {
-      const record = this.engine.latest(victim.key) as StoredRecord;
-      this.quotas.addUsage(victim.key, -quotaBytes(victim.key, record.value), -1);
+      const header = this.engine.header(victim.key) as RecordHeader;
+      this.quotas.addUsage(victim.key, -quotaBytes(victim.key, valueLengthOf(header)), -1);
     }
     this.engine.put(victim.key, EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
     this.versions.invalidate(victim.key);
@@ -254,7 +262,7 @@ export class KeyWriter {
   }
 
   /** Returns a live record's lease ID, or 0n. Stores that predate leases may hold IDs that match no lease. */
-  leaseOf(record: StoredRecord): bigint {
+  leaseOf(record: RecordHeader): bigint {
     return record.lease !== 0n && this.leases.get(record.lease) === undefined ? 0n : record.lease;
   }
 
@@ -263,16 +271,25 @@ export class KeyWriter {
   }
 
   /** An event shares no bytes with a result, which an embedded caller may change. */
-  private copyForEvent(previous: StoredRecord): StoredRecord | undefined {
-    this.previousBytes += recordBytes(previous) + COPY_HEAP_BYTES;
-    return this.wantsPrevious ? copyRecord(previous) : undefined;
+  private copyForEvent(previous: RecordHeader): StoredRecord | undefined {
+    const { key } = previous;
+    this.previousBytes += key.length + valueLengthOf(previous) + RECORD_OVERHEAD_BYTES + COPY_HEAP_BYTES;
+    if (!this.wantsPrevious) return undefined;
+    try {
+      return copyRecord(previous.value === undefined ? (this.engine.latest(key) as StoredRecord) : previous);
+    } catch (error) {
+      if (!isCorruptionError(error)) throw error;
+      // A write must not depend on who watches here. The watchers meet the damage in the history.
+      this.previousBytes = Number.POSITIVE_INFINITY;
+      return undefined;
+    }
   }
 
-  private readPrevious(key: Uint8Array, needsValue: boolean): StoredRecord | undefined {
+  private readPrevious(key: Uint8Array): RecordHeader | undefined {
     try {
-      return this.engine.latest(key);
+      return this.engine.header(key);
     } catch (error) {
-      if (needsValue || !isCorruptionError(error) || this.mayRestartKey?.(key) !== true) throw error;
+      if (this.quotas.active || !isCorruptionError(error) || this.mayRestartKey?.(key) !== true) throw error;
       return undefined;
     }
   }
@@ -291,7 +308,7 @@ export class KeyWriter {
     }
   }
 
-  private isWatched(key: Uint8Array): boolean {
+  isWatched(key: Uint8Array): boolean {
     return key[0] === SPACE_USER && (this.watches === undefined || this.watches(key));
   }
 

@@ -130,7 +130,7 @@ export class Leases {
    */
   private attachedRecords(id: bigint): StoredRecord[] {
     return this.attachedKeys(id).flatMap((key) => {
-      const record = liveRecord(this.engine.latest(key));
+      const record = liveRecord(this.engine.header(key));
       return record === undefined ? [] : [copyWithoutValue(record)];
     });
   }
@@ -204,7 +204,7 @@ export class LeaseAttachCheck {
     if (id === 0n) return undefined;
     const lease = this.table.get(id);
     if (lease === undefined) return leaseNotFound(id);
-    if (liveRecord(this.engine.latest(key))?.lease === id) return undefined;
+    if (liveRecord(this.engine.header(key))?.lease === id) return undefined;
     const maxKeyBytes = maxAttachedKeyBytes(this.maxKeys);
     if (key.length > maxKeyBytes) {
       return { code: 'KEY_TOO_LARGE', message: `leased key exceeds ${maxKeyBytes - 1} bytes` };

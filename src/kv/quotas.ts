@@ -184,8 +184,8 @@ export class QuotaGrowth {
 }
 
 /** Returns the quota usage of a key and its value, excluding the keyspace byte. */
-export function quotaBytes(storedKey: Uint8Array, value: Uint8Array): number {
-  return storedKey.length - 1 + value.length;
+export function quotaBytes(storedKey: Uint8Array, valueLength: number): number {
+  return storedKey.length - 1 + valueLength;
 }
 
 function checkQuota(quota: Quota, bytes: number, keys: number): Refusal | undefined {

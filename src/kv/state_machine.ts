@@ -48,7 +48,7 @@ import { legacyEntryLimits, MAX_WRITE_AMPLIFICATION_BYTES, type StateMachineLimi
 import { keyWithRevision } from './model/revision_keys.ts';
 import { type QuotaState, QuotaTable } from './quotas.ts';
 import { needsFullScan, needsNoValues, scansReverse } from './ranges/range_collector.ts';
-import { compareEnd, FIRST_COMPARED_KEYS } from './ranges/txn_ranges.ts';
+import { compareEnd, FIRST_COMPARED_KEYS, readsHeader } from './ranges/txn_ranges.ts';
 import { failed, type ResultCodec, type SessionState, SessionTable } from './sessions.ts';
 import { TimeIndex, type TimeRows } from './time_index.ts';
 import { Transactions } from './transactions.ts';
@@ -126,7 +126,7 @@ export class StateMachine {
       compactRevision: () => this.compactedAt,
     });
     this.leaseCommands = new Leases(options.engine, this.writer, this.leases);
-    this.loads = new LoadPlanner(() => this.writer.needsPrevious || this.quotas.active, this.writer);
+    this.loads = new LoadPlanner(this.writer);
     this.auth = new AuthTable((session) => this.sessions.has(session));
     const { engine, writer, leases, auth } = this;
     this.imports = new Imports({ engine, writer, leases, auth, compact: (to) => void this.compact(to) });
@@ -334,7 +334,7 @@ export class StateMachine {
     let sub = 0;
     for (const key of command.keys) {
       // A duplicate key is already a tombstone on its second occurrence.
-      const record = liveRecord(this.engine.latest(key));
+      const record = liveRecord(this.engine.header(key));
       if (record === undefined || record.expiresAtMs === 0 || record.expiresAtMs > this.writer.timeMs)
         continue;
       if (sub === 0) this.writer.revision++;
@@ -436,14 +436,12 @@ class LoadPlanner {
   /** Reused for every single-key request, because plain puts are the hot path. */
   private readonly oneKey: Uint8Array[] = [new Uint8Array(0)];
   private readonly oneKeyRequest: LoadRequest = { keys: this.oneKey, ranges: NO_RANGES };
+  private readonly oneHeaderRequest: LoadRequest = { keys: [], headers: this.oneKey, ranges: NO_RANGES };
   /** Maximum number of keys to load per range. */
   private rangeKeyLimit = 0;
-  private readonly needsDeletedValues: () => boolean;
   private readonly writer: KeyWriter;
 
-  /** @param needsDeletedValues whether the values of deleted keys are needed even without `prevKv` */
-  constructor(needsDeletedValues: () => boolean, writer: KeyWriter) {
-    this.needsDeletedValues = needsDeletedValues;
+  constructor(writer: KeyWriter) {
     this.writer = writer;
   }
 
@@ -460,26 +458,26 @@ class LoadPlanner {
         const readsRange =
           operation.type === 'put' ? operation.appendRevision : operation.type === 'delete' && operation.end;
         if (readsRange) {
-          const request: MutableLoadRequest = { keys: [], ranges: [], older: [] };
+          const request: MutableLoadRequest = { keys: [], headers: [], ranges: [], older: [] };
           this.addOperations([operation], request);
           return request;
         }
         if (operation.type === 'put' && this.readsNothing(operation)) return EMPTY_REQUEST;
         this.oneKey[0] = operation.key;
-        return this.oneKeyRequest;
+        return needsOldValue(operation) ? this.oneKeyRequest : this.oneHeaderRequest;
       }
       case 'txn': {
-        const request: MutableLoadRequest = { keys: [], ranges: [], older: [] };
+        const request: MutableLoadRequest = { keys: [], headers: [], ranges: [], older: [] };
         this.addTxn(command, request);
         return request;
       }
       case 'asUser':
         return withLeases(this.plan(command.command, maxKeys), command.command);
       case 'expire':
-        return { keys: command.keys, ranges: NO_RANGES };
+        return { keys: [], headers: command.keys, ranges: NO_RANGES };
       case 'import':
         if (command.step !== 'changes') return EMPTY_REQUEST;
-        return { keys: command.changes.map(({ key }) => key), ranges: NO_RANGES };
+        return { keys: [], headers: command.changes.map(({ key }) => key), ranges: NO_RANGES };
       case 'leaseRevoke':
         return { keys: [], ranges: NO_RANGES, naming: leaseIndexLoads([command.lease]) };
       case 'leaseExpire':
@@ -494,7 +492,7 @@ class LoadPlanner {
     for (const compare of compares) {
       const { key, end, target, number } = compare;
       if (end === undefined && target !== 'unchangedSince') {
-        request.keys.push(key);
+        (target === 'value' ? request.keys : request.headers).push(key);
         continue;
       }
       const range = this.latestRange(key, end ?? keyAfter(key), target !== 'value');
@@ -522,10 +520,10 @@ class LoadPlanner {
           break;
         case 'put':
           if (operation.appendRevision) request.ranges.push(this.comingKeys(operation.key));
-          else if (!this.readsNothing(operation)) request.keys.push(operation.key);
+          else if (!this.readsNothing(operation)) addWritten(operation, request);
           break;
         default:
-          request.keys.push(operation.key);
+          addWritten(operation, request);
       }
     }
   }
@@ -555,7 +553,7 @@ class LoadPlanner {
       request.ranges.push({ start: key, end, revision, reverse, keysOnly, limit: keyLimit, isReadTwice });
       return;
     }
-    request.keys.push(key);
+    (readsHeader(operation) ? request.headers : request.keys).push(key);
     if (revision > 0) request.older.push({ key, revision });
   }
 
@@ -566,9 +564,9 @@ class LoadPlanner {
     if (compareKeys(key, deletes.first) < 0) deletes.first = key;
     if (compareKeys(end ?? key, deletes.last) > 0) deletes.last = end ?? key;
     deletes.keys += end === undefined ? 1 : this.rangeKeyLimit;
-    if (end === undefined) request.keys.push(key);
+    if (end === undefined) addWritten(operation, request);
     else {
-      const range = this.latestRange(key, end, !prevKv && !this.needsDeletedValues());
+      const range = this.latestRange(key, end, !prevKv && !this.writer.needsPrevious);
       range.deletedBy = operation;
       request.ranges.push(range);
     }
@@ -577,6 +575,15 @@ class LoadPlanner {
   private latestRange(start: Uint8Array, end: Uint8Array | undefined, keysOnly: boolean): MutableLoadRange {
     return { start, end, revision: 0, reverse: false, keysOnly, limit: this.rangeKeyLimit };
   }
+}
+
+function needsOldValue(operation: WriteCommand['operation']): boolean {
+  if (operation.type === 'put') return operation.prevKv || operation.ignoreValue === true;
+  return operation.type !== 'delete' || operation.prevKv;
+}
+
+function addWritten(operation: WriteCommand['operation'], { keys, headers }: MutableLoadRequest): void {
+  (needsOldValue(operation) ? keys : headers).push(operation.key);
 }
 
 /**
@@ -611,6 +618,7 @@ type MutableLoadRange = { -readonly [Field in keyof LoadRange]: LoadRange[Field]
 
 interface MutableLoadRequest {
   readonly keys: Uint8Array[];
+  readonly headers: Uint8Array[];
   readonly ranges: LoadRange[];
   readonly older: KeyVersion[];
   /** Whether an operation so far may write. */

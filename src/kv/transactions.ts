@@ -12,7 +12,9 @@ import {
   copyWithoutValue,
   keyAfter,
   liveRecord,
+  type RecordHeader,
   type StoredRecord,
+  valueLengthOf,
 } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
@@ -132,20 +134,21 @@ export class Transactions {
   private checkQuota(key: Uint8Array, value: Uint8Array): Refusal | undefined {
     const { quotas } = this.options;
     if (!quotas.covers(key)) return undefined;
-    const old = liveRecord(this.engine.latest(key));
-    if (old === undefined) return quotas.checkWrite(key, quotaBytes(key, value), 1);
-    return quotas.checkWrite(key, value.length - old.value.length, 0);
+    const old = liveRecord(this.engine.header(key));
+    if (old === undefined) return quotas.checkWrite(key, quotaBytes(key, value.length), 1);
+    return quotas.checkWrite(key, value.length - valueLengthOf(old), 0);
   }
 
   private deleteKey({ key, prevKv }: DeleteOp, limits: StateMachineLimits): CommandResult {
     const { writer } = this;
-    const found = liveRecord(this.engine.latest(key));
+    const whole = prevKv ? this.engine.latest(key) : undefined;
+    const found = liveRecord(prevKv ? whole : this.engine.header(key));
     if (found === undefined) {
       return { type: 'delete', revision: writer.revision, deleted: 0, previous: NO_RECORDS };
     }
-    if (prevKv && recordBytes(found) > limits.maxCommandBytes)
+    if (whole !== undefined && recordBytes(whole) > limits.maxCommandBytes)
       return this.executeSingle({ type: 'delete', key, end: undefined, prevKv }, limits);
-    const victim = (prevKv ? copyRecord : copyWithoutValue)(found);
+    const victim = whole === undefined ? copyWithoutValue(found) : copyRecord(whole);
     writer.revision++;
     writer.remove(victim, 0);
     writer.publish();
@@ -263,13 +266,10 @@ class Execution {
     const { writer } = this;
     const { key, ttlMs, prevKv, ignoreValue, ignoreLease } = operation;
     let { value, lease } = operation;
-    if (ignoreValue || ignoreLease) {
-      // The planner verified that the key exists, and no other operation in the transaction writes it.
-      const old = this.engine.latest(key) as StoredRecord;
-      // Copy the value: it is a view of memory that the put is about to modify.
-      if (ignoreValue) value = new Uint8Array(old.value);
-      if (ignoreLease) lease = writer.leaseOf(old);
-    }
+    // For these two, the planner verified that the key exists, and that no other operation writes it.
+    if (ignoreLease) lease = writer.leaseOf(this.engine.header(key) as RecordHeader);
+    // Copy the value: it is a view of memory that the put is about to modify.
+    if (ignoreValue) value = new Uint8Array((this.engine.latest(key) as StoredRecord).value);
     const previous = writer.put(key, value, ttlMs, lease, prevKv, this.sub++, operation.keepTtl, ignoreValue);
     return { type: 'put', revision: writer.revision, previous };
   }

@@ -11,7 +11,9 @@ import {
   copyWithoutValue,
   isBorrowed,
   liveRecord,
+  type RecordHeader,
   type StoredRecord,
+  valueLengthOf,
 } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type {
@@ -37,6 +39,7 @@ import { RangeCollector } from './ranges/range_collector.ts';
 import {
   compareHolds,
   type KeyValue,
+  latestWithoutValue,
   PutSizeIndex,
   type ScanBudget,
   scanRange,
@@ -207,7 +210,7 @@ class Planner {
   private put(operation: PutOp): void {
     this.plan.writes = true;
     const { key, lease, prevKv, ignoreValue, ignoreLease } = operation;
-    if (prevKv || ignoreValue || ignoreLease) {
+    if (prevKv || ignoreValue) {
       const old = liveRecord(this.context.engine.latest(key));
       if (old === undefined) {
         if (ignoreValue || ignoreLease) this.firstRefusal = KEY_NOT_FOUND;
@@ -215,7 +218,8 @@ class Planner {
         this.firstRefusal = resultTooLarge(this.context.limits);
       }
       if (old !== undefined && ignoreValue) this.chargeWrite(old, old.value.length);
-    }
+    } else if (ignoreLease && liveRecord(this.context.engine.header(key)) === undefined)
+      this.firstRefusal = KEY_NOT_FOUND;
     if (lease !== 0n) this.firstRefusal ??= this.context.attachments.refuse(operation);
     if (this.growth !== undefined && !ignoreValue) addPut(this.growth, this.context.engine, operation);
   }
@@ -224,15 +228,14 @@ class Planner {
     const { engine, revision } = this.context;
     const victims: StoredRecord[] = [];
     if (end === undefined) {
-      const record = liveRecord(engine.latest(key));
+      const record = liveRecord(prevKv ? engine.latest(key) : latestWithoutValue(engine, key));
       if (record !== undefined) this.planRemoval(record, prevKv, victims);
     } else {
-      const readValues = prevKv || this.growth !== undefined;
       const maxKeys = this.deletesLeft + 1;
-      const range = { start: key, end, revision, reverse: false, maxKeys, withValues: () => readValues };
+      const range = { start: key, end, revision, reverse: false, maxKeys, withValues: () => prevKv };
       walkRange(engine, range, (record) => {
         if (--this.deletesLeft < 0) this.firstRefusal = tooManyDeletes(this.context.limits);
-        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, victims, true);
+        else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, victims);
         return this.firstRefusal === undefined;
       });
     }
@@ -241,24 +244,22 @@ class Planner {
   }
 
   /** Adds a record to the planned deletions. */
-  private planRemoval(
-    record: StoredRecord,
-    prevKv: boolean,
-    victims: StoredRecord[],
-    isScanned = false,
-  ): void {
+  private planRemoval(record: StoredRecord, prevKv: boolean, victims: StoredRecord[]): void {
     if (this.growth !== undefined) this.releaseQuota(this.growth, record);
     if (prevKv && !this.chargeResult(recordBytes(record))) {
       this.firstRefusal = resultTooLarge(this.context.limits);
       return;
     }
-    // A range reads keys without values, and those from the tree are copies already.
-    const isCopy = !prevKv && isScanned && record.value.length === 0 && !isBorrowed(record.key);
+    // Records that were read without their values are copies already, unless they lie in a memtable.
+    const isCopy = !prevKv && record.value.length === 0 && !isBorrowed(record.key);
     victims.push(isCopy ? record : (prevKv ? copyRecord : copyWithoutValue)(record));
   }
 
   private releaseQuota(growth: QuotaGrowth, record: StoredRecord): void {
-    if (this.removed.add(record)) growth.add(record.key, -quotaBytes(record.key, record.value), -1);
+    const { engine, quotas } = this.context;
+    const { key } = record;
+    if (this.removed.add(record) && quotas.covers(key))
+      growth.add(key, -quotaBytes(key, valueLengthOf(engine.header(key) as RecordHeader)), -1);
   }
 
   /** Reads the range even if execution must reread it: its current size plus the puts bounds the result. */
@@ -316,9 +317,9 @@ class Planner {
 
 /** Adds a put's change in quota usage to `growth`. */
 function addPut(growth: QuotaGrowth, engine: KvEngine, { key, value }: KeyValue): void {
-  const old = liveRecord(engine.latest(key));
-  if (old === undefined) growth.add(key, quotaBytes(key, value), 1);
-  else growth.add(key, value.length - old.value.length, 0);
+  const old = liveRecord(engine.header(key));
+  if (old === undefined) growth.add(key, quotaBytes(key, value.length), 1);
+  else growth.add(key, value.length - valueLengthOf(old), 0);
 }
 
 const LONGEST_COUNTER = counterBytes(Number.MIN_SAFE_INTEGER);

@@ -14,6 +14,7 @@ import type {
   KeyRange,
   MaybePromise,
   ReadMeter,
+  RecordHeader,
   ScanPage,
   ScanRequest,
   StoredRecord,
@@ -107,6 +108,9 @@ export interface Tree {
    * while it is false.
    */
   getNow?(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined;
+  /** `get` and `getNow` for a caller that needs no value, if the tree can save work by that. */
+  header?(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<RecordHeader | undefined>;
+  headerNow?(key: Uint8Array, revision: number, meter?: ReadMeter): RecordHeader | undefined;
   /** Synchronous `scan`. See `getNow`. */
   scanNow?(request: ScanRequest): ScanPage;
   /**

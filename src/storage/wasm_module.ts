@@ -68,8 +68,8 @@ const FLUSH_NAMES: readonly (keyof FlushExports)[] = [
 
 /** Exports of assembly/lookup_abi.ts. */
 interface LookupExports {
-  lookup(scratch: number, version: number, keyLength: number, revision: number): number;
-  resume(scratch: number, frame: number): number;
+  lookup(scratch: number, version: number, keyLength: number, revision: number, wantsValue: number): number;
+  resume(scratch: number, frame: number, wantsValue: number): number;
   readValue(
     scratch: number,
     entry: number,

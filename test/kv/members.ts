@@ -42,11 +42,13 @@ function mergeReads(
   limits: StateMachineLimits,
 ): LoadRequest {
   const requests = commands.map((command) => {
-    const { keys, ranges, older = [], naming = [] } = machine.reads(command, limits);
-    return { keys: [...keys], ranges, older, naming };
+    const { keys, headers = [], ranges, older = [], naming = [] } = machine.reads(command, limits);
+    return { keys: [...keys], headers: [...headers], ranges, older, naming };
   });
   return {
     keys: requests.flatMap(({ keys }) => keys),
+    headers: requests.flatMap(({ headers }) => headers),
+    wantsValue: machine.writer.needsPrevious ? (key) => machine.writer.isWatched(key) : undefined,
     ranges: requests.flatMap(({ ranges }) => ranges),
     older: requests.flatMap(({ older }) => older),
     naming: requests.flatMap(({ naming }) => naming),

@@ -7,6 +7,7 @@ import {
   compareKeys,
   FLAG_TOMBSTONE,
   type KeyRange,
+  type RecordHeader,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -26,6 +27,12 @@ export class PlainEngine implements KvEngine {
 
   latest(key: Uint8Array): StoredRecord | undefined {
     return this.chain(key)?.versions[0];
+  }
+
+  /** Always leaves the value out, which the real engine does only for records in tables. */
+  header(key: Uint8Array): RecordHeader | undefined {
+    const record = this.latest(key);
+    return record && { ...record, value: undefined, valueLength: record.value.length };
   }
 
   at(key: Uint8Array, revision: number): StoredRecord | undefined {

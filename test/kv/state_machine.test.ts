@@ -398,11 +398,11 @@ test("keeps results and events intact when the command's buffer changes later", 
 
 test('lists every key and range that a command will read', () => {
   const { machine } = new Store();
-  assert.equal(machine.reads(write(put('a', '1'))), { keys: [key('a')], ranges: [] });
+  assert.equal(machine.reads(write(put('a', '1'))), { keys: [], headers: [key('a')], ranges: [] });
   const both = machine.reads(
     txn([range('a', 'b'), put('c', '')], [compare('version', '=', 'd', 0)], [remove('e', 'f'), range('g')]),
   );
-  assert.equal(both.keys.map(keyName), ['d', 'c', 'g']);
+  assert.equal([both.headers?.map(keyName), both.keys.map(keyName)], [['d', 'c'], ['g']]);
   assert.equal(
     both.ranges.map(({ start, end }) => [keyName(start), keyName(end!)]),
     [
@@ -411,7 +411,7 @@ test('lists every key and range that a command will read', () => {
     ],
   );
   assert.equal(machine.reads(write(remove('a', 'b'))).ranges.length, 1);
-  assert.equal(machine.reads({ type: 'expire', keys: [key('a')] }).keys, [key('a')]);
+  assert.equal(machine.reads({ type: 'expire', keys: [key('a')] }).headers, [key('a')]);
   assert.equal(machine.reads({ type: 'openSession' }), { keys: [], ranges: [] });
 });
 

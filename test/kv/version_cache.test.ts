@@ -107,7 +107,8 @@ test('reads nothing from storage for a repeated overwrite unless it needs the pr
   };
   let index = 0;
   const isRead = (command: Command): boolean => {
-    const isPlanned = machine.reads(command).keys.length > 0;
+    const isPlanned =
+      machine.reads(command).keys.length > 0 || (machine.reads(command).headers?.length ?? 0) > 0;
     reads = 0;
     machine.apply({ index: ++index, term: 1, timeMs: 1_000, limits: LIMITS }, command);
     assert.is(isPlanned, reads > 0, 'the plan names what the command reads');

@@ -10,7 +10,7 @@
  * (wire/commands/entry_codec.ts), and every node applies the entry with them.
  */
 
-import type { StoredRecord } from '../../foundation/record.ts';
+import type { RecordHeader, StoredRecord } from '../../foundation/record.ts';
 import type { AuthLimits } from './auth_types.ts';
 
 export interface SessionLimits {
@@ -98,7 +98,7 @@ export function recordBytes(record: StoredRecord): number {
 export const RECORD_OVERHEAD_BYTES = 64;
 
 /** Returns the bytes that deleting a key writes: one tombstone for the key and one per index row. */
-export function tombstoneBytes({ key, expiresAtMs, lease }: StoredRecord): number {
+export function tombstoneBytes({ key, expiresAtMs, lease }: RecordHeader): number {
   const rows = 1 + (expiresAtMs === 0 ? 0 : 1) + (lease === 0n ? 0 : 1);
   return rows * (key.length + RECORD_OVERHEAD_BYTES);
 }

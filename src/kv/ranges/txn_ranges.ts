@@ -4,15 +4,28 @@
  */
 import {
   compareKeys,
+  copyWithoutValue,
   type KeyRange,
   keyAfter,
   liveRecord,
+  type RecordHeader,
   type StoredRecord,
 } from '../../foundation/record.ts';
 import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import type { Compare, CompareResult, PutOp, RangeOp, RangeResult } from '../model/command.ts';
 import { RECORD_OVERHEAD_BYTES } from '../model/limits.ts';
 import { needsFullScan, needsNoValues, RangeCollector, scansReverse } from './range_collector.ts';
+
+/** Returns a copy of a key's newest version, with an empty value. */
+export function latestWithoutValue(engine: KvEngine, key: Uint8Array): StoredRecord | undefined {
+  const header = engine.header(key);
+  return header && copyWithoutValue(header);
+}
+
+/** Whether a read of one key needs only the header of its newest version. */
+export function readsHeader(operation: RangeOp): boolean {
+  return operation.revision === 0 && needsNoValues(operation);
+}
 
 /**
  * Feeds up to `maxKeys + 1` records of a range to `collector` and returns how many were scanned. Reads at the
@@ -29,7 +42,13 @@ export function scanRange(
   const { key, end, revision, limit } = operation;
   const at = revision === 0 ? newest : revision;
   if (end === undefined) {
-    const record = liveRecord(at >= newest ? engine.latest(key) : engine.at(key, at));
+    const record = liveRecord(
+      readsHeader(operation)
+        ? latestWithoutValue(engine, key)
+        : at >= newest
+          ? engine.latest(key)
+          : engine.at(key, at),
+    );
     if (record === undefined) return 0;
     collector?.add(record);
     return 1;
@@ -183,12 +202,17 @@ export function compareHolds(
   revision: number,
   budget: ScanBudget,
 ): boolean | undefined {
-  const { target, end } = compare;
+  const { key, target, end } = compare;
   if (target === 'unchangedSince') return isUnchanged(compare, engine, revision, budget);
-  if (end === undefined) return recordHolds(compare, target, liveRecord(engine.latest(compare.key)));
+  if (end === undefined)
+    return recordHolds(
+      compare,
+      target,
+      liveRecord(target === 'value' ? engine.latest(key) : engine.header(key)),
+    );
   let holds = true;
   const walk = {
-    start: compare.key,
+    start: key,
     end,
     revision,
     reverse: false,
@@ -243,10 +267,12 @@ export function compareEnd(compare: Compare): (record: StoredRecord) => boolean 
 function recordHolds(
   compare: Compare,
   target: Exclude<Compare['target'], 'unchangedSince'>,
-  record: StoredRecord | undefined,
+  record: RecordHeader | undefined,
 ): boolean {
   if (target === 'value') {
-    return record !== undefined && relationHolds(compare.result, compareKeys(record.value, compare.value));
+    return (
+      record?.value !== undefined && relationHolds(compare.result, compareKeys(record.value, compare.value))
+    );
   }
   if (target === 'lease') {
     // Compare lease IDs as signed 64-bit integers, matching storage and etcd.

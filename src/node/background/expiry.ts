@@ -150,7 +150,7 @@ export class KeyExpiry implements ExpiryBacklog {
     const { engine, stateMachine, storeClock, propose } = this.#options;
     const due: Uint8Array[] = [];
     for (const key of keys) {
-      const { expiresAtMs = 0 } = (await engine.get(key, stateMachine.revision)) ?? {};
+      const { expiresAtMs = 0 } = (await engine.getHeader(key, stateMachine.revision)) ?? {};
       if (expiresAtMs !== 0 && expiresAtMs <= storeClock.nowMs()) due.push(key);
     }
     for (let at = 0; at < due.length; at += MAX_EXPIRED_PER_COMMAND)
@@ -170,7 +170,8 @@ export class KeyExpiry implements ExpiryBacklog {
     const readable: Uint8Array[] = [];
     for (const key of keys) {
       try {
-        await engine.checkReadable({ keys: [key], ranges: [] });
+        const reading = engine.checkReadable({ keys: [], headers: [key], ranges: [] });
+        if (reading !== undefined) await reading;
         readable.push(key);
       } catch (error) {
         if (!isCorruptionError(error)) throw error;

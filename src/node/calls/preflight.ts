@@ -88,8 +88,8 @@ export class Preflight<W extends PendingWrite> {
     const command = decodeCommand(new Uint8Array(write.bytes));
     await earlier;
     if (replicator.isSingleNode() && expiry.backlog !== undefined) {
-      const { keys, ranges } = stateMachine.reads(command);
-      await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys]));
+      const { keys, headers = [], ranges } = stateMachine.reads(command);
+      await (ranges.length > 0 ? expiry.backlog : expiry.expireIfDue([...keys, ...headers]));
       replicator.checkOpen();
     }
     if (shape === undefined || this.#isCheap(command, shape))

@@ -143,7 +143,7 @@ export class QuotaCounter {
         maxBytes: PAGE_BYTES,
         keysOnly: false,
       });
-      for (const { key, value } of page.records) bytes += quotaBytes(key, value);
+      for (const { key, value } of page.records) bytes += quotaBytes(key, value.length);
       keys += page.records.length;
       // Abort if the quota was recreated or removed, or if compaction may have dropped scanned data.
       if (!this.#isCountPending(prefix, revision) || stateMachine.compactRevision > revision) return;

@@ -351,6 +351,7 @@ export function readsOf(
   proposed: readonly { readonly decoded: Command | undefined }[] = [],
 ): LoadRequest {
   const keys: Uint8Array[] = [];
+  const headers: Uint8Array[] = [];
   const ranges: LoadRange[] = [];
   const older: KeyVersion[] = [];
   const naming: IndexRange[] = [];
@@ -358,9 +359,12 @@ export function readsOf(
   for (let i = 0; reader.next(); i++) {
     const reads = stateMachine.reads(proposed[i]?.decoded ?? decodeCommand(reader.command()), reader.limits);
     for (const key of reads.keys) keys.push(key);
+    for (const key of reads.headers ?? []) headers.push(key);
     for (const range of reads.ranges) ranges.push(range);
     for (const version of reads.older ?? []) older.push(version);
     for (const rows of reads.naming ?? []) naming.push(rows);
   }
-  return { keys, ranges, older, naming };
+  const { writer } = stateMachine;
+  const wantsValue = writer.needsPrevious ? (key: Uint8Array) => writer.isWatched(key) : undefined;
+  return { keys, headers, wantsValue, ranges, older, naming };
 }

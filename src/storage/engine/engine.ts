@@ -19,6 +19,7 @@ import {
   liveRecord,
   type MaybePromise,
   type ReadMeter,
+  type RecordHeader,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -170,6 +171,11 @@ export class StorageEngine implements Engine {
     return this.at(key, NEWEST);
   }
 
+  header(key: Uint8Array): RecordHeader | undefined {
+    if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, NEWEST);
+    return this.#layers.find(key, NEWEST) ?? this.#prefetch.header(key);
+  }
+
   at(key: Uint8Array, revision: number): StoredRecord | undefined {
     if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, revision);
     return this.#layers.find(key, revision) ?? this.#prefetch.get(key, revision);
@@ -259,6 +265,12 @@ export class StorageEngine implements Engine {
   get(key: Uint8Array, revision: number, copiesValue = false): MaybePromise<StoredRecord | undefined> {
     const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision);
     return record instanceof Promise ? record.then(liveRecord) : liveRecord(record);
+  }
+
+  getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined> {
+    if (this.#tree.header === undefined) return this.get(key, revision);
+    const header = this.#layers.find(key, revision) ?? this.#tree.header(key, revision);
+    return header instanceof Promise ? header.then(liveRecord) : liveRecord(header);
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {

@@ -10,6 +10,7 @@ import type {
   KeyRange,
   MaybePromise,
   ReadMeter,
+  RecordHeader,
   ScanPage,
   ScanRequest,
   StoredRecord,
@@ -25,6 +26,8 @@ export interface KvEngine {
    * REQUIRES: the key was passed to `load`.
    */
   latest(key: Uint8Array): StoredRecord | undefined;
+  /** Like `latest`, for a caller that needs no value. */
+  header(key: Uint8Array): RecordHeader | undefined;
   /**
    * Returns the newest version of a key at or below `revision`.
    * REQUIRES: the version was passed to `load`.
@@ -68,10 +71,14 @@ export interface KvEngine {
 export interface LoadRequest {
   /** Keys that are read at the newest revision. */
   readonly keys: readonly Uint8Array[];
+  /** Such keys whose values are not needed. */
+  readonly headers?: readonly Uint8Array[];
+  /** Selects the keys of `headers` and `naming` whose values are worth loading all the same. */
+  readonly wantsValue?: ((key: Uint8Array) => boolean) | undefined;
   readonly ranges: readonly LoadRange[];
   /** Historical versions that `at` will read. */
   readonly older?: readonly KeyVersion[];
-  /** Index ranges to load together with the keys that their rows refer to. */
+  /** Index ranges to load together with the headers of the keys that their rows refer to. */
   readonly naming?: readonly IndexRange[];
 }
 
@@ -167,6 +174,8 @@ export interface Engine extends KvEngine {
    * Point read for the APIs: omits tombstones. Without `copiesValue` the value is valid for this turn only.
    */
   get(key: Uint8Array, revision: number, copiesValue?: boolean): MaybePromise<StoredRecord | undefined>;
+  /** Like `get`, for a caller that needs no value. */
+  getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined>;
   /** Records may be views, valid for this turn only. */
   scan(request: ScanRequest): MaybePromise<ScanPage>;
   versions(request: VersionsRequest): MaybePromise<ScanPage>;

@@ -18,20 +18,21 @@
  * - A costly read of a key is not repeated within an entry, up to `MAX_LOADED_BYTES`.
  * - A write that is refused after its check holds no memory once the engine has released idle memory.
  */
-import { KvError } from '../../foundation/errors.ts';
+import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Timers } from '../../foundation/ports.ts';
 import {
   compareKeys,
   copyRecord,
-  copyWithValue,
   FLAG_TOMBSTONE,
   type KeyRange,
   keyAfter,
   type MaybePromise,
   type ReadMeter,
+  type RecordHeader,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
+  valueLengthOf,
 } from '../../foundation/record.ts';
 import type { Tree } from '../tree.ts';
 import type { Layers } from './engine_layers.ts';
@@ -40,6 +41,7 @@ import type { Engine, IndexRange, KeyVersion, LoadRange, LoadRequest } from './e
 /** Sentinel for the newest revision. */
 export const NEWEST = Number.MAX_SAFE_INTEGER;
 const NOT_LOADED = null;
+const NO_KEYS: readonly Uint8Array[] = [];
 /** Estimated memory overhead per record, excluding its key and value. */
 const RECORD_OVERHEAD_BYTES = 256;
 const MAX_LOADED_BYTES = 64 * 1024 * 1024;
@@ -55,8 +57,12 @@ const MAX_CONCURRENT_RANGES = 4;
 
 /** Undefined if the reads have finished synchronously. */
 type Reading = Promise<void> | undefined;
-type Found = StoredRecord | undefined;
+type Found = RecordHeader | undefined;
 type Scanner = Pick<Engine, 'scan'>;
+
+interface KeyRead extends KeyVersion {
+  readonly wantsValue: boolean;
+}
 
 export class Prefetch {
   readonly #tree: Tree;
@@ -94,39 +100,66 @@ export class Prefetch {
   /** Always returns a promise if the request has ranges, also if the limit leaves no capacity for them. */
   load(request: LoadRequest): Reading {
     this.#loaded ??= new LoadedRecords(this.#limitBytes);
-    const { keys, ranges } = request;
-    const reading =
-      keys.length === 0 && readsOnlyKeys(request) ? undefined : this.#read(request, 0, this.#loaded);
+    const { keys, headers = NO_KEYS, ranges } = request;
+    if (keys.length + headers.length === 0 && readsOnlyKeys(request)) return undefined;
+    // The damage may lie in a value that apply can do without. Otherwise apply meets it again.
+    const onError = (error: unknown): undefined => {
+      if (request.wantsValue === undefined || this.#loadsAll || !isCorruptionError(error)) throw error;
+    };
+    let reading: Reading;
+    try {
+      reading = this.#read(request, 0, this.#loaded)?.catch(onError);
+    } catch (error) {
+      onError(error);
+    }
     return ranges.length === 0 ? reading : Promise.resolve(reading);
   }
 
   check(request: LoadRequest, meter?: ReadMeter): Reading {
-    const { keys } = request;
+    const { keys, headers = NO_KEYS } = request;
     const tree = this.#tree;
     // The command pays for its own reads.
     this.#costly = undefined;
-    if (this.#firstKey !== undefined || this.#laterRecords !== undefined) this.#forgetKeys(keys);
+    if (this.#firstKey !== undefined || this.#laterRecords !== undefined) {
+      this.#forgetKeys(keys);
+      this.#forgetKeys(headers);
+    }
+    const count = keys.length + headers.length;
     let asked = 0;
     // While the tree is fast, plain writes need no list of pending reads.
-    for (; asked < keys.length && tree.synchronous && tree.getNow; asked++) {
-      const key = keys[asked]!;
+    for (; asked < count && tree.synchronous && tree.getNow; asked++) {
+      const wantsValue = asked < keys.length;
+      const key = wantsValue ? keys[asked]! : headers[asked - keys.length]!;
       if (!this.#isAbsent(key) && !this.#layers.has(key))
-        this.#keepChecked(key, this.#getNow(key, NEWEST, meter));
+        this.#keepChecked(key, this.#getNow(key, NEWEST, wantsValue, meter));
     }
-    if (asked === keys.length && readsOnlyKeys(request)) return undefined;
+    if (asked === count && readsOnlyKeys(request)) return undefined;
     return this.#read(request, asked, undefined, meter);
   }
 
   /** Returns the tree's newest version of a key at or below `revision`, reading it now if necessary. */
-  get(key: Uint8Array, revision: number): Found {
-    if (revision === NEWEST) {
-      if (key === this.#firstKey) return this.#firstRecord;
-      if (this.#laterRecords?.has(key)) return this.#laterRecords.get(key);
-    }
+  get(key: Uint8Array, revision: number): StoredRecord | undefined {
+    const found = this.#find(key, revision, true);
+    if (found !== undefined && found.value === undefined) throw notLoaded();
+    return found;
+  }
+
+  header(key: Uint8Array): Found {
+    return this.#find(key, NEWEST, false);
+  }
+
+  #find(key: Uint8Array, revision: number, wantsValue: boolean): Found {
+    const checked = revision === NEWEST ? this.#checked(key) : NOT_LOADED;
+    if (serves(checked, wantsValue)) return checked;
     const loaded = this.#loaded === undefined ? NOT_LOADED : this.#loaded.get(key, revision);
-    if (loaded !== NOT_LOADED) return loaded;
+    if (serves(loaded, wantsValue)) return loaded;
     if (this.#tree.getNow === undefined) throw notLoaded();
-    return this.#getNow(key, revision);
+    return this.#getNow(key, revision, wantsValue);
+  }
+
+  #checked(key: Uint8Array): Found | typeof NOT_LOADED {
+    if (key === this.#firstKey) return this.#firstRecord;
+    return this.#laterRecords?.has(key) ? this.#laterRecords.get(key) : NOT_LOADED;
   }
 
   /** Returns a page of the tree, reading it now if necessary. */
@@ -150,12 +183,16 @@ export class Prefetch {
   }
 
   /** REQUIRES: the tree has `getNow`. */
-  #getNow(key: Uint8Array, revision: number, meter?: ReadMeter): Found {
+  #getNow(key: Uint8Array, revision: number, wantsValue: boolean, meter?: ReadMeter): Found {
     const known = this.#costly === undefined ? NOT_LOADED : this.#costly.get(key, revision);
-    if (known !== NOT_LOADED) return known;
+    if (serves(known, wantsValue)) return known;
+    const tree = this.#tree;
     const tally = this.#tally;
     tally.bytes = 0;
-    const record = this.#tree.getNow!(key, revision, tally);
+    const record =
+      wantsValue || tree.headerNow === undefined
+        ? tree.getNow!(key, revision, tally)
+        : tree.headerNow(key, revision, tally);
     const bytes = tally.costOf(record);
     meter?.charge(1, bytes);
     if (bytes >= COSTLY_READ_BYTES) {
@@ -166,16 +203,21 @@ export class Prefetch {
   }
 
   /**
-   * Reads everything but the first `asked` keys, and keeps the records in `into`, if given. The request's
-   * buffers are not used after this call returns.
+   * Reads everything but the first `asked` keys and headers, and keeps the records in `into`, if given. The
+   * request's buffers are not used after this call returns.
    */
   #read(
-    { keys, ranges, older, naming }: LoadRequest,
+    { keys, headers = NO_KEYS, wantsValue, ranges, older = [], naming }: LoadRequest,
     asked: number,
     into: LoadedRecords | undefined,
     meter?: ReadMeter,
   ): Reading {
-    const versions = [...keys.slice(asked).map(newestOf), ...(older ?? []).map(copyVersion)];
+    const headerOf = (key: Uint8Array): KeyRead => keyRead(key, NEWEST, wantsValue?.(key) === true);
+    const versions = [
+      ...keys.map((key) => keyRead(key, NEWEST, true)),
+      ...headers.map(headerOf),
+      ...older.map(({ key, revision }) => keyRead(key, revision, true)),
+    ].slice(asked);
     const allRanges = [...ranges, ...(naming ?? []).map(wholeRange)].map(copyRange);
     const eachRange = (list: readonly LoadRange[], read: (range: LoadRange) => Reading) => (): Reading =>
       readEach(list, MAX_CONCURRENT_RANGES, read);
@@ -187,7 +229,7 @@ export class Prefetch {
       eachRange(into === undefined && this.#loadsAll ? deduplicateRanges(allRanges) : [], (range) =>
         readPages(this.#tree, scanOf(range, PAGE.limit, true, true, meter), () => true),
       ),
-      () => readEach(naming ?? [], 1, (rows) => this.#readIndexedKeys(rows, into)),
+      () => readEach(naming ?? [], 1, (rows) => this.#readIndexedKeys(rows, headerOf, into)),
     ]);
   }
 
@@ -217,13 +259,10 @@ export class Prefetch {
     }
   }
 
-  #readVersions(
-    versions: readonly KeyVersion[],
-    into: LoadedRecords | undefined,
-    meter?: ReadMeter,
-  ): Reading {
-    return readEach(versions, MAX_CONCURRENT_KEYS, ({ key, revision }) => {
-      if (into?.isFull || into?.has(key, revision)) return undefined;
+  #readVersions(versions: readonly KeyRead[], into: LoadedRecords | undefined, meter?: ReadMeter): Reading {
+    const tree = this.#tree;
+    return readEach(versions, MAX_CONCURRENT_KEYS, ({ key, revision, wantsValue }) => {
+      if (into?.isFull || into?.has(key, revision, wantsValue)) return undefined;
       // After a flush, each old revision of a key is a read of its own.
       if (revision !== NEWEST) meter?.charge(1, this.#layers.find(key, revision)?.value.length ?? 0);
       const isAbsent = this.#isAbsent(key);
@@ -234,7 +273,11 @@ export class Prefetch {
         into?.addKey(key, revision, found);
         return undefined;
       };
-      const record = isAbsent ? undefined : this.#tree.get(key, revision, tally);
+      if (isAbsent) return take(undefined);
+      const record =
+        wantsValue || tree.header === undefined
+          ? tree.get(key, revision, tally)
+          : tree.header(key, revision, tally);
       return record instanceof Promise ? record.then(take) : take(record);
     });
   }
@@ -278,15 +321,19 @@ export class Prefetch {
   }
 
   /** Reads the keys that live index rows refer to. */
-  #readIndexedKeys({ start, end, keyOf }: IndexRange, into: LoadedRecords | undefined): Reading {
-    const versions: KeyVersion[] = [];
+  #readIndexedKeys(
+    { start, end, keyOf }: IndexRange,
+    readOf: (key: Uint8Array) => KeyRead,
+    into: LoadedRecords | undefined,
+  ): Reading {
+    const versions: KeyRead[] = [];
     let bytesLeft = into === undefined ? Number.POSITIVE_INFINITY : this.#limitBytes;
     const request = { ...PAGE, start, end, revision: NEWEST, reverse: false, keysOnly: true };
     const addKeys = (rows: readonly StoredRecord[]): boolean => {
       for (const row of rows) {
         const key = keyOf(row.key);
         if (key === undefined) continue;
-        versions.push(newestOf(key));
+        versions.push(readOf(key));
         bytesLeft -= key.length + RECORD_OVERHEAD_BYTES;
       }
       return bytesLeft > 0;
@@ -306,10 +353,14 @@ class Tally implements ReadMeter {
     this.bytes += bytes;
   }
 
-  /** A cached block is not read, but the value is still copied. */
+  /** A value counts even if it is cached or left unread, because another member may have to read it. */
   costOf(record: Found): number {
-    return Math.max(this.bytes, record?.value.length ?? 0);
+    return Math.max(this.bytes, record === undefined ? 0 : valueLengthOf(record));
   }
+}
+
+function serves(known: Found | typeof NOT_LOADED, wantsValue: boolean): known is Found {
+  return known !== NOT_LOADED && (!wantsValue || known === undefined || known.value !== undefined);
 }
 
 function readsOnlyKeys({ ranges, older, naming }: LoadRequest): boolean {
@@ -391,12 +442,8 @@ function yielding(source: Scanner, timers: Timers, nextLimit: () => number): Sca
   };
 }
 
-function newestOf(key: Uint8Array): KeyVersion {
-  return copyVersion({ key, revision: NEWEST });
-}
-
-function copyVersion({ key, revision }: KeyVersion): KeyVersion {
-  return { key: new Uint8Array(key), revision };
+function keyRead(key: Uint8Array, revision: number, wantsValue: boolean): KeyRead {
+  return { key: new Uint8Array(key), revision, wantsValue };
 }
 
 interface LoadedRange extends KeyRange {
@@ -441,16 +488,17 @@ class LoadedRecords implements ReadMeter {
     return copyRecord(record);
   }
 
-  has(key: Uint8Array, revision: number): boolean {
-    return this.#keys.get(revision)?.has(mapKey(key)) === true;
+  has(key: Uint8Array, revision: number, wantsValue: boolean): boolean {
+    const [records, name] = [this.#keys.get(revision), mapKey(key)];
+    return records?.has(name) === true && serves(records.get(name), wantsValue);
   }
 
   addKey(key: Uint8Array, revision: number, record: Found): void {
-    if (this.isFull) return;
-    this.#bytesLeft -= key.length + (record?.value.length ?? 0) + RECORD_OVERHEAD_BYTES;
+    if (this.isFull || this.has(key, revision, true)) return;
+    this.#bytesLeft -= key.length + (record?.value?.length ?? 0) + RECORD_OVERHEAD_BYTES;
     const records = this.#keys.get(revision) ?? new Map<string, Found>();
     // A record from the tree owns its value, but has the caller's key.
-    this.#keys.set(revision, records.set(mapKey(key), record && copyWithValue(record, record.value)));
+    this.#keys.set(revision, records.set(mapKey(key), record && { ...record, key: new Uint8Array(key) }));
   }
 
   addRange(range: Omit<LoadedRange, 'newest'>): void {

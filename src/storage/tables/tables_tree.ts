@@ -21,6 +21,7 @@ import {
   copyRecord,
   type MaybePromise,
   type ReadMeter,
+  type RecordHeader,
   type ScanPage,
   type ScanRequest,
   type StoredRecord,
@@ -210,6 +211,18 @@ export class TablesTree implements Tree {
   getNow(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined {
     try {
       return this.#store.set.getNow(key, revision, meter);
+    } catch (error) {
+      return this.#reportAndThrow(error);
+    }
+  }
+
+  header(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<RecordHeader | undefined> {
+    return this.#readReportingDamage(() => this.#store.set.header(key, revision, meter));
+  }
+
+  headerNow(key: Uint8Array, revision: number, meter?: ReadMeter): RecordHeader | undefined {
+    try {
+      return this.#store.set.headerNow(key, revision, meter);
     } catch (error) {
       return this.#reportAndThrow(error);
     }
@@ -443,10 +456,10 @@ export class TablesTree implements Tree {
     }
   }
 
-  #readReportingDamage(read: () => MaybePromise<ScanPage>): MaybePromise<ScanPage> {
+  #readReportingDamage<T>(read: () => MaybePromise<T>): MaybePromise<T> {
     try {
-      const page = read();
-      return page instanceof Promise ? page.catch((error) => this.#reportAndThrow(error)) : page;
+      const found = read();
+      return found instanceof Promise ? found.catch((error) => this.#reportAndThrow(error)) : found;
     } catch (error) {
       return this.#reportAndThrow(error);
     }

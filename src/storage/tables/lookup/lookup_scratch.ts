@@ -7,9 +7,9 @@
  * - The result is copied out before the thread reads again or leaves its epoch.
  */
 
-import type { StoredRecord } from '../../../foundation/record.ts';
+import type { BareHeader, StoredRecord } from '../../../foundation/record.ts';
 import { ValueCopier } from '../../value_copier.ts';
-import { handleLength, handleOffset } from '../format/handle.ts';
+import { FLAG_SEPARATED, HANDLE_BYTES, handleLength, handleOffset } from '../format/handle.ts';
 import { SCRATCH_KEY, type TableViews } from './table_memory.ts';
 
 /**
@@ -84,13 +84,13 @@ export class LookupScratch {
   }
 
   /** Looks for the newest record of the staged key at or below a revision. */
-  lookup(version: number, keyLength: number, revision: number): number {
-    return this.#views.wasm.lookup(this.#address, version, keyLength, revision);
+  lookup(version: number, keyLength: number, revision: number, wantsValue = true): number {
+    return this.#views.wasm.lookup(this.#address, version, keyLength, revision, wantsValue ? 1 : 0);
   }
 
   /** Resumes a lookup after `NEED_BLOCK`. `frame` is the address of the block's payload. */
-  resume(frame: number): number {
-    return this.#views.wasm.resume(this.#address, frame);
+  resume(frame: number, wantsValue = true): number {
+    return this.#views.wasm.resume(this.#address, frame, wantsValue ? 1 : 0);
   }
 
   /**
@@ -165,6 +165,27 @@ export class LookupScratch {
       flags: u32[word + 15]!,
       // Most keys have no lease, and reading a bigint allocates.
       lease: u32[word + 10] === 0 && u32[word + 11] === 0 ? 0n : views.i64[double + 5]!,
+      expiresAtMs: f64[double + 6]!,
+    };
+  }
+
+  /** Like `record`, for a lookup that wanted no value. Returns undefined for a malformed handle. */
+  header(key: Uint8Array): BareHeader | undefined {
+    const { u8, u32, f64, i64 } = this.#views;
+    const word = this.#word;
+    const double = this.#address >>> 3;
+    const flags = u32[word + 15]!;
+    const isHandle = (flags & FLAG_SEPARATED) !== 0;
+    if (isHandle && u32[word + 3] !== HANDLE_BYTES) return undefined;
+    return {
+      key,
+      valueLength: isHandle ? handleLength(u8, u32[word + 2]) : u32[word + 3]!,
+      modRevision: f64[double + 2]!,
+      createRevision: f64[double + 3]!,
+      version: f64[double + 4]!,
+      subRevision: u32[word + 14]!,
+      flags: flags & ~FLAG_SEPARATED,
+      lease: u32[word + 10] === 0 && u32[word + 11] === 0 ? 0n : i64[double + 5]!,
       expiresAtMs: f64[double + 6]!,
     };
   }

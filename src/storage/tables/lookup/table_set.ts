@@ -5,12 +5,13 @@
  * Invariants:
  * - A lookup sees one version of the levels, even if it waits for a block.
  * - A file stays open while a version that references it is current, pinned or used by a pending lookup.
- * - Returned records own their values. A point read follows a handle; a range leaves that to `readValues`.
+ * - Returned records own their values. `get` follows a handle; a range leaves that to `readValues`.
  */
 
 import { KvError } from '../../../foundation/errors.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import {
+  type BareHeader,
   compareKeys,
   type MaybePromise,
   type ReadMeter,
@@ -66,6 +67,16 @@ export interface TableSetStats {
   /** WebAssembly arena size: allocated, free and retired bytes. */
   readonly memoryBytes: number;
 }
+
+/** What a lookup returns of the record that it finds. */
+interface Wanted<T> {
+  readonly wantsValue: boolean;
+  /** Returns undefined if the record is malformed. */
+  take(scratch: LookupScratch, key: Uint8Array): T | undefined;
+}
+
+const WHOLE: Wanted<StoredRecord> = { wantsValue: true, take: (scratch, key) => scratch.record(key) };
+const HEADER: Wanted<BareHeader> = { wantsValue: false, take: (scratch, key) => scratch.header(key) };
 
 export class TableSet {
   /** Called when a read or an open finds damage, before the error is thrown. */
@@ -209,27 +220,26 @@ export class TableSet {
    * @throws KvError CORRUPT, CLOSED
    */
   get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined> {
-    const { length } = key;
-    if (this.#closed) throw closedError();
-    if (length > MAX_KEY_BYTES || this.#tables.size === 0) return undefined;
-    const scratch = this.#scratch;
-    scratch.stage(key);
-    const status = scratch.lookup(this.#current.address, length, revision);
-    if (status === MISSING) return undefined;
-    return status === NEED_BLOCK ? this.#continueLookup(key, meter) : this.#finishLookup(status, key);
+    const status = this.#beginLookup(key, revision, true);
+    if (status !== NEED_BLOCK) return this.#finishLookup(status, key, WHOLE);
+    this.#cache.growIfFull();
+    return this.#continueLookup(key, WHOLE, meter);
   }
 
   /** Like `get`, but always synchronous, so it may block on the disk. */
   getNow(key: Uint8Array, revision: number, meter?: ReadMeter): StoredRecord | undefined {
-    const { length } = key;
-    if (this.#closed) throw closedError();
-    if (length > MAX_KEY_BYTES || this.#tables.size === 0) return undefined;
-    const scratch = this.#scratch;
-    scratch.stage(key);
-    let status = scratch.lookup(this.#current.address, length, revision);
-    if (status === MISSING) return undefined;
-    while (status === NEED_BLOCK) status = this.#readBlock(meter);
-    return this.#finishLookup(status, key);
+    return this.#lookUpNow(key, revision, WHOLE, meter);
+  }
+
+  /** Like `get`, without the value. It reads no value table, and never grows the cache. */
+  header(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<BareHeader | undefined> {
+    const status = this.#beginLookup(key, revision, false);
+    if (status !== NEED_BLOCK) return this.#finishLookup(status, key, HEADER);
+    return this.#continueLookup(key, HEADER, meter);
+  }
+
+  headerNow(key: Uint8Array, revision: number, meter?: ReadMeter): BareHeader | undefined {
+    return this.#lookUpNow(key, revision, HEADER, meter);
   }
 
   /**
@@ -380,12 +390,27 @@ export class TableSet {
     return table;
   }
 
-  #finishLookup(status: number, key: Uint8Array): StoredRecord | undefined {
+  #beginLookup(key: Uint8Array, revision: number, wantsValue: boolean): number {
+    const { length } = key;
+    if (this.#closed) throw closedError();
+    if (length > MAX_KEY_BYTES || this.#tables.size === 0) return MISSING;
+    this.#scratch.stage(key);
+    return this.#scratch.lookup(this.#current.address, length, revision, wantsValue);
+  }
+
+  #lookUpNow<T>(key: Uint8Array, revision: number, wanted: Wanted<T>, meter?: ReadMeter): T | undefined {
+    let status = this.#beginLookup(key, revision, wanted.wantsValue);
+    while (status === NEED_BLOCK) status = this.#readBlock(wanted.wantsValue, meter);
+    return this.#finishLookup(status, key, wanted);
+  }
+
+  #finishLookup<T>(status: number, key: Uint8Array, wanted: Wanted<T>): T | undefined {
     try {
       if (status === MISSING) return undefined;
-      if (status === DAMAGED)
+      const found = status === DAMAGED ? undefined : wanted.take(this.#scratch, key);
+      if (found === undefined)
         throw this.#damageOfBlock('malformed block despite a valid checksum, or a handle without its value');
-      return this.#scratch.record(key);
+      return found;
     } finally {
       this.#source.release();
     }
@@ -397,27 +422,26 @@ export class TableSet {
   }
 
   /** Reads the block that the lookup needs and resumes the lookup. */
-  #readBlock(meter: ReadMeter | undefined): number {
+  #readBlock(wantsValue: boolean, meter: ReadMeter | undefined): number {
     const scratch = this.#scratch;
     meter?.charge(0, this.#neededBytes());
-    return scratch.resume(this.#source.readSync(this.#lookupTable(), scratch.entry));
+    return scratch.resume(this.#source.readSync(this.#lookupTable(), scratch.entry), wantsValue);
   }
 
   #neededBytes(): number {
     return this.memory.u32[(this.#scratch.entry + INDEX_ENTRY.rawLength) >>> 2]!;
   }
 
-  #continueLookup(key: Uint8Array, meter: ReadMeter | undefined): MaybePromise<StoredRecord | undefined> {
-    this.#cache.growIfFull();
+  #continueLookup<T>(key: Uint8Array, wanted: Wanted<T>, meter?: ReadMeter): MaybePromise<T | undefined> {
     let status: number = NEED_BLOCK;
     while (status === NEED_BLOCK) {
-      if (!this.budget.warm) return this.#continueAsync(new Uint8Array(key), meter);
-      status = this.#readBlock(meter);
+      if (!this.budget.warm) return this.#continueAsync(new Uint8Array(key), wanted, meter);
+      status = this.#readBlock(wanted.wantsValue, meter);
     }
-    return this.#finishLookup(status, key);
+    return this.#finishLookup(status, key, wanted);
   }
 
-  async #continueAsync(key: Uint8Array, meter: ReadMeter | undefined): Promise<StoredRecord | undefined> {
+  async #continueAsync<T>(key: Uint8Array, wanted: Wanted<T>, meter?: ReadMeter): Promise<T | undefined> {
     const scratch = this.#scratch;
     const pin = this.#hold();
     try {
@@ -431,9 +455,9 @@ export class TableSet {
         // Other lookups may have overwritten the scratch area during the await.
         scratch.stage(key);
         scratch.restore(saved);
-        status = scratch.resume(this.#source.payloadIn(place(), table, entry, true));
+        status = scratch.resume(this.#source.payloadIn(place(), table, entry, true), wanted.wantsValue);
       }
-      return this.#finishLookup(status, key);
+      return this.#finishLookup(status, key, wanted);
     } finally {
       pin.release();
     }
