@@ -69,8 +69,11 @@ let hasCandidate: bool = false;
 /** Nonzero if the merge runs in table memory, where it finds cached values. */
 let cacheVersion: u32 = 0;
 let cacheScratch: u32 = 0;
+/** The records of a page beyond this many are collected without their values. */
+let valueLimit: u32 = u32.MAX_VALUE;
 
-export function useCachedValues(scratch: u32, version: u32): void {
+export function useCachedValues(scratch: u32, version: u32, maxValues: u32): void {
+  valueLimit = maxValues;
   cacheScratch = scratch;
   cacheVersion = version;
 }
@@ -147,6 +150,7 @@ function beginPage(): void {
 
 /** Copies a record to the end of the page without counting it yet. Returns DONE, OUT_FULL or TOO_LARGE. */
 function stageRecord(descriptor: u32, keysOnly: bool): u32 {
+  if (count >= valueLimit) keysOnly = true;
   if (isSeparated(descriptor) && !keysOnly && cacheVersion != 0)
     descriptor = withCachedValue(cacheScratch, cacheVersion, descriptor);
   const keyLength = keyLengthOf(descriptor);

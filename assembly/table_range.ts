@@ -36,8 +36,8 @@ let blocksLeft: u32 = 0;
 let waiting: u32 = 0;
 
 /** Rewinds the inputs. REQUIRES: `beginMerge` was called. */
-export function beginCached(scratch: u32, version: u32): void {
-  useCachedValues(scratch, version);
+export function beginCached(scratch: u32, version: u32, maxValues: u32): void {
+  useCachedValues(scratch, version, maxValues);
   blocksLeft = MAX_BLOCKS;
   for (let rank: u32 = 0; rank < inputCount; rank++) {
     const input = inputs + rank * INPUT_BYTES;

@@ -65,6 +65,8 @@ export interface ScanRequest extends KeyRange {
   readonly keysOnly: boolean;
   /** Include keys whose newest version is a tombstone. For internal use, such as the engine's merges. */
   readonly tombstones?: boolean;
+  /** The records after this many may come with empty values. For the engine's merges. */
+  readonly maxValues?: number;
   /** Is charged for everything that the scan passes, whether or not it is returned. */
   readonly meter?: ReadMeter | undefined;
 }

@@ -83,7 +83,7 @@ interface LookupExports {
   mayHold(scratch: number, version: number, keyLength: number): number;
   seekIndex(scratch: number, table: number, keyLength: number): number;
   prepareIndex(table: number, keysLength: number, dataEnd: number): number;
-  beginCached(scratch: number, version: number): void;
+  beginCached(scratch: number, version: number, maxValues: number): void;
   collectCached(
     scratch: number,
     revision: number,

@@ -1,4 +1,4 @@
-/** Writes follow the handle of a separated value only if somebody wants that value. */
+/** Writes and ranges follow the handle of a separated value only if somebody wants that value. */
 import * as assert from 'uvu/assert';
 import { CommandBudget } from '../../src/kv/command_budget.ts';
 import type { Command, CommandResult } from '../../src/kv/model/command.ts';
@@ -8,7 +8,7 @@ import { readManifest } from '../../src/storage/tables/format/manifest.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { outcome } from '../storage/tables/tree_lab.ts';
 import { test } from '../suite.ts';
-import { code, compare, key, NO_ID, put, range, remove, touch, txn, write } from './commands.ts';
+import { code, compare, key, keyName, NO_ID, put, range, remove, touch, txn, write } from './commands.ts';
 import { createEngine, HIGH_LIMITS, Member, ports } from './members.ts';
 import { PlainEngine } from './plain_engine.ts';
 
@@ -61,10 +61,10 @@ const WITH_VALUE: Record<string, Command> = {
 };
 
 class CountingDisk extends MemoryDisk {
-  readonly pathsRead: string[] = [];
+  readonly bytesRead = new Map<string, number>();
 
   override beginRead(path: string, wantedBytes: number, sizeBytes: number): void {
-    this.pathsRead.push(path);
+    this.bytesRead.set(path, (this.bytesRead.get(path) ?? 0) + wantedBytes);
     super.beginRead(path, wantedBytes, sizeBytes);
   }
 }
@@ -85,11 +85,11 @@ async function flushedStore(isCold: boolean, minSeparatedBytes = 512) {
   assert.is(engine.synchronous, !isCold);
   const [values] = (await readManifest(disk, '/tree'))!.levels.valueTables();
   const path = tablePath('/tree/tables', values?.fileNumber ?? 0);
-  disk.pathsRead.length = 0;
+  disk.bytesRead.clear();
   return {
     member,
     engine,
-    valueReads: () => disk.pathsRead.filter((read) => read === path).length,
+    valueBytesRead: () => disk.bytesRead.get(path) ?? 0,
     damageValues(): void {
       for (let block = 0; block < values!.blockCount; block++) disk.damage(path, 2_500 + block * 5_050, 1);
     },
@@ -112,7 +112,7 @@ for (const isCold of [false, true]) {
       const store = await flushedStore(isCold);
       store.damageValues();
       const result = await store.run(command);
-      assert.is(store.valueReads(), 0);
+      assert.is(store.valueBytesRead(), 0);
       if (name === 'a put beyond a quota') assert.is(code(result), 'QUOTA_EXCEEDED');
       else assert.is(result.revision, name === 'a failed comparison' ? 7 : 8);
       await store.member.close();
@@ -122,7 +122,7 @@ for (const isCold of [false, true]) {
     test(`${name} reads the value, and is refused before the log if that is damaged (${files})`, async () => {
       const [intact, damaged] = [await flushedStore(isCold), await flushedStore(isCold)];
       await intact.run(command);
-      assert.ok(intact.valueReads() > 0);
+      assert.ok(intact.valueBytesRead() > 0);
       damaged.damageValues();
       const { index } = damaged.member;
       assert.is(await outcome(damaged.run(command)), 'CORRUPT');
@@ -139,7 +139,7 @@ for (const isCold of [false, true]) {
     writer.onEvents = (_, [event], lacksPrevious) =>
       told.push([event!.previous?.value.length, lacksPrevious]);
     await store.run(write(put('timed', 'new')));
-    assert.is(store.valueReads(), 0);
+    assert.is(store.valueBytesRead(), 0);
     await store.run(write(put('a', 'new')));
     store.damageValues();
     await store.run(write(remove('b')));
@@ -166,5 +166,22 @@ for (const isCold of [false, true]) {
     }
   });
 }
+
+for (const reverse of [false, true])
+  test(`a range reads no value to learn that more follows (${reverse ? 'backwards' : 'forwards'})`, async () => {
+    const store = await flushedStore(false);
+    const first = async (limit: number): Promise<unknown> => {
+      const bounds = { start: key('a'), end: key('z'), revision: store.member.machine.revision, reverse };
+      const { records, more } = await store.engine.scan({ ...bounds, limit, maxBytes: 1e9, keysOnly: false });
+      return [...records.map((record) => `${keyName(record.key)} ${record.value.length}`), more];
+    };
+    const [one, two, three] = reverse ? ['timed', 'q2', 'q1'] : ['a', 'b', 'leased'];
+    assert.equal(await first(1), [`${one} 5000`, true]);
+    assert.ok(store.valueBytesRead() < 2 * VALUE.length);
+    await store.run(write(remove(one!)));
+    assert.equal(await first(1), [`${two} 5000`, true]);
+    assert.equal(await first(2), [`${two} 5000`, `${three} 5000`, true]);
+    await store.member.close();
+  });
 
 test.run();

@@ -274,7 +274,8 @@ export class StorageEngine implements Engine {
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
-    const merge = new ScanMerge(request, this.#dead);
+    // A metered scan checks a write, and must read all that `page` will.
+    const merge = new ScanMerge(request, this.#dead, request.meter === undefined);
     return this.#scan(merge, (round) =>
       merge.takeYield()
         ? new Promise<void>((resolve) => this.#timers.afterIo(resolve)).then(() => this.#tree.scan(round))

@@ -46,7 +46,7 @@ interface PageMerge<Request> {
   readonly page: MergedPage;
   /** Narrows the round's request for the memtables to the range that the tree's page covers. */
   roundWithin(treePage: ScanPage): Request;
-  /** Merges one page per source, newest source first. Returns true when the result is complete. */
+  /** Merges one page per source, newest first and the tree's last. Returns true when the result is complete. */
   mergeRound(pages: readonly ScanPage[]): boolean;
   /** Called before the merge first waits. The result is called when it has ended. */
   beginWaiting?(): () => void;
@@ -73,9 +73,13 @@ class PageLimits {
     return Math.max(1, this.#maxBytes - this.#bytes + ROUND_EXTRA_BYTES);
   }
 
+  get isFull(): boolean {
+    return this.page.records.length >= this.#limit || this.#bytes >= this.#maxBytes;
+  }
+
   /** Appends a record. If the page is full, sets `more` and returns false instead. */
   add(record: StoredRecord): boolean {
-    if (this.page.records.length >= this.#limit || this.#bytes >= this.#maxBytes) {
+    if (this.isFull) {
       this.page.more = true;
       return false;
     }
@@ -88,15 +92,20 @@ class PageLimits {
 export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
   readonly #request: ScanRequest;
   readonly #gaps: GapTracker;
+  readonly #mayPeek: boolean;
   /** The tombstones passed so far, and their number at the last yield. */
   #tombstones = 0;
   #tombstonesAtYield = 0;
   round: ScanRequest;
 
-  /** REQUIRES: the request does not ask for tombstones. */
-  constructor(request: ScanRequest, dead: DeadRanges) {
+  /**
+   * REQUIRES: the request does not ask for tombstones.
+   * @param mayPeek Whether the record that shows `more` may be read without its value.
+   */
+  constructor(request: ScanRequest, dead: DeadRanges, mayPeek = false) {
     super(request.limit, request.maxBytes);
     this.#request = request;
+    this.#mayPeek = mayPeek && !request.keysOnly;
     this.#gaps = new GapTracker(dead, request);
     this.round = this.#roundFrom(request.reverse ? request.end : request.start);
   }
@@ -116,7 +125,9 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     const { round } = this;
     const last = more ? records.at(-1) : undefined;
     if (last === undefined) return round;
-    return round.reverse ? { ...round, start: last.key } : { ...round, end: keyAfter(last.key) };
+    return round.reverse
+      ? this.#roundOf(last.key, round.end)
+      : this.#roundOf(round.start, keyAfter(last.key));
   }
 
   mergeRound(pages: readonly ScanPage[]): boolean {
@@ -133,6 +144,7 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
     const only = cursors.length === 1 ? cursors[0] : undefined;
     // No record lies beyond the bound until the bound's own page is used up.
     const bounding = cursors.find(({ records }) => records.at(-1) === bound);
+    const peeked = this.#mayPeek ? pages.at(-1)!.records.at(this.round.limit - 1) : undefined;
     for (;;) {
       const record = only === undefined ? nextByKey(cursors, reverse) : only.records[only.at++];
       if (record === undefined) break;
@@ -144,6 +156,11 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
         continue;
       }
       if (gaps.isInGap) gaps.endGap(records.at(-1)?.key);
+      if (record === peeked && record.value.length === 0 && !this.isFull) {
+        // Deleted keys have made room for it, so the next round reads it whole.
+        this.round = this.#roundFrom(reverse ? keyAfter(record.key) : record.key);
+        return false;
+      }
       if (!this.add(record)) return true;
     }
     gaps.record(records.at(-1)?.key);
@@ -154,14 +171,18 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
 
   /** `position` is the round's start, or its end in reverse. Only an end may be undefined. */
   #roundFrom(position: Uint8Array | undefined): ScanRequest {
-    const { revision, reverse, keysOnly, meter } = this.#request;
+    const { start, end, reverse } = this.#request;
     const from = position && this.#gaps.skip(position);
-    const start = reverse ? this.#request.start : from!;
-    const end = reverse ? from : this.#request.end;
+    return reverse ? this.#roundOf(start, from) : this.#roundOf(from!, end);
+  }
+
+  #roundOf(start: Uint8Array, end: Uint8Array | undefined): ScanRequest {
+    const { revision, reverse, keysOnly, meter } = this.#request;
     // Rounds double while they meet tombstones.
     const limit = Math.min(this.roundRecords + this.#tombstones, ROUND_RECORDS);
     const maxBytes = this.roundBytes;
-    return { start, end, revision, reverse, limit, maxBytes, keysOnly, tombstones: true, meter };
+    const maxValues = this.#mayPeek ? limit - 1 : limit;
+    return { start, end, revision, reverse, limit, maxBytes, keysOnly, tombstones: true, maxValues, meter };
   }
 }
 

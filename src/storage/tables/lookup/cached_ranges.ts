@@ -141,7 +141,7 @@ export class CachedRanges {
     return true;
   }
 
-  #begin(runCount: number, { start, end, reverse }: ScanRequest): void {
+  #begin(runCount: number, { start, end, reverse, maxValues = MAX_RECORDS }: ScanRequest): void {
     const { wasm, u8 } = this.#memory;
     const area = this.#area;
     const seek = reverse ? end : start;
@@ -161,7 +161,11 @@ export class CachedRanges {
       stop?.length ?? 0,
     );
     wasm.collectInto(area + REGION, REGION_BYTES, area + LIST, LIST_CAPACITY);
-    wasm.beginCached(this.#scratch.address, this.#memory.publishedVersion());
+    wasm.beginCached(
+      this.#scratch.address,
+      this.#memory.publishedVersion(),
+      Math.min(maxValues, MAX_RECORDS),
+    );
   }
 
   #collect({ revision, tombstones, keysOnly, limit, maxBytes }: ScanRequest): number {
