@@ -24,8 +24,10 @@ import {
   type Move,
   pendingCompactionBytes,
   pickCompaction,
+  pickForReads,
   pickGarbage,
 } from './compaction/compaction_picker.ts';
+import { ReadDebt } from './compaction/read_debt.ts';
 import {
   type Collection,
   type CollectionState,
@@ -72,6 +74,7 @@ interface CompactorOptions {
   readonly tables: () => TableOptions;
   /** Compaction rate limit when there is no backlog. */
   readonly idleBytesPerSecond: number;
+  readonly minReadDebtBytes: number;
   /** File numbers of damaged tables. `onDamage` adds to this set. */
   readonly damaged: ReadonlySet<number>;
   /** Called when a merge finds damage in an input table. */
@@ -91,6 +94,7 @@ export class Compactor {
   /** Number of tables moved to another level without a rewrite. */
   tablesMoved = 0;
   compactions = 0;
+  readonly readDebt: ReadDebt;
   readonly #options: CompactorOptions;
   readonly #limiter: RateLimiter;
   #running: Promise<void> | undefined;
@@ -113,6 +117,7 @@ export class Compactor {
   constructor(options: CompactorOptions) {
     this.#options = options;
     this.#limiter = new RateLimiter(options.ports);
+    this.readDebt = new ReadDebt(options.minReadDebtBytes, () => this.wake());
   }
 
   get running(): boolean {
@@ -181,7 +186,8 @@ export class Compactor {
       if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;
       const next =
         pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged) ??
-        pickCollection(this.#collectionState());
+        pickCollection(this.#collectionState()) ??
+        this.#pickForReads();
       this.#blocked = next === undefined && damaged.size > 0;
       if (next === undefined) this.#subtractsGarbage = true;
       if (next === undefined || !(await this.#compact(next))) break;
@@ -203,6 +209,15 @@ export class Compactor {
     } catch (error) {
       return this.#handleFailure(error, []);
     }
+  }
+
+  #pickForReads(): Compaction | undefined {
+    if (!this.readDebt.mayPay) return undefined;
+    const { store, pickerOptions, damaged } = this.#options;
+    const next = pickForReads(store.levels, store.compactRevision, pickerOptions, damaged);
+    if (next === undefined) this.readDebt.forgive();
+    else if (this.readDebt.pay(next.kind === 'move' ? 0 : bytesOfTables(next.inputs.flat()))) return next;
+    return undefined;
   }
 
   #collectionState(): CollectionState {
@@ -341,8 +356,11 @@ export class Compactor {
     const { disk, store, pickerOptions, damaged } = this.#options;
     const { tableSizeBytes } = pickerOptions;
     const freeBytes = await disk.spaceLeftBytes(store.directory);
-    if (freeBytes < URGENT_SPACE_FACTOR * Math.max(tableSizeBytes, bytesOfTables(compaction.inputs.flat())))
+    if (freeBytes < URGENT_SPACE_FACTOR * Math.max(tableSizeBytes, bytesOfTables(compaction.inputs.flat()))) {
+      // Faster reads are not worth space that writes may need.
+      if (compaction.reason === 'reads') return undefined;
       this.#limiter.setRate(Number.POSITIVE_INFINITY);
+    }
     const { levels, compactRevision } = store;
     // Assume that a small store has small flushes.
     const flushBytes = Math.min(tableSizeBytes, totalFileBytes(levels.files()));
@@ -417,9 +435,10 @@ export class Compactor {
     return classified instanceof DiskError ? this.#scheduleRetry() : false;
   }
 
-  /** Recomputes the write pressure and the compaction rate from the current levels. */
+  /** Recomputes the write pressure, the compaction rate and the cost of reads from the current levels. */
   #updatePressure(): void {
     const { store, pickerOptions, idleBytesPerSecond } = this.#options;
+    this.readDebt.extraRuns = Math.max(0, store.levels.sortedRunCount() - 1);
     const runs = store.levels.runCount() / pickerOptions.l0Trigger;
     const backlogRatio = pendingCompactionBytes(store.levels, pickerOptions) / pickerOptions.levelBaseBytes;
     const pressure = Math.max(

@@ -32,6 +32,7 @@ import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
+import { GET_BYTES, SEEK_BYTES } from './compaction/read_debt.ts';
 import { Compactor } from './compactor.ts';
 import { isValueTable, parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
 import {
@@ -80,6 +81,8 @@ export interface TablesTreeSettings {
   readonly levelBaseBytes: number;
   readonly growth: number;
   readonly l0Trigger: number;
+  /** What reads must pay for the smallest merge (compaction/read_debt.ts). */
+  readonly minReadDebtBytes: number;
 }
 
 export const DEFAULT_SETTINGS: TablesTreeSettings = {
@@ -92,6 +95,7 @@ export const DEFAULT_SETTINGS: TablesTreeSettings = {
   levelBaseBytes: 256 * MIB,
   growth: 10,
   l0Trigger: 4,
+  minReadDebtBytes: 2 * MIB,
 };
 
 interface TablesTreeOptions {
@@ -145,6 +149,7 @@ export class TablesTree implements Tree {
       pickerOptions: this.#pickerOptions,
       tables: () => this.#tableOptions,
       idleBytesPerSecond: settings.compactionRateBytes,
+      minReadDebtBytes: settings.minReadDebtBytes,
       damaged: this.#damages.fileNumbers,
       onDamage: (_, error) => this.#reportDamage(error),
     });
@@ -200,6 +205,7 @@ export class TablesTree implements Tree {
   }
 
   get(key: Uint8Array, revision: number, meter?: ReadMeter): MaybePromise<StoredRecord | undefined> {
+    this.#compactor.readDebt.read(GET_BYTES);
     try {
       const record = this.#store.set.get(key, revision, meter);
       return record instanceof Promise ? record.catch((error) => this.#reportAndThrow(error)) : record;
@@ -246,6 +252,7 @@ export class TablesTree implements Tree {
   }
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
+    this.#compactor.readDebt.read(SEEK_BYTES);
     return this.#readReportingDamage(() => this.#scanner.scan(request));
   }
 
@@ -279,6 +286,8 @@ export class TablesTree implements Tree {
           compactRevision: Math.max(compactRevision, this.#store.compactRevision),
         });
         this.#bytesFlushed += totalFileBytes(added);
+        const valueBytes = totalFileBytes(added.filter(isValueTable));
+        this.#compactor.readDebt.flushed(valueBytes, bytesOfTables(this.#store.levels.all()));
       });
       this.#compactor.wake();
     });

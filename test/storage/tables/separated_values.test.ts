@@ -301,4 +301,49 @@ test('deletes the files that a merge frees one at a time, so that syncs of the l
   await lab.tree.close();
 });
 
+async function seek(lab: Lab, times: number): Promise<void> {
+  for (const id of range(times)) await lab.tree.scan({ ...EVERYTHING, start: keyOf(id), limit: 1 });
+  await lab.tree.settled();
+}
+
+test('merges the keys into one run once they are read, and moves no value for it', async () => {
+  const lab = await Lab.open({ minReadDebtBytes: 4 * KIB, growth: 3 });
+  await lab.load(1_380);
+  const before = await lab.levels();
+  assert.is(before.sortedRunCount(), 5);
+  await seek(lab, 20);
+  const after = await lab.levels();
+  assert.is(after.sortedRunCount(), 1);
+  assert.equal([...after.values.keys()], [...before.values.keys()]);
+  const { compactions } = lab.tree.tableStats();
+  await lab.assertContent();
+  await seek(lab, 100);
+  assert.is(lab.tree.tableStats().compactions, compactions);
+  await lab.tree.close();
+});
+
+test('rewrites a large run for a small one only after reads have paid as much', async () => {
+  const lab = await Lab.open({ minReadDebtBytes: 4 * KIB }, false);
+  await lab.load(240);
+  await lab.write([0, 239], KIB);
+  await seek(lab, 400);
+  assert.is((await lab.levels()).sortedRunCount(), 2);
+  await seek(lab, 200);
+  assert.is((await lab.levels()).sortedRunCount(), 1);
+  await lab.assertContent();
+  await lab.tree.close();
+});
+
+test('merges nothing for reads while the disk is nearly full', async () => {
+  const lab = await Lab.open({ minReadDebtBytes: 4 * KIB });
+  await lab.load(180);
+  lab.disk.takeSpace(250 * KIB);
+  await seek(lab, 100);
+  assert.is((await lab.levels()).sortedRunCount(), 3);
+  lab.disk.freeSpace();
+  await seek(lab, 100);
+  assert.is((await lab.levels()).sortedRunCount(), 1);
+  await lab.tree.close();
+});
+
 test.run();

@@ -31,6 +31,7 @@ export const SMALL_SETTINGS: TablesTreeSettings = {
   levelBaseBytes: 16 * 1024,
   growth: 3,
   l0Trigger: 4,
+  minReadDebtBytes: Number.POSITIVE_INFINITY,
 };
 
 export function stateAt(index: number): AppliedState {

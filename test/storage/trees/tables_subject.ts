@@ -29,6 +29,7 @@ function randomSettings(random: () => number): TreeOptions {
     levelBaseBytes: pick(random, [1, 10 * KIB, 200 * KIB, 8 * 1024 * KIB]),
     growth: pick(random, [2, 4, 10]),
     l0Trigger: pick(random, [1, 2, 4]),
+    minReadDebtBytes: pick(random, [1, 8 * 1024 * KIB]),
   };
 }
 

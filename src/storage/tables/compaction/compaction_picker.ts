@@ -57,7 +57,7 @@ export interface Move {
 
 export interface Merge {
   readonly kind: 'merge';
-  readonly reason: 'runs' | 'size' | 'garbage' | 'fragments' | 'split' | 'values';
+  readonly reason: 'runs' | 'size' | 'garbage' | 'fragments' | 'split' | 'values' | 'reads';
   /** Sorted runs, newest first. */
   readonly inputs: readonly (readonly PlacedTable[])[];
   /** The output level. */
@@ -146,6 +146,18 @@ export function pickGarbage(
   return new Picker(levels, compactRevision, options, damaged).garbage(false);
 }
 
+/** Returns the next step towards a single sorted run, which moves the newest data one level down. */
+export function pickForReads(
+  levels: Levels,
+  compactRevision: number,
+  options: CompactionOptions,
+  damaged: ReadonlySet<number>,
+): Compaction | undefined {
+  if (levels.sortedRunCount() < 2) return undefined;
+  const found = new Picker(levels, compactRevision, options, damaged).fromTop();
+  return found?.kind === 'merge' ? { ...found, reason: 'reads' } : found;
+}
+
 /**
  * Plans a merge of sorted runs (newest first) into `level`.
  * REQUIRES: the inputs satisfy the invariants at the top of this file.
@@ -225,11 +237,18 @@ class Picker {
       .map((score, level) => ({ score, level }))
       .filter(({ score, level }) => (level === 0 ? score >= 1 : score > 1))
       .sort((a, b) => b.score - a.score);
+    const targets = levelTargets(this.#levels, this.#options);
     for (const { level } of due) {
-      const found = level === 0 ? this.#fromLevel0() : this.#fromLevel(level);
+      const found = level === 0 ? this.#fromLevel0() : this.#fromLevel(level, targets[level]!);
       if (found !== undefined) return found;
     }
     return this.garbage(true) ?? this.#pickFragments();
+  }
+
+  /** REQUIRES: there are two sorted runs or more. */
+  fromTop(): Compaction | undefined {
+    const level = this.#levels.levels.findIndex((tables) => tables.length > 0);
+    return level === 0 ? this.#fromLevel0() : this.#fromLevel(level, 0);
   }
 
   #fromLevel0(): Compaction | undefined {
@@ -278,11 +297,10 @@ class Picker {
     return this.#merge([...runs.values(), group.lower], 1, reason);
   }
 
-  #fromLevel(level: number): Compaction | undefined {
+  #fromLevel(level: number, targetBytes: number): Compaction | undefined {
     const tables = this.#levels.level(level).filter((table) => this.#isUndamaged([table]));
-    const target = levelTargets(this.#levels, this.#options)[level]!;
     const moving: PlacedTable[] = [];
-    let excess = weightOfTables(this.#levels.level(level)) - target;
+    let excess = weightOfTables(this.#levels.level(level)) - targetBytes;
     for (const table of tables) {
       if (excess <= 0) break;
       if (this.#levels.overlapping(level + 1, table.info).length > 0 || !this.#mayMove(table, level + 1))

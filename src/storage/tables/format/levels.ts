@@ -139,6 +139,11 @@ export class Levels {
     return count;
   }
 
+  /** Returns how many sorted runs a seek may have to search. */
+  sortedRunCount(): number {
+    return this.runCount() + this.levels.slice(1).filter((tables) => tables.length > 0).length;
+  }
+
   /** Returns the deepest non-empty level, or 0 if all sorted levels are empty. */
   deepest(): number {
     for (let level = DEEPEST_LEVEL; level > 0; level--) if (this.level(level).length > 0) return level;
