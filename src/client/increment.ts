@@ -5,6 +5,7 @@
  * Invariant: compare-and-set increments that arrive while one is in flight for the same key wait, and those
  * of one group are batched into one transaction. Callers that share a `Counters` therefore never conflict.
  */
+import { ChurnMap } from '../foundation/churn_map.ts';
 import { invalidArgument, KvError } from '../foundation/errors.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { IncrementOp } from '../kv/model/command.ts';
@@ -30,7 +31,7 @@ export class Counters {
   readonly #clock: Clock;
   #refusedUntilMs = 0;
   /** Queued increments by key. A key is present while an increment is in flight for it. */
-  readonly #queued = new Map<string, PendingIncrement[]>();
+  readonly #queued = new ChurnMap<string, PendingIncrement[]>();
 
   constructor(clock: Clock) {
     this.#clock = clock;

@@ -6,6 +6,8 @@
  * keep finished requests alive until a full collection. This class avoids that in two ways:
  * - Values live in an array whose slots `delete` clears. The Map holds only their positions.
  * - The Map is replaced periodically, so that it starts in the young generation again.
+ *
+ * It is meant for keys that do not return, such as the ids of requests. For those that do, see churn_map.ts.
  */
 const MIN_SETS_PER_MAP = 4096;
 

@@ -226,8 +226,12 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
   entries(): [K, V][] {
     this.#checkFresh();
     const { values, errors } = this.#copy;
-    if (errors.size > 0) throw errors.values().next().value;
-    return Array.from(values, ([id, value]) => ({ id, value, bytes: Buffer.from(id, this.#ids.encoding) }))
+    if (errors.oldest !== undefined) throw errors.oldest.value;
+    const entries: { id: string; value: V; bytes: Buffer }[] = [];
+    values.forEach(
+      (value, id) => void entries.push({ id, value, bytes: Buffer.from(id, this.#ids.encoding) }),
+    );
+    return entries
       .sort((a, b) => a.bytes.compare(b.bytes))
       .map(({ id, value }) => [this.#ids.keyOf(id), value]);
   }

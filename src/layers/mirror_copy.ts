@@ -5,7 +5,10 @@
  * - A list of writes is applied whole or, if the copy would exceed `maxBytes`, not at all.
  * - A key is either in `values` or, if its value cannot be decoded, in `errors`.
  */
+
+import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
+import { LinkedMap } from '../foundation/linked_map.ts';
 
 /** Roughly what the maps need for a key, so that many tiny entries are bounded too. */
 const ENTRY_OVERHEAD_BYTES = 128;
@@ -20,9 +23,9 @@ export interface CopyWrite {
 }
 
 export class MirrorCopy<V> {
-  readonly values = new Map<string, V>();
-  readonly errors = new Map<string, unknown>();
-  readonly #versions = new Map<string, { readonly revision: number; readonly sizeBytes: number }>();
+  readonly values = new ChurnMap<string, V>();
+  readonly errors = new LinkedMap<string, unknown>();
+  readonly #versions = new ChurnMap<string, { readonly revision: number; readonly sizeBytes: number }>();
   readonly #decode: (bytes: Uint8Array, storedKey: Uint8Array) => V;
   readonly #maxBytes: number;
   #sizeBytes = 0;
@@ -51,9 +54,13 @@ export class MirrorCopy<V> {
 
   /** Returns the ids of the keys that were written or deleted since an older copy. */
   changedSince(older: MirrorCopy<V>): string[] {
-    const ids = [...older.#versions.keys()].filter((id) => !this.#versions.has(id));
-    for (const [id, { revision }] of this.#versions)
+    const ids: string[] = [];
+    older.#versions.forEach((_, id) => {
+      if (!this.#versions.has(id)) ids.push(id);
+    });
+    this.#versions.forEach(({ revision }, id) => {
       if (older.#versions.get(id)?.revision !== revision) ids.push(id);
+    });
     return ids;
   }
 

@@ -4,8 +4,10 @@
  *
  * Invariant: a delete through the same store is heeded at once, and anybody else's within `MAX_TRUST_MS`.
  */
+
 import type { StoreCore } from '../client/store_core.ts';
 import { nameOf } from '../client/transactions/write_buffer.ts';
+import { ChurnMap } from '../foundation/churn_map.ts';
 import type { Clock } from '../foundation/ports.ts';
 import type { Command, Operation } from '../kv/model/command.ts';
 
@@ -31,7 +33,7 @@ class SpentCounters {
   /** Counts the deletes that may concern a counter. An answer that is older than one must not be noted. */
   deletes = 0;
   readonly #clock: Clock;
-  readonly #byKey = new Map<string, Spent>();
+  readonly #byKey = new ChurnMap<string, Spent>();
 
   constructor(core: StoreCore) {
     this.#clock = core.ports.clock;

@@ -15,7 +15,9 @@
  * - A token is cached only after its signature was verified with the current secret.
  * - Only the `MAX_TOKENS` most recently used tokens are cached.
  */
+
 import { createHmac, timingSafeEqual } from 'node:crypto';
+import { LinkedMap } from '../foundation/linked_map.ts';
 import type { Identity } from '../service/identity.ts';
 
 const VERSION = 1;
@@ -66,7 +68,7 @@ export class SlidingTokenCache {
   readonly #ttlMs: number;
   #secret: Uint8Array = new Uint8Array(0);
   /** In approximate LRU order: a token moves to the end only when it is extended. */
-  readonly #identities = new Map<string, Identity>();
+  readonly #identities = new LinkedMap<string, Identity>(MAX_TOKENS);
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs;
@@ -87,12 +89,7 @@ export class SlidingTokenCache {
     if (cached === undefined && identity.expiresAtMs > nowMs + this.#ttlMs + MAX_CLOCK_SKEW_MS)
       return undefined;
     const extended = { ...identity, expiresAtMs: Math.max(identity.expiresAtMs, nowMs + this.#ttlMs) };
-    this.#identities.delete(token);
-    this.#identities.set(token, extended);
-    if (this.#identities.size > MAX_TOKENS) {
-      const [oldest] = this.#identities.keys();
-      this.#identities.delete(oldest!);
-    }
+    this.#identities.setNewest(token, extended);
     return extended;
   }
 }

@@ -7,7 +7,9 @@
  * - Rejected tokens are not cached.
  * - The cache is bounded by token count and total length. The oldest entries are evicted first.
  */
+
 import { KvError } from '../foundation/errors.ts';
+import { LinkedMap } from '../foundation/linked_map.ts';
 import type { MaybePromise } from '../foundation/record.ts';
 
 const MAX_TOKENS = 10_000;
@@ -18,7 +20,7 @@ const MAX_TOKEN_LENGTH = 16 * 1024;
 
 export class VerifiedTokenCache<Found extends { readonly expiresAtMs: number }> {
   readonly #check: (token: string) => Promise<Found>;
-  readonly #cache = new Map<string, Found>();
+  readonly #cache = new LinkedMap<string, Found>();
   readonly #running = new Map<string, Promise<Found>>();
   #totalLength = 0;
   #version = 0;
@@ -67,10 +69,8 @@ export class VerifiedTokenCache<Found extends { readonly expiresAtMs: number }> 
   #insert(token: string, result: Found): void {
     this.#cache.set(token, result);
     this.#totalLength += token.length;
-    for (const oldest of this.#cache.keys()) {
-      if (this.#cache.size <= MAX_TOKENS && this.#totalLength <= MAX_CHARACTERS) return;
-      this.#drop(oldest);
-    }
+    while (this.#cache.size > MAX_TOKENS || (this.#cache.size > 0 && this.#totalLength > MAX_CHARACTERS))
+      this.#drop(this.#cache.oldest!.key);
   }
 
   #drop(token: string): void {

@@ -7,6 +7,9 @@
  * - A taker learns of an entry that an earlier holder may have left, so that it does not adopt it.
  * - A deadline ends a wait only while the lock is known to be held.
  */
+
+import { ChurnMap } from '../../foundation/churn_map.ts';
+import { LinkedMap } from '../../foundation/linked_map.ts';
 import { checkSignal, type QueueEntry } from '../recipes/lock_queue.ts';
 import { onAbort } from '../requests/call_options.ts';
 
@@ -30,21 +33,21 @@ interface Waiter {
 
 interface Line {
   isHeld: boolean;
-  readonly waiters: Set<Waiter>;
+  readonly waiters: LinkedMap<Waiter, true>;
   /** The waiters whose deadline has passed. */
   readonly overdue: Set<Waiter>;
 }
 
 export class LocalTurns {
-  readonly #lines = new Map<string, Line>();
-  readonly #leftovers = new Map<string, QueueEntry>();
+  readonly #lines = new ChurnMap<string, Line>();
+  readonly #leftovers = new LinkedMap<string, QueueEntry>(MAX_LEFTOVERS);
 
   /** @throws KvError only if it has to wait: the reason of `signal` or `deadline`, or CANCELLED */
   async take(key: Uint8Array, signal: AbortSignal, deadline: AbortSignal): Promise<Turn> {
     const name = Buffer.from(key).toString('latin1');
     const line = this.#lines.get(name);
     if (line === undefined)
-      return this.#start(name, { isHeld: false, waiters: new Set(), overdue: new Set() }, false);
+      return this.#start(name, { isHeld: false, waiters: new LinkedMap(), overdue: new Set() }, false);
     checkSignal(signal);
     const turn = await new Promise<Turn | undefined>((resolve) => {
       const leave = (result: Turn | undefined): void => {
@@ -61,7 +64,7 @@ export class LocalTurns {
       };
       const ignoreSignal = onAbort(signal, waiter.giveUp);
       const ignoreDeadline = onAbort(deadline, onDeadline);
-      line.waiters.add(waiter);
+      line.waiters.set(waiter, true);
       if (deadline.aborted) onDeadline();
     });
     if (turn !== undefined) return turn;
@@ -83,19 +86,13 @@ export class LocalTurns {
       end: (leftover) => {
         if (hasEnded) return;
         hasEnded = true;
-        this.#setLeftover(name, leftover);
+        if (leftover === undefined) this.#leftovers.delete(name);
+        else this.#leftovers.setNewest(name, leftover);
         line.isHeld = false;
-        const [next] = line.waiters;
+        const next = line.waiters.oldest?.key;
         if (next === undefined) this.#lines.delete(name);
         else next.start();
       },
     };
-  }
-
-  #setLeftover(name: string, leftover: QueueEntry | undefined): void {
-    const leftovers = this.#leftovers;
-    leftovers.delete(name);
-    if (leftover !== undefined) leftovers.set(name, leftover);
-    if (leftovers.size > MAX_LEFTOVERS) leftovers.delete(leftovers.keys().next().value!);
   }
 }

@@ -6,6 +6,7 @@
  * - A lock waits only for locks that were taken before it, so the waits form no cycle.
  * - Locks decide only when a transaction runs. Its comparisons decide whether it commits.
  */
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { rangeContains } from '../../kv/model/keyspace.ts';
 import type { StoredRange } from '../requests/key_range.ts';
 import { nameOf } from './write_buffer.ts';
@@ -38,7 +39,7 @@ const contains = ({ start, end }: StoredRange, keys: readonly Uint8Array[]): boo
   keys.some((key) => rangeContains(start, end, key));
 
 export class KeyLocks {
-  readonly #holders = new Map<string, Holders>();
+  readonly #holders = new ChurnMap<string, Holders>();
   readonly #ranges = new Map<string, StoredRange>();
 
   get isEmpty(): boolean {

@@ -10,6 +10,7 @@
  * - Turns decide only when a call runs. Its comparisons decide whether it commits.
  * - Nothing refers to a turn once it and those before it have ended.
  */
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { hasCode, KvError } from '../../foundation/errors.ts';
 import { propertyOf } from '../../foundation/is_object.ts';
 import type { Ports, TimerHandle, Timers } from '../../foundation/ports.ts';
@@ -75,12 +76,12 @@ export class WriteOrder {
   readonly #ports: Ports;
   readonly #defaultTimeoutMs: number;
   readonly #holdTimers: Pick<Timers, 'after'>;
-  readonly #lastOfKey = new Map<string, Turn>();
+  readonly #lastOfKey = new ChurnMap<string, Turn>();
   readonly #lastOfRange = new Map<NameRange, Turn>();
   /** The turns that await the application, and for how long each may hold up others. */
   readonly #awaiting = new Map<Turn, number>();
   /** By key, the turns whose functions have made calls. */
-  readonly #enclosingOfKey = new Map<string, Turn>();
+  readonly #enclosingOfKey = new ChurnMap<string, Turn>();
   #pending = 0;
   /** The only turn. Its keys enter the maps when another call looks there, so a lone caller hashes none. */
   #unlisted: Turn | undefined;
@@ -130,7 +131,7 @@ export class WriteOrder {
     const { scope } = turn;
     for (const range of scope.ranges ?? NONE) {
       // Later calls wait for these through the new turn.
-      for (const key of this.#lastOfKey.keys()) if (contains(range, key)) this.#lastOfKey.delete(key);
+      for (const key of keysIn(this.#lastOfKey, range)) this.#lastOfKey.delete(key);
       for (const other of this.#lastOfRange.keys()) if (covers(range, other)) this.#lastOfRange.delete(other);
       this.#lastOfRange.set(range, turn);
     }
@@ -195,8 +196,8 @@ export class WriteOrder {
       if (turn !== undefined) found = (found ?? new Set()).add(turn);
     }
     for (const range of ranges)
-      for (const [key, turn] of this.#lastOfKey)
-        if (contains(range, key)) found = (found ?? new Set()).add(turn);
+      for (const key of keysIn(this.#lastOfKey, range))
+        found = (found ?? new Set()).add(this.#lastOfKey.get(key)!);
     if (this.#lastOfRange.size === 0 || ignoresRanges) return found;
     for (const [range, turn] of this.#lastOfRange)
       if (keys.some((key) => contains(range, key)) || ranges.some((own) => overlap(own, range)))
@@ -282,7 +283,7 @@ export class WriteOrder {
       if (hasStarted) continue;
       for (const key of scope.keys ?? NONE) reached.add(this.#enclosingOfKey.get(key) ?? waiter);
       for (const range of scope.ranges ?? NONE)
-        for (const [key, one] of this.#enclosingOfKey) if (contains(range, key)) reached.add(one);
+        for (const key of keysIn(this.#enclosingOfKey, range)) reached.add(this.#enclosingOfKey.get(key)!);
     }
     return reached.has(holder);
   }
@@ -361,3 +362,11 @@ function unblock(turn: Turn): void {
 
 const timedOut = (timeoutMs: number): KvError =>
   new KvError('TIMEOUT', `timed out after ${timeoutMs} ms waiting for an earlier write of the same key`);
+
+function keysIn(turns: ChurnMap<string, Turn>, range: NameRange): string[] {
+  const keys: string[] = [];
+  turns.forEach((_, key) => {
+    if (contains(range, key)) keys.push(key);
+  });
+  return keys;
+}

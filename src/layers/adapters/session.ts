@@ -19,6 +19,7 @@ import { runTransaction } from '../../client/transactions/transaction.ts';
 import { nameOf } from '../../client/transactions/write_buffer.ts';
 import { PLAIN, type Scope } from '../../client/transactions/write_scope.ts';
 import type { Store, Transaction, Tuple } from '../../client/types/store_types.ts';
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { DAY_MS } from '../../foundation/durations.ts';
 import { asError } from '../../foundation/errors.ts';
 import { fieldsOf, isObject } from '../../foundation/is_object.ts';
@@ -122,7 +123,7 @@ export class KvorumSessionStore extends expressSession.Store {
   readonly #ttlMs: number;
   readonly #origins = new WeakMap<object, Origin>();
   /** The saves that wait for a running one, by session. */
-  readonly #saves = new Map<string, Save[]>();
+  readonly #saves = new ChurnMap<string, Save[]>();
 
   /** @throws KvError INVALID_ARGUMENT */
   constructor(store: StoreOrPromise, options: SessionStoreOptions = {}) {

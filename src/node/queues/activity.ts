@@ -1,4 +1,5 @@
 /** What the leader has seen of one queue's attempts. It is not stored, and begins anew on each leader. */
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 
 /** 10 ms to 12 hours. */
@@ -54,8 +55,8 @@ export class Attempts {
   /** When the last claim that was made here runs out. */
   untilMs = 0;
   readonly #activity: QueueActivity;
-  readonly #claimedMs = new Map<string, number>();
-  readonly #outcomes = new Map<string, Outcome>();
+  readonly #claimedMs = new ChurnMap<string, number>();
+  readonly #outcomes = new ChurnMap<string, Outcome>();
 
   constructor(activity: QueueActivity) {
     this.#activity = activity;

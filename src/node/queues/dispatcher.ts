@@ -9,8 +9,10 @@
  * - All state is in the keys. A new dispatcher, on any node, continues from them.
  * - A claim is answered to the call that its record names, also when that call is repeated.
  */
+
 import { BatchSize } from '../../foundation/batch_size.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { LinkedMap } from '../../foundation/linked_map.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import type { KvEvent } from '../../kv/model/command.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
@@ -68,7 +70,7 @@ export class Dispatcher {
   readonly #byName = new Map<string, Call>();
   readonly #workers = new WorkerCalls();
   #arrived: Call[] = [];
-  readonly #waiting = new Set<Call>();
+  readonly #waiting = new LinkedMap<Call, true>();
   #timer: { readonly atMs: number; readonly handle: TimerHandle } | undefined;
   #isRunning = false;
   /** Whether the keys may hold a job that the last step has not seen or not reached. */
@@ -258,8 +260,8 @@ export class Dispatcher {
   /** The calls that have waited come first. */
   #takeCalls(): Call[] {
     const calls: Call[] = [];
-    for (const call of this.#hasUnseenJobs ? this.#waiting : []) {
-      if (calls.length === MAX_STEP_WAITERS) break;
+    while (this.#hasUnseenJobs && this.#waiting.oldest !== undefined && calls.length < MAX_STEP_WAITERS) {
+      const call = this.#waiting.oldest.key;
       this.#waiting.delete(call);
       calls.push(call);
     }
@@ -283,9 +285,9 @@ export class Dispatcher {
     if (takers.length > 0 && this.#due.leftMs() <= 0) {
       const changes = [...calls, ...this.#arrived].flatMap(({ request }) => request.changes);
       const reported = new Set(changes.map(({ id }) => id));
-      for (const call of this.#waiting) call.rules = { ...call.request.rules, ...stored };
+      for (const call of this.#waiting.keys()) call.rules = { ...call.request.rules, ...stored };
       hasBacklog = await this.#due.run({
-        calls: [...takers, ...this.#waiting],
+        calls: [...takers, ...this.#waiting.keys()],
         isReported: (id) => reported.has(id),
       });
       step.isIncomplete = hasBacklog || this.#due.isChecking;
@@ -322,7 +324,7 @@ export class Dispatcher {
     if (call.settled < changes.length || (isIncomplete && changes.length === 0 && call.wantsJobs)) {
       if (replicator.clock.monotonicMs() < call.deadlineMs) return false;
       this.#fail(call, new KvError('TIMEOUT', 'the queue is too busy; try again'));
-    } else if (call.timer !== undefined && call.wantsJobs) this.#waiting.add(call);
+    } else if (call.timer !== undefined && call.wantsJobs) this.#waiting.set(call, true);
     else if (batch.moves.length > 0 || waitMs > 0) this.#answer(call);
     // Only a leader may say that there is no job.
     else

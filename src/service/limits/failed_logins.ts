@@ -16,10 +16,11 @@
 
 import { addressLimitKey } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
+import { LinkedMap } from '../../foundation/linked_map.ts';
 import type { Clock } from '../../foundation/ports.ts';
 import type { Middleware, ServiceCall } from '../pipeline.ts';
 import type { Service } from '../service.ts';
-import { LruMap, TokenBuckets } from './token_buckets.ts';
+import { TokenBuckets } from './token_buckets.ts';
 
 export interface FailedLoginsOptions {
   /** The limit per user name and address. 0 means unlimited. */
@@ -48,9 +49,9 @@ interface LoginFailures {
 
 export class FailedLogins implements Middleware {
   readonly #maxFailures: number;
-  readonly #pairs = new LruMap<LoginFailures>(MAX_PAIRS);
+  readonly #pairs = new LinkedMap<string, LoginFailures>(MAX_PAIRS);
   /** The (user name, address) pairs that have logged in successfully. */
-  readonly #trustedPairs = new LruMap<true>(MAX_PAIRS);
+  readonly #trustedPairs = new LinkedMap<string, true>(MAX_PAIRS);
   readonly #addresses: TokenBuckets | undefined;
 
   constructor({ failedLoginsPerMinute, addressFailedLoginsPerMinute }: FailedLoginsOptions) {
@@ -79,7 +80,7 @@ export class FailedLogins implements Middleware {
     if (login === undefined) return;
     const pair = this.#failuresOf(login, nowMs);
     const pairMs = pair === undefined ? 0 : pair.lastMs + pair.waitMs - nowMs;
-    const isTrusted = this.#trustedPairs.get(login.pair) !== undefined;
+    const isTrusted = this.#trustedPairs.touch(login.pair) !== undefined;
     const leftMs = Math.max(pairMs, isTrusted ? 0 : (this.#addresses?.waitMs(login.address, nowMs) ?? 0));
     if (leftMs > 0) throw rateLimitedError(leftMs);
   }
@@ -89,7 +90,7 @@ export class FailedLogins implements Middleware {
     if (login === undefined) return;
     if (error === undefined) {
       this.#pairs.delete(login.pair);
-      this.#trustedPairs.set(login.pair, true);
+      this.#trustedPairs.setNewest(login.pair, true);
     } else if (error instanceof KvError && error.code === 'AUTH_FAILED') {
       const nowMs = call.startedMs + tookMs;
       this.#addresses?.take(login.address, nowMs);
@@ -98,7 +99,7 @@ export class FailedLogins implements Middleware {
   }
 
   #failuresOf({ pair: name }: Login, nowMs: number): LoginFailures | undefined {
-    const pair = this.#pairs.get(name);
+    const pair = this.#pairs.touch(name);
     if (pair === undefined || nowMs - pair.lastMs - pair.waitMs <= FAILURE_TTL_MS) return pair;
     this.#pairs.delete(name);
     return undefined;
@@ -106,7 +107,7 @@ export class FailedLogins implements Middleware {
 
   #recordFailure(login: Login, nowMs: number): void {
     const pair = this.#failuresOf(login, nowMs) ?? { failures: 0, lastMs: nowMs, waitMs: 0 };
-    this.#pairs.set(login.pair, pair);
+    this.#pairs.setNewest(login.pair, pair);
     if (pair.waitMs > 0) {
       pair.waitMs = Math.min(MAX_LOCKOUT_MS, pair.waitMs * 2);
     } else {

@@ -1,4 +1,5 @@
 /** Bounded state per caller, for limits whose callers choose their own names and addresses. */
+import { LinkedMap } from '../../foundation/linked_map.ts';
 import { TokenBucket } from '../../foundation/token_bucket.ts';
 
 const MAX_BUCKETS = 10_000;
@@ -11,7 +12,7 @@ const MAX_BUCKETS = 10_000;
 export class TokenBuckets {
   readonly #capacity: number;
   readonly #fillMs: number;
-  readonly #buckets = new LruMap<TokenBucket>(MAX_BUCKETS);
+  readonly #buckets = new LinkedMap<string, TokenBucket>(MAX_BUCKETS);
 
   constructor(capacity: number, fillMs: number) {
     this.#capacity = capacity;
@@ -20,48 +21,15 @@ export class TokenBuckets {
 
   /** Returns the time until the bucket has a token, or 0 if it has one now. */
   waitMs(name: string, nowMs: number): number {
-    return Math.ceil(this.#buckets.get(name)?.waitMs(1, nowMs) ?? 0);
+    return Math.ceil(this.#buckets.touch(name)?.waitMs(1, nowMs) ?? 0);
   }
 
   /** Takes a token; an empty bucket stays empty. */
   take(name: string, nowMs: number): void {
     const bucket =
-      this.#buckets.get(name) ?? new TokenBucket(this.#capacity, this.#capacity, this.#fillMs, nowMs);
+      this.#buckets.touch(name) ?? new TokenBucket(this.#capacity, this.#capacity, this.#fillMs, nowMs);
     bucket.refill(nowMs);
     bucket.tokens = Math.max(0, bucket.tokens - 1);
     this.#buckets.set(name, bucket);
-  }
-}
-
-/** A bounded map that evicts the least recently used entry. */
-export class LruMap<Value> {
-  readonly #maxEntries: number;
-  /** Ordered from least to most recently used. */
-  readonly #entries = new Map<string, Value>();
-
-  constructor(maxEntries: number) {
-    this.#maxEntries = maxEntries;
-  }
-
-  get size(): number {
-    return this.#entries.size;
-  }
-
-  get(key: string): Value | undefined {
-    const value = this.#entries.get(key);
-    if (value !== undefined) this.set(key, value);
-    return value;
-  }
-
-  set(key: string, value: Value): void {
-    this.#entries.delete(key);
-    this.#entries.set(key, value);
-    if (this.#entries.size <= this.#maxEntries) return;
-    const [oldest] = this.#entries.keys();
-    if (oldest !== undefined) this.#entries.delete(oldest);
-  }
-
-  delete(key: string): void {
-    this.#entries.delete(key);
   }
 }
