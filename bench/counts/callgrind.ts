@@ -1,4 +1,4 @@
-/** Runs workload.ts under callgrind, and returns what one operation of each case costs. */
+/** Runs a program under callgrind, and returns what one operation of each case costs. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -8,9 +8,10 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { makeDirectory, removeDirectory, track } from '../processes.ts';
 import { lowerOf } from './judge.ts';
-import { COUNTING_FILE, COUNTS, type Counts, type Group, type Window } from './protocol.ts';
+import { CACHE, COUNTING_FILE, COUNTS, type Counts, type Group, type Window } from './protocol.ts';
 
 const WORKLOAD = fileURLToPath(new URL('workload.js', import.meta.url));
+const FULL_CACHE = fileURLToPath(new URL('full_cache.js', import.meta.url));
 /** Compiling and collecting garbage come in bursts, and are left out. `heapBytes` stands for the latter. */
 const UNCOUNTED = [
   'Compiler::CompileOptimized*',
@@ -55,12 +56,15 @@ export function parseDump(text: string): Omit<Counts, 'heapBytes' | 'clocks'> {
 
 /**
  * Takes each count from its lowest window, because others may include periodic work or cold code.
- * @param library The path of a version's entry point.
+ * @param library The path of a version's entry point or, for the cache's cases, of its checkout.
  */
-export async function countGroup(library: string, group: Group): Promise<Map<string, Counts>> {
+export async function countGroup(
+  library: string,
+  group: Group | typeof CACHE.group,
+): Promise<Map<string, Counts>> {
   const directory = makeDirectory();
   const dump = join(directory, 'dump');
-  const program = [WORKLOAD, library, directory];
+  const program = [group === CACHE.group ? FULL_CACHE : WORKLOAD, library, directory];
   const run = promisify(execFile);
   if (group === 'embedded') await run(process.execPath, [...program, 'prepare']);
   const args = [...CALLGRIND, `--callgrind-out-file=${dump}`, process.execPath, ...NODE_FLAGS];

@@ -1,11 +1,13 @@
 /** Decides whether a version costs more than its reference. */
 import { z } from 'zod';
-import { COUNTS, type Count, type Counts, WRITTEN } from './protocol.ts';
+import { CACHE, COUNTS, type Count, type Counts, WRITTEN } from './protocol.ts';
 
 /** Repeated runs differ by up to half of this. */
 const TOLERANCE = 1.05;
 /** So that a count near zero, such as the syncs of a get, does not fail by one stray call. */
 const SLACK: Counts = { instructions: 0, heapBytes: 8, writes: 0.02, reads: 0.02, syncs: 0.01, clocks: 0.05 };
+/** Leaves room for the different splits and merges of extents, but not for a search among them. */
+const FRAGMENTED_TOLERANCE = 1.25;
 
 /** The content of reference.json. */
 export const referenceSchema = z.strictObject({
@@ -43,6 +45,17 @@ export function findWrittenLosses(
 ): Loss[] {
   if (now <= before * allowedRatio(WRITTEN.case, WRITTEN.count, accepted)) return [];
   return [{ case: WRITTEN.case, count: WRITTEN.count, ratio: now / before }];
+}
+
+/**
+ * Compares a fragmented cache with a whole one of the same version, so that a reference with the same fault
+ * cannot excuse it. Fails if a case is missing.
+ */
+export function judgeFragmentation(cases: Cases): { instructions: number; ratio: number; passes: boolean } {
+  const instructionsOf = (name: string): number => cases.get(name)?.instructions ?? Number.NaN;
+  const instructions = instructionsOf(CACHE.fragmented);
+  const ratio = instructions / instructionsOf(CACHE.whole);
+  return { instructions, ratio, passes: ratio <= FRAGMENTED_TOLERANCE };
 }
 
 /** @throws Error if `now` lacks a case */

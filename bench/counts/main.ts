@@ -18,17 +18,18 @@ import {
   type Cases,
   findLosses,
   findWrittenLosses,
+  judgeFragmentation,
   type Loss,
   lowerOf,
   referenceSchema,
 } from './judge.ts';
-import { COUNTS, type Counts, GROUPS, type Group, PLANTED, WRITTEN } from './protocol.ts';
+import { CACHE, COUNTS, type Counts, GROUPS, type Group, PLANTED, WRITTEN } from './protocol.ts';
 
 const REFERENCE_FILE = join(ROOT, 'bench', 'counts', 'reference.json');
 const LIBRARY = join('build', 'esm', 'index.js');
 const WRITTEN_BYTES = fileURLToPath(new URL('./written_bytes.js', import.meta.url));
 const WRITTEN_TIMEOUT_MS = 300_000;
-const GROUP_NAMES: readonly string[] = [...GROUPS, WRITTEN.group];
+const GROUP_NAMES: readonly string[] = [...GROUPS, CACHE.group, WRITTEN.group];
 /** Beyond this gain, a later loss of a tenth could hide in it. */
 const NOTABLE_GAIN = 0.95;
 
@@ -36,6 +37,7 @@ const USAGE = `usage: npm run gate -- [OPTIONS]
 
   --against REV    compare with a git revision, or a release such as 0.2.0, instead of the reference
   --only GROUP     one of ${GROUP_NAMES.join(', ')}
+  --of REV         with --only cache: judge a git revision instead of this version
   --move           if the gate passes, make HEAD the reference
   --build-only     build the version to compare with, and count nothing
   --install        install valgrind if it is missing (as root on Debian)`;
@@ -135,6 +137,14 @@ async function countWrittenBytes(against: string, accepted: readonly AcceptedCos
   return { passed: 1 - losses.length, failed: losses.length, hasGain: now < NOTABLE_GAIN * before };
 }
 
+async function countFullCache(revision: string | undefined): Promise<Outcome> {
+  const checkout = revision === undefined ? ROOT : await buildRevision(revision);
+  const { instructions, ratio, passes } = judgeFragmentation(await countGroup(checkout, CACHE.group));
+  const cost = `${instructions.toFixed(0)} instructions, ${ratio.toFixed(2)} times those without fragments`;
+  console.log(`${passes ? '' : 'failed: '}${CACHE.fragmented} takes ${cost}`);
+  return { passed: Number(passes), failed: Number(!passes), hasGain: false };
+}
+
 async function countCalls(
   against: string,
   groups: readonly Group[],
@@ -162,11 +172,13 @@ async function countCalls(
 
 async function main(): Promise<boolean> {
   const [text, flag] = [{ type: 'string' }, { type: 'boolean' }] as const;
-  const options = { against: text, only: text, move: flag, install: flag, 'build-only': flag };
+  const options = { against: text, only: text, of: text, move: flag, install: flag, 'build-only': flag };
   const { values } = parseArgs({ options });
   const groups = GROUPS.filter((group) => group === (values.only ?? group));
   const countsBytes = (values.only ?? WRITTEN.group) === WRITTEN.group;
-  if (groups.length === 0 && !countsBytes)
+  const countsCache = (values.only ?? CACHE.group) === CACHE.group;
+  if (values.of !== undefined && values.only !== CACHE.group) throw new Error('--of needs --only cache');
+  if (groups.length === 0 && !countsBytes && !countsCache)
     throw new Error(`--only is ${values.only}, allowed: ${GROUP_NAMES.join(', ')}`);
   if (values.move && (values.against ?? values.only) !== undefined)
     throw new Error('--move needs the whole gate: remove --against and --only');
@@ -181,13 +193,15 @@ async function main(): Promise<boolean> {
     return true;
   }
   if (
-    groups.length > 0 &&
+    (groups.length > 0 || countsCache) &&
     (values.install ? installMissing(['valgrind']).length > 0 : findBinary('valgrind') === undefined)
   )
     throw new Error('valgrind is not installed: run with --install, or apt-get install valgrind');
   const calls = groups.length > 0 ? await countCalls(against, groups, accepted) : NOT_COUNTED;
+  const cache = countsCache ? await countFullCache(values.of) : NOT_COUNTED;
   const bytes = countsBytes ? await countWrittenBytes(against, accepted) : NOT_COUNTED;
-  const [passed, failed] = [calls.passed + bytes.passed, calls.failed + bytes.failed];
+  const passed = calls.passed + cache.passed + bytes.passed;
+  const failed = calls.failed + cache.failed + bytes.failed;
   const hasGain = calls.hasGain || bytes.hasGain;
   if (failed === 0 && values.move) {
     const moved = { commit: git('rev-parse', 'HEAD'), accepted: [] };

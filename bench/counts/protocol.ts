@@ -1,4 +1,4 @@
-/** What workload.ts and the process that runs it agree on. */
+/** What the counted programs and the process that runs them agree on. */
 
 export const GROUPS = ['embedded', 'cluster'] as const;
 export type Group = (typeof GROUPS)[number];
@@ -10,6 +10,13 @@ export type Counts = Record<Count, number>;
 
 /** The case and the count of written_bytes.ts, which runs without callgrind. */
 export const WRITTEN = { group: 'disk', case: 'overwrites of 1 KiB', count: 'bytesPerByte' } as const;
+
+/** The cases of full_cache.ts, which are compared with each other. */
+export const CACHE = {
+  group: 'cache',
+  whole: 'a miss of a full cache',
+  fragmented: 'a miss of a full, fragmented cache',
+} as const;
 
 /** A put with a tenth more work, which the gate must find. */
 export const PLANTED = 'put with a planted loss';

@@ -1,42 +1,20 @@
 /**
  * The program that callgrind runs: `workload.js LIBRARY DIRECTORY GROUP`. It uses only the public API of
  * 0.2.0, so that it can load any version from then on.
- *
- * It warms up all cases, prints `warm`, and waits for `COUNTING_FILE`. The cases then take turns at windows
- * of equal work. A call of `os.getPriority` before and after each window makes callgrind dump its counts. The
- * program prints a line of JSON for each window.
  */
-import { existsSync } from 'node:fs';
-import { getPriority } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { GCProfiler, getHeapStatistics } from 'node:v8';
 import type * as Kvorum from 'kvorum';
 import { freePorts } from '../processes.ts';
-import { COUNTING_FILE, PLANTED, type Window } from './protocol.ts';
-import { advance, clockReads, installSteppedTime, setPace } from './stepped_time.ts';
+import { PLANTED } from './protocol.ts';
+import { installSteppedTime } from './stepped_time.ts';
+import { type Case, count, type Step } from './windows.ts';
 
-const WARM_UP_PASSES = 30;
-const WINDOWS = 9;
 const KEYS = 20_000;
 const CALLERS = 32;
 const START_TIMEOUT_MS = 30_000;
 const SETTLE_MS = 2_000;
 const VALUE = new Uint8Array(100).map((_, at) => (at * at) >>> 3);
-
-type Step = (n: number) => Promise<unknown>;
-
-interface Case {
-  readonly name: string;
-  readonly step: Step;
-  /** The steps of a window, and the operations that they count as. */
-  readonly steps: number;
-  readonly operations?: number;
-  /** The time that passes after a step. None passes during it. */
-  readonly stepMs: number;
-  /** Does the work that the steps have deferred. */
-  readonly finish?: () => Promise<unknown>;
-}
 
 const [library = '', directory = '', group = ''] = process.argv.slice(2);
 installSteppedTime();
@@ -49,41 +27,6 @@ const putOf = (key: string) => ({ type: 'put', key, value: VALUE }) as const;
 
 function check(holds: boolean): void {
   if (!holds) throw new Error('a read gave a wrong result');
-}
-
-let calls = 0;
-
-async function run({ step, steps, stepMs, finish }: Case): Promise<void> {
-  for (let at = 0; at < steps; at++) {
-    await step(calls++);
-    advance(stepMs);
-  }
-  await finish?.();
-}
-
-async function count(cases: readonly Case[]): Promise<void> {
-  setPace('working');
-  for (let pass = 0; pass < WARM_UP_PASSES; pass++) for (const one of cases) await run(one);
-  console.log('warm');
-  // Valgrind hears the command to begin counting only while the program runs.
-  while (!existsSync(join(directory, COUNTING_FILE)));
-  for (let pass = 0; pass < WINDOWS; pass++) for (const one of cases) await countWindow(one);
-}
-
-async function countWindow(one: Case): Promise<void> {
-  const profiler = new GCProfiler();
-  profiler.start();
-  let heapBytes = -getHeapStatistics().used_heap_size;
-  const readsBefore = clockReads;
-  getPriority();
-  await run(one);
-  getPriority();
-  const clocks = clockReads - readsBefore;
-  heapBytes += getHeapStatistics().used_heap_size;
-  for (const { beforeGC, afterGC } of profiler.stop().statistics)
-    heapBytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize;
-  const window: Window = { name: one.name, operations: one.operations ?? one.steps, heapBytes, clocks };
-  console.log(JSON.stringify(window));
 }
 
 const openStore = (name: string) =>
@@ -122,7 +65,7 @@ async function countEmbedded(): Promise<void> {
   const finish = () => writes.range({ limit: 1 });
   const getRecent: Step = async (n) =>
     check((await writes.get(keys[written - 1 - (n % 500)]!))?.length === VALUE.length);
-  await count([
+  await count(directory, [
     { name: 'put', step: put, steps: 500, stepMs: 0.01, finish },
     { name: PLANTED, step: put, steps: 550, operations: 500, stepMs: 0.01, finish },
     { name: 'batch of 10', step: batch, steps: 150, stepMs: 0.04, finish },
@@ -167,7 +110,7 @@ async function countCluster(): Promise<void> {
     operations: steps * CALLERS,
     stepMs: 0.5,
   });
-  await count([
+  await count(directory, [
     { name: 'three nodes: put', step: put, steps: 50, stepMs: 0.1 },
     together('put', put, 10),
     { name: 'three nodes: get', step: get, steps: 75, stepMs: 0.1 },

@@ -2,7 +2,13 @@
 import { readFileSync } from 'node:fs';
 import * as assert from 'uvu/assert';
 import { parseDump } from '../../bench/counts/callgrind.ts';
-import { findLosses, findWrittenLosses, referenceSchema } from '../../bench/counts/judge.ts';
+import {
+  findLosses,
+  findWrittenLosses,
+  judgeFragmentation,
+  referenceSchema,
+} from '../../bench/counts/judge.ts';
+import { CACHE } from '../../bench/counts/protocol.ts';
 import { test } from '../suite.ts';
 
 const PUT = { instructions: 20_000, heapBytes: 700, writes: 1, reads: 0, syncs: 0, clocks: 2 };
@@ -65,6 +71,14 @@ test("sums a dump's system calls by kind, without those of callees", () => {
 test('has a well-formed reference', () => {
   const text = readFileSync(new URL('../../../bench/counts/reference.json', import.meta.url), 'utf8');
   assert.ok(referenceSchema.safeParse(JSON.parse(text)).success);
+});
+
+test('fails when fragments make a miss of the cache cost more, or when it was not counted', () => {
+  const cases = new Map<string, typeof PUT>([[CACHE.whole, PUT]]);
+  assert.is(judgeFragmentation(cases).passes, false);
+  const passes = (instructions: number) =>
+    judgeFragmentation(cases.set(CACHE.fragmented, { ...PUT, instructions })).passes;
+  assert.equal([passes(22_000), passes(30_000)], [true, false]);
 });
 
 test.run();
