@@ -93,12 +93,12 @@ const REACHED = 0.9;
 export const EARLIER_RELEASE = '0.4.0';
 
 function readsBesideRelease(size: string, keysOnlyRatio: number): Bar[] {
-  const named = (name: string): string => `reads ${name}, ${size}`;
+  const named = (name: string): string => `aged ${name}, ${size}`;
   return [
     ...['count', 'count of a list', 'keys only'].map((name) =>
       over(named(name), EARLIER_RELEASE, keysOnlyRatio),
     ),
-    ...['hot get', 'cold get', 'range of 10', 'range of 100', 'scan'].map((name) =>
+    ...['hot gets', 'later gets', 'range of 10', 'range of 100', 'scan'].map((name) =>
       over(named(name), EARLIER_RELEASE, 0.9),
     ),
     { ...noMoreThan(named('scan'), EARLIER_RELEASE, 'rssMb'), required: 1.1 },
@@ -119,6 +119,18 @@ const STEADY: readonly Bar[] = [
   over('steady grow100', EARLIER_RELEASE, 0.9),
   speedupOverEtcd('steady three-nodes', 5),
   noMoreThan('steady fixed-rate', 'etcd', 'p99Us'),
+  over('steady overwrite-10m', 'level-rocksdb', 1.5),
+  over('steady overwrite-1m', 'level-rocksdb', 1.2),
+  atMost('steady overwrite-1m', 'rssMb', 500),
+  atMost('steady ttl', 'rssMb', 500),
+];
+
+const AGED: readonly Bar[] = [
+  over('aged overwrite, 1024 B', 'lmdb', 2),
+  over('aged first gets, 1024 B', 'lmdb', 0.7),
+  over('aged later gets, 1024 B', 'lmdb', 1.1),
+  over('aged seek, 1024 B', 'lmdb', 0.8),
+  over('aged range of 10, 1024 B', 'lmdb', 1.2),
   ...readsBesideRelease('1024 B', 3),
   ...readsBesideRelease('100 B', 0.9),
 ];
@@ -126,6 +138,7 @@ const STEADY: readonly Bar[] = [
 export const BARS: readonly Bar[] = [
   ...GUARDS,
   ...STEADY,
+  ...AGED,
   over('transaction', 'by hand', 0.7),
   over('mirror get', 'js-map', 0.36),
   over('jobs', 'bullmq', 0.55),
@@ -137,6 +150,8 @@ export const BARS: readonly Bar[] = [
     ...['skiplist insert', 'skiplist seek', 'skiplist scan'],
     ...['bloom build', 'bloom hit', 'bloom miss'],
   ].map((name) => over(`${name} 1000000`, 'javascript', 2)),
+  over('embedded put os', 'floor', 0.8),
+  over('embedded get 100k', 'floor', 0.6),
   minRate('embedded put os', 200_000),
   atMost('embedded put os', 'p95Us', 15),
   atMost('embedded put os', 'gcPercent', 2),

@@ -1,7 +1,8 @@
 /**
  * `--compare REV`: measures the working tree and a git revision in alternating rounds.
  *
- * Each version runs its own benchmark, one round at a time. Builds of revisions stay in build/revisions/.
+ * Each version runs its own benchmark, one round at a time, except in `PORTABLE_GROUPS`. Builds of revisions
+ * stay in build/revisions/.
  */
 import { execFile } from 'node:child_process';
 import {
@@ -26,12 +27,19 @@ export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const COMMIT_LENGTH = 40;
 /** Smaller differences get no verdict, however certain they are. */
 const MIN_CHANGE = 1.05;
+/** This version's benchmark measures both builds in these groups, so the revision need not have the case. */
+const PORTABLE_GROUPS = ['steady', 'aged'];
+
+type Medians = readonly [before: number, now: number];
 
 export interface Comparison extends PairedRatio {
   readonly case: string;
   /** Median operations per second. */
   readonly before: number;
   readonly now: number;
+  /** Undefined if the case does not report the figure. */
+  readonly cpuMs: Medians | undefined;
+  readonly rssMb: Medians | undefined;
   /** `faster` or `slower` only if the ratio's interval excludes 1. */
   readonly verdict: 'faster' | 'slower' | 'within the noise';
 }
@@ -100,18 +108,35 @@ async function measureRound(root: string, args: readonly string[]): Promise<Benc
     '1',
   );
   // Skip the lines that hold verdicts on performance targets.
-  return printed.split('\n').flatMap((line) => resultSchema.safeParse(JSON.parse(line)).data ?? []);
+  return printed
+    .split('\n')
+    .filter((line) => line !== '')
+    .flatMap((line) => resultSchema.safeParse(JSON.parse(line)).data ?? []);
 }
 
 /** Compares Kvorum's rates, one row for each round. Omits cases that some rounds of a version lack. */
 export function compareRounds(before: readonly BenchResult[], now: readonly BenchResult[]): Comparison[] {
-  const ratesOf = (rows: readonly BenchResult[], name: string): number[] =>
-    rows.flatMap((row) => (row.peer === 'kvorum' && row.case === name ? (row.opsPerSecond ?? []) : []));
+  const figuresOf = (
+    rows: readonly BenchResult[],
+    name: string,
+    figure: 'opsPerSecond' | 'cpuMs' | 'rssMb',
+  ): number[] =>
+    rows.flatMap((row) => (row.peer === 'kvorum' && row.case === name ? (row[figure] ?? []) : []));
   return [...new Set(now.map((row) => row.case))].flatMap((name): Comparison[] => {
-    const [old, current] = [ratesOf(before, name), ratesOf(now, name)];
+    const [old, current] = [figuresOf(before, name, 'opsPerSecond'), figuresOf(now, name, 'opsPerSecond')];
     if (old.length === 0 || old.length !== current.length) return [];
     const paired = pairedRatio(current, old);
-    return [{ case: name, before: median(old), now: median(current), ...paired, verdict: judge(paired) }];
+    const mediansOf = (figure: 'cpuMs' | 'rssMb'): Medians | undefined => {
+      const medians = [
+        median(figuresOf(before, name, figure)),
+        median(figuresOf(now, name, figure)),
+      ] as const;
+      return medians.some(Number.isNaN) ? undefined : medians;
+    };
+    const costs = { cpuMs: mediansOf('cpuMs'), rssMb: mediansOf('rssMb') };
+    return [
+      { case: name, before: median(old), now: median(current), ...costs, ...paired, verdict: judge(paired) },
+    ];
   });
 }
 
@@ -120,9 +145,10 @@ function judge({ ratio, low, high }: PairedRatio): Comparison['verdict'] {
   return high < 1 && ratio < 1 / MIN_CHANGE ? 'slower' : 'within the noise';
 }
 
-/** `args` holds the benchmark groups and options that both versions run with. */
+/** `args` holds the options that both versions run with. */
 export async function compareWith(
   revision: string,
+  groups: readonly string[],
   args: readonly string[],
   rounds: number,
 ): Promise<Comparison[]> {
@@ -130,7 +156,12 @@ export async function compareWith(
   const now = { root: copyWorkingBuild(), rows: [] as BenchResult[] };
   for (let round = 0; round < rounds; round++) {
     for (const { root, rows } of round % 2 === 0 ? [before, now] : [now, before])
-      rows.push(...(await measureRound(root, args)));
+      for (const group of groups) {
+        const measured = PORTABLE_GROUPS.includes(group)
+          ? measureRound(now.root, [group, ...args, '--system', 'kvorum', '--checkout', root])
+          : measureRound(root, [group, ...args]);
+        rows.push(...(await measured));
+      }
   }
   const comparisons = compareRounds(before.rows, now.rows);
   if (comparisons.length === 0)

@@ -10,6 +10,7 @@ import { parseArgs } from 'node:util';
 import { messageOf } from '../src/foundation/errors.ts';
 import { realPorts } from '../src/foundation/real_ports.ts';
 import { probeRocksDb } from '../src/storage/rocksdb/rocksdb_probe.ts';
+import { AGED_SECTIONS, AGED_SYSTEMS, run as aged } from './aged/run.ts';
 import { APPLICATION_SECTIONS, run as applications } from './applications/run.ts';
 import { BARS, evaluateBar } from './bars.ts';
 import { run as cluster } from './cluster.ts';
@@ -36,7 +37,7 @@ import { run as small } from './small.ts';
 import { run as overwrites } from './soak/overwrites.ts';
 import { run as soak } from './soak/run.ts';
 import { run as start } from './start.ts';
-import { STEADY_SECTIONS, SYSTEMS, run as steady } from './steady/run.ts';
+import { STEADY_SECTIONS, STEADY_SYSTEMS, run as steady } from './steady/run.ts';
 import { SERVER_WARM_UP_SECONDS, WARM_UP_VARIABLE } from './warm_up.ts';
 
 const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
@@ -61,6 +62,7 @@ const GROUPS: Readonly<Record<string, readonly BenchRun[]>> = {
   import: [importFiles],
   console: [webConsole],
   steady: [steady],
+  aged: [aged],
   soak: [soak],
   overwrites: [overwrites],
 };
@@ -70,12 +72,14 @@ const SECTIONS = [
   ...APPLICATION_SECTIONS,
   ...LAYER_SECTIONS,
   ...STEADY_SECTIONS,
+  ...AGED_SECTIONS,
   ...MICRO_SECTIONS,
 ];
+const SYSTEMS = [...new Set([...STEADY_SYSTEMS, ...AGED_SYSTEMS])];
 
 const USAGE = `usage: npm run bench -- [GROUP...] [OPTIONS]
 
-Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` runs only when named, and needs an idle machine.
+Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, replicas, nats, rest, secure, operate, failover, memory, start, small, import, console; all of these when none is named. \`embedded\` is the quick part of \`engine\`, beside LMDB. \`soak\` and \`overwrites\` run only when named, for --seconds in all. \`steady\` and \`aged\` run only when named, and need an idle machine.
 
   --json                   one JSON object a line
   --seconds N, --rounds N  of each round, and how many (3, 3; 12 rounds with --compare)
@@ -83,15 +87,16 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
   --compare REV            this version and a git revision, in alternating rounds
   --etcd                   cluster, grpc, applications: beside a three-node etcd, and cluster beside its floor
   --peers                  engine: beside LMDB, LevelDB, RocksDB, Badger, a Map and the floor; applications: beside LevelDB, too
-  --only SECTION           engine, applications, layers, steady, micro: single sections (may be repeated): SECTIONS
+  --only SECTION           engine, applications, layers, steady, aged, micro: single sections (may be repeated): SECTIONS
   --keys N                 engine: keys of the small cases; applications, processes: records; console: records and jobs (100000)
   --large-keys N           engine, micro: keys of the large cases; applications: jobs, deleted keys and versions; layers: finished jobs; import: records; console: keys (1000000)
   --tree tables|rocksdb    engine: Kvorum's tree (tables)
   --chart                  engine, steady: draw the results into build/bench_GROUP.svg
   --progress               engine: print every step on standard error
   --hold N                 steady: seconds for which a load is held, five times that in overwrite-large (60)
-  --system NAME            steady: single systems (may be repeated): ${SYSTEMS.join(', ')}
-  --loaded-keys N          steady: keys of overwrite-large, reads and reads100 (2000000)
+  --system NAME            steady, aged: single systems (may be repeated): ${SYSTEMS.join(', ')}
+  --loaded-keys N          steady: keys of overwrite-large (2000000); aged: keys (1500000)
+  --checkout DIR           steady, aged: measure the build of another checkout as kvorum
   --rate N                 steady: calls a second of fixed-rate (2000)
   --rocksdb-node PATH      engine, steady: the Node that runs RocksDB (the first that loads it)
   --kills N                failover: how often the leader is killed (50)
@@ -99,7 +104,7 @@ Groups: micro, engine, applications, layers, processes, cluster, grpc, scale, re
 Example: npm run bench -- cluster --etcd`;
 
 const DEFAULT_GROUPS = Object.keys(GROUPS).filter(
-  (group) => !['embedded', 'steady', 'soak', 'overwrites'].includes(group),
+  (group) => !['embedded', 'steady', 'aged', 'soak', 'overwrites'].includes(group),
 );
 
 function parsePositive(name: string, text: string): number {
@@ -112,11 +117,14 @@ interface Arguments {
   groups: string[];
   json: boolean;
   compare: string | undefined;
+  /** The options that a comparison passes on to each round. */
+  roundArgs: string[];
   options: Omit<BenchOptions, 'directory' | 'log'>;
 }
 
 function parse(): Arguments {
-  const { values, positionals } = parseArgs({
+  const { values, positionals, tokens } = parseArgs({
+    tokens: true,
     allowPositionals: true,
     options: {
       json: { type: 'boolean', default: false },
@@ -132,7 +140,8 @@ function parse(): Arguments {
       kills: { type: 'string', default: '50' },
       hold: { type: 'string', default: '60' },
       rate: { type: 'string', default: '2000' },
-      'loaded-keys': { type: 'string', default: '2000000' },
+      'loaded-keys': { type: 'string' },
+      checkout: { type: 'string' },
       system: { type: 'string', multiple: true, default: [] },
       'rocksdb-node': { type: 'string' },
       compare: { type: 'string' },
@@ -159,6 +168,10 @@ function parse(): Arguments {
     groups: positionals.length > 0 ? positionals : DEFAULT_GROUPS,
     json: values.json,
     compare: values.compare,
+    roundArgs: tokens.flatMap((token) => {
+      if (token.kind !== 'option' || ['compare', 'warm-up'].includes(token.name)) return [];
+      return token.value === undefined ? token.rawName : `${token.rawName}=${token.value}`;
+    }),
     options: {
       etcd: values.etcd,
       peers: values.peers ? 'all' : 'none',
@@ -169,7 +182,11 @@ function parse(): Arguments {
       rounds: Math.ceil(parsePositive('rounds', values.rounds ?? (values.compare ? '12' : '3'))),
       holdSeconds: parsePositive('hold', values.hold),
       rate: parsePositive('rate', values.rate),
-      loadedKeys: Math.ceil(parsePositive('loaded-keys', values['loaded-keys'])),
+      checkout: values.checkout,
+      loadedKeys:
+        values['loaded-keys'] === undefined
+          ? undefined
+          : Math.ceil(parsePositive('loaded-keys', values['loaded-keys'])),
       systems: values.system,
       rocksDbNode: values['rocksdb-node'],
       kills: Math.ceil(parsePositive('kills', values.kills)),
@@ -196,6 +213,7 @@ function formatRow(cells: readonly string[]): string {
 
 /** Formats a result's extra metric (CPU, bandwidth or bytes per key) for the note column. */
 function formatExtraMetric({ mbPerSecond, bytesPerKey, cpuPercent, cpuMs }: BenchResult): string {
+  if (cpuMs !== undefined && cpuMs < 1) return `${formatNumber(cpuMs * 1_000, 1)} us of processor time; `;
   if (cpuMs !== undefined) return `${formatNumber(cpuMs, 1)} ms of processor time; `;
   if (cpuPercent !== undefined) return `${formatNumber(cpuPercent, 0)} % of a core; `;
   if (mbPerSecond !== undefined) return `${formatNumber(mbPerSecond, 0)} MB/s; `;
@@ -227,25 +245,28 @@ function resultRow(result: BenchResult): string {
   ]);
 }
 
-async function printComparison(revision: string, rounds: number, json: boolean): Promise<void> {
-  const args = process.argv
-    .slice(2)
-    .filter(
-      (arg, i, all) => !/^--(compare|warm-up)/.test(arg) && !/^--(compare|warm-up)$/.test(all[i - 1] ?? ''),
-    );
+async function printComparison(
+  revision: string,
+  { groups, roundArgs, options, json }: Arguments,
+): Promise<void> {
   const line = (name: string, ...cells: string[]): string =>
     name.padEnd(34) + cells.map((cell) => cell.padStart(18)).join('');
   try {
-    const comparisons = await compareWith(revision, args, rounds);
-    if (!json) console.log(line('ops/s', revision, 'this version', 'ratio', '99 % interval'));
+    const comparisons = await compareWith(revision, groups, roundArgs, options.rounds);
+    if (!json)
+      console.log(
+        line('ops/s', revision, 'this version', 'ratio', '99 % interval', '', 'processor us', 'memory MiB'),
+      );
     for (const comparison of comparisons) {
-      const { before, now, ratio, low, high, verdict } = comparison;
+      const { before, now, ratio, low, high, verdict, cpuMs, rssMb } = comparison;
       const cells = [
         formatNumber(before, 0),
         formatNumber(now, 0),
         `${formatNumber(ratio, 2)}x`,
         `${formatNumber(low, 2)} to ${formatNumber(high, 2)}`,
         verdict,
+        cpuMs?.map((ms) => formatNumber(ms * 1_000, 1)).join(' to ') ?? '-',
+        rssMb?.map((mb) => formatNumber(mb, 0)).join(' to ') ?? '-',
       ];
       console.log(json ? JSON.stringify(comparison) : line(comparison.case, ...cells));
     }
@@ -269,7 +290,7 @@ async function main(): Promise<void> {
     return;
   }
   const { groups, json, compare, options: given } = parsed;
-  if (compare !== undefined) return printComparison(compare, given.rounds, json);
+  if (compare !== undefined) return printComparison(compare, parsed);
   cleanUpAtExit();
   const results: BenchResult[] = [];
   const emit = (result: BenchResult): void => {

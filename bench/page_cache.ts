@@ -1,4 +1,5 @@
 /** Gives every peer the same page cache. */
+import { execFileSync } from 'node:child_process';
 import { open, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 
@@ -14,6 +15,21 @@ export async function warmPageCache(directory: string): Promise<void> {
     if (!entry.isFile() || /lock/i.test(entry.name)) continue;
     await using file = await open(join(entry.parentPath, entry.name)).catch(ignoreMissing);
     while (file !== undefined && (await file.read(chunk)).bytesRead > 0);
+  }
+}
+
+/** Node has no `posix_fadvise`, so GNU's `dd` makes that call. */
+export const CAN_DROP_PAGE_CACHE = process.platform === 'linux';
+
+/** Evicts the files of a closed store, so that its next reads go to the disk. */
+export async function dropPageCache(directory: string): Promise<void> {
+  for (const entry of await readdir(directory, { recursive: true, withFileTypes: true })) {
+    if (!entry.isFile()) continue;
+    const path = join(entry.parentPath, entry.name);
+    await using file = await open(path);
+    // The kernel keeps dirty pages.
+    await file.sync();
+    execFileSync('dd', [`if=${path}`, 'iflag=nocache', 'count=0', 'status=none']);
   }
 }
 

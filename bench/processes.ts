@@ -130,6 +130,13 @@ export function residentMb(pids: readonly (number | undefined)[]): number | unde
   return Number.isNaN(kib) ? undefined : kib / 1024;
 }
 
+/** Returns this process's resident memory in MiB. On Linux, that excludes mapped files, such as LMDB's. */
+export function anonymousMb(): number {
+  const status = process.platform === 'linux' ? readFileSync('/proc/self/status', 'latin1') : '';
+  const kib = /^RssAnon:\s*(\d+)/m.exec(status)?.[1];
+  return kib === undefined ? process.memoryUsage.rss() / 1024 ** 2 : Number(kib) / 1024;
+}
+
 /** Returns loopback ports that are currently free. They are not reserved. */
 export async function freePorts(count: number): Promise<number[]> {
   const servers = await Promise.all(

@@ -79,9 +79,11 @@ export interface BenchOptions {
   readonly holdSeconds: number;
   /** Calls a second in the steady benchmark's cases at a fixed rate. */
   readonly rate: number;
-  /** Number of keys that the steady benchmark loads ahead. */
-  readonly loadedKeys: number;
-  /** The systems of the steady benchmark. Empty means all. */
+  /** Number of keys that the steady and aged benchmarks load. Undefined means the usual number of each. */
+  readonly loadedKeys: number | undefined;
+  /** The built checkout that those two measure as 'kvorum'. Undefined means this one. */
+  readonly checkout: string | undefined;
+  /** The systems of those two. Empty means the usual ones. */
   readonly systems: readonly string[];
   /** The Node that runs RocksDB. Undefined means the first that loads it. */
   readonly rocksDbNode: string | undefined;

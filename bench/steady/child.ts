@@ -1,11 +1,7 @@
 /** The process in which one embedded system runs one case of the steady benchmark (tasks.ts). */
 import { serveSection } from '../engine/serve_section.ts';
-import { openLoad, openReads } from './reads.ts';
 import { taskSchema } from './tasks.ts';
 import { openWrites } from './writes.ts';
 
 const task = taskSchema.parse(JSON.parse(process.argv[2] ?? ''));
-await serveSection(() => {
-  if (task.kind === 'writes') return openWrites(task);
-  return task.kind === 'load' ? openLoad(task) : openReads(task);
-});
+await serveSection(() => openWrites(task));

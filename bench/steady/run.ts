@@ -1,6 +1,6 @@
 /**
- * The `steady` group: writes that are held past flushes and merges, and reads of the large store that such
- * writes leave. It compares this build with an earlier release, with RocksDB and with etcd.
+ * The `steady` group: writes that are held past flushes and merges. It compares this build with an earlier
+ * release, with RocksDB and with etcd.
  *
  * Invariant: while a load is held, no other system runs or has data, because the block device counts the
  * writes of all. A system that fails makes the run fail, after all others are measured.
@@ -19,27 +19,27 @@ import { VALUE_BYTES } from '../load.ts';
 import { findRocksDbNode } from '../peer_programs.ts';
 import { removeDirectory } from '../processes.ts';
 import type { BenchOptions, BenchResult, Emit } from '../result.ts';
+import { builtProgram } from '../versions.ts';
 import { drawRates } from './chart.ts';
 import { holdLoad, type Pace } from './held_load.ts';
 import { ENDLESS_KEYS, randomKey, randomValues } from './random_puts.ts';
-import type { ReadsTask, WritesTask } from './tasks.ts';
+import type { WritesTask } from './tasks.ts';
 
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 const CHART = fileURLToPath(new URL('../../bench_steady.svg', import.meta.url));
-const THIS_BUILD: UnpackedProgram = {
-  main: fileURLToPath(new URL('../../esm/cli/main.js', import.meta.url)),
-  index: fileURLToPath(new URL('../../esm/index.js', import.meta.url)),
-};
 const [ROCKSDB, ETCD] = ['level-rocksdb', 'etcd'];
 const VERSIONS = ['kvorum', EARLIER_RELEASE];
-export const SYSTEMS: readonly string[] = [...VERSIONS, ROCKSDB, ETCD];
+export const STEADY_SYSTEMS: readonly string[] = [...VERSIONS, ROCKSDB, ETCD];
 
 const OVERWRITTEN_KEYS = 100_000;
+const LOADED_KEYS = 2_000_000;
+/** Keys expire as fast as they come during most of the load, and all of its last half. */
+const TTL_OF_HOLD = 1 / 4;
 const SMALL_VALUE_BYTES = 100;
 /** The garbage of a large store takes this many times as long to come into balance. */
 const LARGE_HOLDS = 5;
 
-type Writes = Pick<WritesTask, 'keys' | 'valueBytes' | 'seconds' | 'isLoaded'>;
+type Writes = Pick<WritesTask, 'keys' | 'valueBytes' | 'seconds' | 'isLoaded' | 'ttlMs'>;
 
 class SteadyRun {
   readonly failures: string[] = [];
@@ -60,13 +60,12 @@ class SteadyRun {
       isLoaded: false,
     };
     const writes: Writes = { ...usual, ...differences };
-    for (const peer of this.#selected([...VERSIONS, ROCKSDB])) {
+    for (const peer of this.#selected(writes.ttlMs === undefined ? [...VERSIONS, ROCKSDB] : VERSIONS)) {
       const node = peer === ROCKSDB ? findRocksDbNode(this.#options) : process.execPath;
       if (node === undefined) continue;
       await this.#inDirectory(`${name}, ${peer}`, (directory) => {
         const library = peer === ROCKSDB ? undefined : this.#programOf(peer).index;
         const task: WritesTask = {
-          kind: 'writes',
           peer,
           library,
           directory,
@@ -80,7 +79,7 @@ class SteadyRun {
     }
   }
 
-  async threeNodes(name: string, pace: Pace): Promise<void> {
+  async threeNodes(name: string, pace: Pace, keys = ENDLESS_KEYS): Promise<void> {
     const seconds = this.#options.holdSeconds;
     const nextValue = randomValues(VALUE_BYTES);
     for (const peer of this.#selected([...VERSIONS, ETCD]))
@@ -92,7 +91,7 @@ class SteadyRun {
         if (cluster === undefined) return;
         try {
           const client = 'store' in cluster ? cluster.store : cluster.client;
-          const put = () => client.put(Buffer.from(randomKey(ENDLESS_KEYS), 'latin1'), nextValue());
+          const put = () => client.put(Buffer.from(randomKey(keys), 'latin1'), nextValue());
           const figures = await holdLoad({
             pace,
             seconds,
@@ -110,27 +109,13 @@ class SteadyRun {
       });
   }
 
-  async reads(name: string, valueBytes: number): Promise<void> {
-    const { loadedKeys: keys, seconds, rounds } = this.#options;
-    await this.#inDirectory(name, async (parent) => {
-      for (const kind of ['load', 'reads'] as const) {
-        const entrants = this.#selected(VERSIONS).map((peer): Entrant => {
-          const [library, directory] = [this.#programOf(peer).index, join(parent, peer)];
-          const task: ReadsTask = { kind, peer, library, directory, keys, valueBytes, seconds, rounds };
-          return { peer, program: CHILD, task };
-        });
-        await this.#inTurns(name, entrants);
-      }
-    });
-  }
-
   #selected(peers: readonly string[]): string[] {
     const { systems } = this.#options;
     return peers.filter((peer) => systems.length === 0 || systems.includes(peer));
   }
 
   #programOf(version: string): UnpackedProgram {
-    if (version !== EARLIER_RELEASE) return THIS_BUILD;
+    if (version !== EARLIER_RELEASE) return builtProgram(this.#options.checkout);
     this.#release ??= unpackProgram(EARLIER_RELEASE);
     return this.#release;
   }
@@ -158,13 +143,16 @@ const CASES: Readonly<
 > = {
   grow: (steady, name) => steady.embedded(name, {}),
   overwrite: (steady, name) => steady.embedded(name, { keys: OVERWRITTEN_KEYS }),
+  'overwrite-1m': (steady, name) => steady.embedded(name, { keys: 1e6 }),
+  'overwrite-10m': (steady, name) => steady.embedded(name, { keys: 1e7 }),
+  ttl: (steady, name, { holdSeconds }) =>
+    steady.embedded(name, { ttlMs: Math.ceil(TTL_OF_HOLD * holdSeconds * 1_000) }),
   grow100: (steady, name) => steady.embedded(name, { valueBytes: SMALL_VALUE_BYTES }),
-  'overwrite-large': (steady, name, { loadedKeys, holdSeconds }) =>
+  'overwrite-large': (steady, name, { loadedKeys = LOADED_KEYS, holdSeconds }) =>
     steady.embedded(name, { keys: loadedKeys, isLoaded: true, seconds: LARGE_HOLDS * holdSeconds }),
   'three-nodes': (steady, name) => steady.threeNodes(name, { callers: MANY_CALLERS }),
+  'three-nodes-1m': (steady, name) => steady.threeNodes(name, { callers: MANY_CALLERS }, 1e6),
   'fixed-rate': (steady, name, { rate }) => steady.threeNodes(name, { perSecond: rate }),
-  reads: (steady, name) => steady.reads(name, VALUE_BYTES),
-  reads100: (steady, name) => steady.reads(name, SMALL_VALUE_BYTES),
 };
 export const STEADY_SECTIONS = Object.keys(CASES);
 

@@ -4,11 +4,11 @@ import { LOAD_BATCH } from '../engine/peer.ts';
 import { openDatabase, type PutOperation } from '../engine/peers/level_rocksdb.ts';
 import type { Section } from '../engine/section.ts';
 import type { BenchResult } from '../result.ts';
+import { openVersion } from '../versions.ts';
 import { groupCommit } from './group_commit.ts';
 import { holdLoad } from './held_load.ts';
 import { keyOf, randomKey, randomValues } from './random_puts.ts';
 import type { WritesTask } from './tasks.ts';
-import { openVersion } from './versions.ts';
 
 interface Writer {
   put(key: string, value: Buffer): Promise<unknown>;
@@ -20,11 +20,12 @@ interface Writer {
 
 const compactedSchema = z.object({ details: z.object({ compactRevision: z.coerce.number() }) });
 
-async function openKvorum(library: string, directory: string): Promise<Writer> {
+async function openKvorum(library: string, { directory, ttlMs }: WritesTask): Promise<Writer> {
   const store = await openVersion(library, directory, 'fsync');
+  const options = ttlMs === undefined ? undefined : { ttlMs };
   let loadedRevision = 0;
   return {
-    put: (key, value) => store.put(key, value),
+    put: (key, value) => store.put(key, value, options),
     async load(batch) {
       ({ revision: loadedRevision } = await store.batch(batch));
     },
@@ -59,7 +60,7 @@ async function openRocksDb(directory: string): Promise<Writer> {
 
 export async function openWrites(task: WritesTask): Promise<Section> {
   const { library, directory, keys, valueBytes, seconds, callers, isLoaded } = task;
-  const writer = await (library === undefined ? openRocksDb(directory) : openKvorum(library, directory));
+  const writer = await (library === undefined ? openRocksDb(directory) : openKvorum(library, task));
   const nextValue = randomValues(valueBytes);
   const results: BenchResult[] = [];
   const load = async (): Promise<void> => {

@@ -48,4 +48,13 @@ test('excludes other databases and cases of only one version from a benchmark co
   );
 });
 
+test('compares the median memory of two versions, and omits a figure that one lacks', () => {
+  const using = (sizes: number[]) => sizes.map((rssMb) => ({ ...rounds([1])[0]!, rssMb }));
+  const [row] = compareRounds(
+    using([9, 7, 8]),
+    using([1, 3, 2]).map((one) => ({ ...one, cpuMs: 1 })),
+  );
+  assert.equal([row?.rssMb, row?.cpuMs], [[8, 2], undefined]);
+});
+
 test.run();
