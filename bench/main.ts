@@ -250,7 +250,7 @@ async function printComparison(
   { groups, roundArgs, options, json }: Arguments,
 ): Promise<void> {
   const line = (name: string, ...cells: string[]): string =>
-    name.padEnd(34) + cells.map((cell) => cell.padStart(18)).join('');
+    name.padEnd(34) + cells.map((cell) => ` ${cell}`.padStart(18)).join('');
   try {
     const comparisons = await compareWith(revision, groups, roundArgs, options.rounds);
     if (!json)

@@ -3,6 +3,8 @@ import { execFileSync } from 'node:child_process';
 import { open, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 
+const STAT_BLOCK_BYTES = 512;
+
 /**
  * Reads all files once. The OS may have evicted them from the page cache while other stores were measured.
  */
@@ -14,7 +16,10 @@ export async function warmPageCache(directory: string): Promise<void> {
     // Closing a lock file would release the store's lock on it.
     if (!entry.isFile() || /lock/i.test(entry.name)) continue;
     await using file = await open(join(entry.parentPath, entry.name)).catch(ignoreMissing);
-    while (file !== undefined && (await file.read(chunk)).bytesRead > 0);
+    if (file === undefined) continue;
+    // With a writable map, LMDB's file ends in a hole of many gigabytes, which would flood the page cache.
+    const storedBytes = (await file.stat()).blocks * STAT_BLOCK_BYTES;
+    for (let at = 0; at < storedBytes; at += chunk.length) await file.read(chunk);
   }
 }
 
