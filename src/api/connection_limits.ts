@@ -4,6 +4,7 @@
  */
 
 import { addressLimitKey } from '../foundation/address.ts';
+import { ChurnMap } from '../foundation/churn_map.ts';
 import type { Ports } from '../foundation/ports.ts';
 import type { ByteStream } from '../foundation/streams/byte_stream.ts';
 
@@ -15,7 +16,7 @@ import type { ByteStream } from '../foundation/streams/byte_stream.ts';
  */
 export class ConnectionCounts {
   readonly #maxPerAddress: number;
-  readonly #counts = new Map<string, number>();
+  readonly #counts = new ChurnMap<string, number>();
 
   constructor(maxPerAddress: number) {
     this.#maxPerAddress = maxPerAddress;

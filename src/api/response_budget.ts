@@ -18,7 +18,9 @@
  */
 
 import { addressLimitKey } from '../foundation/address.ts';
+import { ChurnMap } from '../foundation/churn_map.ts';
 import { KvError } from '../foundation/errors.ts';
+import { LinkedMap } from '../foundation/linked_map.ts';
 import type { Ports, TimerHandle } from '../foundation/ports.ts';
 import type { ResponseMemory, ResponseReservation } from '../service/service.ts';
 import { clientGoneError } from './lazy_signal.ts';
@@ -59,11 +61,11 @@ export class ResponseBudget {
   readonly #ports: Ports;
   readonly #log: ResponseBudgetOptions['log'];
   readonly #total: MemoryUsage;
-  readonly #shares = new Map<string, AddressShare>();
+  readonly #shares = new ChurnMap<string, AddressShare>();
   readonly #waiting = new Set<Reservation>();
   #turns = 0;
   /** Connections with a large backlog of unread output. */
-  readonly #backlogged = new Set<ConnectionBudget>();
+  readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
   #stallTimer: TimerHandle | undefined;
   #admitting = false;
 
@@ -138,7 +140,7 @@ export class ResponseBudget {
 
   /** @internal */
   setBacklogged(connection: ConnectionBudget, unread: boolean): void {
-    if (unread) this.#backlogged.add(connection);
+    if (unread) this.#backlogged.set(connection, true);
     else this.#backlogged.delete(connection);
   }
 
@@ -227,7 +229,7 @@ export class ResponseBudget {
   /** Closes stalled connections that hold memory other reads are waiting for. */
   #closeStalledClients(): void {
     const now = this.nowMs();
-    for (const connection of [...this.#backlogged]) {
+    for (const connection of this.#backlogged.keys()) {
       const stalledMs = now - connection.lastProgressMs;
       if (stalledMs < STALL_TIMEOUT_MS || !this.#blocksOthers(connection)) continue;
       const { address, heldBytes } = connection;

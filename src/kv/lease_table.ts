@@ -14,6 +14,7 @@
  * rescheduled when its old expiry arrives. The heap is not replicated state.
  */
 
+import { LinkedMap } from '../foundation/linked_map.ts';
 import {
   EncodedLeases,
   LEASE_ROW_BYTES,
@@ -45,7 +46,7 @@ export interface Lease {
 const STALE_ENTRY_SLACK = 1_024;
 
 export class LeaseTable {
-  private readonly leases = new Map<bigint, Lease>();
+  private readonly leases = new LinkedMap<bigint, Lease>();
   /** Binary min-heap on `checkAtMs`. Removed leases are dropped lazily when they reach the top. */
   private heap: Lease[] = [];
   /**
@@ -64,7 +65,7 @@ export class LeaseTable {
 
   /** Returns all lease IDs in grant order. */
   ids(): bigint[] {
-    return [...this.leases.keys()];
+    return this.leases.keys();
   }
 
   /** Generates an ID that is not in use and was never generated before. */
@@ -168,7 +169,7 @@ export class LeaseTable {
   }
 
   private rebuild(): void {
-    this.heap = [...this.leases.values()];
+    this.heap = this.leases.values();
     for (const lease of this.heap) lease.checkAtMs = lease.expiresAtMs;
     for (let at = (this.heap.length >> 1) - 1; at >= 0; at--) this.siftDown(at, this.heap[at] as Lease);
   }

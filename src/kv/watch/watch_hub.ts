@@ -12,6 +12,7 @@
  * - Queued bytes are bounded per watcher and in total.
  * - Progress notifications never overtake events.
  */
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { compareKeys } from '../../foundation/record.ts';
 import type { KvEvent } from '../model/command.ts';
@@ -546,7 +547,7 @@ interface TreapNode<T> {
  * - `greatestEnd` is up to date in every node.
  */
 export class WatcherIndex<T extends WatchedRange> {
-  private readonly exact = new Map<number, T[]>();
+  private readonly exact = new ChurnMap<number, T[]>();
   private root: TreapNode<T> | undefined;
   private count = 0;
 

@@ -3,6 +3,7 @@
  *
  * Invariant: a holder gets at most as much as it leaves free, so there is room for the others.
  */
+import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { heapLimitBytes } from '../../storage/process_memory.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
@@ -12,7 +13,7 @@ const CALL_HEAP_BYTES = 8 * 1024;
 const FENCE_HEAP_BYTES = 8;
 
 export class WaitBudget {
-  readonly #heldBy = new Map<string, number>();
+  readonly #heldBy = new ChurnMap<string, number>();
   #freeBytes: number;
 
   constructor(maxBytes = heapLimitBytes() / 3) {

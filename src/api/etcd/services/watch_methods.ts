@@ -9,6 +9,7 @@
  */
 
 import { KvError } from '../../../foundation/errors.ts';
+import { LinkedMap } from '../../../foundation/linked_map.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { compareKeys } from '../../../foundation/record.ts';
 import type { KvEvent } from '../../../kv/model/command.ts';
@@ -52,7 +53,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
   readonly #service: Service;
   readonly #call: StreamCall<WatchResponse>;
   readonly #headers: ResponseHeaders;
-  readonly #watches = new Map<number, WatchSession>();
+  readonly #watches = new LinkedMap<number, WatchSession>();
   readonly #leaderCheck: LeaderCheck;
   /** Tail of the promise chain that serializes requests, so that responses keep their order. */
   #queueTail: Promise<void> = Promise.resolve();
@@ -94,7 +95,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
   }
 
   onDrain(): void {
-    for (const watch of [...this.#watches.values()]) {
+    for (const watch of this.#watches.values()) {
       if (!this.hasSpace) return;
       watch.resume();
     }
@@ -146,7 +147,7 @@ class WatchStream implements StreamHandler<WatchRequest> {
    */
   #reportProgress(): void {
     const { revision } = this.#service.summary();
-    const isDue = [...this.#watches.values()].every((watch) => watch.syncTo(revision));
+    const isDue = this.#watches.values().every((watch) => watch.syncTo(revision));
     this.#progress = isDue ? 'none' : 'waiting';
     if (isDue) this.send({ header: this.header(revision), watch_id: NO_WATCH });
   }

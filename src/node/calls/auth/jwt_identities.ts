@@ -7,7 +7,9 @@
  * - A password change invalidates tokens that a node issued. A token with only a user name maps to the
  *   current user of that name.
  */
+
 import { KvError } from '../../../foundation/errors.ts';
+import { LinkedMap } from '../../../foundation/linked_map.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import type { AuthTable } from '../../../kv/auth/auth.ts';
@@ -112,7 +114,7 @@ export class ClaimedRoles {
   readonly #auth: AuthTable;
   readonly #change: (change: AuthChange) => Promise<void>;
   /** Issue time of the newest token seen for each user. */
-  readonly #latestIssuedAtMs = new Map<string, number>();
+  readonly #latestIssuedAtMs = new LinkedMap<string, number>(MAX_TRACKED_USERS);
 
   /** @param change proposes an auth change under the cluster's identity */
   constructor(auth: AuthTable, change: (change: AuthChange) => Promise<void>) {
@@ -127,7 +129,7 @@ export class ClaimedRoles {
   async syncRoles({ user: name, roles, issuedAtMs }: CheckedToken): Promise<boolean> {
     if (roles === undefined || name === ROOT || issuedAtMs < (this.#latestIssuedAtMs.get(name) ?? 0))
       return false;
-    this.#recordIssueTime(name, issuedAtMs);
+    this.#latestIssuedAtMs.setNewest(name, issuedAtMs);
     const wanted = [...new Set(roles)].filter((role) => role !== ROOT && this.#auth.role(role) !== undefined);
     const changes = changesFor(name, this.#auth.user(name), wanted);
     for (const change of changes) {
@@ -138,14 +140,6 @@ export class ClaimedRoles {
       }
     }
     return changes.length > 0;
-  }
-
-  #recordIssueTime(name: string, issuedAtMs: number): void {
-    this.#latestIssuedAtMs.delete(name);
-    this.#latestIssuedAtMs.set(name, issuedAtMs);
-    if (this.#latestIssuedAtMs.size <= MAX_TRACKED_USERS) return;
-    const [oldest] = this.#latestIssuedAtMs.keys();
-    this.#latestIssuedAtMs.delete(oldest!);
   }
 }
 
