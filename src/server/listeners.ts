@@ -1,4 +1,5 @@
 /** Opens a server's listeners: the shared client port, the etcd port, the NATS subjects, the local socket. */
+
 import { ClientTraffic } from '../api/client_traffic.ts';
 import { ConnectionCounts, type RejectionLog } from '../api/connection_limits.ts';
 import { withConsole } from '../api/console/console_pages.ts';
@@ -22,6 +23,7 @@ import type { Logger } from '../foundation/observability/logger.ts';
 import { BoundedWarnings } from '../foundation/observability/logger.ts';
 import type { Metrics, MetricsRegistry, Sample } from '../foundation/observability/metrics/registry.ts';
 import { prometheusText } from '../foundation/observability/metrics/registry.ts';
+import { requestBytes } from '../foundation/settings/memory_budget.ts';
 import type { Service } from '../service/service.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_transports.ts';
@@ -74,8 +76,7 @@ export async function openListeners(
   const { bounds } = tls;
   const traffic = new ClientTraffic();
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
-  // The writes that wait for the log, and beside them one request of the greatest size: JSON may double it.
-  const requests = new RequestBudget(config.node.maxPendingBytes + 2 * config.server.maxFrameBytes);
+  const requests = new RequestBudget(requestBytes(config.node.maxPendingBytes, config.server.maxFrameBytes));
   const isLocal = [addresses.clientListen, config.server.etcdListen ?? 'none'].every(
     (address) => address === 'none' || isLoopback(address),
   );

@@ -8,7 +8,7 @@ import type { Ports } from '../foundation/ports.ts';
 import type { StorageConfig } from '../foundation/settings/config.ts';
 import type { Disk } from './disk/disk.ts';
 import { NodeDisk } from './disk/node_disk.ts';
-import { automaticCache, processMemory } from './process_memory.ts';
+import { automaticCache, diskUnitBytes, processMemory } from './process_memory.ts';
 import { InlineRunner } from './tables/jobs/job_runner.ts';
 import { WorkerRunner } from './tables/jobs/worker_runner.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
@@ -37,20 +37,18 @@ export async function openTree(
   return RocksDbTree.open({ disk, path, ports });
 }
 
-/**
- * Derives the tables tree's settings from the configuration. The base level size is the level 0 compaction
- * trigger times the memtable size.
- */
 function tablesSettings(config: StorageConfig): TablesTreeSettings {
   const { blockSizeBytes, tableSizeBytes, blockCacheBytes, compression, minSeparatedBytes } = config;
   return {
     ...DEFAULT_SETTINGS,
     blockSizeBytes,
     tableSizeBytes,
-    ...(blockCacheBytes === undefined ? automaticCache(processMemory()) : { blockCacheBytes }),
+    ...(blockCacheBytes === undefined
+      ? automaticCache(processMemory(), config.memoryBytes)
+      : { blockCacheBytes }),
     compression,
     minSeparatedBytes,
     compactionRateBytes: config.compactionRateBytes ?? DEFAULT_SETTINGS.compactionRateBytes,
-    levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * config.memtableSizeBytes,
+    levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * diskUnitBytes(config),
   };
 }

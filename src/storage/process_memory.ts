@@ -1,13 +1,8 @@
 /** Sizes the caches from the available memory when no size is configured. */
 import { freemem, totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
-
-const MIB = 1024 * 1024;
-/** Leaves a quarter of the 2 GiB of table memory to filters and indexes. */
-const MAX_CACHE_BYTES = 1536 * MIB;
-const MIN_CACHE_BYTES = 8 * MIB;
-/** What a node with the smallest buffers takes under load, without its caches. */
-const BASE_BYTES = 320 * MIB;
+import type { StorageConfig } from '../foundation/settings/config.ts';
+import { defaultBudgetBytes, type MemoryPlan, planMemory } from '../foundation/settings/memory_budget.ts';
 
 interface ProcessMemory {
   /** The machine's memory, or the control group's limit if that is lower. */
@@ -31,13 +26,28 @@ export function processMemory(): ProcessMemory {
 
 export const heapLimitBytes = (): number => getHeapStatistics().heap_size_limit;
 
-export function automaticCache(memory: ProcessMemory): {
+export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): MemoryPlan =>
+  planMemory(config.memoryBytes ?? defaultBudgetBytes(memory.limitBytes));
+
+/**
+ * The size from which the levels and the disk reserve derive. It is that of a memtable that was configured or
+ * fitted to a small disk. The budget's memtables are small only to save memory, which must not add levels.
+ */
+export function diskUnitBytes(config: StorageConfig): number {
+  const { memtableSizeBytes, tableSizeBytes, segmentSizeBytes } = config;
+  const plan = memoryPlanOf(config);
+  if (memtableSizeBytes !== plan.memtableSizeBytes) return memtableSizeBytes;
+  return Math.min(plan.diskUnitBytes, Math.max(memtableSizeBytes, tableSizeBytes, segmentSizeBytes));
+}
+
+export function automaticCache(
+  memory: ProcessMemory,
+  budgetBytes = defaultBudgetBytes(memory.limitBytes),
+): {
   blockCacheBytes: number;
   cacheMayGrow: () => boolean;
 } {
-  const quarter = Math.floor(memory.limitBytes / 4);
-  const spareBytes = Math.max(MIN_CACHE_BYTES, Math.floor((memory.limitBytes - BASE_BYTES) / 2));
-  const blockCacheBytes = Math.min(quarter, spareBytes, MAX_CACHE_BYTES);
+  const { blockCacheBytes } = planMemory(budgetBytes);
   return { blockCacheBytes, cacheMayGrow: () => memory.availableBytes() > blockCacheBytes };
 }
 

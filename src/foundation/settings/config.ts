@@ -13,23 +13,12 @@ import { isObject } from '../is_object.ts';
 import { describeIssue } from '../schema_issues.ts';
 import { checkIssuer, isAddress, SECTIONS } from './config_schema.ts';
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
+import { AMPLE_BUDGET_BYTES, defaultBudgetBytes, planMemory } from './memory_budget.ts';
 import type { Section, SectionInput, SectionValues } from './setting.ts';
 
 export { isAddress };
 
 const KIB = 1024;
-const MIB = 1024 * KIB;
-/** The defaults hold from this much memory on. */
-const AMPLE_MEMORY_BYTES = 2048 * MIB;
-/** Below this, the buffers shrink no further. */
-const MIN_MEMORY_BYTES = 256 * MIB;
-/** The buffers whose defaults follow the memory. */
-const SCALED: Readonly<Record<string, readonly string[]>> = {
-  storage: ['memtableSizeBytes', 'logCacheBytes'],
-  raft: ['maxUncommittedBytes'],
-  server: ['maxQueuedBytes', 'maxQueuedBytesPerConnection'],
-  node: ['maxPendingBytes'],
-};
 
 /** Limits on the length of each problem and on the number of problems in an error message. */
 const MAX_PROBLEM_LENGTH = 600;
@@ -52,12 +41,12 @@ export type ConfigInput = {
 
 /**
  * Validates settings and fills in defaults.
- * @param memoryBytes The memory that the process may use. With little, the buffers default to less.
+ * @param limitBytes The memory that the process may use, which the default budget follows. Default: ample.
  * @throws KvError CONFIG_INVALID that lists each invalid setting, its value and the allowed values
  */
-export function parseConfig(fullName: unknown, memoryBytes = AMPLE_MEMORY_BYTES): Config {
+export function parseConfig(fullName: unknown, limitBytes?: number): Config {
   const input = isObject(fullName) ? withCurrentSections(fullName) : fullName;
-  const config = withDefaults(input === undefined || input === null ? {} : validated(input), memoryBytes);
+  const config = withDefaults(input === undefined || input === null ? {} : validated(input), limitBytes);
   if (config.raft.electionTicks <= config.raft.heartbeatTicks * 2) {
     throw new KvError(
       'CONFIG_INVALID',
@@ -172,15 +161,12 @@ function namedIn<Part, Value>(
   return z.strictObject(shape);
 }
 
-function withDefaults(given: Given, memoryBytes: number): Config {
-  const share = Math.min(1, Math.max(memoryBytes, MIN_MEMORY_BYTES) / AMPLE_MEMORY_BYTES);
+function withDefaults(given: Given, limitBytes: number | undefined): Config {
+  const defaultBytes = limitBytes === undefined ? AMPLE_BUDGET_BYTES : defaultBudgetBytes(limitBytes);
+  const plan = planMemory(Number(given['storage']?.['memoryBytes'] ?? defaultBytes));
   const valuesOf = (section: string): [string, unknown][] =>
-    Object.entries(settingsIn(section)).flatMap(([name, { defaultValue }]) => {
-      const value =
-        given[section]?.[name] ??
-        (SCALED[section]?.includes(name)
-          ? Math.floor((Number(defaultValue) * share) / MIB) * MIB
-          : defaultValue);
+    Object.entries(settingsIn(section)).flatMap(([name, { defaultValue, planned }]) => {
+      const value = given[section]?.[name] ?? (planned === undefined ? defaultValue : plan[planned]);
       return value === undefined ? [] : [[name, value]];
     });
   return Object.fromEntries(

@@ -5,7 +5,9 @@
 import * as z from 'zod';
 import { isNatsName, isPeerAddress, parseAddress } from '../address.ts';
 import { isError } from '../errors.ts';
+import { DEFAULT_FRAME_BYTES, MAX_CACHE_BYTES, MIN_BUDGET_BYTES } from './memory_budget.ts';
 import {
+  budgeted,
   choice,
   flag,
   nonEmpty,
@@ -130,7 +132,17 @@ const storage = {
     50,
     'With `relaxed` durability: maximum delay before an acknowledged write is passed to the operating system.',
   ),
-  memtableSizeBytes: number(MIB, GIB, 64 * MIB, 'Memtable size; a full memtable is flushed to disk.'),
+  memoryBytes: optionalNumber(
+    MIN_BUDGET_BYTES,
+    1024 * 1024 * GIB,
+    "Memory budget for the store's memtables, caches, pending writes, requests and responses. Default: half of the container's or machine's memory above 128 MiB, shared by the stores of a process.",
+  ),
+  memtableSizeBytes: budgeted(
+    MIB,
+    GIB,
+    'memtableSizeBytes',
+    'Memtable size; a full memtable is flushed to disk.',
+  ),
   maxFrozenMemtables: number(
     1,
     16,
@@ -139,10 +151,10 @@ const storage = {
   ),
   segmentSizeBytes: number(64 * KIB, GIB, 64 * MIB, 'Size of one log segment file.'),
   preallocateBytes: number(4 * KIB, 256 * MIB, 8 * MIB, 'Log space preallocated by writing zeros, at most.'),
-  logCacheBytes: number(
+  logCacheBytes: budgeted(
     MIB,
     4 * GIB,
-    32 * MIB,
+    'logCacheBytes',
     'Size of the in-memory cache of recent log entries for followers.',
   ),
   checkpointLogBytes: number(
@@ -166,8 +178,8 @@ const storage = {
   ),
   blockCacheBytes: optionalNumber(
     0,
-    1536 * MIB,
-    'Tables: maximum size of the block cache, which grows only as blocks are read. Default: a quarter of the memory available to the process, with no growth under memory pressure. Version numbers of overwritten keys take up to an eighth more.',
+    MAX_CACHE_BYTES,
+    'Tables: maximum size of the block cache, which grows only as blocks are read. Default: what `memoryBytes` leaves, less filters and indexes, with no growth under memory pressure.',
   ),
   compression: choice(
     ['none', 'lz4'],
@@ -208,10 +220,10 @@ const raft = {
     16 * MIB,
     'Maximum size of unacknowledged log entries in flight to one follower.',
   ),
-  maxUncommittedBytes: number(
+  maxUncommittedBytes: budgeted(
     64 * KIB,
     GIB,
-    64 * MIB,
+    'maxUncommittedBytes',
     'Maximum size of uncommitted log entries on the leader.',
   ),
   snapshotChunkBytes: number(
@@ -280,7 +292,7 @@ const server = {
   maxFrameBytes: number(
     KIB,
     128 * MIB,
-    20 * MIB,
+    DEFAULT_FRAME_BYTES,
     'Maximum size of one client message. At least `limits.maxCommandBytes` + 1 KiB.',
   ),
   maxRequestsPerConnection: number(
@@ -289,16 +301,16 @@ const server = {
     4_096,
     'Maximum number of concurrent requests per connection; further requests wait in the socket. An HTTP/2 connection may have 16 times as many streams.',
   ),
-  maxQueuedBytesPerConnection: number(
+  maxQueuedBytesPerConnection: budgeted(
     64 * KIB,
     GIB,
-    32 * MIB,
+    'maxQueuedBytesPerConnection',
     'Maximum size of responses buffered for a slow client before its connection is paused.',
   ),
-  maxQueuedBytes: number(
+  maxQueuedBytes: budgeted(
     MIB,
     1024 * GIB,
-    96 * MIB,
+    'maxQueuedBytes',
     'Maximum memory for responses being built or waiting to be read, across all clients and APIs. Above it, reads wait.',
   ),
   idleTimeoutMs: number(SECOND, DAY, 60 * SECOND, 'Time after which an idle connection is closed.'),
@@ -342,10 +354,10 @@ const node = {
     5 * SECOND,
     'Default timeout for calls that do not set their own.',
   ),
-  maxPendingBytes: number(
+  maxPendingBytes: budgeted(
     64 * KIB,
     4 * GIB,
-    128 * MIB,
+    'maxPendingBytes',
     'Maximum size of commands waiting for the log; above it, writes fail with `OVERLOADED`.',
   ),
   historyRevisions: number(

@@ -5,6 +5,7 @@
  * a short program's time, so `parseConfig` builds only those of the settings that it is given.
  */
 import * as z from 'zod';
+import { AMPLE_BUDGET_BYTES, type MemoryPlan, planMemory } from './memory_budget.ts';
 
 export type SettingValue = string | number | boolean;
 
@@ -13,6 +14,8 @@ export interface Setting<Value extends SettingValue = SettingValue> {
   readonly description: string;
   /** A setting without a default is optional. */
   readonly defaultValue?: Value;
+  /** The size in the memory budget that replaces `defaultValue`. */
+  readonly planned?: keyof MemoryPlan;
   readonly min?: number;
   readonly max?: number;
   readonly enumValues?: readonly string[];
@@ -54,6 +57,24 @@ export const number = (
   defaultValue: number,
   description: string,
 ): DefaultedSetting<number> => ({ ...optionalNumber(min, max, description), defaultValue });
+
+const AMPLE_PLAN = planMemory(AMPLE_BUDGET_BYTES);
+
+/** A size whose default follows the memory budget. */
+export const budgeted = (
+  min: number,
+  max: number,
+  planned: keyof MemoryPlan,
+  description: string,
+): DefaultedSetting<number> => ({
+  ...number(
+    min,
+    max,
+    AMPLE_PLAN[planned],
+    `${description} The default shrinks with \`storage.memoryBytes\`.`,
+  ),
+  planned,
+});
 
 export const nonEmpty = (): z.ZodString => z.string().min(1);
 

@@ -218,7 +218,7 @@ test('blocks the thread for only a few percent of the time when table files are 
   assert.ok(slowMs / 100_000 > 0.01, `${slowMs / 1000} %`);
 });
 
-test('sizes the block cache to a quarter of the memory and stops growing when memory is low', () => {
+test('sizes the block cache from the budget and stops growing when memory is low', () => {
   let availableBytes = 50 * MIB;
   const { blockCacheBytes, cacheMayGrow } = automaticCache({
     limitBytes: 800 * MIB,
@@ -229,10 +229,10 @@ test('sizes the block cache to a quarter of the memory and stops growing when me
   assert.is(entries.cache.usedBytes, 64 * MIB);
   availableBytes = 300 * MIB;
   for (let i = 0; i < 20_000; i++) entries.touch(i);
-  assert.is(entries.cache.usedBytes, 200 * MIB);
+  assert.is(entries.cache.usedBytes, 155 * MIB);
   const real = processMemory();
   assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
-  assert.is(automaticCache({ ...real, limitBytes: 384 * MIB }).blockCacheBytes, 32 * MIB);
+  assert.is(automaticCache({ ...real, limitBytes: 384 * MIB }).blockCacheBytes, 15 * MIB);
   assert.is(automaticCache({ ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
 });
 

@@ -1,0 +1,85 @@
+/**
+ * Divides a store's memory, `storage.memoryBytes`, among its parts
+ * (docs/internals/decisions/0037_one_budget_for_memory.md).
+ *
+ * Invariants:
+ * - From 128 MiB on, the parts add up to at most the budget.
+ * - A setting overrides its own part and changes no other.
+ * - A limit that rejects calls never gets a lower default than an earlier release gave it.
+ */
+
+const MIB = 1024 * 1024;
+
+/** What Node.js, the code and the flush thread take before the store holds anything. */
+const RUNTIME_BYTES = 128 * MIB;
+export const MIN_BUDGET_BYTES = 64 * MIB;
+/** The default budget under a limit of 2 GiB. Beyond it, only the block cache grows. */
+export const AMPLE_BUDGET_BYTES = 960 * MIB;
+
+/** Sizes in MiB with the smallest and with an ample budget. They are linear in between. */
+const SIZES = {
+  memtableSizeBytes: [4, 16],
+  logCacheBytes: [4, 32],
+  maxPendingBytes: [16, 128],
+  /** Part of the pending writes. */
+  maxUncommittedBytes: [8, 64],
+  /** Responses. */
+  maxQueuedBytes: [12, 96],
+  maxQueuedBytesPerConnection: [4, 32],
+  /** Takes no memory: see `diskUnitBytes`. */
+  diskUnitBytes: [8, 64],
+} as const;
+
+/** Frozen, retained and pooled memtables replace each other, so this many exist beside the active one. */
+export const SPARE_MEMTABLES = 4;
+export const DEFAULT_FRAME_BYTES = 20 * MIB;
+/** Every store may cache this much, whatever its indexes and the other stores take. */
+export const MIN_CACHE_BYTES = 8 * MIB;
+/** Leaves a quarter of the 2 GiB of table memory to filters and indexes. */
+export const MAX_CACHE_BYTES = 1536 * MIB;
+
+/** Shares of the JavaScript heap, whose limit V8 derives from the container's. */
+export const HEAP_SHARES = {
+  /** The results that sessions keep for retries. */
+  sessions: 1 / 6,
+  /** `waitingWorkers` and `parsedValues` of all stores together. One user's values fit beside all workers. */
+  calls: 7 / 12,
+  waitingWorkers: 1 / 3,
+  parsedValues: 3 / 8,
+  parsedValuesOfUser: 1 / 4,
+  /** These two only cap one response, which is held for a moment. */
+  rangeRecords: 5 / 16,
+  previousValues: 1 / 8,
+} as const;
+
+export type MemoryPlan = Readonly<Record<keyof typeof SIZES, number>> & {
+  readonly memoryBytes: number;
+  /** What the other parts leave for cached blocks, filters and indexes. */
+  readonly cacheBytes: number;
+  readonly blockCacheBytes: number;
+};
+
+/** Leaves as much again to the heap, to garbage and to the allocator. */
+export const defaultBudgetBytes = (limitBytes: number): number =>
+  Math.max(MIN_BUDGET_BYTES, Math.floor((limitBytes - RUNTIME_BYTES) / 2 / MIB) * MIB);
+
+/** The writes that wait for the log, and beside them one request of the greatest size: JSON may double it. */
+export const requestBytes = (maxPendingBytes: number, maxFrameBytes: number): number =>
+  maxPendingBytes + 2 * maxFrameBytes;
+
+export function planMemory(memoryBytes: number): MemoryPlan {
+  const aboveMinBytes = Math.min(memoryBytes, AMPLE_BUDGET_BYTES) - MIN_BUDGET_BYTES;
+  const sizes = Object.fromEntries(
+    Object.entries(SIZES).map(([name, [least, most]]) => [
+      name,
+      MIB * (least + Math.ceil(((most - least) * aboveMinBytes) / (AMPLE_BUDGET_BYTES - MIN_BUDGET_BYTES))),
+    ]),
+  ) as Record<keyof typeof SIZES, number>;
+  const bufferBytes =
+    (1 + SPARE_MEMTABLES) * sizes.memtableSizeBytes +
+    sizes.logCacheBytes +
+    requestBytes(sizes.maxPendingBytes, DEFAULT_FRAME_BYTES) +
+    sizes.maxQueuedBytes;
+  const cacheBytes = Math.max(MIN_CACHE_BYTES, memoryBytes - bufferBytes);
+  return { ...sizes, memoryBytes, cacheBytes, blockCacheBytes: Math.min(cacheBytes, MAX_CACHE_BYTES) };
+}
