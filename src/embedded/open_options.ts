@@ -11,6 +11,7 @@ import { KvError } from '../foundation/errors.ts';
 import { type Logger, processWarnings } from '../foundation/observability/logger.ts';
 import type { Tracer } from '../foundation/observability/tracing/tracer.ts';
 import { type Config, type ConfigInput, parseConfig } from '../foundation/settings/config.ts';
+import { defaultBudgetBytes } from '../foundation/settings/memory_budget.ts';
 import { refuseEmptyPath } from '../storage/disk/foreign_directory.ts';
 import { processMemory } from '../storage/process_memory.ts';
 import type { ReplicaOptions } from './replica/replica_options.ts';
@@ -91,8 +92,21 @@ export function settingsOf(options: AnyOptions): OpenSettings {
     withKeyForm: keyFormOf(options),
     path: pathOf(options),
     logger: options.logger ?? processWarnings,
-    config: parseConfig(options.config, processMemory().limitBytes),
+    config: configOf(options.config),
   };
+}
+
+/**
+ * A small budget does not lower the limits at which writes are rejected. Nothing retries an embedded write,
+ * and one that waited elsewhere in this process would hold the same memory.
+ */
+function configOf(input: AnyOptions['config']): Config {
+  const { limitBytes } = processMemory();
+  const config = parseConfig(input, limitBytes);
+  const { memoryBytes } = config.storage;
+  if (memoryBytes === undefined || memoryBytes >= defaultBudgetBytes(limitBytes)) return config;
+  const { node, raft } = parseConfig({ node: input?.node, raft: input?.raft }, limitBytes);
+  return Object.freeze({ ...config, node, raft });
 }
 
 /** @throws KvError INVALID_ARGUMENT */

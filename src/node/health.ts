@@ -8,6 +8,7 @@ import { isLearnerOrJoining } from '../raft/configuration.ts';
 import type { RaftCore } from '../raft/types.ts';
 import { importMetrics } from '../service/unfinished_import.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
+import type { StoreMemory } from '../storage/process_memory.ts';
 import type { NodeStatus } from '../wire/messages/messages.ts';
 import type { NodeStorage } from './directory/node_storage.ts';
 import { failureReason, STOPPING, type StopReason } from './stop_reason.ts';
@@ -131,7 +132,7 @@ export class Health {
 
   status(appliedIndex: number): NodeStatus {
     const { ports, version, pid, rssBytes, endpoints } = this.#options;
-    const { stateMachine, engine, identity, log } = this.#storage;
+    const { stateMachine, engine, identity, log, memory } = this.#storage;
     const raft = this.#raft;
     const { configuration } = raft.status();
     const stats = engine.stats();
@@ -156,11 +157,21 @@ export class Health {
       endpoints,
       metrics: Object.assign(
         storageMetrics(stats),
+        memoryMetrics(memory),
         importMetrics(stateMachine.imports.running !== undefined),
         ...this.metrics.map((source) => source()),
       ),
     };
   }
+}
+
+function memoryMetrics(memory: StoreMemory): Record<string, number> {
+  const metrics: Record<string, number> = { memory_budget_bytes: memory.plan.memoryBytes };
+  for (const { part, heldBytes, limitBytes } of memory.usage()) {
+    metrics[`memory_${part}_held_bytes`] = heldBytes;
+    metrics[`memory_${part}_limit_bytes`] = limitBytes;
+  }
+  return metrics;
 }
 
 function storageMetrics({

@@ -121,7 +121,7 @@ export class KvorumNode {
     this.#storage = storage;
     const { config, ports } = options;
     const { clock } = ports;
-    const { engine, stateMachine } = storage;
+    const { engine, memory, stateMachine } = storage;
     const replicator = new Replicator(options, storage, {
       configurationApplied: (configuration, before) => this.#configurationApplied(configuration, before),
       roleChanged: () => this.#roleChanged(),
@@ -132,6 +132,8 @@ export class KvorumNode {
     });
     this.#replicator = replicator;
     const { raft, transport, deadline } = replicator;
+    memory.track('pending_writes', config.node.maxPendingBytes, () => replicator.proposals.pendingBytes);
+    memory.track('uncommitted_writes', config.raft.maxUncommittedBytes, () => raft.status().uncommittedBytes);
 
     // Peers.
     const rpc = new PeerRpc(

@@ -25,6 +25,7 @@ import type { Metrics, MetricsRegistry, Sample } from '../foundation/observabili
 import { prometheusText } from '../foundation/observability/metrics/registry.ts';
 import { requestBytes } from '../foundation/settings/memory_budget.ts';
 import type { Service } from '../service/service.ts';
+import type { StoreMemory } from '../storage/process_memory.ts';
 import { addGrpcMetrics } from './metrics/etcd_metrics.ts';
 import type { NetworkOptions } from './peer_transports.ts';
 import type { ClientTls } from './security/client_tls.ts';
@@ -46,6 +47,7 @@ export interface ListenerParts {
   readonly service: Service;
   /** The registry served at `/metrics`. The APIs add their own families to it. */
   readonly metrics: MetricsRegistry;
+  readonly memory: StoreMemory;
   readonly tls: ClientTls;
   readonly lifecycle: NodeLifecycle;
   /** True if a tracer is configured. */
@@ -63,7 +65,7 @@ export interface Listeners {
 export async function openListeners(
   options: ApiOptions,
   { config, addresses, bus, ports, machine }: NetworkOptions,
-  { service, metrics, tls, lifecycle, traces }: ListenerParts,
+  { service, metrics, memory, tls, lifecycle, traces }: ListenerParts,
 ): Promise<Listeners> {
   const limits = { ...config.limits, strict: options.strict };
   const { maxConnections, maxConnectionsPerAddress } = config.server;
@@ -76,7 +78,10 @@ export async function openListeners(
   const { bounds } = tls;
   const traffic = new ClientTraffic();
   const answers = new ResponseBudget({ limitBytes: config.server.maxQueuedBytes, ports, log });
-  const requests = new RequestBudget(requestBytes(config.node.maxPendingBytes, config.server.maxFrameBytes));
+  const largeRequestBytes = requestBytes(config.node.maxPendingBytes, config.server.maxFrameBytes);
+  const requests = new RequestBudget(largeRequestBytes);
+  memory.track('requests', largeRequestBytes, () => requests.heldBytes);
+  memory.track('responses', config.server.maxQueuedBytes, () => answers.heldBytes);
   const isLocal = [addresses.clientListen, config.server.etcdListen ?? 'none'].every(
     (address) => address === 'none' || isLoopback(address),
   );

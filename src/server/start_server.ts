@@ -41,7 +41,7 @@ import { QuotaRateLimiter } from '../service/limits/quota_rate_limiter.ts';
 import { type Middleware, withMiddleware } from '../service/pipeline.ts';
 import { refuseEmptyPath } from '../storage/disk/foreign_directory.ts';
 import { NodeDisk } from '../storage/disk/node_disk.ts';
-import { processMemory } from '../storage/process_memory.ts';
+import { callHeap, heapShareBytes, processMemory } from '../storage/process_memory.ts';
 import { maxCommandItems } from '../wire/bytes/request_size.ts';
 import type { MemberAddRequest } from '../wire/messages/messages.ts';
 import { type AuditTrail, openAuditTrail } from './audit_trail.ts';
@@ -319,7 +319,17 @@ async function startNodeAndListeners(
   });
   const service = activity.wrapService(audit.wrapService(logins.wrapService(pipeline, clock)));
   const traces = tracer !== undefined;
-  const parts = { service, metrics: metrics.registry, tls: guards.tls, lifecycle: probes.lifecycle, traces };
+  const { memory, stateMachine } = node.parts.storage;
+  memory.track('heap_sessions', heapShareBytes('sessions'), () => stateMachine.sessions.heapBytes);
+  memory.track('heap_calls', callHeap.limitBytes, () => callHeap.heldBytes);
+  const parts = {
+    service,
+    memory,
+    metrics: metrics.registry,
+    tls: guards.tls,
+    lifecycle: probes.lifecycle,
+    traces,
+  };
   const listeners = await openListeners({ ...options, path }, base, parts).catch(async (error) => {
     await audit.close();
     return stopNode(error);

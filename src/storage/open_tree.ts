@@ -6,9 +6,10 @@
 
 import type { Ports } from '../foundation/ports.ts';
 import type { StorageConfig } from '../foundation/settings/config.ts';
+import { TABLE_MEMORY_BYTES } from '../foundation/settings/memory_budget.ts';
 import type { Disk } from './disk/disk.ts';
 import { NodeDisk } from './disk/node_disk.ts';
-import { automaticCache, diskUnitBytes, processMemory } from './process_memory.ts';
+import { diskUnitBytes, StoreMemory } from './process_memory.ts';
 import { InlineRunner } from './tables/jobs/job_runner.ts';
 import { WorkerRunner } from './tables/jobs/worker_runner.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
@@ -24,6 +25,7 @@ export async function openTree(
   path: string,
   ports: Ports,
   config: StorageConfig,
+  memory = new StoreMemory(config),
 ): Promise<Tree> {
   if (kind === 'tables') {
     // Bun crashes when a thread that has used shared WebAssembly memory ends.
@@ -31,20 +33,32 @@ export async function openTree(
       disk instanceof NodeDisk && !('Bun' in globalThis)
         ? new WorkerRunner({ mergesKeepProcessAlive: ports.background !== true })
         : InlineRunner.timeSliced(disk, ports);
-    return TablesTree.open({ disk, path, ports, settings: tablesSettings(config), runner });
+    const tree = await TablesTree.open({
+      disk,
+      path,
+      ports,
+      settings: tablesSettings(config, memory),
+      runner,
+    });
+    const limitBytes = config.blockCacheBytes ?? Math.min(memory.plan.cacheBytes, TABLE_MEMORY_BYTES);
+    memory.track('block_cache', limitBytes, () => {
+      const { cacheBytes, metaBytes } = tree.tableStats().cache;
+      return cacheBytes + metaBytes;
+    });
+    return tree;
   }
   const { RocksDbTree } = await import('./rocksdb/rocksdb_tree.ts');
   return RocksDbTree.open({ disk, path, ports });
 }
 
-function tablesSettings(config: StorageConfig): TablesTreeSettings {
+function tablesSettings(config: StorageConfig, memory: StoreMemory): TablesTreeSettings {
   const { blockSizeBytes, tableSizeBytes, blockCacheBytes, compression, minSeparatedBytes } = config;
   return {
     ...DEFAULT_SETTINGS,
     blockSizeBytes,
     tableSizeBytes,
     ...(blockCacheBytes === undefined
-      ? automaticCache(processMemory(), config.memoryBytes)
+      ? { blockCacheBytes: memory.plan.blockCacheBytes, cacheMayGrow: memory.cacheMayGrow.bind(memory) }
       : { blockCacheBytes }),
     compression,
     minSeparatedBytes,

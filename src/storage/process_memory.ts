@@ -1,8 +1,24 @@
-/** Sizes the caches from the available memory when no size is configured. */
+/**
+ * Accounts for the memory of the stores in this process. memory_budget.ts says what each part may hold.
+ *
+ * Invariants:
+ * - Stores without `storage.memoryBytes` share one budget: what one holds, the others cannot cache.
+ * - A store with that setting and `storage.blockCacheBytes` depends on neither the machine nor another store,
+ *   as the simulator requires.
+ */
 import { freemem, totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
 import type { StorageConfig } from '../foundation/settings/config.ts';
-import { defaultBudgetBytes, type MemoryPlan, planMemory } from '../foundation/settings/memory_budget.ts';
+import {
+  BASE_CACHE_BYTES,
+  CACHE_STEP_BYTES,
+  defaultBudgetBytes,
+  HEAP_SHARES,
+  MAX_CACHE_BYTES,
+  type MemoryPlan,
+  planMemory,
+  SPARE_MEMTABLES,
+} from '../foundation/settings/memory_budget.ts';
 
 interface ProcessMemory {
   /** The machine's memory, or the control group's limit if that is lower. */
@@ -26,6 +42,18 @@ export function processMemory(): ProcessMemory {
 
 export const heapLimitBytes = (): number => getHeapStatistics().heap_size_limit;
 
+export const heapShareBytes = (share: keyof typeof HEAP_SHARES): number =>
+  Math.floor(heapLimitBytes() * HEAP_SHARES[share]);
+
+/** The heap that running calls have reserved, in all stores. */
+export const callHeap = {
+  limitBytes: heapShareBytes('calls'),
+  heldBytes: 0,
+  fits(bytes: number): boolean {
+    return this.heldBytes + bytes <= this.limitBytes;
+  },
+};
+
 export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): MemoryPlan =>
   planMemory(config.memoryBytes ?? defaultBudgetBytes(memory.limitBytes));
 
@@ -40,24 +68,116 @@ export function diskUnitBytes(config: StorageConfig): number {
   return Math.min(plan.diskUnitBytes, Math.max(memtableSizeBytes, tableSizeBytes, segmentSizeBytes));
 }
 
-export function automaticCache(
-  memory: ProcessMemory,
-  budgetBytes = defaultBudgetBytes(memory.limitBytes),
-): {
-  blockCacheBytes: number;
-  cacheMayGrow: () => boolean;
-} {
-  const { blockCacheBytes } = planMemory(budgetBytes);
-  return { blockCacheBytes, cacheMayGrow: () => memory.availableBytes() > blockCacheBytes };
+type Part =
+  | 'memtables'
+  | 'block_cache'
+  | 'log_cache'
+  | 'pending_writes'
+  | 'uncommitted_writes'
+  | 'requests'
+  | 'responses'
+  | 'heap_sessions'
+  | 'heap_calls';
+
+export interface PartUsage {
+  readonly part: Part;
+  readonly heldBytes: number;
+  readonly limitBytes: number;
 }
 
-/** Flushed memtables may take a quarter as much as the automatic block cache, while memory is not short. */
-export function mayRetainMemtables(memory: ProcessMemory, sizeBytes: number): boolean {
-  const { blockCacheBytes, cacheMayGrow } = automaticCache(memory);
-  return sizeBytes <= blockCacheBytes / 4 && cacheMayGrow();
+const storesOfProcess = new Set<StoreMemory>();
+
+/** One store's account. */
+export class StoreMemory {
+  readonly plan: MemoryPlan;
+  readonly #config: StorageConfig;
+  readonly #process: ProcessMemory;
+  readonly #sharers: Set<StoreMemory>;
+  readonly #parts = new Map<Part, { readonly limitBytes: number; held(): number }>();
+  /** WebAssembly keeps the memory of evicted blocks, so another store cannot have it. */
+  #peakCacheBytes = 0;
+
+  /** Joins the stores that share the default budget, until `close`. */
+  static open(config: StorageConfig): StoreMemory {
+    return new StoreMemory(config, processMemory(), storesOfProcess);
+  }
+
+  constructor(config: StorageConfig, memory = processMemory(), sharers = new Set<StoreMemory>()) {
+    this.plan = memoryPlanOf(config, memory);
+    this.#config = config;
+    this.#process = memory;
+    this.#sharers = config.memoryBytes === undefined ? sharers : new Set();
+    this.#sharers.add(this);
+  }
+
+  /** `held` is called only for a status or before a cache grows, so accounting costs a call nothing. */
+  track(part: Part, limitBytes: number, held: () => number): void {
+    this.#parts.set(part, { limitBytes, held });
+  }
+
+  trackMemtables(pool: { readonly heldBytes: number }): void {
+    const { maxFrozenMemtables, memtableSizeBytes } = this.#config;
+    const count = 1 + Math.max(SPARE_MEMTABLES, maxFrozenMemtables + 1);
+    this.track('memtables', count * memtableSizeBytes, () => pool.heldBytes);
+  }
+
+  usage(): PartUsage[] {
+    return [...this.#parts].map(([part, { limitBytes, held }]) => ({ part, heldBytes: held(), limitBytes }));
+  }
+
+  /** Whether the block cache may hold this much more than it does. */
+  cacheMayGrow(moreBytes = CACHE_STEP_BYTES): boolean {
+    const wantedBytes = this.#cacheBytes() + moreBytes;
+    if (wantedBytes + this.#othersBytes() > this.plan.cacheBytes) return false;
+    return wantedBytes <= BASE_CACHE_BYTES || !this.#isMemoryShort();
+  }
+
+  /** Whether this many flushed memtables may stay for reads. */
+  mayRetain(memtables: number): boolean {
+    const { blockCacheBytes, memtableSizeBytes } = this.#config;
+    if (blockCacheBytes !== undefined) return false;
+    const { plan } = this;
+    // Memtables that are configured larger than planned may take a quarter as much as the cache.
+    const maxBytes = Math.max(SPARE_MEMTABLES * plan.memtableSizeBytes, plan.blockCacheBytes / 4);
+    if (memtables * memtableSizeBytes > maxBytes || this.#isMemoryShort()) return false;
+    return this.#sharers.size === 1 || this.#cacheBytes() + this.#othersBytes() <= plan.cacheBytes;
+  }
+
+  async close(): Promise<void> {
+    this.#sharers.delete(this);
+  }
+
+  #held(part: Part): number {
+    return this.#parts.get(part)?.held() ?? 0;
+  }
+
+  #cacheBytes(): number {
+    const bytes = this.#held('block_cache');
+    this.#peakCacheBytes = Math.max(this.#peakCacheBytes, bytes);
+    return bytes;
+  }
+
+  /** What the other stores hold between calls. */
+  #othersBytes(): number {
+    let bytes = 0;
+    for (const other of this.#sharers) {
+      if (other === this) continue;
+      bytes += Math.max(other.#cacheBytes(), other.#peakCacheBytes);
+      bytes += other.#held('memtables') + other.#held('log_cache');
+    }
+    return bytes;
+  }
+
+  /** The application and other processes take memory that no budget knows of. */
+  #isMemoryShort(): boolean {
+    const spareBytes = Math.min(this.#process.limitBytes / 4, this.plan.cacheBytes, MAX_CACHE_BYTES);
+    return this.#process.availableBytes() <= spareBytes;
+  }
 }
 
 /** The version cache may take an eighth as much as the block cache. */
 export function versionCacheBytes(memory: ProcessMemory, blockCacheBytes: number | undefined): number {
-  return Math.floor((blockCacheBytes ?? automaticCache(memory).blockCacheBytes) / 8);
+  return Math.floor(
+    (blockCacheBytes ?? planMemory(defaultBudgetBytes(memory.limitBytes)).blockCacheBytes) / 8,
+  );
 }

@@ -1,8 +1,9 @@
 /** Tests how many flushed memtables the engine keeps for point reads, and that they never hide a version. */
 import * as assert from 'uvu/assert';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
-import { mayRetainMemtables } from '../../src/storage/process_memory.ts';
+import { StoreMemory } from '../../src/storage/process_memory.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
 import { AsyncTree } from './async_tree.ts';
@@ -74,14 +75,13 @@ test('gives memtables up when memory gets short', async () => {
   await engine.close();
 });
 
-test('retains at most a sixteenth of the memory, and none when it is short', () => {
-  const memory = (availableBytes: number) => ({
-    limitBytes: 2048 * MIB,
-    availableBytes: () => availableBytes,
-  });
-  assert.ok(mayRetainMemtables(memory(1024 * MIB), 128 * MIB));
-  assert.not(mayRetainMemtables(memory(1024 * MIB), 192 * MIB));
-  assert.not(mayRetainMemtables(memory(256 * MIB), 128 * MIB));
+test('retains large memtables within a quarter of the cache, and none when memory is short', () => {
+  const { storage } = parseConfig({ storage: { memtableSizeBytes: 64 * MIB } });
+  const memory = (availableBytes: number) =>
+    new StoreMemory(storage, { limitBytes: 2048 * MIB, availableBytes: () => availableBytes });
+  assert.ok(memory(1024 * MIB).mayRetain(2));
+  assert.not(memory(1024 * MIB).mayRetain(3));
+  assert.not(memory(256 * MIB).mayRetain(2));
 });
 
 test.run();

@@ -20,6 +20,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { isObject } from '../../foundation/is_object.ts';
 import { redactSetting } from '../../foundation/settings/config.ts';
 import { decodeTextFile } from '../../foundation/text_file.ts';
+import { memoryPlanOf } from '../../storage/process_memory.ts';
 import { formatAmount } from './amounts.ts';
 import type { EffectiveSettings, SettingsSource } from './effective_settings.ts';
 import { type KnownSetting, knownSettings } from './known_settings.ts';
@@ -152,16 +153,20 @@ interface SettingRow {
   readonly setting: KnownSetting;
   readonly value: string | number;
   readonly from: string;
+  /** The setting behaves differently once it is set, so YAML shows its default only as a comment. */
+  readonly isAutomatic: boolean;
 }
 
 export function settingsAsYaml(settings: EffectiveSettings, onlyExplicit: boolean): string {
   const lines: string[] = [];
   let section = '';
-  for (const { setting, value, from } of settingRows(settings, onlyExplicit)) {
+  for (const { setting, value, from, isAutomatic } of settingRows(settings, onlyExplicit)) {
     if (setting.section !== section) lines.push(`${setting.section}:`);
     section = setting.section;
     const text = typeof value === 'number' ? formatAmount(setting.name, value) : stringify(value).trimEnd();
-    lines.push(`  ${setting.name}: ${text}`.padEnd(COMMENT_COLUMN).concat(` # ${from}`));
+    lines.push(
+      `  ${isAutomatic ? '# ' : ''}${setting.name}: ${text}`.padEnd(COMMENT_COLUMN).concat(` # ${from}`),
+    );
   }
   return lines.length === 0 ? '# nothing is set: every setting has its default' : lines.join('\n');
 }
@@ -178,11 +183,19 @@ export function settingsAsJson(settings: EffectiveSettings, onlyExplicit: boolea
 
 /** Omits settings that have no value. */
 function settingRows({ config, locationOf }: EffectiveSettings, onlyExplicit: boolean): SettingRow[] {
+  const { memoryBytes, blockCacheBytes } = memoryPlanOf(config.storage);
+  const automatic = new Map([
+    ['storage.memoryBytes', memoryBytes],
+    ['storage.blockCacheBytes', blockCacheBytes],
+  ]);
   return knownSettings().flatMap((setting) => {
     const { section, name } = setting;
     const values = new Map(Object.entries(config[section as keyof typeof config]));
-    const value = redactSetting(section, name, values.get(name));
+    const value = redactSetting(section, name, values.get(name) ?? automatic.get(`${section}.${name}`));
+    const isAutomatic = !values.has(name);
     const from = locationOf(section, name) ?? DEFAULT;
-    return value === undefined || (onlyExplicit && from === DEFAULT) ? [] : [{ setting, value, from }];
+    return value === undefined || (onlyExplicit && from === DEFAULT)
+      ? []
+      : [{ setting, value, from, isAutomatic }];
   });
 }

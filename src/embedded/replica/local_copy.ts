@@ -19,6 +19,7 @@ import { levelSetBy, readLevel, SUPPORTED_LEVEL } from '../../node/upgrade/featu
 import { Waiters } from '../../node/waiters.ts';
 import type { Entry } from '../../raft/types.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
+import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
 import { openPortable, saveSnapshot } from '../../storage/snapshot/portable_file.ts';
 import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';
@@ -57,7 +58,16 @@ export class LocalCopy {
     this.#options = options;
     this.#directory = directory;
     const retainsFlushed = tree.getNow !== undefined;
-    const engine = new StorageEngine({ config: config.storage, tree, ports, retainsFlushed, publisher });
+    const pool = memtablePoolFor(config.storage, publisher);
+    directory.memory.trackMemtables(pool);
+    const engine = new StorageEngine({
+      config: config.storage,
+      tree,
+      ports,
+      retainsFlushed,
+      pool,
+      publisher,
+    });
     const stateMachine = new StateMachine({ results: KEPT_RESULTS, engine, limits: config.limits });
     this.engine = engine;
     this.stateMachine = stateMachine;

@@ -22,6 +22,7 @@ import { makeDataDirectory } from '../../storage/disk/data_directory.ts';
 import { type Disk, makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { openTree } from '../../storage/open_tree.ts';
+import { StoreMemory } from '../../storage/process_memory.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { type Lineage, termAt } from '../../wire/messages/lineage.ts';
 
@@ -49,6 +50,7 @@ export interface ClusterHistory {
 
 export interface ReplicaDirectory {
   readonly tree: Tree;
+  readonly memory: StoreMemory;
   readonly snapshotFile: string;
   /** Records the marks of new terms, by which the next start recognizes the history. */
   record(lineage: Lineage): Promise<void>;
@@ -65,6 +67,8 @@ export async function openReplicaDirectory(
   await refuseOtherData(disk, path);
   await makeDataDirectory(disk, path);
   const lock = await disk.lock(path, true);
+  const memory = StoreMemory.open(config.storage);
+  const release = (): Promise<void> => lock.release().finally(() => memory.close());
   let kind = config.storage.tree;
   let newestTerm = -1;
   const record = async (lineage: Lineage): Promise<void> => {
@@ -78,7 +82,7 @@ export async function openReplicaDirectory(
   const treePath = `${path}/copy`;
   const open = async (): Promise<Tree> => {
     await makeDurableDirectory(disk, treePath);
-    return openTree(kind, disk, treePath, ports, config.storage);
+    return openTree(kind, disk, treePath, ports, config.storage, memory);
   };
   try {
     const known = (await disk.exists(treePath)) ? await readKnown(options) : undefined;
@@ -91,9 +95,9 @@ export async function openReplicaDirectory(
       await record(cluster.lineage);
       tree = await open();
     }
-    return { tree, snapshotFile: `${treePath}.snapshot`, record, release: () => lock.release() };
+    return { tree, memory, snapshotFile: `${treePath}.snapshot`, record, release };
   } catch (error) {
-    await lock.release();
+    await release();
     throw error;
   }
 }

@@ -35,8 +35,14 @@ export const SPARE_MEMTABLES = 4;
 export const DEFAULT_FRAME_BYTES = 20 * MIB;
 /** Every store may cache this much, whatever its indexes and the other stores take. */
 export const MIN_CACHE_BYTES = 8 * MIB;
-/** Leaves a quarter of the 2 GiB of table memory to filters and indexes. */
-export const MAX_CACHE_BYTES = 1536 * MIB;
+/** A cache asks for this much at a time. */
+export const CACHE_STEP_BYTES = 2 * MIB;
+/** Up to this size, a cache also grows for the lookups of writes, and while the machine's memory is short. */
+export const BASE_CACHE_BYTES = 64 * MIB;
+/** What WebAssembly can address for one store's blocks, filters and indexes. */
+export const TABLE_MEMORY_BYTES = 2048 * MIB;
+/** Leaves a quarter to filters and indexes. */
+export const MAX_CACHE_BYTES = (3 / 4) * TABLE_MEMORY_BYTES;
 
 /** Shares of the JavaScript heap, whose limit V8 derives from the container's. */
 export const HEAP_SHARES = {

@@ -7,7 +7,7 @@
 import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { Command } from '../../kv/model/command.ts';
 import type { SessionUsage } from '../../kv/sessions.ts';
-import { heapLimitBytes } from '../../storage/process_memory.ts';
+import { heapShareBytes } from '../../storage/process_memory.ts';
 import type { Replicator } from '../replication/replicator.ts';
 
 /** An eviction frees this share of the results' memory, so that evictions are rare. */
@@ -20,7 +20,7 @@ export class SessionEviction {
   /** Sessions whose close is proposed and not yet applied. */
   readonly #closing = new Set<number>();
 
-  constructor(replicator: Replicator, maxHeapBytes = heapLimitBytes() / 6) {
+  constructor(replicator: Replicator, maxHeapBytes = heapShareBytes('sessions')) {
     this.#replicator = replicator;
     this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);
     this.#maxHeapBytes = maxHeapBytes;

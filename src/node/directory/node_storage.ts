@@ -32,10 +32,11 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
+import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
 import { openTree, ROCKSDB_ENTRY } from '../../storage/open_tree.ts';
-import { mayRetainMemtables, processMemory, versionCacheBytes } from '../../storage/process_memory.ts';
+import { processMemory, StoreMemory, versionCacheBytes } from '../../storage/process_memory.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
@@ -72,6 +73,7 @@ export interface NodeStorage {
   readonly lineage: LineageRecord;
   readonly log: SegmentedLog;
   readonly engine: StorageEngine;
+  readonly memory: StoreMemory;
   readonly snapshots: SnapshotStore;
   readonly stateMachine: StateMachine;
   readonly appliedIndex: number;
@@ -130,6 +132,8 @@ async function openLocked(
   opened: { close(): Promise<void> }[],
 ): Promise<NodeStorage> {
   const { disk, path, config, ports, logger } = options;
+  const memory = StoreMemory.open(config.storage);
+  opened.push(memory);
   const levelMark = await LevelMark.read(disk, `${path}/log`);
   opened.push(levelMark);
   await refuseInterruptedRecovery(disk, path);
@@ -162,18 +166,19 @@ async function openLocked(
   const snapshots = await SnapshotStore.open({ disk, path: `${path}/snapshots` });
   opened.push(snapshots);
   const context: TreeRecoveryContext = { disk, path, identity, log, snapshots };
-  const { tree, damage } = await openTreeOrSetAside(context, options);
+  const { tree, damage } = await openTreeOrSetAside(context, options, memory);
   // A retained memtable acts as a cache, so skip it if the configured cache is smaller than a memtable.
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
+  const pool = memtablePoolFor(config.storage, options.publisher);
+  memory.trackMemtables(pool);
   const engine = new StorageEngine({
     config: config.storage,
     tree,
     ports,
     retainsFlushed,
-    mayRetain: (memtables) =>
-      config.storage.blockCacheBytes === undefined &&
-      mayRetainMemtables(processMemory(), memtables * memtableSizeBytes),
+    mayRetain: (memtables) => memory.mayRetain(memtables),
+    pool,
     publisher: options.publisher,
   });
   opened.push(engine);
@@ -201,6 +206,7 @@ async function openLocked(
     firstLevel: await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),
     log,
     engine,
+    memory,
     snapshots,
     stateMachine,
     appliedIndex: known.index,
@@ -298,9 +304,11 @@ async function assertLogExists(disk: Disk, path: string): Promise<void> {
 async function openTreeOrSetAside(
   context: TreeRecoveryContext,
   { config, ports }: OpenStorageOptions,
+  memory: StoreMemory,
 ): Promise<{ readonly tree: Tree; readonly damage: KvError | undefined }> {
   const { disk, path, identity } = context;
-  const open = (): Promise<Tree> => openTree(identity.tree, disk, `${path}/tree`, ports, config.storage);
+  const open = (): Promise<Tree> =>
+    openTree(identity.tree, disk, `${path}/tree`, ports, config.storage, memory);
   try {
     return { tree: await open(), damage: undefined };
   } catch (error) {

@@ -5,7 +5,7 @@
  */
 import { ChurnMap } from '../../foundation/churn_map.ts';
 import { KvError } from '../../foundation/errors.ts';
-import { heapLimitBytes } from '../../storage/process_memory.ts';
+import { callHeap, heapShareBytes } from '../../storage/process_memory.ts';
 import type { WorkRequest } from '../../wire/queue/work_codec.ts';
 
 /** What a waiting REST request holds, which is more than a call of any other protocol. */
@@ -16,7 +16,7 @@ export class WaitBudget {
   readonly #heldBy = new ChurnMap<string, number>();
   #freeBytes: number;
 
-  constructor(maxBytes = heapLimitBytes() / 3) {
+  constructor(maxBytes = heapShareBytes('waitingWorkers')) {
     this.#freeBytes = maxBytes;
   }
 
@@ -26,7 +26,7 @@ export class WaitBudget {
    */
   take(holder: string, { prefix, held }: Pick<WorkRequest, 'prefix' | 'held'>): () => void {
     const bytes = CALL_HEAP_BYTES + prefix.length + FENCE_HEAP_BYTES * (held?.length ?? 0);
-    if ((this.#heldBy.get(holder) ?? 0) + bytes > this.#freeBytes)
+    if ((this.#heldBy.get(holder) ?? 0) + bytes > this.#freeBytes || !callHeap.fits(bytes))
       throw new KvError(
         'OVERLOADED',
         'too many workers wait for jobs: use fewer, or give the node more heap',
@@ -40,5 +40,6 @@ export class WaitBudget {
     if (total === 0) this.#heldBy.delete(holder);
     else this.#heldBy.set(holder, total);
     this.#freeBytes -= bytes;
+    callHeap.heldBytes += bytes;
   }
 }

@@ -12,6 +12,7 @@ import type { Ports } from '../../foundation/ports.ts';
 import type { KvorumNode } from '../../node/node.ts';
 import type { ServerSecurity } from '../security/server_security.ts';
 import { addEtcdMetrics } from './etcd_metrics.ts';
+import { addMemoryMetrics } from './memory_metrics.ts';
 import { addCertificateMetrics, addStateMetrics, addStatusMetrics } from './node_metrics.ts';
 import { addProcessMetrics } from './process_metrics.ts';
 import { addQueueMetrics } from './queue_metrics.ts';
@@ -46,6 +47,7 @@ export function serverMetrics(
   addRaftMetrics(registry, parts);
   addPeerMetrics(registry, parts);
   addStorageMetrics(registry, () => parts.storage.engine.stats());
+  addMemoryMetrics(registry, parts.storage.memory);
   addEtcdMetrics(registry, parts);
   addQueueMetrics(registry, node, ports, logger);
   const close = addProcessMetrics(registry, ports);

@@ -8,6 +8,7 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../foundation/settings/config.ts';
+import { AMPLE_BUDGET_BYTES } from '../../foundation/settings/memory_budget.ts';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -21,6 +22,8 @@ const SIM_INPUT = {
     minLeaseTtlMs: 100,
   },
   storage: {
+    // The default depends on the machine, and on the other stores of the process.
+    memoryBytes: AMPLE_BUDGET_BYTES,
     memtableSizeBytes: MIB,
     segmentSizeBytes: 128 * KIB,
     preallocateBytes: 16 * KIB,

@@ -17,13 +17,25 @@ import { asError, KvError } from '../../foundation/errors.ts';
 import { exponentialBounds, Histogram } from '../../foundation/observability/metrics/instruments.ts';
 import type { Clock, Timers } from '../../foundation/ports.ts';
 import { type AppliedState, compareKeys, type StoredRecord } from '../../foundation/record.ts';
+import type { StorageConfig } from '../../foundation/settings/config.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { DiskError } from '../disk/disk.ts';
-import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
+import { type Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
 import type { Run, Tree } from '../tree.ts';
 import type { WasmMemory } from '../wasm_module.ts';
 import type { MemtableRetention } from './memtable_retention.ts';
+
+export function memtablePoolFor(
+  config: Pick<StorageConfig, 'memtableSizeBytes' | 'maxFrozenMemtables'>,
+  publisher: MemtablePublisher | undefined,
+): MemtablePool {
+  return new MemtablePool(
+    { sizeBytes: config.memtableSizeBytes, readers: publisher?.readers ?? 0, defersOrder: true },
+    config.maxFrozenMemtables + 1,
+    (memtable) => publisher?.forget(memtable),
+  );
+}
 
 /** A memtable with its flush state and reader count. */
 export class Layer {
@@ -113,6 +125,16 @@ export class Layers {
       return record;
     }
     retention.misses++;
+    return undefined;
+  }
+
+  /** As `find`, but gives no reason to retain memtables, because a write supersedes what it looks up. */
+  findForWrite(key: Uint8Array, revision: number): StoredRecord | undefined {
+    const memtables = this.#searchOrder;
+    for (let i = 0; i < memtables.length; i++) {
+      const record = memtables[i]!.at(key, revision, false);
+      if (record !== undefined) return record;
+    }
     return undefined;
   }
 
@@ -410,7 +432,11 @@ export class FlushQueue {
   }
 
   #update(): void {
-    this.#behind = this.#options.layers.awaitingFlush.length >= this.#options.maxFrozenMemtables;
+    // Large values can fill a small memtable several times over, and it then counts as several.
+    let memtables = 0;
+    for (const { memtable } of this.#options.layers.awaitingFlush)
+      memtables += Math.max(1, Math.floor(memtable.usedBytes / memtable.fullBytes));
+    this.#behind = memtables >= this.#options.maxFrozenMemtables;
     const waiters = this.#waiters;
     this.#waiters = waiters.filter((waiter) => !waiter.condition());
     for (const waiter of waiters) if (!this.#waiters.includes(waiter)) waiter.resolve();

@@ -6,7 +6,8 @@
  * many lookups and many others still reach the tree.
  */
 
-const MAX_RETAINED = 4;
+import { SPARE_MEMTABLES } from '../../foundation/settings/memory_budget.ts';
+
 /** Hits or misses below this share of all lookups do not justify a memtable. */
 const MIN_SHARE = 1 / 16;
 /** With more misses for each hit of the oldest memtable, the working set is too large to retain. */
@@ -27,7 +28,7 @@ export class MemtableRetention {
 
   /** Sets `target` from the lookups that ran while `retained` memtables were in memory. */
   adjust(retained: number): void {
-    this.target = Math.max(1, Math.min(MAX_RETAINED, retained + this.#step()));
+    this.target = Math.max(1, Math.min(SPARE_MEMTABLES, retained + this.#step()));
     while (this.target > 1 && !this.#hasMemoryFor(this.target)) this.target--;
     this.lookups = this.oldestHits = this.misses = 0;
   }

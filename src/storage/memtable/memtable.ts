@@ -52,6 +52,7 @@ export class Memtable extends MemtableReads implements Run {
   private readonly readers: number;
   /** The soft size plus the scratch slots of the reader threads. */
   readonly fullBytes: number;
+  private peakBytes = 0;
 
   /**
    * @throws KvError CONFIG_INVALID if the size is out of range, or UNAVAILABLE if memory allocation fails.
@@ -91,6 +92,7 @@ export class Memtable extends MemtableReads implements Run {
    * REQUIRES: no views or handles into it are still in use.
    */
   reset(): void {
+    this.peakBytes = this.touchedBytes;
     const slotsLog2 = Math.max(6, Math.floor(Math.log2(this.sizeBytes / BYTES_PER_SLOT)));
     if (this.mem.wasm.reset(slotsLog2, this.hashSeed, this.readers + 1) === 0) {
       throw new KvError('CONFIG_INVALID', 'the memory limit of the memtable is too small to initialize it');
@@ -100,6 +102,10 @@ export class Memtable extends MemtableReads implements Run {
   /** Bytes in use, including overhead. */
   get usedBytes(): number {
     return this.mem.top;
+  }
+  /** The most that was ever in use. A reset does not return those pages. */
+  get touchedBytes(): number {
+    return Math.max(this.peakBytes, this.usedBytes);
   }
   /** Bytes of memory allocated. */
   get memoryBytes(): number {
@@ -188,7 +194,8 @@ function sizeError(keyLength: number, valueLength: number): KvError {
 
 /** A memtable that outgrew its soft size by both this factor and this margin is not pooled. */
 const MAX_POOLED_GROWTH = 1.5;
-const MAX_POOLED_EXTRA_BYTES = 8 * 1024 * 1024;
+/** A command of the greatest default size, and one step of growth. */
+const MAX_POOLED_EXTRA_BYTES = 20 * 1024 * 1024;
 
 /**
  * Recycles memtables, which avoids new page faults and address space reservations.
@@ -226,6 +233,11 @@ export class MemtablePool {
     return this.free.length;
   }
 
+  /** Memory that the acquired and the idle memtables have written to. */
+  get heldBytes(): number {
+    return [...this.inUse, ...this.free].reduce((sum, memtable) => sum + memtable.touchedBytes, 0);
+  }
+
   /** Bytes of memory held by idle memtables. */
   get pooledBytes(): number {
     return this.free.reduce((sum, memtable) => sum + memtable.memoryBytes, 0);
@@ -257,6 +269,7 @@ export class MemtablePool {
     );
     if (this.free.length >= this.maxPooled || memtable.memoryBytes > maxPooledBytes) {
       this.onDropped(memtable);
+      reportUnusedMemory(memtable.memoryBytes);
       return;
     }
     memtable.reset();

@@ -6,7 +6,8 @@
 import { syncBuiltinESMExports } from 'node:module';
 import os from 'node:os';
 import * as assert from 'uvu/assert';
-import { automaticCache, processMemory } from '../../../src/storage/process_memory.ts';
+import { parseConfig } from '../../../src/foundation/settings/config.ts';
+import { memoryPlanOf, processMemory, StoreMemory } from '../../../src/storage/process_memory.ts';
 import { BlockCache, ENTRY_BYTES, frameBytes } from '../../../src/storage/tables/lookup/block_cache.ts';
 import { ReadBudget } from '../../../src/storage/tables/lookup/block_source.ts';
 import { TableMemory, UNIT_BYTES } from '../../../src/storage/tables/lookup/table_memory.ts';
@@ -220,20 +221,24 @@ test('blocks the thread for only a few percent of the time when table files are 
 
 test('sizes the block cache from the budget and stops growing when memory is low', () => {
   let availableBytes = 50 * MIB;
-  const { blockCacheBytes, cacheMayGrow } = automaticCache({
-    limitBytes: 800 * MIB,
+  const { storage } = parseConfig({});
+  const memory = new StoreMemory(storage, {
+    limitBytes: 804 * MIB,
     availableBytes: () => availableBytes,
   });
-  const entries = new BlockEntries(20_000, blockCacheBytes, () => 65_536, { mayGrow: cacheMayGrow });
+  const entries = new BlockEntries(20_000, memory.plan.blockCacheBytes, () => 65_536, {
+    mayGrow: () => memory.cacheMayGrow(),
+  });
+  memory.track('block_cache', memory.plan.cacheBytes, () => entries.cache.usedBytes);
   for (let i = 0; i < 20_000; i++) entries.touch(i);
   assert.is(entries.cache.usedBytes, 64 * MIB);
   availableBytes = 300 * MIB;
   for (let i = 0; i < 20_000; i++) entries.touch(i);
-  assert.is(entries.cache.usedBytes, 155 * MIB);
+  assert.is(entries.cache.usedBytes, 156 * MIB);
   const real = processMemory();
   assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
-  assert.is(automaticCache({ ...real, limitBytes: 384 * MIB }).blockCacheBytes, 15 * MIB);
-  assert.is(automaticCache({ ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
+  assert.is(memoryPlanOf(storage, { ...real, limitBytes: 384 * MIB }).blockCacheBytes, 15 * MIB);
+  assert.is(memoryPlanOf(storage, { ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
 });
 
 test('lets the auto-sized block cache grow on macOS when the system reports little free memory', () => {
@@ -244,7 +249,9 @@ test('lets the auto-sized block cache grow on macOS when the system reports litt
     syncBuiltinESMExports();
     const mayGrow = ['linux', 'darwin'].map((value) => {
       Object.defineProperty(process, 'platform', { value });
-      return automaticCache(processMemory()).cacheMayGrow();
+      const memory = new StoreMemory(parseConfig({}).storage);
+      memory.track('block_cache', memory.plan.cacheBytes, () => 64 * MIB);
+      return memory.cacheMayGrow();
     });
     assert.equal(mayGrow, [false, true]);
   } finally {

@@ -4,6 +4,7 @@
  * Invariants:
  * - The requests of one user hold at most a quarter of the heap, and those of all users half as much again,
  *   so one user always leaves room for another.
+ * - Together with the workers that wait for jobs, large requests stay within `callHeap`.
  * - Small requests have a reserve beyond that, which only their own user can use up.
  */
 import { type PlainView, plainView } from '../../../client/plain_view.ts';
@@ -13,11 +14,11 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { Ports } from '../../../foundation/ports.ts';
 import { TurnShare } from '../../../foundation/turn_share.ts';
 import type { CallOptions } from '../../../service/service.ts';
-import { heapLimitBytes } from '../../../storage/process_memory.ts';
+import { callHeap, heapShareBytes } from '../../../storage/process_memory.ts';
 import { countJsonParts } from '../../../wire/bytes/json_outline.ts';
 
-const USER_BYTES = Math.floor(heapLimitBytes() / 4);
-const ALL_BYTES = 1.5 * USER_BYTES;
+const USER_BYTES = heapShareBytes('parsedValuesOfUser');
+const ALL_BYTES = heapShareBytes('parsedValues');
 const SMALL_BYTES = 128 * 1024;
 const SMALL_RESERVE_BYTES = USER_BYTES / 8;
 const PART_HEAP_BYTES = 32;
@@ -85,7 +86,7 @@ export async function withHeapShare<T>(
     if (sizeBytes > USER_BYTES) throw tooLarge(sizeBytes, remedy);
     const fits =
       sizeBytes > SMALL_BYTES
-        ? userBytes <= USER_BYTES && heldBytes + moreBytes <= ALL_BYTES
+        ? userBytes <= USER_BYTES && heldBytes + moreBytes <= ALL_BYTES && callHeap.fits(moreBytes)
         : userBytes <= USER_BYTES + SMALL_RESERVE_BYTES;
     if (!fits)
       throw new KvError('RATE_LIMITED', "other large requests hold the node's heap: try again", {
@@ -95,12 +96,14 @@ export async function withHeapShare<T>(
     ownBytes = sizeBytes;
     share.heldBytes = userBytes;
     heldBytes += moreBytes;
+    callHeap.heldBytes += moreBytes;
   };
   try {
     return await work(hold, turns);
   } finally {
     hasEnded = true;
     heldBytes -= ownBytes;
+    callHeap.heldBytes -= ownBytes;
     share.heldBytes -= ownBytes;
     if (--share.requests === 0) shares.delete(user);
   }

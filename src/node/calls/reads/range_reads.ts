@@ -23,7 +23,7 @@ import {
 } from '../../../kv/ranges/range_collector.ts';
 import type { Bounds, RangeCounts } from '../../../kv/ranges/range_counts.ts';
 import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
-import { heapLimitBytes } from '../../../storage/process_memory.ts';
+import { heapShareBytes } from '../../../storage/process_memory.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type {
   RangePageRequest,
@@ -45,7 +45,7 @@ const MAX_ATTEMPTS = 3;
 /** What the objects of one buffered record take on the heap, which dwarfs a small key and value. */
 const RECORD_HEAP_BYTES = 320;
 /** The records of one response to a remote client. More would exhaust the heap while they are encoded. */
-const MAX_REMOTE_RECORDS = Math.floor(heapLimitBytes() / 1024);
+const MAX_REMOTE_RECORDS = Math.floor(heapShareBytes('rangeRecords') / RECORD_HEAP_BYTES);
 
 interface RangeLimits {
   readonly requestTimeoutMs: number;

@@ -19,7 +19,7 @@ import { type LaggingWatcher, WatchHub } from '../../../kv/watch/watch_hub.ts';
 import type { Identity } from '../../../service/identity.ts';
 import type { ResponseMemory, WatchHandle, WatchSink } from '../../../service/service.ts';
 import type { Engine } from '../../../storage/engine/engine_port.ts';
-import { heapLimitBytes } from '../../../storage/process_memory.ts';
+import { heapShareBytes } from '../../../storage/process_memory.ts';
 import type { WatchRequest } from '../../../wire/messages/messages.ts';
 import { previousTooLarge } from '../../../wire/messages/watch_revisions.ts';
 import type { StopReason } from '../../stop_reason.ts';
@@ -30,7 +30,7 @@ import { WatchMemory } from './watch_memory.ts';
 const MAX_HISTORY_BYTES = 1024 * 1024;
 const MAX_PAGE_BYTES = 1024 * 1024;
 /** The previous values of one revision may always take this much, even if `maxRangeBytes` is lower. */
-const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapLimitBytes() / 8);
+const MIN_PREVIOUS_BYTES = Math.max(64 * 1024 * 1024, heapShareBytes('previousValues'));
 const PAGE_RECORDS = 1_000;
 /** If a pass over history stays within its budget, the next reads this many times the revisions. */
 const PASS_GROWTH = 16;

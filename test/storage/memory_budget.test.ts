@@ -1,0 +1,155 @@
+/** Tests how the memory budget is divided, shared among stores and reported. */
+import * as assert from 'uvu/assert';
+import { withHeapShare } from '../../src/api/rest/routing/heap_share.ts';
+import { settingsAsYaml } from '../../src/cli/config/config_file.ts';
+import { effectiveSettings, environmentSettings } from '../../src/cli/config/effective_settings.ts';
+import { realPorts } from '../../src/foundation/real_ports.ts';
+import { type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
+import { defaultBudgetBytes, planMemory } from '../../src/foundation/settings/memory_budget.ts';
+import { open } from '../../src/index.ts';
+import { WaitBudget } from '../../src/node/queues/wait_budget.ts';
+import { fitSizes } from '../../src/node/replication/fitted_sizes.ts';
+import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
+import { StorageEngine } from '../../src/storage/engine/engine.ts';
+import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
+import { callHeap, diskUnitBytes, heapShareBytes, StoreMemory } from '../../src/storage/process_memory.ts';
+import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
+import { test } from '../suite.ts';
+import { SteppedPorts } from './stepped_ports.ts';
+
+const MIB = 1024 * 1024;
+const storageOf = (storage: ConfigInput['storage']) => parseConfig({ storage }).storage;
+
+test('keeps the parts within the budget and the rejecting limits of 0.5.0 under every memory limit', () => {
+  for (let limit = 128; limit <= 4096; limit += 7) {
+    const { storage, raft, node, server } = parseConfig(undefined, limit * MIB);
+    const before = (most: number) => Math.floor(most * Math.min(1, Math.max(256, limit) / 2048)) * MIB;
+    assert.ok(node.maxPendingBytes >= before(128) && raft.maxUncommittedBytes >= before(64), `${limit}`);
+    assert.ok(server.maxQueuedBytes >= before(96) && server.maxQueuedBytesPerConnection >= before(32));
+    const { memoryBytes, cacheBytes } = planMemory(defaultBudgetBytes(limit * MIB));
+    const storageBytes = 5 * storage.memtableSizeBytes + storage.logCacheBytes + cacheBytes;
+    const callBytes = node.maxPendingBytes + 2 * server.maxFrameBytes + server.maxQueuedBytes;
+    if (limit >= 384) assert.ok(storageBytes + callBytes <= memoryBytes, `${limit}`);
+  }
+});
+
+test('prints the sizes that a budget implies, and an override of one', () => {
+  const environment = { KVORUM_STORAGE_MEMORY_BYTES: '192MiB', KVORUM_STORAGE_LOG_CACHE_BYTES: '1GiB' };
+  const text = settingsAsYaml(effectiveSettings([environmentSettings(environment)]), false);
+  for (const line of [
+    'memoryBytes: 192MiB',
+    'memtableSizeBytes: 6MiB',
+    'logCacheBytes: 1GiB',
+    '# blockCacheBytes: 58MiB',
+    'maxPendingBytes: 32MiB',
+  ])
+    assert.match(text, `\n  ${line} `);
+});
+
+test('sizes the levels from a configured memtable or a small disk, but not from the default memtable', () => {
+  const ample = storageOf({ memoryBytes: 4096 * MIB });
+  assert.is(diskUnitBytes(ample), 64 * MIB);
+  assert.is(diskUnitBytes(fitSizes(ample, 1024 * MIB)), 32 * MIB);
+  assert.is(diskUnitBytes(fitSizes(ample, 64 * MIB)), 2 * MIB);
+  assert.is(diskUnitBytes(storageOf({ memtableSizeBytes: 128 * MIB })), 128 * MIB);
+});
+
+test('shares the default budget among stores until they close, but not a configured one', async () => {
+  const sharers = new Set<StoreMemory>();
+  const machine = { limitBytes: 512 * MIB, availableBytes: () => 512 * MIB };
+  const [first, second, own] = [undefined, undefined, 192 * MIB].map(
+    (memoryBytes) =>
+      new StoreMemory(parseConfig({ storage: { memoryBytes } }, 512 * MIB).storage, machine, sharers),
+  );
+  let cachedBytes = 40 * MIB;
+  first!.track('block_cache', 0, () => cachedBytes);
+  assert.ok(second!.cacheMayGrow() && second!.mayRetain(2));
+  first!.trackMemtables({ heldBytes: 20 * MIB });
+  cachedBytes = 0;
+  assert.not(second!.cacheMayGrow() || second!.mayRetain(2));
+  assert.ok(first!.cacheMayGrow() && own!.cacheMayGrow());
+  await first!.close();
+  assert.ok(second!.cacheMayGrow());
+});
+
+test('counts a store against the others while it is open', async () => {
+  const other = StoreMemory.open(storageOf({}));
+  let cachedBytes = 0;
+  const store = await open({ memory: true });
+  try {
+    // Leaves room for one step and less than the value below, beside whatever else is open.
+    const hog = StoreMemory.open(storageOf({}));
+    hog.track('memtables', 0, () => cachedBytes);
+    for (cachedBytes = other.plan.cacheBytes; !other.cacheMayGrow(); ) cachedBytes -= MIB;
+    await store.put('key', new Uint8Array(2 * MIB));
+    const whileOpen = other.cacheMayGrow();
+    await store.close();
+    const afterClose = other.cacheMayGrow();
+    await hog.close();
+    assert.equal([whileOpen, afterClose], [false, true]);
+  } finally {
+    await Promise.all([store.close(), other.close()]);
+  }
+});
+
+test('accepts more concurrent puts than an embedded store has budget for', async () => {
+  const store = await open({
+    memory: true,
+    config: { storage: { memoryBytes: 64 * MIB, durability: 'fsync' } },
+  });
+  const value = new Uint8Array(20_000);
+  await Promise.all(Array.from({ length: 2_000 }, (_, n) => store.put(`k${n}`, value))).finally(() =>
+    store.close(),
+  );
+});
+
+test('reuses a memtable that one largest command has overfilled', () => {
+  const pool = new MemtablePool({ sizeBytes: 4 * MIB }, 1);
+  const memtable = pool.acquire();
+  for (const [n, bytes] of [3 * MIB, 8_000_000, 8_000_000].entries())
+    memtable.put(Uint8Array.of(1), new Uint8Array(bytes), n + 1, 1, 1, 0, 0, 0n, 0);
+  pool.release(memtable);
+  assert.is(pool.pooled, 1);
+  assert.ok(pool.heldBytes > 18 * MIB);
+});
+
+test('stalls writes when one overfilled memtable takes the memory of all frozen ones', async () => {
+  const ports = new SteppedPorts();
+  const tree = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
+  const engine = new StorageEngine({
+    config: { memtableSizeBytes: MIB, maxFrozenMemtables: 3 },
+    tree,
+    ports,
+  });
+  engine.put(Uint8Array.of(1), new Uint8Array(3 * MIB), 1, 1, 1, 0, 0, 0n, 0);
+  engine.afterEntry(1, 1, () => new Uint8Array(0));
+  await engine.caughtUp();
+  assert.is(engine.stats().frozenMemtables, 0);
+  await engine.close();
+});
+
+test('bounds the heap of waiting workers and parsed values together', async () => {
+  const before = callHeap.heldBytes;
+  const request = { prefix: new Uint8Array(MIB), held: undefined };
+  const releases: (() => void)[] = [];
+  const hold = () =>
+    withHeapShare({ api: { ports: realPorts() }, options: {} }, '', async (hold) =>
+      hold('value', 2 * MIB),
+    ).then(
+      () => 'held',
+      ({ code }) => code,
+    );
+  try {
+    assert.throws(() => {
+      while (releases.length * MIB < heapShareBytes('calls'))
+        releases.push(new WaitBudget().take('', request));
+    }, /too many workers/);
+    assert.is(await hold(), 'RATE_LIMITED');
+  } finally {
+    for (const release of releases) release();
+  }
+  assert.is(await hold(), 'held');
+  assert.is(callHeap.heldBytes, before);
+});
+
+test.run();
