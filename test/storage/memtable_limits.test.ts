@@ -218,6 +218,7 @@ test('bounds the memtable pool, drops oversized memories and rejects foreign one
   const [a, b, c] = [pool.acquire(), pool.acquire(), pool.acquire()];
   put(c, 'big', Buffer.alloc(8 * MIB), 1);
   put(c, 'big', Buffer.alloc(8 * MIB), 2);
+  put(c, 'big', Buffer.alloc(8 * MIB), 3);
   pool.release(c);
   assert.is(pool.pooled, 0);
   pool.release(a);
