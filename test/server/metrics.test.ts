@@ -70,9 +70,9 @@ test('the status and the metrics show what each part of the memory holds and may
   const { metrics } = server.service.status();
   const scraped = await scrape();
   assert.is(scraped.value('kvorum_memory_budget_bytes'), metrics['memory_budget_bytes']);
-  assert.ok(scraped.value('kvorum_memory_held_bytes', { part: 'memtables' }) > 1_000_000);
+  assert.ok(scraped.value('kvorum_memory_held_bytes{part="memtables"}') > 1_000_000);
   for (const part of ['memtables', 'block_cache', 'pending_writes', 'requests', 'responses', 'heap_calls']) {
-    const limitBytes = scraped.value('kvorum_memory_limit_bytes', { part });
+    const limitBytes = scraped.value(`kvorum_memory_limit_bytes{part="${part}"}`);
     assert.is(metrics[`memory_${part}_limit_bytes`], limitBytes, part);
     assert.ok(metrics[`memory_${part}_held_bytes`]! < limitBytes, part);
   }
