@@ -42,7 +42,7 @@ export async function openTree(
     });
     const limitBytes = config.blockCacheBytes ?? Math.min(memory.plan.cacheBytes, TABLE_MEMORY_BYTES);
     memory.track('block_cache', limitBytes, () => {
-      const { cacheBytes, metaBytes } = tree.tableStats().cache;
+      const { cacheBytes, metaBytes } = tree.cacheStats();
       return cacheBytes + metaBytes;
     });
     return tree;

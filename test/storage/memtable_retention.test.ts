@@ -15,7 +15,7 @@ const MEMTABLE_BYTES = 2 * MIB;
 const KEYS_PER_MEMTABLE = 1_800;
 const NO_STATE = () => new Uint8Array(0);
 
-async function createFixture(mayRetain: (memtables: number) => boolean) {
+async function createFixture(mayRetain: (memtables: number) => boolean, isRead = true) {
   const ports = new SteppedPorts();
   const tree = new AsyncTree(await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports }));
   const config = { memtableSizeBytes: MEMTABLE_BYTES, maxFrozenMemtables: 2 };
@@ -30,7 +30,9 @@ async function createFixture(mayRetain: (memtables: number) => boolean) {
       random = (random * 48_271) % 0x7fffffff;
       const id = random % keys;
       const key = Buffer.from(`\u0001${id}`);
-      assert.is((await engine.get(key, Number.MAX_SAFE_INTEGER))?.modRevision, written.get(id));
+      if (!isRead) await engine.load({ keys: [key], ranges: [] });
+      const record = isRead ? await engine.get(key, Number.MAX_SAFE_INTEGER) : engine.latest(key);
+      assert.is(record?.modRevision, written.get(id));
       written.set(id, ++revision);
       engine.put(key, VALUE, revision, 1, 1, 0, 0, 0n, 0);
       engine.afterEntry(revision, 1, NO_STATE);
@@ -62,6 +64,14 @@ test('keeps a working set of a few memtables when there is memory for it', async
 test('asks for no second memtable when the working set is far larger', async () => {
   const asked: number[] = [];
   await settledTreeShare(100 * KEYS_PER_MEMTABLE, (memtables) => asked.push(memtables) > 0);
+  assert.equal(asked, []);
+});
+
+test('asks for no second memtable when only writes look keys up', async () => {
+  const asked: number[] = [];
+  const { engine, overwrite } = await createFixture((memtables) => asked.push(memtables) > 0, false);
+  await overwrite(1.5 * KEYS_PER_MEMTABLE, 4);
+  await engine.close();
   assert.equal(asked, []);
 });
 

@@ -156,6 +156,7 @@ async function openLocked(
   await checkTreeVersion(disk, path, identity);
   const log = await openLog(options, identity);
   opened.push(log);
+  memory.track('log_cache', config.storage.logCacheBytes, () => log.cachedBytes);
   if (
     identity.tree === 'rocksdb' ||
     (await disk.list(`${path}/tree`)).some((name) => ROCKSDB_ENTRY.test(name))

@@ -27,12 +27,11 @@ import {
 } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
 import { sleep } from '../../foundation/sleep.ts';
-import type { Memtable } from '../memtable/memtable.ts';
-import { MemtablePool } from '../memtable/memtable.ts';
+import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
 import type { Tree, TreeSnapshot } from '../tree.ts';
 import { DeadRanges } from './dead_ranges.ts';
-import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers } from './engine_layers.ts';
+import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers, memtablePoolFor } from './engine_layers.ts';
 import { runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
 import { HistorySizeEstimator } from './history_size_estimator.ts';
@@ -104,13 +103,7 @@ export class StorageEngine implements Engine {
     tree.onDamage = (error) => this.onDamage(error);
     this.#publisher = publisher;
     if (publisher !== undefined) publisher.tree = tree.forReaders;
-    const pool =
-      options.pool ??
-      new MemtablePool(
-        { sizeBytes: config.memtableSizeBytes, readers: publisher?.readers ?? 0, defersOrder: true },
-        config.maxFrozenMemtables + 1,
-        (memtable) => publisher?.forget(memtable),
-      );
+    const pool = options.pool ?? memtablePoolFor(config, publisher);
     const retention = new MemtableRetention(options.mayRetain ?? (() => false));
     this.#layers = new Layers(pool, ports.timers, retention, publisher);
     this.#active = this.#layers.active;
@@ -173,12 +166,12 @@ export class StorageEngine implements Engine {
 
   header(key: Uint8Array): RecordHeader | undefined {
     if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, NEWEST);
-    return this.#layers.find(key, NEWEST) ?? this.#prefetch.header(key);
+    return this.#layers.findForWrite(key, NEWEST) ?? this.#prefetch.header(key);
   }
 
   at(key: Uint8Array, revision: number): StoredRecord | undefined {
     if (this.#layers.isAboveCeiling(key)) return this.#active.at(key, revision);
-    return this.#layers.find(key, revision) ?? this.#prefetch.get(key, revision);
+    return this.#layers.findForWrite(key, revision) ?? this.#prefetch.get(key, revision);
   }
 
   page(request: ScanRequest): ScanPage {
@@ -269,7 +262,7 @@ export class StorageEngine implements Engine {
 
   getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined> {
     if (this.#tree.header === undefined) return this.get(key, revision);
-    const header = this.#layers.find(key, revision) ?? this.#tree.header(key, revision);
+    const header = this.#layers.findForWrite(key, revision) ?? this.#tree.header(key, revision);
     return header instanceof Promise ? header.then(liveRecord) : liveRecord(header);
   }
 

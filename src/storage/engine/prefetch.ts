@@ -264,7 +264,7 @@ export class Prefetch {
     return readEach(versions, MAX_CONCURRENT_KEYS, ({ key, revision, wantsValue }) => {
       if (into?.isFull || into?.has(key, revision, wantsValue)) return undefined;
       // After a flush, each old revision of a key is a read of its own.
-      if (revision !== NEWEST) meter?.charge(1, this.#layers.find(key, revision)?.value.length ?? 0);
+      if (revision !== NEWEST) meter?.charge(1, this.#layers.findForWrite(key, revision)?.value.length ?? 0);
       const isAbsent = this.#isAbsent(key);
       if (!isAbsent && revision === NEWEST && this.#layers.has(key)) return undefined;
       const tally = new Tally();

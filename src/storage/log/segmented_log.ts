@@ -205,6 +205,10 @@ export class SegmentedLog implements RaftLog {
     return done;
   }
 
+  get cachedBytes(): number {
+    return this.#cache.bytes;
+  }
+
   /** Drops cached entries up to `index`. Buffers that stay cached for long cause full garbage collections. */
   releaseCached(index: number): void {
     if (this.#writer.queuedBytes === 0) this.#cache.evict(MIN_CACHED_BYTES, index);
@@ -471,6 +475,10 @@ export class EntryCache {
   #first = 1;
   #next = 1;
   #bytes = 0;
+
+  get bytes(): number {
+    return this.#bytes;
+  }
 
   get first(): number {
     return this.#first;

@@ -39,7 +39,7 @@ interface TableStoreOptions {
   readonly path: string;
   readonly ports: Ports;
   readonly blockCacheBytes: number;
-  readonly cacheMayGrow?: (() => boolean) | undefined;
+  readonly cacheMayGrow?: ((moreBytes: number) => boolean) | undefined;
 }
 
 /** An atomic change to the store. */

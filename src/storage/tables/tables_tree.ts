@@ -71,7 +71,7 @@ export interface TablesTreeSettings {
   readonly tableSizeBytes: number;
   readonly blockCacheBytes: number;
   /** Polled while the cache grows. The cache keeps its size while this returns false. */
-  readonly cacheMayGrow?: (() => boolean) | undefined;
+  readonly cacheMayGrow?: ((moreBytes: number) => boolean) | undefined;
   readonly compression: 'none' | 'lz4';
   /** After `separateValues`, values of this size or more go to value tables. */
   readonly minSeparatedBytes: number;
@@ -367,6 +367,11 @@ export class TablesTree implements Tree {
 
   tableStats(): TablesTreeStats {
     return treeStats(this.#store, this.#compactor, this.#bytesFlushed, this.damages().length);
+  }
+
+  /** Unlike `tableStats`, it takes constant time. */
+  cacheStats(): TableSetStats {
+    return this.#store.set.stats();
   }
 
   /** Returns the tables known to be damaged. */

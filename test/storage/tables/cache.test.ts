@@ -30,7 +30,7 @@ class BlockEntries {
     count: number,
     limitBytes: number,
     rawLength: (i: number) => number,
-    more: { mayGrow?: () => boolean; maximumBytes?: number } = {},
+    more: { mayGrow?: (moreBytes: number) => boolean; maximumBytes?: number } = {},
   ) {
     this.memory = new TableMemory('debug', more.maximumBytes);
     this.cache = new BlockCache(this.memory, limitBytes, more.mayGrow);
@@ -239,6 +239,28 @@ test('sizes the block cache from the budget and stops growing when memory is low
   assert.ok(real.availableBytes() > 0 && real.availableBytes() < real.limitBytes);
   assert.is(memoryPlanOf(storage, { ...real, limitBytes: 384 * MIB }).blockCacheBytes, 15 * MIB);
   assert.is(memoryPlanOf(storage, { ...real, limitBytes: 2 ** 40 }).blockCacheBytes, 1536 * MIB);
+});
+
+test('charges filters, indexes and other stores to an auto-sized block cache', () => {
+  const machine = { limitBytes: 512 * MIB, availableBytes: () => 512 * MIB };
+  const sharers = new Set<StoreMemory>();
+  let metaBytes = 10 * MIB;
+  const filledCache = (): BlockCache => {
+    const memory = new StoreMemory(parseConfig({}).storage, machine, sharers);
+    const entries = new BlockEntries(2_000, memory.plan.blockCacheBytes, () => 65_536, {
+      mayGrow: (moreBytes) => memory.cacheMayGrow(moreBytes),
+    });
+    memory.track('block_cache', memory.plan.cacheBytes, () => entries.cache.usedBytes + metaBytes);
+    entries.cache.reserveForMetadata(metaBytes);
+    for (let i = 0; i < 2_000; i++) entries.touch(i);
+    return entries.cache;
+  };
+  const first = filledCache();
+  assert.is(first.usedBytes, 48 * MIB);
+  metaBytes = 30 * MIB;
+  first.reserveForMetadata(metaBytes);
+  assert.is(first.usedBytes, 28 * MIB);
+  assert.is(filledCache().usedBytes, 8 * MIB);
 });
 
 test('lets the auto-sized block cache grow on macOS when the system reports little free memory', () => {

@@ -18,6 +18,11 @@
  *   counter at the block's last miss (0: never). Reader threads may race on that value, which at worst causes
  *   a needless admission.
  */
+import {
+  BASE_CACHE_BYTES,
+  CACHE_STEP_BYTES,
+  MIN_CACHE_BYTES,
+} from '../../../foundation/settings/memory_budget.ts';
 import type { MemoryTail } from '../../memtable/touch_pages.ts';
 import { type TableMemory, UNIT_BYTES } from './table_memory.ts';
 
@@ -38,13 +43,10 @@ const SLOT_SHIFT = 11;
  */
 const FRAGMENTATION_BYTES = 4 * 1024 * 1024;
 const MAX_EVICTIONS_PER_ALLOCATION = 32;
-/** Initial capacity of an automatically sized cache. */
-const INITIAL_CAPACITY_BYTES = 64 * 1024 * 1024;
 /**
  * The cache calls `mayGrow` before each growth step. If denied, it waits `GROWTH_RETRY_MISSES` misses
  * before calling again.
  */
-const GROWTH_STEP_BYTES = 32 * 1024 * 1024;
 const GROWTH_RETRY_MISSES = 8192;
 
 /** From this size on, the cache prefaults this many bytes, because a page fault costs more than a read. */
@@ -65,20 +67,21 @@ export class BlockCache {
   /** Logical clock: the number of misses seen by the admission filter. */
   #missCount = 1;
 
-  readonly #mayGrow: (() => boolean) | undefined;
+  readonly #mayGrow: ((moreBytes: number) => boolean) | undefined;
   /** Current capacity, and the maximum capacity that leaves space for filters and indexes. */
   #capacityBytes: number;
   #maxCapacityBytes: number;
   #missesUntilGrowthRetry = 0;
+  #peakMetaBytes = 0;
   /** The end of the memory that was prefaulted. */
   #mappedEnd = 0;
 
-  constructor(memory: TableMemory, limitBytes: number, mayGrow?: () => boolean) {
+  constructor(memory: TableMemory, limitBytes: number, mayGrow?: (moreBytes: number) => boolean) {
     this.#memory = memory;
     this.limitBytes = limitBytes;
     this.#mayGrow = mayGrow;
     this.#maxCapacityBytes = limitBytes;
-    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, INITIAL_CAPACITY_BYTES);
+    this.#capacityBytes = mayGrow === undefined ? limitBytes : Math.min(limitBytes, MIN_CACHE_BYTES);
     memory.onOutOfMemory = () => {
       if (this.frames === 0) return false;
       this.#evict();
@@ -86,8 +89,17 @@ export class BlockCache {
     };
   }
 
-  /** Shrinks the cache so that filters and indexes of this size could double. */
+  /** Shrinks the cache so that filters and indexes of this size could double, and fit the budget. */
   reserveForMetadata(metaBytes: number): void {
+    const addedBytes = metaBytes - this.#peakMetaBytes;
+    if (addedBytes > 0) {
+      this.#peakMetaBytes = metaBytes;
+      if (
+        this.#capacityBytes > MIN_CACHE_BYTES &&
+        this.#mayGrow?.(this.#capacityBytes - this.usedBytes) === false
+      )
+        this.#capacityBytes = Math.max(MIN_CACHE_BYTES, this.#capacityBytes - addedBytes);
+    }
     const freeBytes = Math.max(this.#memory.maximumBytes - 2 * metaBytes, this.#memory.maximumBytes / 16);
     this.#maxCapacityBytes = Math.min(this.limitBytes, freeBytes);
     this.#capacityBytes = Math.min(this.#capacityBytes, this.#maxCapacityBytes);
@@ -108,6 +120,7 @@ export class BlockCache {
     const { u32 } = this.#memory;
     const bytes = frameBytes(u32[(entry + RAW_LENGTH) >>> 2]!);
     if (bytes > MAX_CACHED_BLOCK_BYTES || bytes > this.#capacityBytes) return 0;
+    if (this.#capacityBytes < BASE_CACHE_BYTES) this.growIfFull();
     if (this.usedBytes + bytes > this.#capacityBytes) {
       if (!this.#missedRecently((entry + RECENCY) >>> 2)) return 0;
       // Retired frames use memory until readers release them, so limit how many accumulate.
@@ -156,12 +169,12 @@ export class BlockCache {
     }
   }
 
-  /** Grows a full cache. Only reads call this, because a write supersedes the version that it looks up. */
+  /** Grows a full cache. Beyond its base size only reads do, because a write supersedes what it looks up. */
   growIfFull(): void {
     if (this.usedBytes + MAX_CACHED_BLOCK_BYTES <= this.#capacityBytes) return;
     if (this.#capacityBytes === this.#maxCapacityBytes || this.#missesUntilGrowthRetry-- > 0) return;
-    if (this.#mayGrow?.() !== false)
-      this.#capacityBytes = Math.min(this.#maxCapacityBytes, this.#capacityBytes + GROWTH_STEP_BYTES);
+    if (this.#mayGrow?.(CACHE_STEP_BYTES) !== false)
+      this.#capacityBytes = Math.min(this.#maxCapacityBytes, this.#capacityBytes + CACHE_STEP_BYTES);
     else this.#missesUntilGrowthRetry = GROWTH_RETRY_MISSES;
   }
 

@@ -39,7 +39,7 @@ interface TableSetOptions {
   readonly ports: { readonly clock: Pick<Clock, 'monotonicMs'> };
   /** Block cache capacity. 0 disables the cache. */
   readonly cacheBytes: number;
-  readonly cacheMayGrow?: (() => boolean) | undefined;
+  readonly cacheMayGrow?: ((moreBytes: number) => boolean) | undefined;
   readonly build?: WasmBuild;
 }
 
