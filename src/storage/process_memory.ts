@@ -46,13 +46,7 @@ export const heapShareBytes = (share: keyof typeof HEAP_SHARES): number =>
   Math.floor(heapLimitBytes() * HEAP_SHARES[share]);
 
 /** The heap that running calls have reserved, in all stores. */
-export const callHeap = {
-  limitBytes: heapShareBytes('calls'),
-  heldBytes: 0,
-  fits(bytes: number): boolean {
-    return this.heldBytes + bytes <= this.limitBytes;
-  },
-};
+export const callHeap = { limitBytes: heapShareBytes('calls'), heldBytes: 0 };
 
 export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): MemoryPlan =>
   planMemory(config.memoryBytes ?? defaultBudgetBytes(memory.limitBytes));

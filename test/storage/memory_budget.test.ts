@@ -128,28 +128,28 @@ test('stalls writes when one overfilled memtable takes the memory of all frozen 
   await engine.close();
 });
 
-test('bounds the heap of waiting workers and parsed values together', async () => {
+test('lets a request wait while workers and parsed values together exceed their heap', async () => {
   const before = callHeap.heldBytes;
+  const workers = new WaitBudget();
   const request = { prefix: new Uint8Array(MIB), held: undefined };
-  const releases: (() => void)[] = [];
-  const hold = () =>
-    withHeapShare({ api: { ports: realPorts() }, options: {} }, '', async (hold) =>
-      hold('value', 2 * MIB),
-    ).then(
-      () => 'held',
-      ({ code }) => code,
-    );
-  try {
-    assert.throws(() => {
-      while (releases.length * MIB < heapShareBytes('calls'))
-        releases.push(new WaitBudget().take('', request));
-    }, /too many workers/);
-    assert.is(await hold(), 'RATE_LIMITED');
-  } finally {
-    for (const release of releases) release();
+  const count = Math.floor((0.9 * heapShareBytes('waitingWorkers')) / MIB);
+  const releases = Array.from({ length: count }, (_, n) => workers.take(`worker ${n}`, request));
+  const ends: (() => void)[] = [];
+  const parse = (bytes: number) =>
+    withHeapShare({ api: { ports: realPorts() }, options: {} }, '', (hold) => {
+      hold('value', bytes);
+      return new Promise<void>((resolve) => ends.push(resolve));
+    });
+  const calls = [parse(heapShareBytes('parsedValuesOfUser') - 2 * MIB), parse(MIB)];
+  const started: number[] = [];
+  for (const [n, call] of calls.entries()) {
+    await new Promise(setImmediate);
+    started.push(ends.length);
+    ends[n]!();
+    await call;
   }
-  assert.is(await hold(), 'held');
-  assert.is(callHeap.heldBytes, before);
+  for (const release of releases) release();
+  assert.equal([started, callHeap.heldBytes], [[1, 2], before]);
 });
 
 test.run();

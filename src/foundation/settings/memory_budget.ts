@@ -48,8 +48,8 @@ export const MAX_CACHE_BYTES = (3 / 4) * TABLE_MEMORY_BYTES;
 export const HEAP_SHARES = {
   /** The results that sessions keep for retries. */
   sessions: 1 / 6,
-  /** `waitingWorkers` and `parsedValues` of all stores together. One user's values fit beside all workers. */
-  calls: 7 / 12,
+  /** `waitingWorkers` and `parsedValues` of all stores together. Beyond it, requests wait to be parsed. */
+  calls: 1 / 2,
   waitingWorkers: 1 / 3,
   parsedValues: 3 / 8,
   parsedValuesOfUser: 1 / 4,

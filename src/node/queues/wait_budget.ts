@@ -26,7 +26,7 @@ export class WaitBudget {
    */
   take(holder: string, { prefix, held }: Pick<WorkRequest, 'prefix' | 'held'>): () => void {
     const bytes = CALL_HEAP_BYTES + prefix.length + FENCE_HEAP_BYTES * (held?.length ?? 0);
-    if ((this.#heldBy.get(holder) ?? 0) + bytes > this.#freeBytes || !callHeap.fits(bytes))
+    if ((this.#heldBy.get(holder) ?? 0) + bytes > this.#freeBytes)
       throw new KvError(
         'OVERLOADED',
         'too many workers wait for jobs: use fewer, or give the node more heap',

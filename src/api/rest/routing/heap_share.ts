@@ -4,7 +4,7 @@
  * Invariants:
  * - The requests of one user hold at most a quarter of the heap, and those of all users half as much again,
  *   so one user always leaves room for another.
- * - Together with the workers that wait for jobs, large requests stay within `callHeap`.
+ * - While these requests and the waiting workers exceed `callHeap`, a new request waits for one to end.
  * - Small requests have a reserve beyond that, which only their own user can use up.
  */
 import { type PlainView, plainView } from '../../../client/plain_view.ts';
@@ -34,6 +34,7 @@ interface UserShare {
 /** Of the users with a running request. Callers without a login count as one. */
 const shares = new Map<string, UserShare>();
 let heldBytes = 0;
+const waiting: (() => void)[] = [];
 
 /** Estimates what JSON takes once it is parsed. */
 export const parsedBytesOf = (json: Uint8Array): number =>
@@ -71,6 +72,8 @@ export async function withHeapShare<T>(
   remedy: string,
   work: (hold: Hold, turns: TurnShare) => Promise<T>,
 ): Promise<T> {
+  while (heldBytes > 0 && callHeap.heldBytes > callHeap.limitBytes)
+    await new Promise<void>((resolve) => waiting.push(resolve));
   const user = options.identity?.user ?? '';
   const share = shares.get(user) ?? { requests: 0, heldBytes: 0, turns: new WeakMap() };
   const turns = share.turns.get(ports) ?? new TurnShare(ports, { pausesIfLong: true });
@@ -86,7 +89,7 @@ export async function withHeapShare<T>(
     if (sizeBytes > USER_BYTES) throw tooLarge(sizeBytes, remedy);
     const fits =
       sizeBytes > SMALL_BYTES
-        ? userBytes <= USER_BYTES && heldBytes + moreBytes <= ALL_BYTES && callHeap.fits(moreBytes)
+        ? userBytes <= USER_BYTES && heldBytes + moreBytes <= ALL_BYTES
         : userBytes <= USER_BYTES + SMALL_RESERVE_BYTES;
     if (!fits)
       throw new KvError('RATE_LIMITED', "other large requests hold the node's heap: try again", {
@@ -106,5 +109,6 @@ export async function withHeapShare<T>(
     callHeap.heldBytes -= ownBytes;
     share.heldBytes -= ownBytes;
     if (--share.requests === 0) shares.delete(user);
+    for (const wake of waiting.splice(0)) wake();
   }
 }
