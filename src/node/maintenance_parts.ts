@@ -7,7 +7,7 @@ import { keepsAllHistory } from '../kv/compaction.ts';
 import { hasNoPeers } from '../raft/configuration.ts';
 import { memberHealthMetrics, priorityMetrics } from '../service/member_metrics.ts';
 import { DirectoryLostError } from '../storage/disk/disk.ts';
-import { diskUnitBytes } from '../storage/process_memory.ts';
+import { largestMemtableBytes } from '../storage/process_memory.ts';
 import { ClusterSpace, RECLAIMING_METRIC } from './background/cluster_space.ts';
 import { FollowerRetention, Housekeeping } from './background/housekeeping.ts';
 import { LeaderDuties } from './background/leader_duties.ts';
@@ -38,7 +38,7 @@ export function makeDiskReserve(replicator: Replicator): DiskReserve {
   const reserve = new DiskReserve({
     disk,
     path,
-    maxBytes: 2 * diskUnitBytes(storage) + storage.tableSizeBytes,
+    maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
     dataBytes: () => health.dataBytes,
     neededBytes: () => {
       const { sizeBytes, largestFileBytes = 0 } = engine.stats().tree;

@@ -9,7 +9,7 @@ import type { StorageConfig } from '../foundation/settings/config.ts';
 import { TABLE_MEMORY_BYTES } from '../foundation/settings/memory_budget.ts';
 import type { Disk } from './disk/disk.ts';
 import { NodeDisk } from './disk/node_disk.ts';
-import { diskUnitBytes, StoreMemory } from './process_memory.ts';
+import { largestMemtableBytes, StoreMemory } from './process_memory.ts';
 import { InlineRunner } from './tables/jobs/job_runner.ts';
 import { WorkerRunner } from './tables/jobs/worker_runner.ts';
 import { DEFAULT_SETTINGS, TablesTree, type TablesTreeSettings } from './tables/tables_tree.ts';
@@ -63,6 +63,7 @@ function tablesSettings(config: StorageConfig, memory: StoreMemory): TablesTreeS
     compression,
     minSeparatedBytes,
     compactionRateBytes: config.compactionRateBytes ?? DEFAULT_SETTINGS.compactionRateBytes,
-    levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * diskUnitBytes(config),
+    firstFlushBytes: config.memtableSizeBytes,
+    levelBaseBytes: DEFAULT_SETTINGS.l0Trigger * largestMemtableBytes(config),
   };
 }

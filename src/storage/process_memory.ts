@@ -19,6 +19,8 @@ import {
   planMemory,
   SPARE_MEMTABLES,
 } from '../foundation/settings/memory_budget.ts';
+import type { MemtablePool } from './memtable/memtable.ts';
+import type { Tree } from './tree.ts';
 
 interface ProcessMemory {
   /** The machine's memory, or the control group's limit if that is lower. */
@@ -52,14 +54,14 @@ export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): M
   planMemory(config.memoryBytes ?? defaultBudgetBytes(memory.limitBytes));
 
 /**
- * The size from which the levels and the disk reserve derive. It is that of a memtable that was configured or
- * fitted to a small disk. The budget's memtables are small only to save memory, which must not add levels.
+ * The size to which memtables may grow with the store. One that was configured or fitted to a small disk
+ * keeps its size.
  */
-export function diskUnitBytes(config: StorageConfig): number {
+export function largestMemtableBytes(config: StorageConfig): number {
   const { memtableSizeBytes, tableSizeBytes, segmentSizeBytes } = config;
   const plan = memoryPlanOf(config);
   if (memtableSizeBytes !== plan.memtableSizeBytes) return memtableSizeBytes;
-  return Math.min(plan.diskUnitBytes, Math.max(memtableSizeBytes, tableSizeBytes, segmentSizeBytes));
+  return Math.min(plan.largestMemtableBytes, Math.max(memtableSizeBytes, tableSizeBytes, segmentSizeBytes));
 }
 
 type Part =
@@ -90,6 +92,7 @@ export class StoreMemory {
   readonly #parts = new Map<Part, { readonly limitBytes: number; held(): number }>();
   /** WebAssembly keeps the memory of evicted blocks, so another store cannot have it. */
   #peakCacheBytes = 0;
+  #memtableBytes: number;
 
   /** Joins the stores that share the default budget, until `close`. */
   static open(config: StorageConfig): StoreMemory {
@@ -99,6 +102,7 @@ export class StoreMemory {
   constructor(config: StorageConfig, memory = processMemory(), sharers = new Set<StoreMemory>()) {
     this.plan = memoryPlanOf(config, memory);
     this.#config = config;
+    this.#memtableBytes = config.memtableSizeBytes;
     this.#process = memory;
     this.#sharers = config.memoryBytes === undefined ? sharers : new Set();
     this.#sharers.add(this);
@@ -109,10 +113,33 @@ export class StoreMemory {
     this.#parts.set(part, { limitBytes, held });
   }
 
-  trackMemtables(pool: { readonly heldBytes: number }): void {
-    const { maxFrozenMemtables, memtableSizeBytes } = this.#config;
-    const count = 1 + Math.max(SPARE_MEMTABLES, maxFrozenMemtables + 1);
-    this.track('memtables', count * memtableSizeBytes, () => pool.heldBytes);
+  /** Also lets the pool's memtables grow as the tree wishes, into a quarter of the cache if that is free. */
+  trackMemtables(pool: Pick<MemtablePool, 'heldBytes' | 'nextSize'>, tree: Pick<Tree, 'flushBytes'>): void {
+    const track = (): void =>
+      this.track('memtables', this.#memtableCount * this.#memtableBytes, () => pool.heldBytes);
+    track();
+    pool.nextSize = () => {
+      const { flushBytes = 0 } = tree;
+      while (this.#memtableBytes < flushBytes) {
+        const nextBytes = Math.min(2 * this.#memtableBytes, flushBytes);
+        const { cacheBytes } = this.plan;
+        const freeBytes =
+          cacheBytes - Math.max(this.#cacheBytes(), this.#peakCacheBytes) - this.#othersBytes();
+        if (this.#growthBytes(nextBytes) > Math.min(freeBytes, cacheBytes / 4)) break;
+        this.#memtableBytes = nextBytes;
+        track();
+      }
+      return this.#memtableBytes;
+    };
+  }
+
+  get #memtableCount(): number {
+    return 1 + Math.max(SPARE_MEMTABLES, this.#config.maxFrozenMemtables + 1);
+  }
+
+  /** What memtables of this size take beyond their own part of the budget. */
+  #growthBytes(memtableBytes = this.#memtableBytes): number {
+    return this.#memtableCount * (memtableBytes - this.#config.memtableSizeBytes);
   }
 
   usage(): PartUsage[] {
@@ -122,7 +149,7 @@ export class StoreMemory {
   /** Whether the block cache may hold this much more than it does. */
   cacheMayGrow(moreBytes = CACHE_STEP_BYTES): boolean {
     const wantedBytes = this.#cacheBytes() + moreBytes;
-    if (wantedBytes + this.#othersBytes() > this.plan.cacheBytes) return false;
+    if (wantedBytes + this.#growthBytes() + this.#othersBytes() > this.plan.cacheBytes) return false;
     return wantedBytes <= BASE_CACHE_BYTES || !this.#isMemoryShort();
   }
 

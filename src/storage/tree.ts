@@ -125,6 +125,8 @@ export interface Tree {
   scan(request: ScanRequest): MaybePromise<ScanPage>;
   versions(request: VersionsRequest): MaybePromise<ScanPage>;
   flush(run: Run, applied: AppliedState): Promise<void>;
+  /** The size of memtable that suits the tree, if it has a wish. It never shrinks while the tree is open. */
+  readonly flushBytes?: number;
   /** Write backpressure from background work: 0 means none, 1 means writes must stall. */
   readonly pressure?: number;
   /** Makes all flushed data durable and advances `durable`. A no-op if every flush is already durable. */

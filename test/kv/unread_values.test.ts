@@ -14,7 +14,7 @@ import { PlainEngine } from './plain_engine.ts';
 
 const VALUE = 'v'.repeat(5_000);
 const LOAD: Command[] = [
-  { type: 'quota', prefix: key('q'), limits: { maxBytes: 12_000, maxKeys: 10 } },
+  { type: 'quota', prefix: key('q'), limits: { maxBytes: 12_000, maxKeys: 10, maxRequestsPerSecond: 0 } },
   { type: 'quotaCounted', prefix: key('q'), revision: 1, bytes: 0, keys: 0 },
   { type: 'leaseGrant', id: NO_ID, lease: 7n, ttlMs: 5_000 },
   write(put('a', VALUE)),

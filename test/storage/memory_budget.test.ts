@@ -12,7 +12,12 @@ import { fitSizes } from '../../src/node/replication/fitted_sizes.ts';
 import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { MemtablePool } from '../../src/storage/memtable/memtable.ts';
-import { callHeap, diskUnitBytes, heapShareBytes, StoreMemory } from '../../src/storage/process_memory.ts';
+import {
+  callHeap,
+  heapShareBytes,
+  largestMemtableBytes,
+  StoreMemory,
+} from '../../src/storage/process_memory.ts';
 import { TablesTree } from '../../src/storage/tables/tables_tree.ts';
 import { test } from '../suite.ts';
 import { SteppedPorts } from './stepped_ports.ts';
@@ -46,12 +51,32 @@ test('prints the sizes that a budget implies, and an override of one', () => {
     assert.match(text, `\n  ${line} `);
 });
 
-test('sizes the levels from a configured memtable or a small disk, but not from the default memtable', () => {
+test('lets only the default memtable grow, and no further than a small disk allows', () => {
   const ample = storageOf({ memoryBytes: 4096 * MIB });
-  assert.is(diskUnitBytes(ample), 64 * MIB);
-  assert.is(diskUnitBytes(fitSizes(ample, 1024 * MIB)), 32 * MIB);
-  assert.is(diskUnitBytes(fitSizes(ample, 64 * MIB)), 2 * MIB);
-  assert.is(diskUnitBytes(storageOf({ memtableSizeBytes: 128 * MIB })), 128 * MIB);
+  assert.is(largestMemtableBytes(ample), 64 * MIB);
+  assert.is(largestMemtableBytes(fitSizes(ample, 1024 * MIB)), 32 * MIB);
+  assert.is(largestMemtableBytes(fitSizes(ample, 64 * MIB)), 2 * MIB);
+  assert.is(largestMemtableBytes(storageOf({ memtableSizeBytes: 128 * MIB })), 128 * MIB);
+});
+
+test('grows memtables for a large tree only into memory that the cache has left', () => {
+  const grown = (memoryMib: number, cachedMib: number): unknown => {
+    const config = storageOf({ memoryBytes: memoryMib * MIB });
+    const memory = new StoreMemory(config, { limitBytes: 1e12, availableBytes: () => 1e12 });
+    const [pool, tree] = [new MemtablePool({ sizeBytes: config.memtableSizeBytes }, 2), { flushBytes: 0 }];
+    memory.track('block_cache', 0, () => cachedMib * MIB);
+    memory.trackMemtables(pool, tree);
+    const small = pool.acquire();
+    tree.flushBytes = largestMemtableBytes(config);
+    pool.acquire();
+    pool.release(small);
+    return [pool.acquire().sizeBytes / MIB, memory.cacheMayGrow(20 * MIB)];
+  };
+  assert.equal(grown(4096, 1536), [64, true]);
+  assert.equal(grown(960, 0), [32, true]);
+  assert.equal(grown(960, 500), [32, false]);
+  assert.equal(grown(960, 550), [16, true]);
+  assert.equal(grown(128, 0), [5, false]);
 });
 
 test('shares the default budget among stores until they close, but not a configured one', async () => {
@@ -64,7 +89,7 @@ test('shares the default budget among stores until they close, but not a configu
   let cachedBytes = 40 * MIB;
   first!.track('block_cache', 0, () => cachedBytes);
   assert.ok(second!.cacheMayGrow() && second!.mayRetain(2));
-  first!.trackMemtables({ heldBytes: 20 * MIB });
+  first!.track('memtables', 0, () => 20 * MIB);
   cachedBytes = 0;
   assert.not(second!.cacheMayGrow() || second!.mayRetain(2));
   assert.ok(first!.cacheMayGrow() && own!.cacheMayGrow());

@@ -59,7 +59,7 @@ export class LocalCopy {
     this.#directory = directory;
     const retainsFlushed = tree.getNow !== undefined;
     const pool = memtablePoolFor(config.storage, publisher);
-    directory.memory.trackMemtables(pool);
+    directory.memory.trackMemtables(pool, tree);
     const engine = new StorageEngine({
       config: config.storage,
       tree,

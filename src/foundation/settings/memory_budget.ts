@@ -26,8 +26,8 @@ const SIZES = {
   /** Responses. */
   maxQueuedBytes: [12, 96],
   maxQueuedBytesPerConnection: [4, 32],
-  /** Takes no memory: see `diskUnitBytes`. */
-  diskUnitBytes: [8, 64],
+  /** The memtables of a large store, which the block cache pays for. */
+  largestMemtableBytes: [8, 64],
 } as const;
 
 /** Frozen, retained and pooled memtables replace each other, so this many exist beside the active one. */

@@ -172,7 +172,7 @@ async function openLocked(
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
   const retainsFlushed = tree.getNow !== undefined && blockCacheBytes >= memtableSizeBytes;
   const pool = memtablePoolFor(config.storage, options.publisher);
-  memory.trackMemtables(pool);
+  memory.trackMemtables(pool, tree);
   const engine = new StorageEngine({
     config: config.storage,
     tree,

@@ -208,7 +208,9 @@ const MAX_POOLED_EXTRA_BYTES = 20 * 1024 * 1024;
  * - Callers hold no views into a memtable after releasing it.
  */
 export class MemtablePool {
-  private readonly options: MemtableOptions;
+  /** Returns the size of the next memtable. Those of an earlier size are not reused. */
+  nextSize: () => number = () => this.options.sizeBytes;
+  private options: MemtableOptions;
   private readonly maxPooled: number;
   private readonly free: Memtable[] = [];
   private readonly onDropped: (memtable: Memtable) => void;
@@ -248,6 +250,11 @@ export class MemtablePool {
    * @throws KvError UNAVAILABLE if memory allocation fails.
    */
   acquire(): Memtable {
+    const sizeBytes = this.nextSize();
+    if (sizeBytes !== this.options.sizeBytes) {
+      this.options = { ...this.options, sizeBytes };
+      this.clear();
+    }
     const memtable = this.free.pop() ?? new Memtable(this.options);
     this.inUse.add(memtable);
     return memtable;
@@ -267,7 +274,8 @@ export class MemtablePool {
       memtable.fullBytes * MAX_POOLED_GROWTH,
       memtable.fullBytes + MAX_POOLED_EXTRA_BYTES,
     );
-    if (this.free.length >= this.maxPooled || memtable.memoryBytes > maxPooledBytes) {
+    const fits = memtable.sizeBytes === this.options.sizeBytes && memtable.memoryBytes <= maxPooledBytes;
+    if (this.free.length >= this.maxPooled || !fits) {
       this.onDropped(memtable);
       reportUnusedMemory(memtable.memoryBytes);
       return;

@@ -32,6 +32,7 @@ import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';
 import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
+import { flushBytesFor } from './compaction/flush_size.ts';
 import { GET_BYTES, SEEK_BYTES } from './compaction/read_debt.ts';
 import { Compactor } from './compactor.ts';
 import { isValueTable, parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
@@ -79,6 +80,8 @@ export interface TablesTreeSettings {
   readonly compactionRateBytes: number;
   /** Base for the level size targets: about the size of `l0Trigger` flushes. */
   readonly levelBaseBytes: number;
+  /** A small tree asks for flushes of this size, and has a level base to match. */
+  readonly firstFlushBytes?: number;
   readonly growth: number;
   readonly l0Trigger: number;
   /** What reads must pay for the smallest merge (compaction/read_debt.ts). */
@@ -112,6 +115,7 @@ export class TablesTree implements Tree {
   readonly kind = 'tables';
   readonly forReaders: ReaderTables;
   onDamage: (error: Error) => void;
+  flushBytes: number;
   readonly #disk: Disk;
   readonly #store: TableStore;
   readonly #runner: JobRunner;
@@ -138,7 +142,14 @@ export class TablesTree implements Tree {
     this.#runner = options.runner ?? InlineRunner.timeSliced(disk, ports);
     this.#tableOptions = { blockSizeBytes, bitsPerKey: BITS_PER_KEY, compression, tableSizeBytes };
     this.#minSeparatedBytes = settings.minSeparatedBytes;
-    this.#pickerOptions = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
+    const pickerOptions = { levelBaseBytes, growth, l0Trigger, tableSizeBytes };
+    this.#pickerOptions = pickerOptions;
+    this.flushBytes = settings.firstFlushBytes ?? Number.POSITIVE_INFINITY;
+    const fitToSize = (): void => {
+      this.flushBytes = flushBytesFor(store.levels, this.flushBytes, levelBaseBytes / l0Trigger);
+      pickerOptions.levelBaseBytes = l0Trigger * this.flushBytes;
+    };
+    fitToSize();
     this.#runs = new RunPins(store.set);
     this.#scanner = new TableScanner({ tables: this.#runs, ports });
     this.#compactor = new Compactor({
@@ -155,6 +166,7 @@ export class TablesTree implements Tree {
     });
     store.set.prefault = (tail) => this.prefault(tail);
     store.onPublished = () => {
+      fitToSize();
       this.#scanner.tablesChanged();
       this.#damages.keepOnly(store.levels);
     };

@@ -301,6 +301,21 @@ test('deletes the files that a merge frees one at a time, so that syncs of the l
   await lab.tree.close();
 });
 
+test('asks for larger flushes as it grows, sooner if merges copy its values', async () => {
+  const wishes: number[] = [];
+  for (const separates of [true, false]) {
+    const settings = { firstFlushBytes: 4 * KIB };
+    const lab = await Lab.open(settings, separates);
+    wishes.push(lab.tree.flushBytes / KIB);
+    await lab.load(1_200);
+    wishes.push(lab.tree.flushBytes / KIB);
+    await lab.reopen(settings, separates);
+    wishes.push(lab.tree.flushBytes / KIB);
+    await lab.tree.close();
+  }
+  assert.equal(wishes, [4, 8, 8, 4, 64, 64]);
+});
+
 async function seek(lab: Lab, times: number): Promise<void> {
   for (const id of range(times)) await lab.tree.scan({ ...EVERYTHING, start: keyOf(id), limit: 1 });
   await lab.tree.settled();

@@ -44,7 +44,8 @@ const VERSION_NUMBER_AT = 4;
 const LEVELS_AT = 8;
 const SLOT_BYTES = 16;
 const RAW_LENGTH_BYTES = 4;
-const MAX_OPEN_FILES = 64;
+/** The value tables of about 4 GiB. */
+const MAX_OPEN_FILES = 256;
 /** Maximum polls for memory growth made by another thread. Growth becomes visible between loop iterations. */
 const MAX_GROWTH_POLLS = 100_000;
 

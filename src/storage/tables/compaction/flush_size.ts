@@ -1,0 +1,23 @@
+/**
+ * Chooses how much a tree wants to be flushed at a time
+ * (docs/internals/decisions/0037_one_budget_for_memory.md).
+ *
+ * Small flushes save memory. But each leaves a value table, which stays open and is listed in every later
+ * manifest, and each merge of level 0 rewrites level 1 for less new data. So flushes grow with the tree.
+ */
+import { bytesOfTables, type Levels, totalFileBytes } from '../format/levels.ts';
+
+/** A flush doubles once the value tables, or the other tables, hold this many of its size. */
+const VALUE_FLUSHES = 256;
+const TABLE_FLUSHES = 8;
+
+/** Returns `currentBytes`, doubled as often as the tree's size asks for, and at most `maxBytes`. */
+export function flushBytesFor(levels: Levels, currentBytes: number, maxBytes: number): number {
+  const outgrownBytes = Math.max(
+    totalFileBytes(levels.valueTables()) / VALUE_FLUSHES,
+    bytesOfTables(levels.all()) / TABLE_FLUSHES,
+  );
+  let bytes = currentBytes;
+  while (bytes <= outgrownBytes) bytes *= 2;
+  return Math.min(bytes, maxBytes);
+}
