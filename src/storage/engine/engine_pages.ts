@@ -46,7 +46,7 @@ interface PageMerge<Request> {
   readonly page: MergedPage;
   /** Narrows the round's request for the memtables to the range that the tree's page covers. */
   roundWithin(treePage: ScanPage): Request;
-  /** Merges one page per source, newest first and the tree's last. Returns true when the result is complete. */
+  /** Merges one page per source, the tree's last. Returns true when the result is complete. */
   mergeRound(pages: readonly ScanPage[]): boolean;
   /** Called before the merge first waits. The result is called when it has ended. */
   beginWaiting?(): () => void;
