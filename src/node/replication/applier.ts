@@ -75,7 +75,8 @@ interface Loop {
 export class Applier {
   readonly #options: ApplierOptions;
   readonly #loop: Loop;
-  #queue: Entry[] = [];
+  /** The slots before `#head` are cleared: under load the queue never empties, and an entry may take megabytes. */
+  #queue: (Entry | undefined)[] = [];
   #head = 0;
   #backlogBytes = 0;
   #appliedBytes = 0;
@@ -339,7 +340,7 @@ export class Applier {
   }
 
   #shift(entry: Entry): void {
-    this.#head++;
+    this.#queue[this.#head++] = undefined;
     this.#backlogBytes -= entry.data.length;
   }
 }
