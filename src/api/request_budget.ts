@@ -2,7 +2,8 @@
  * Bounds what requests may cost before the service sees them, for all listeners together.
  *
  * A small request is cheap to parse, so the service denies it and the audit log names its keys. For a large
- * one, a listener first requires a login, then reserves memory, and only then parses it (parse_queue.ts).
+ * one, a listener first requires a login, then waits for its turn (upload_queue.ts) and reserves memory, and
+ * only then parses it (parse_queue.ts).
  *
  * Invariants:
  * - A small request that arrives whole needs no reservation, so uploads cannot keep it out.
@@ -10,6 +11,7 @@
  */
 import { KvError } from '../foundation/errors.ts';
 import type { CallOptions, Service } from '../service/service.ts';
+import type { UploadQueue } from './upload_queue.ts';
 
 /** Enough for a login, and for a range between two keys of the greatest length. */
 export const SMALL_REQUEST_BYTES = 160 * 1024;
@@ -34,6 +36,8 @@ export const tooManyUploads = (): KvError =>
   new KvError('OVERLOADED', 'memory limit for incoming requests reached on this node; retry later');
 
 export class RequestBudget {
+  /** Without it, no request waits. */
+  uploads: UploadQueue | undefined;
   readonly #small: Pool;
   readonly #large: Pool;
 

@@ -15,6 +15,7 @@ import { earnedMs } from '../request_budget.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
+import type { Upload } from '../upload_queue.ts';
 import {
   type Http1,
   type Http1Options,
@@ -190,11 +191,22 @@ class Http1Server implements Http1 {
     let missingBytes = Number(length);
     const upload = { deadlineMs: this.#options.ports.clock.monotonicMs() + REQUEST_TIMEOUT_MS };
     this.#uploads.set(request, upload);
-    response.on('close', () => body.release());
+    let turn: Upload | undefined;
+    response.on('close', () => {
+      body.release();
+      turn?.release();
+      // Node discards the rest of an answered request.
+      request.resume();
+    });
     request.on('data', (part: Buffer) => {
       missingBytes -= part.length;
       upload.deadlineMs += earnedMs(part.length);
       body.push(part, missingBytes === 0);
+      if (turn === undefined && missingBytes > 0 && body.isLargeAndIncomplete) {
+        turn = this.#options.budget.uploads?.add(Number(length), { admitted: () => request.resume() });
+        if (turn?.isWaiting) request.pause();
+      }
+      turn?.received(Number(length) - missingBytes);
     });
     request.on('end', () => {
       this.#uploads.delete(request);

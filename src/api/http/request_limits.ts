@@ -67,6 +67,10 @@ export class BodyCollector {
     this.#events = events;
   }
 
+  get isLargeAndIncomplete(): boolean {
+    return this.#resolveLarge !== undefined && !this.#isOver;
+  }
+
   push(bytes: Buffer, end: boolean): void {
     if (this.#isOver) return;
     this.#sizeBytes += bytes.length;

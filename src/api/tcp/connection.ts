@@ -2,9 +2,10 @@
  * One client connection of the TCP listener: reads frames, calls the service and writes responses.
  *
  * Invariants: requests start in arrival order. Reading pauses at `maxRequestsPerConnection` running requests,
- * at `maxQueuedBytesPerConnection` of unread output, or at the response budget. Gets that complete far over
- * the output limit fail with OVERLOADED. Each event loop turn's responses share one write, and values are
- * copied once. Every request gets exactly one response, or the connection closes.
+ * at `maxQueuedBytesPerConnection` of unread output, at the response budget, or while a large request waits
+ * for its turn. Gets that complete far over the output limit fail with OVERLOADED. Each event loop turn's
+ * responses share one write, and values are copied once. Every request gets exactly one response, or the
+ * connection closes.
  */
 
 import { KvError } from '../../foundation/errors.ts';
@@ -49,6 +50,7 @@ import {
 import { tracedRequest } from '../request_contexts.ts';
 import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
+import type { Upload, UploadEvents } from '../upload_queue.ts';
 import { ConnectionOutput } from './connection_output.ts';
 import { handleAdmin, handleGet, handleWrite } from './requests.ts';
 import { type ApiStream, type StreamOutput, streamOpenerFor } from './streams.ts';
@@ -61,7 +63,6 @@ const BYTES_PER_FRAME = 128;
 
 type ResultWriter<T> = (out: ByteWriter, result: T) => void;
 
-const writeResult: ResultWriter<CommandResult> = (out, result) => encodeResult(result, out);
 const callWriter: ResultWriter<(out: ByteWriter) => void> = (out, write) => write(out);
 
 export interface ConnectionContext {
@@ -123,7 +124,14 @@ export class ListenerConnection implements StreamOutput {
     this.answers = context.answers.connect(socket.remoteAddress, (reason) => this.destroy(reason));
     this.output = new ConnectionOutput(socket, this.answers, context.config.maxQueuedBytesPerConnection);
     this.out = this.output.frames;
-    this.largeFrames = new LargeFrames(this.frames, context.service, context.requests, this);
+    this.largeFrames = new LargeFrames(this.frames, context.service, context.requests, this, {
+      admitted: this.flushLater,
+      waiting: () => {
+        // The client's pings are not read meanwhile, so each side would take the other for dead.
+        this.liveness.touch(context.ports.clock.monotonicMs());
+        if (!this.ending) this.ping();
+      },
+    });
     this.pace = new RequestPace(context.ports, this.flushLater);
     this.liveness = new ClientLiveness(context.ports.clock.monotonicMs());
     socket.on('data', (chunk) => this.onData(chunk));
@@ -253,10 +261,11 @@ export class ListenerConnection implements StreamOutput {
         if (this.frames.opcode !== OPCODE.TRACE) this.request = undefined;
         if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
       }
-      if (!blocked && !this.closed) this.largeFrames.onIncomplete();
+      if (!blocked && !this.closed) blocked = !this.largeFrames.onIncomplete();
     } catch (error) {
       this.fail(asKvError(error));
     }
+    this.frames.forget(this.reader);
     this.reading = false;
     if (this.closed) return;
     if (blocked !== this.paused) {
@@ -281,7 +290,7 @@ export class ListenerConnection implements StreamOutput {
           callWriter,
         );
     } finally {
-      if (large !== undefined) void Promise.resolve(running).then(() => large.reservation.release());
+      if (large !== undefined) void Promise.resolve(running).then(() => releaseFrame(large));
     }
   }
 
@@ -326,7 +335,7 @@ export class ListenerConnection implements StreamOutput {
         return this.respondLater(
           requestId,
           handleWrite(service, reader, this, moreFollow),
-          writeResult,
+          this.writeResult,
           true,
         );
       }
@@ -336,6 +345,7 @@ export class ListenerConnection implements StreamOutput {
         this.respond(requestId, response, this.writeGet, false);
         return undefined;
       }
+      if (opcode === OPCODE.LEASE_KEEP_ALIVE) this.largeFrames.neverWait();
       const openStream = streamOpenerFor(opcode);
       if (openStream === undefined) {
         const pending = handleAdmin(service, opcode, reader, this, this.socket.localAddress);
@@ -361,6 +371,11 @@ export class ListenerConnection implements StreamOutput {
       stream.end(asKvError(error));
     }
   }
+
+  private readonly writeResult: ResultWriter<CommandResult> = (out, result) => {
+    if (result.type === 'lease') this.largeFrames.neverWait();
+    encodeResult(result, out);
+  };
 
   private readonly writeGet: ResultWriter<GetResponse> = (out, response) => {
     if (this.output.queuedBytes >= 2 * this.context.config.maxQueuedBytesPerConnection)
@@ -429,8 +444,9 @@ export class ListenerConnection implements StreamOutput {
     this.flushSoon();
   }
 
-  /** Schedules a flush at the end of the event loop turn. */
+  /** Schedules a flush at the end of the event loop turn. Large output leaves now, or it would be copied again. */
   flushSoon(): void {
+    if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
     if (this.flushScheduled || this.reading) return;
     this.flushScheduled = true;
     this.context.ports.timers.soon(this.flushLater);
@@ -572,32 +588,78 @@ interface LargeFrame {
   readonly reservation: Reservation;
   /** The error to respond with, if the frame was dropped. */
   refusal: Promise<unknown> | undefined;
+  upload: Upload | undefined;
+}
+
+function releaseFrame(frame: LargeFrame): void {
+  frame.reservation.release();
+  leaveQueue(frame);
+}
+
+function leaveQueue(frame: LargeFrame): void {
+  frame.upload?.release();
+  frame.upload = undefined;
 }
 
 /**
  * Decides, while a large frame arrives, whether its connection keeps it (request_budget.ts). A refused frame
  * is read to its end and dropped, so that the connection and its other requests go on.
+ *
+ * A frame that waits for its turn also delays the requests after it. So it waits only while the queue advances,
+ * and never on a connection that renews leases.
  */
 class LargeFrames {
   readonly #frames: FrameReader;
   readonly #service: Service;
   readonly #budget: RequestBudget;
   readonly #source: CallOptions;
+  readonly #events: UploadEvents;
   #current: LargeFrame | undefined;
+  #mayWait = true;
 
-  constructor(frames: FrameReader, service: Service, budget: RequestBudget, source: CallOptions) {
+  constructor(
+    frames: FrameReader,
+    service: Service,
+    budget: RequestBudget,
+    source: CallOptions,
+    events: UploadEvents,
+  ) {
     this.#frames = frames;
     this.#service = service;
     this.#budget = budget;
     this.#source = source;
+    this.#events = {
+      ...events,
+      stalled: () => {
+        if (this.#current !== undefined) leaveQueue(this.#current);
+        events.admitted();
+      },
+    };
   }
 
-  /** Call it when a frame lacks bytes. */
-  onIncomplete(): void {
+  neverWait(): void {
+    this.#mayWait = false;
+    // The end of the turn resumes reading.
+    if (this.#current?.upload?.isWaiting) leaveQueue(this.#current);
+  }
+
+  get #queues(): boolean {
+    return this.#mayWait && this.#budget.uploads?.isStalled === false;
+  }
+
+  /** Call it when a frame lacks bytes. Returns false if they must not be read yet. */
+  onIncomplete(): boolean {
     const { unreadBytes } = this.#frames;
-    if (unreadBytes <= SMALL_REQUEST_BYTES || this.#current?.refusal !== undefined) return;
-    if (this.#admit(unreadBytes, this.#current === undefined).refusal !== undefined)
-      this.#frames.dropPayload();
+    if (unreadBytes <= SMALL_REQUEST_BYTES || this.#current?.refusal !== undefined) return true;
+    const isNew = this.#current === undefined;
+    const { declaredBytes } = this.#frames;
+    // Frames that pass the queue reserve all at once, or they would crowd each other out half read.
+    const passes =
+      this.#budget.uploads !== undefined && (isNew ? !this.#queues : this.#current?.upload === undefined);
+    const frame = this.#admit(passes ? declaredBytes : unreadBytes, isNew);
+    if (frame.refusal !== undefined) this.#frames.dropPayload();
+    else if (isNew && this.#queues) frame.upload = this.#budget.uploads?.add(declaredBytes, this.#events);
+    return frame.upload?.isWaiting !== true;
   }
 
   /** Call it when a frame is complete. Returns undefined for a small one. The caller releases a large one. */
@@ -605,17 +667,19 @@ class LargeFrames {
     const { sizeBytes } = this.#frames;
     if (sizeBytes <= SMALL_REQUEST_BYTES && this.#current === undefined) return undefined;
     const frame = this.#current?.refusal === undefined ? this.#admit(sizeBytes, true) : this.#current;
+    // A stream may still deliver bytes after it was paused.
+    if (frame.upload?.isWaiting) leaveQueue(frame);
     this.#current = undefined;
     return frame;
   }
 
   close(): void {
-    this.#current?.reservation.release();
+    if (this.#current !== undefined) releaseFrame(this.#current);
   }
 
   /** The login is checked when a frame turns out large and when it is complete, not for each chunk. */
   #admit(sizeBytes: number, checksLogin: boolean): LargeFrame {
-    this.#current ??= { reservation: new Reservation(this.#budget), refusal: undefined };
+    this.#current ??= { reservation: new Reservation(this.#budget), refusal: undefined, upload: undefined };
     const frame = this.#current;
     if (checksLogin) {
       const { identity, caller, request } = this.#source;
@@ -626,7 +690,8 @@ class LargeFrames {
     }
     if (frame.refusal === undefined && !frame.reservation.resize(sizeBytes))
       frame.refusal = Promise.resolve(tooManyUploads());
-    if (frame.refusal !== undefined) frame.reservation.release();
+    if (frame.refusal !== undefined) releaseFrame(frame);
+    else frame.upload?.received(sizeBytes);
     return frame;
   }
 }

@@ -333,6 +333,7 @@ export class TcpConnection {
     } catch (error) {
       this.fail(unreadableError(error, this.greeting === undefined ? chunk : undefined));
     }
+    this.frames.forget(this.reader);
     if (this.isClosed) return;
     if (this.frames.unreadBytes >= LARGE_FRAME_BYTES) this.lastProgressMs = this.lastReceivedMs;
     if (this.greeting !== undefined) this.options.progressed(this);

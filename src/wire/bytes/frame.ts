@@ -303,6 +303,16 @@ export class FrameSplitter {
     return true;
   }
 
+  /** The length that the incomplete frame declares. REQUIRES: its four bytes have arrived. */
+  get declaredBytes(): number {
+    return this.#length >>> 0;
+  }
+
+  /** Stops referring to the current frame. */
+  forget(): void {
+    this.bytes = EMPTY;
+  }
+
   /** Cuts the incomplete frame down to its first bytes, which `next` returns once the rest has passed. */
   truncate(keptBytes: number): void {
     this.#partial = new Uint8Array(this.#partial.subarray(0, keptBytes));

@@ -417,8 +417,16 @@ export class ByteWriter {
     return at;
   }
 
+  /** Returns a buffer of at least this size. */
+  protected allocate(sizeBytes: number): Buffer {
+    return Buffer.allocUnsafe(sizeBytes);
+  }
+
   private reallocate(needed: number): void {
-    const larger = Buffer.allocUnsafe(Math.max(needed, this.buffer.length * 2, this.nextCapacity));
+    // With some slack, so that the few bytes after a large value do not double the buffer.
+    const larger = this.allocate(
+      Math.max(needed + (needed >>> 8), this.buffer.length * 2, this.nextCapacity),
+    );
     this.buffer.copy(larger, 0, 0, this.length);
     this.buffer = larger;
   }

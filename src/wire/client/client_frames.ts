@@ -115,6 +115,17 @@ export class FrameReader {
     return this.splitter.end - this.splitter.start;
   }
 
+  /** The size of the incomplete frame, excluding the length field. REQUIRES: its header has arrived. */
+  get declaredBytes(): number {
+    return this.splitter.declaredBytes;
+  }
+
+  /** Lets go of the current frame, also in `reader`. Otherwise each connection would keep its last one. */
+  forget(reader: ByteReader): void {
+    this.splitter.forget();
+    reader.reset(this.splitter.bytes);
+  }
+
   /** Keeps only the header of the incomplete frame. REQUIRES: its header has arrived. */
   dropPayload(): void {
     this.splitter.truncate(FRAME_HEADER_BYTES - LENGTH_BYTES);

@@ -1,0 +1,152 @@
+/** Tests that large requests wait in their sockets, and that nothing waits for them for long. */
+import * as assert from 'uvu/assert';
+import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
+import { http1Server } from '../../src/api/http/http1.ts';
+import { RequestBudget } from '../../src/api/request_budget.ts';
+import { restApi } from '../../src/api/rest/rest_api.ts';
+import { UploadQueue } from '../../src/api/upload_queue.ts';
+import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { FakeService } from '../api/fake_service.ts';
+import { getFields, putFields, type RawClient, withListener } from '../api/raw_client.ts';
+import { sendHttp } from '../hostile/whole_request.ts';
+import { test } from '../suite.ts';
+import { TestTime } from '../test_time.ts';
+import { until } from '../waiting.ts';
+
+const MIB = 1024 * 1024;
+const VALUE = Buffer.alloc(2 * MIB);
+const EVENTS = { admitted: () => undefined };
+
+/** A queue with room for one value, a budget for three, and writes that last until `finishWrites`. */
+class Lab {
+  readonly time = new TestTime();
+  readonly queue = new UploadQueue(3 * MIB, this.time.ports().timers);
+  readonly requests = Object.assign(new RequestBudget(7 * MIB), { uploads: this.queue });
+  writes = 0;
+  finishWrites = (): void => undefined;
+
+  holdWrites(service: FakeService): void {
+    const finished = new Promise<void>((resolve) => (this.finishWrites = resolve));
+    service.before = (name) => {
+      if (name !== 'write') return undefined;
+      this.writes++;
+      return finished;
+    };
+  }
+
+  reaches(writes: number, waiting: number): Promise<void> {
+    return until(
+      () => this.writes === writes && this.queue.waitingCount === waiting,
+      `${writes} writes run and ${waiting} wait`,
+    );
+  }
+}
+
+function overTcp(title: string, run: (lab: Lab, dial: () => Promise<RawClient>) => Promise<void>): void {
+  test(title, () => {
+    const lab = new Lab();
+    return withListener(
+      (_, service, dial) => {
+        lab.holdWrites(service);
+        const greeted = async (): Promise<RawClient> => {
+          const client = dial();
+          await client.hello();
+          return client;
+        };
+        return run(lab, greeted).finally(lab.finishWrites);
+      },
+      {},
+      { requests: lab.requests },
+    );
+  });
+}
+
+function put(client: RawClient): RawClient {
+  client.send(OPCODE.WRITE, 1, putFields('k', VALUE));
+  return client;
+}
+
+async function assertGets(client: RawClient): Promise<void> {
+  client.send(OPCODE.GET, 2, getFields('none'));
+  assert.is((await client.next(2)).opcode, OPCODE.RESULT);
+}
+
+overTcp('delays large writes and rejects none when they exceed the budget', async (lab, dial) => {
+  const clients = (await Promise.all(Array.from({ length: 8 }, dial))).map(put);
+  await lab.reaches(1, 7);
+  assert.ok(lab.requests.heldBytes < 4 * MIB);
+  await assertGets(await dial());
+  lab.finishWrites();
+  for (const client of clients) assert.is((await client.next(1)).opcode, OPCODE.RESULT);
+  assert.equal([lab.requests.heldBytes, lab.time.timers], [0, 0]);
+});
+
+overTcp('pings a waiting client, and reads its later calls when writes stall', async (lab, dial) => {
+  put(await dial());
+  await lab.reaches(1, 0);
+  const client = put(await dial());
+  await lab.reaches(1, 1);
+  await lab.time.advance(1_000);
+  await until(() => client.frames.filter(({ opcode }) => opcode === OPCODE.PING).length >= 4, 'the pings');
+  assert.is(lab.queue.waitingCount, 1);
+  await lab.time.advance(1_000);
+  await assertGets(client);
+});
+
+overTcp('does not pause a connection when it renews a lease', async (lab, dial) => {
+  put(await dial());
+  await lab.reaches(1, 0);
+  const client = await dial();
+  client.send(OPCODE.LEASE_KEEP_ALIVE, 3, (out) => out.varint(0).bigU64(7n));
+  put(client);
+  await lab.reaches(2, 0);
+});
+
+test('delays large REST writes and rejects none when they exceed the budget', async () => {
+  const lab = new Lab();
+  const service = new FakeService();
+  lab.holdWrites(service);
+  const { server: config, limits } = parseConfig({});
+  const shared = { service, limits, ports: lab.time.ports() };
+  const api = new EtcdApi({
+    ...{ ...shared, config, requests: lab.requests, http1: http1Server },
+    moreHttp: (others) => restApi({ ...shared, others, onError: console.error }),
+  });
+  const address = await api.listen('127.0.0.1:0');
+  try {
+    const puts = Array.from({ length: 8 }, () =>
+      sendHttp(address, '/v1/kv/k', { method: 'PUT', body: String(VALUE) }),
+    );
+    await lab.reaches(1, 7);
+    lab.finishWrites();
+    for (const { status } of await Promise.all(puts)) assert.ok(status < 300, `status ${status}`);
+  } finally {
+    await api.close();
+  }
+});
+
+for (const [what, receivedBytes, lapseMs] of [
+  ['arrives slowly', 1, 500],
+  ['runs long', 9 * MIB, 4_250],
+] as const) {
+  test(`admits the next request when one ${what}`, async () => {
+    const { queue, time } = new Lab();
+    queue.add(9 * MIB, EVENTS).received(receivedBytes);
+    const next = queue.add(MIB, EVENTS);
+    await time.advance(lapseMs - 1);
+    assert.is(next.isWaiting, true);
+    await time.advance(1);
+    assert.is(next.isWaiting, false);
+  });
+}
+
+test('admits requests in order, also when one leaves the queue', () => {
+  const { queue } = new Lab();
+  const uploads = [2, 2, 1].map((mib) => queue.add(mib * MIB, EVENTS));
+  assert.is(uploads[2]!.isWaiting, true);
+  uploads[1]!.release();
+  assert.is(uploads[2]!.isWaiting, false);
+});
+
+test.run();
