@@ -14,6 +14,7 @@
  * Invariants:
  * - Closing a connection releases all its memory.
  * - Addresses are served round-robin, each in FIFO order. A waiting read never blocks one that fits.
+ * - Reads and watches take turns. Watches wait without a deadline, so reads would time out behind them.
  * - A connection stalled for `STALL_TIMEOUT_MS` is closed if other reads are waiting for its memory.
  */
 
@@ -68,6 +69,7 @@ export class ResponseBudget {
   readonly #backlogged = new LinkedMap<ConnectionBudget, true>();
   #stallTimer: TimerHandle | undefined;
   #admitting = false;
+  #lastHadDeadline = false;
 
   constructor({ limitBytes, ports, log }: ResponseBudgetOptions) {
     this.#total = { limitBytes, heldBytes: 0 };
@@ -182,7 +184,9 @@ export class ResponseBudget {
       hold.waiter = {
         bytes,
         isKnownToRead,
+        hasDeadline: timer !== undefined,
         admit: () => {
+          this.#lastHadDeadline = timer !== undefined;
           dequeue();
           resolve();
         },
@@ -211,10 +215,13 @@ export class ResponseBudget {
     this.#admitting = true;
     this.#ports.timers.afterIo(() => {
       this.#admitting = false;
+      const hadTurn = ({ waiter }: Reservation): number =>
+        Number(waiter?.hasDeadline === this.#lastHadDeadline);
       const inOrder = [...this.#waiting].toSorted(
         (a, b) =>
           Number(b.waiter?.isKnownToRead) - Number(a.waiter?.isKnownToRead) ||
           a.connection.share.lastTurn - b.connection.share.lastTurn ||
+          hadTurn(a) - hadTurn(b) ||
           a.ticket - b.ticket,
       );
       const visited = new Set<AddressShare>();
@@ -348,7 +355,13 @@ class Reservation implements ResponseReservation {
   ticket = 0;
   /** Set while the response waits for memory. */
   waiter:
-    | { readonly bytes: number; readonly isKnownToRead: boolean; admit(): void; refuse(error: KvError): void }
+    | {
+        readonly bytes: number;
+        readonly isKnownToRead: boolean;
+        readonly hasDeadline: boolean;
+        admit(): void;
+        refuse(error: KvError): void;
+      }
     | undefined;
   readonly #budget: ResponseBudget;
 

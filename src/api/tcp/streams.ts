@@ -156,7 +156,9 @@ function openScan(output: StreamOutput, requestId: number, reader: ByteReader): 
   checkUserEnd(request.end);
   if (request.limit === 0) throw new KvError('INVALID_ARGUMENT', 'limit is 0, allowed: at least 1');
   if (request.maxBytes === 0) throw new KvError('INVALID_ARGUMENT', 'maxBytes is 0, allowed: at least 1');
-  return new ScanStream(output, requestId, request, creditBytes, callOptionsOf(timeoutMs, output));
+  // A stream waits for its reader without a deadline, and sizes its pages by the free memory instead.
+  const memory = creditBytes === 0 ? output.answers : undefined;
+  return new ScanStream(output, requestId, request, creditBytes, callOptionsOf(timeoutMs, output, memory));
 }
 
 /**

@@ -45,8 +45,8 @@ export interface WatcherSink {
    */
   deliver(revision: number, events: readonly KvEvent[]): boolean;
   /**
-   * Asked before events of this size are delivered. Returning false drops them and pauses delivery. After
-   * `resume` the watcher gets them from history.
+   * Asked before events of this size are delivered. Returning false pauses delivery. After `resume` the
+   * watcher gets them from history, unless they were queued already.
    */
   readonly admit?: ((bytes: number) => boolean) | undefined;
   /**
@@ -380,6 +380,7 @@ export class WatchHub {
   private drain(watcher: Watcher): void {
     while (!watcher.paused && !watcher.ended) {
       const before = watcher.queue.bytes;
+      if (before > 0 && !this.admits(watcher, watcher.queue.firstBytes)) return;
       const batch = watcher.queue.take(DRAIN_BYTES);
       if (batch === undefined) return;
       this.queuedBytes -= before - watcher.queue.bytes;
@@ -462,13 +463,19 @@ interface QueuedBatch {
  * Invariant: revisions are dequeued in FIFO order and never split.
  */
 class EventQueue {
-  private revisions: QueuedRevision[] = [];
+  /** The slots before `head` are cleared, because the queue of a slow watcher may never empty. */
+  private revisions: (QueuedRevision | undefined)[] = [];
   private head = 0;
   private queuedBytes = 0;
 
   /** Total size of the queued events. */
   get bytes(): number {
     return this.queuedBytes;
+  }
+
+  /** The size of the oldest revision, or 0. */
+  get firstBytes(): number {
+    return this.revisions[this.head]?.bytes ?? 0;
   }
 
   /** REQUIRES: `revision` is above all queued revisions, and `bytes` is `eventBytes(events)`. */
@@ -485,10 +492,12 @@ class EventQueue {
     const first = this.revisions[this.head];
     if (first === undefined) return undefined;
     let { revision, events, bytes } = first;
-    this.head++;
+    const from = this.head++;
     if (bytes < maxBytes && this.head < this.revisions.length) {
       const joined = [...events];
       for (let next = this.revisions[this.head]; next !== undefined && bytes < maxBytes; ) {
+        // A large revision comes first in a batch, where its sink is asked for memory.
+        if (next.bytes >= DEFERRED_BYTES) break;
         for (const event of next.events) joined.push(event);
         revision = next.revision;
         bytes += next.bytes;
@@ -497,7 +506,11 @@ class EventQueue {
       events = joined;
     }
     this.queuedBytes -= bytes;
-    if (this.head === this.revisions.length) this.clear();
+    this.revisions.fill(undefined, from, this.head);
+    if (2 * this.head >= this.revisions.length) {
+      this.revisions = this.revisions.slice(this.head);
+      this.head = 0;
+    }
     return { revision, events };
   }
 

@@ -28,6 +28,7 @@ import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
 import type { Replicator } from '../../replication/replicator.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
+import { ReadMemory } from './read_memory.ts';
 
 interface KeyReadsOptions {
   readonly gate: AuthGate;
@@ -44,8 +45,8 @@ const MAX_CLOCK_SKEW_MS = 1_000;
 /** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
-/** A page with smaller values is bounded by the `maxBytes` of its listener. */
-const LARGE_PAGE_VALUE_BYTES = 1024 * 1024;
+/** Smaller pages skip it too. They include those of a streamed range, which must not fail for a slow reader. */
+const LARGE_PAGE_BYTES = 1024 * 1024;
 
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
@@ -208,17 +209,37 @@ export class KeyReads {
       this.#options.gate.checkKeys(options?.identity, request.key, undefined);
     const { engine, stateMachine } = this.#replicator;
     const { revision } = stateMachine;
-    const found = engine.get(request.key, this.#revisionToRead(request));
+    const memory = this.#memoryOf(options, LARGE_VALUE_BYTES);
+    let found: MaybePromise<StoredRecord | undefined>;
+    try {
+      found = engine.get(request.key, this.#revisionToRead(request), false, memory);
+    } catch (error) {
+      return this.#restartGet(error, request, memory);
+    }
     if (found instanceof Promise)
-      return found.then((record) => this.#finishGet({ revision, record }, request, options, isRetry));
+      return found.then(
+        (record) => this.#finishGet({ revision, record }, request, options, memory, isRetry),
+        (error) => this.#restartGet(error, request, memory),
+      );
     const answer = { revision, record: found };
     // Fast path for the common case: a small value without a TTL or lease.
     if (
       found === undefined ||
       (found.expiresAtMs === 0 && found.lease === 0n && found.value.length <= LARGE_VALUE_BYTES)
-    )
+    ) {
+      memory?.release();
       return answer;
-    return this.#finishGet(answer, request, options, isRetry);
+    }
+    return this.#finishGet(answer, request, options, memory, isRetry);
+  }
+
+  #memoryOf(options: CallOptions | undefined, freeBytes: number): ReadMemory | undefined {
+    return options?.responseMemory && new ReadMemory(this.#replicator, options, freeBytes);
+  }
+
+  #restartGet(error: unknown, request: GetRequest, memory: ReadMemory | undefined): Promise<GetResponse> {
+    if (memory === undefined) throw error;
+    return memory.restart(error, (call) => this.get(request, call));
   }
 
   #revisionToRead(request: ReadOptions): number {
@@ -231,35 +252,20 @@ export class KeyReads {
     answer: GetResponse,
     request: GetRequest,
     options: CallOptions | undefined,
+    memory: ReadMemory | undefined,
     isRetry: boolean,
   ): MaybePromise<GetResponse> {
     const { record } = answer;
-    if (record !== undefined && !isRetry && this.#needsExpiry(request, record))
+    if (record !== undefined && !isRetry && this.#needsExpiry(request, record)) {
+      memory?.release();
       return this.#expireThenRead(request.key, () => this.#get(request, options, true));
-    const sizeBytes = record?.value.length ?? 0;
-    if (sizeBytes <= LARGE_VALUE_BYTES) return answer;
-    return this.#reserveMemory(answer, sizeBytes, options, (call) => this.get(request, call));
-  }
-
-  /**
-   * Reserves response memory for a large value. If none is free, discards the value and rereads it once
-   * memory is available.
-   */
-  #reserveMemory<T>(
-    answer: T,
-    sizeBytes: number,
-    options: CallOptions | undefined,
-    reread: (options: CallOptions) => MaybePromise<T>,
-  ): MaybePromise<T> {
-    if (options?.responseMemory === undefined) return answer;
-    const hold = options.responseMemory.begin();
-    const reserved = hold.grow(sizeBytes, this.#replicator.deadline(options));
-    if (reserved !== undefined)
-      return reserved
-        .then(() => reread({ ...options, responseMemory: undefined }))
-        .finally(() => hold.release());
-    hold.release();
-    return answer;
+    }
+    try {
+      memory?.finish(record?.value.length ?? 0);
+      return answer;
+    } catch (error) {
+      return this.#restartGet(error, request, memory);
+    }
   }
 
   /**
@@ -307,18 +313,31 @@ export class KeyReads {
   #readPage(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
+    const memory = this.#memoryOf(options, LARGE_PAGE_BYTES);
+    if (memory === undefined) return this.#loadPage(request, undefined);
+    const restart = (error: unknown): Promise<ScanPageResponse> => {
+      const page = memory.restart(error, (call) => this.scan(request, call));
+      if (request.revision !== 0) this.#replicator.pinnedRevisions.touch(request.revision);
+      return page;
+    };
+    try {
+      const page = this.#loadPage(request, memory);
+      return page instanceof Promise ? page.catch(restart) : page;
+    } catch (error) {
+      return restart(error);
+    }
+  }
+
+  #loadPage(request: ScanPageRequest, meter: ReadMemory | undefined): MaybePromise<ScanPageResponse> {
     const { engine, pinnedRevisions } = this.#replicator;
     const revision = this.#revisionToRead(request);
     const { start, end, reverse, limit, maxBytes, keysOnly } = request;
-    const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision });
+    const page = engine.scan({ start, end, reverse, limit, maxBytes, keysOnly, revision, meter });
     // Pin the revision only if the client may request another page.
     if (page instanceof Promise || page.more) pinnedRevisions.touch(revision);
-    const answer = ({ records, more, owned }: ScanPage): MaybePromise<ScanPageResponse> => {
-      const response = { revision, records, more, owned };
-      // Only its last record can take a page beyond `maxBytes`.
-      const lastBytes = records.at(-1)?.value.length ?? 0;
-      if (lastBytes <= LARGE_PAGE_VALUE_BYTES) return response;
-      return this.#reserveMemory(response, lastBytes, options, (call) => this.scan(request, call));
+    const answer = ({ records, more, owned }: ScanPage): ScanPageResponse => {
+      meter?.finish(records.reduce((sum, { key, value }) => sum + key.length + value.length, 0));
+      return { revision, records, more, owned };
     };
     return page instanceof Promise ? page.then(answer) : answer(page);
   }

@@ -3,7 +3,7 @@
  * encoded for all its watchers at once.
  *
  * Invariants:
- * - A watcher that waits for memory holds no events: it reads them from history afterwards.
+ * - A watcher that waits for memory holds only its bounded queue, and reads the rest from history.
  * - Memory is reserved only until the next delivery. The connection then charges the encoded batch.
  */
 import type { KvError } from '../../../foundation/errors.ts';

@@ -42,6 +42,8 @@ interface WatchesOptions {
   readonly engine: Pick<Engine, 'versions'>;
   readonly stateMachine: StateMachine;
   readonly config: NodeConfig;
+  /** Limits the events queued for all watchers together, if one full queue fits in it. */
+  readonly maxQueuedBytes?: number;
   readonly timers: Timers;
   /** Returns a promise for the end of the running snapshot install (snapshots.ts), if any. */
   readonly pendingInstall: () => Promise<void> | undefined;
@@ -68,10 +70,13 @@ export class Watches {
 
   constructor(options: WatchesOptions) {
     this.#options = options;
-    const { stateMachine, config } = options;
+    const { stateMachine, config, maxQueuedBytes = Number.POSITIVE_INFINITY } = options;
     this.#hub = new WatchHub({
       store: stateMachine,
-      maxTotalQueueBytes: config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR,
+      maxTotalQueueBytes: Math.min(
+        config.maxWatchQueueBytes * TOTAL_QUEUE_FACTOR,
+        Math.max(config.maxWatchQueueBytes, maxQueuedBytes),
+      ),
       onInterest: (watching, previousWanted) => {
         stateMachine.writer.onEvents = watching
           ? (revision, events, lacksPrevious) => this.#hub.publish(revision, events, lacksPrevious)

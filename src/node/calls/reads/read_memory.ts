@@ -1,0 +1,63 @@
+/**
+ * Reserves response memory for one get or page. As the read's meter, it learns the size of a large value before
+ * the value is loaded, so a read that has to wait has cost little.
+ *
+ * Invariant: a read that waits holds no records. It starts again once it has the memory.
+ */
+import { KvError } from '../../../foundation/errors.ts';
+import type { MaybePromise, ReadMeter } from '../../../foundation/record.ts';
+import type { CallOptions, ResponseReservation } from '../../../service/service.ts';
+import type { Replicator } from '../../replication/replicator.ts';
+
+/** Unwinds a read that has no memory. `restart` catches it. */
+const MUST_WAIT = new KvError('OVERLOADED', 'the read waits for response memory');
+
+export class ReadMemory implements ReadMeter {
+  readonly ignoresMemtables = true;
+  readonly #replicator: Replicator;
+  readonly #options: CallOptions;
+  readonly #freeBytes: number;
+  #hold: ResponseReservation | undefined;
+  #reserved: Promise<void> | undefined;
+
+  /** @param freeBytes Up to this size, a read needs no reservation. */
+  constructor(replicator: Replicator, options: CallOptions, freeBytes: number) {
+    this.#replicator = replicator;
+    this.#options = options;
+    this.#freeBytes = freeBytes;
+  }
+
+  /** Reserves the largest charge and not their sum, because a read drops what it has only passed. */
+  charge(_keys: number, bytes: number): void {
+    if (bytes <= this.#freeBytes) return;
+    this.#hold ??= this.#options.responseMemory?.begin();
+    if (this.#reserved === undefined) {
+      this.#reserved = this.#hold?.grow(bytes, this.#replicator.deadline(this.#options));
+      // `restart` reports the error, but the read may take a turn to unwind.
+      this.#reserved?.catch(() => undefined);
+    }
+    if (this.#reserved !== undefined) throw MUST_WAIT;
+  }
+
+  /** Call it with the size of the answer. Throws as `charge` does. */
+  finish(sizeBytes: number): void {
+    this.charge(0, sizeBytes);
+    // The listener charges an answer when it writes it, and all reads of one read index finish before that.
+    if (this.#hold !== undefined) this.#replicator.ports.timers.soon(() => this.release());
+  }
+
+  release(): void {
+    this.#hold?.release();
+  }
+
+  /** Call it with whatever the read throws. Rethrows a real error. */
+  restart<T>(error: unknown, reread: (options: CallOptions) => MaybePromise<T>): Promise<T> {
+    if (error !== MUST_WAIT || this.#reserved === undefined) {
+      this.release();
+      throw error;
+    }
+    return this.#reserved
+      .then(() => reread({ ...this.#options, responseMemory: undefined }))
+      .finally(() => this.release());
+  }
+}
