@@ -4,8 +4,10 @@
  * V8 counts short-lived network buffers against the growth limit of the heap. A node's heap is small, so
  * under load V8 would run several full collections a second.
  */
-import { setFlagsFromString } from 'node:v8';
+import { getHeapStatistics, setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { processMemory } from '../storage/process_memory.ts';
+import { collectBuffers } from './buffer_collector.ts';
 
 /** The largest growth that V8 chooses by itself. */
 const GROWTH_PERCENT = 300;
@@ -13,8 +15,21 @@ const GROWTH_PERCENT = 300;
 /** With less memory, the garbage would crowd out the caches or exceed the limit. */
 const MIN_MEMORY_BYTES = 1024 * 1024 * 1024;
 
+export function tuneCollector(): void {
+  // New contexts get `gc`, also that of the flush thread (storage/tables/jobs/job_worker.ts).
+  setFlagsFromString('--expose-gc');
+  const heap = {
+    bufferBytes: () => getHeapStatistics().external_memory,
+    // Other runtimes ignore the flag.
+    collect: runInNewContext('globalThis.gc'),
+  };
+  if (heap.collect !== undefined)
+    collectBuffers(heap, processMemory().limitBytes, (delayMs, run) => setTimeout(run, delayMs).unref());
+  allowHeapGrowth();
+}
+
 /** Does nothing if the operator has set the flag, or if the process has little memory. */
-export function allowHeapGrowth(): void {
+function allowHeapGrowth(): void {
   if (process.execArgv.some((flag) => /heap.growing.percent/.test(flag))) return;
   if (processMemory().limitBytes < MIN_MEMORY_BYTES) return;
   setFlagsFromString(`--heap-growing-percent=${GROWTH_PERCENT}`);

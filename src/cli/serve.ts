@@ -113,12 +113,12 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   const { config, given } = await readSettings(options, certsDir, facts);
   await warnOfUnknownVariables(command);
   // Imported lazily, so that client commands do not pay for loading the server.
-  const [{ startServer }, { pinoLogger }, { allowHeapGrowth }] = await Promise.all([
+  const [{ startServer }, { pinoLogger }, { tuneCollector }] = await Promise.all([
     import('../server/start_server.ts'),
     import('../foundation/observability/pino_logger.ts'),
     import('./heap_growth.ts'),
   ]);
-  allowHeapGrowth();
+  tuneCollector();
   logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
   if (certsDir !== undefined && config.audit.signKeyFile === undefined)
     logger.warn(`${certsDir} has no audit-key.pem, so this node keeps no signed audit log`, {

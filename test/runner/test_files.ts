@@ -23,6 +23,7 @@ export const LONG_FILES: readonly string[] = [
   'docs/security.slow.test.js',
   'drill/drill.slow.test.js',
   'foreign/all_clients.slow.test.js',
+  'memory/limits.slow.test.js',
   'monitoring/real_metrics.slow.test.js',
   'moving/kubernetes.slow.test.js',
   'package/projects.slow.test.js',

@@ -23,7 +23,7 @@ import { runMerge } from './merge_job.ts';
 /**
  * Memory kept for reuse between merges. Enough for one merge of many runs, unless its values are very large.
  */
-const MAX_POOLED_BYTES = 64 * 1024 * 1024;
+export const MAX_POOLED_BYTES = 64 * 1024 * 1024;
 
 /** File numbers that a job may use: [first, first + count). */
 export interface FileNumbers {

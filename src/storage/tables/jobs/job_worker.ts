@@ -13,9 +13,17 @@ import { KvError } from '../../../foundation/errors.ts';
 import type { MaybePromise } from '../../../foundation/record.ts';
 import { NodeDisk } from '../../disk/node_disk.ts';
 import { touchPages } from '../../memtable/touch_pages.ts';
+import { reportUnusedMemory } from '../../wasm_module.ts';
 import type { TableInfo } from '../format/format.ts';
+import { MergeMemoryPool } from '../merge/merge_memory.ts';
 import { type FromWorker, serializeError, type ToWorker } from './job_messages.ts';
-import { InlineRunner, type MergeControl } from './job_runner.ts';
+import {
+  type FlushJob,
+  InlineRunner,
+  MAX_POOLED_BYTES,
+  type MergeControl,
+  type MergeJob,
+} from './job_runner.ts';
 
 /** Minimum size of a byte grant. One message per step would cost more than the step itself. */
 const MIN_GRANT_BYTES = 1024 * 1024;
@@ -52,7 +60,8 @@ class MergeControlProxy implements MergeControl {
 
 const port = parentPort;
 if (port === null) throw new KvError('INTERNAL', 'job_worker.ts must run as a worker thread');
-const runner = new InlineRunner({ disk: new NodeDisk(), blocking: true });
+const memories = new MergeMemoryPool(MAX_POOLED_BYTES);
+const runner = new InlineRunner({ disk: new NodeDisk(), blocking: true, memories });
 const merges = new Map<number, MergeControlProxy>();
 
 function send(message: FromWorker): void {
@@ -69,15 +78,40 @@ async function reportOutcome(id: number, work: Promise<TableInfo[]>): Promise<vo
   }
 }
 
+/**
+ * A memtable that the store has dropped stays in memory until this thread has collected its garbage too, and
+ * this thread makes hardly any. A memory that grows in its flush is new, so it may have replaced such a one.
+ */
+async function flush(job: FlushJob): Promise<TableInfo[]> {
+  const beforeBytes = job.memory.buffer.byteLength;
+  const tables = await runner.flush(job);
+  const { byteLength } = job.memory.buffer;
+  if (byteLength > beforeBytes) setImmediate(collectGarbage, byteLength);
+  return tables;
+}
+
+/** The pool drops a memory that large values have grown. */
+async function merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]> {
+  const tables = await runner.merge(job, control);
+  if (memories.idle === 0) setImmediate(collectGarbage, MAX_POOLED_BYTES);
+  return tables;
+}
+
+/** `gc` exists in a process that only runs a node (cli/heap_growth.ts). */
+function collectGarbage(unusedBytes: number): void {
+  if (globalThis.gc === undefined) reportUnusedMemory(unusedBytes);
+  else globalThis.gc();
+}
+
 port.on('message', (message: ToWorker) => {
   switch (message.type) {
     case 'flush':
-      void reportOutcome(message.id, runner.flush(message.job));
+      void reportOutcome(message.id, flush(message.job));
       break;
     case 'merge': {
       const control = new MergeControlProxy((bytes) => send({ type: 'take', id: message.id, bytes }));
       merges.set(message.id, control);
-      void reportOutcome(message.id, runner.merge(message.job, control));
+      void reportOutcome(message.id, merge(message.job, control));
       break;
     }
     case 'granted':
