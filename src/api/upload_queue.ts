@@ -1,7 +1,7 @@
 /**
  * Makes large requests wait in their sockets while the node has enough of them to work on.
  *
- * A request claims its whole declared size until it is answered, so half-read requests cannot block each other.
+ * A request claims its declared size until it is answered, so half-read requests cannot block each other.
  * The queue only delays. The bytes that do arrive are limited by request_budget.ts.
  *
  * Invariants:

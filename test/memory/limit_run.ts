@@ -1,8 +1,9 @@
 /**
  * Measures the memory of `kvorum serve` for each combination of limit, size of value and number of clients.
- * Exits with 1 if a node exceeds its limit, or a kind of call makes no progress. Needs Linux and `npm run build`.
+ * Exits with 1 if a node exceeds its limit, or a kind of call makes no progress.
+ * Needs Linux and `npm run build`.
  *
- *     node build/test/memory/limit_run.js --limits 384,512 --sizes 8e6 --clients 1,64 --node PATH --seconds 20
+ *     node build/test/memory/limit_run.js --limits 384,512 --sizes 8e6 --clients 1,64 --node PATH
  */
 import { parseArgs } from 'node:util';
 import { type Cell, describeCell, KINDS, runCell } from './limit_cell.ts';

@@ -1,5 +1,5 @@
 /**
- * Starts `kvorum serve` with a memory limit that is shown but not enforced, so that an excess can be measured.
+ * Starts `kvorum serve` with a memory limit that is shown but not enforced, to measure any excess.
  * The process gets mock files of a control group in a mount namespace of its own. Node.js sizes its heap from
  * them, and Kvorum its budget.
  */

@@ -1,4 +1,4 @@
-/** Tests that build/esm/cli/main.js stays within a container's memory. limit_run.ts runs other combinations. */
+/** Tests that `kvorum serve` stays within a container's memory. limit_run.ts runs other combinations. */
 // last: it keeps two cores busy
 import * as assert from 'uvu/assert';
 import { skip, skipUnlessLinux } from '../skip.ts';

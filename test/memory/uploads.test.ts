@@ -122,7 +122,8 @@ test('delays large REST writes and rejects none when they exceed the budget', as
     lab.finishWrites();
     for (const { status } of await Promise.all(puts)) assert.ok(status < 300, `status ${status}`);
   } finally {
-    await api.close();
+    lab.finishWrites();
+    await Promise.all([api.close(), lab.time.advance(5_000)]);
   }
 });
 

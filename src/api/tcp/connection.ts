@@ -444,7 +444,7 @@ export class ListenerConnection implements StreamOutput {
     this.flushSoon();
   }
 
-  /** Schedules a flush at the end of the event loop turn. Large output leaves now, or it would be copied again. */
+  /** Schedules a flush at the end of the turn. Large output leaves now, or it would be copied again. */
   flushSoon(): void {
     if (this.out.sizeBytes >= EAGER_FLUSH_BYTES) this.output.flush();
     if (this.flushScheduled || this.reading) return;
@@ -605,7 +605,7 @@ function leaveQueue(frame: LargeFrame): void {
  * Decides, while a large frame arrives, whether its connection keeps it (request_budget.ts). A refused frame
  * is read to its end and dropped, so that the connection and its other requests go on.
  *
- * A frame that waits for its turn also delays the requests after it. So it waits only while the queue advances,
+ * A frame that waits for its turn delays the requests after it. So it waits only while the queue advances,
  * and never on a connection that renews leases.
  */
 class LargeFrames {

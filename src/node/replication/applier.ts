@@ -75,7 +75,7 @@ interface Loop {
 export class Applier {
   readonly #options: ApplierOptions;
   readonly #loop: Loop;
-  /** The slots before `#head` are cleared: under load the queue never empties, and an entry may take megabytes. */
+  /** The slots before `#head` are cleared: under load the queue never empties, and entries may be large. */
   #queue: (Entry | undefined)[] = [];
   #head = 0;
   #backlogBytes = 0;

@@ -45,7 +45,7 @@ const MAX_CLOCK_SKEW_MS = 1_000;
 /** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
-/** Smaller pages skip it too. They include those of a streamed range, which must not fail for a slow reader. */
+/** Smaller pages skip it too, such as those of a streamed range, which must not fail for a slow reader. */
 const LARGE_PAGE_BYTES = 1024 * 1024;
 
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };

@@ -1,5 +1,5 @@
 /**
- * Reserves response memory for one get or page. As the read's meter, it learns the size of a large value before
+ * Reserves response memory for one get or page. As the read's meter, it learns the size of a value before
  * the value is loaded, so a read that has to wait has cost little.
  *
  * Invariant: a read that waits holds no records. It starts again once it has the memory.
@@ -13,7 +13,7 @@ import type { Replicator } from '../../replication/replicator.ts';
 const MUST_WAIT = new KvError('OVERLOADED', 'the read waits for response memory');
 
 export class ReadMemory implements ReadMeter {
-  readonly ignoresMemtables = true;
+  readonly isForMemory = true;
   readonly #replicator: Replicator;
   readonly #options: CallOptions;
   readonly #freeBytes: number;

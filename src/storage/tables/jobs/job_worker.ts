@@ -86,14 +86,14 @@ async function flush(job: FlushJob): Promise<TableInfo[]> {
   const beforeBytes = job.memory.buffer.byteLength;
   const tables = await runner.flush(job);
   const { byteLength } = job.memory.buffer;
-  if (byteLength > beforeBytes) setImmediate(collectGarbage, byteLength);
+  if (byteLength > beforeBytes) collectGarbage(byteLength);
   return tables;
 }
 
 /** The pool drops a memory that large values have grown. */
 async function merge(job: MergeJob, control: MergeControl): Promise<TableInfo[]> {
   const tables = await runner.merge(job, control);
-  if (memories.idle === 0) setImmediate(collectGarbage, MAX_POOLED_BYTES);
+  if (memories.idle === 0) collectGarbage(MAX_POOLED_BYTES);
   return tables;
 }
 
