@@ -13,7 +13,7 @@ import { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { StorageEngine } from '../../src/storage/engine/engine.ts';
 import { InlineRunner } from '../../src/storage/tables/jobs/job_runner.ts';
 import { SocketWriter } from '../../src/wire/bytes/socket_writer.ts';
-import { writeScan } from '../../src/wire/client/client_codec.ts';
+import { writeRange, writeScan } from '../../src/wire/client/client_codec.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { encodePut } from '../../src/wire/commands/command_codec.ts';
 import { ReusedEntry } from '../../src/wire/commands/entry_codec.ts';
@@ -154,7 +154,26 @@ class CountingDisk extends MemoryDisk {
   }
 }
 
-for (const kind of ['get', 'scan']) {
+const FIRST_ENTRY = {
+  key: toStoredKey('a'),
+  end: toStoredKey('z'),
+  limit: 1,
+  maxBytes: 0,
+  level: 'eventual',
+  minRevision: 0,
+  revision: 0,
+  keysOnly: false,
+  countOnly: false,
+  counted: false,
+  sortTarget: 'key',
+  sortOrder: 'none',
+  minModRevision: 0,
+  maxModRevision: 0,
+  minCreateRevision: 0,
+  maxCreateRevision: 0,
+} as const;
+
+for (const kind of ['get', 'scan', 'range']) {
   test(`loads only the value of a ${kind}, and only when it has memory`, async () => {
     const disk = new CountingDisk();
     const first = await startSingleNode(disk);
@@ -178,6 +197,8 @@ for (const kind of ['get', 'scan']) {
         await client.hello();
         disk.largeReads = 0;
         if (kind === 'get') client.send(OPCODE.GET, 1, getFields('a'));
+        else if (kind === 'range')
+          client.send(OPCODE.RANGE, 1, (out) => writeRange(out.varint(0), FIRST_ENTRY));
         else
           client.send(OPCODE.SCAN, 1, (out) =>
             writeScan(out.varint(0).varint(0), { ...page, level: 'eventual', minRevision: 0, revision: 0 }),

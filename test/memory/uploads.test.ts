@@ -1,12 +1,14 @@
 /** Tests that large requests wait in their sockets, and that nothing waits for them for long. */
 import * as assert from 'uvu/assert';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
+import { MessageAssembler } from '../../src/api/etcd/grpc_call.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { RequestBudget } from '../../src/api/request_budget.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
 import { UploadQueue } from '../../src/api/upload_queue.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
+import { u32 } from '../api/etcd/h2_server.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { getFields, putFields, type RawClient, withListener } from '../api/raw_client.ts';
 import { sendHttp } from '../hostile/whole_request.ts';
@@ -141,6 +143,21 @@ for (const [what, receivedBytes, lapseMs] of [
     assert.is(next.isWaiting, false);
   });
 }
+
+test('keeps room for the rest of a large gRPC message when others begin', () => {
+  const budget = new RequestBudget(3 * MIB);
+  const message = Buffer.concat([Uint8Array.of(0), u32(VALUE.length), VALUE]);
+  const sizes: number[] = [];
+  const begin = (): MessageAssembler => {
+    const assembler = new MessageAssembler(4 * MIB, budget, false);
+    for (const at of [0, MIB / 2]) assembler.push(message.subarray(at, at + MIB / 2), () => undefined);
+    return assembler;
+  };
+  const first = begin();
+  assert.throws(begin, /memory limit/);
+  first.push(message.subarray(MIB), ({ length }) => sizes.push(length));
+  assert.equal(sizes, [VALUE.length]);
+});
 
 test('admits requests in order, also when one leaves the queue', () => {
   const { queue } = new Lab();

@@ -529,6 +529,7 @@ export class MessageAssembler {
   readonly #buffered: Reservation;
   readonly #gzip: boolean;
   #parts: Buffer[] = [];
+  #bufferedBytes = 0;
 
   /** @param gzip whether the client declared gzip as the encoding of compressed messages */
   constructor(maxBytes: number, budget: RequestBudget, gzip: boolean) {
@@ -539,7 +540,7 @@ export class MessageAssembler {
 
   /** The size of the incomplete message so far. */
   get bufferedBytes(): number {
-    return this.#buffered.sizeBytes;
+    return this.#bufferedBytes;
   }
 
   /**
@@ -567,6 +568,7 @@ export class MessageAssembler {
   /** Discards the buffered bytes and returns them to the budget. */
   release(): void {
     this.#buffered.release();
+    this.#bufferedBytes = 0;
     this.#parts = [];
   }
 
@@ -597,12 +599,16 @@ export class MessageAssembler {
   }
 
   #buffer(bytes: Buffer): void {
-    if (!this.#buffered.resize(this.bufferedBytes + bytes.length)) {
+    // A large message reserves all at once, or many would crowd each other out half read.
+    const declaredBytes =
+      this.bufferedBytes > SMALL_REQUEST_BYTES ? PREFIX_BYTES + this.#lengthOf(this.#parts[0]!) : 0;
+    if (!this.#buffered.resize(Math.max(declaredBytes, this.bufferedBytes + bytes.length))) {
       throw new GrpcError(
         CODE.RESOURCE_EXHAUSTED,
         'grpc: too many requests in flight: memory limit reached; retry later',
       );
     }
+    this.#bufferedBytes += bytes.length;
     // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));
   }

@@ -22,7 +22,7 @@ import {
   scansReverse,
 } from '../../../kv/ranges/range_collector.ts';
 import type { Bounds, RangeCounts } from '../../../kv/ranges/range_counts.ts';
-import type { CallOptions, ResponseReservation, Service } from '../../../service/service.ts';
+import type { CallOptions, ResponseMemory, ResponseReservation, Service } from '../../../service/service.ts';
 import { heapShareBytes } from '../../../storage/process_memory.ts';
 import { TimeSlice } from '../../../storage/time_slice.ts';
 import type {
@@ -227,7 +227,8 @@ export class RangeReads {
           maxBytes: PAGE_BYTES,
           keysOnly,
         },
-        pageOptions,
+        // Before its first page the read holds nothing, so that page can wait before it is loaded.
+        taken === 0 && hold !== undefined ? { ...options, responseMemory: lend(hold) } : pageOptions,
         collector,
         (bytes) => hold?.grow(bytes, deadlineMs),
       );
@@ -278,6 +279,17 @@ export class RangeReads {
     const page = this.#reads.scan(request, options);
     return page instanceof Promise ? page.then(collect) : collect(page);
   }
+}
+
+/** Lets a page grow the reservation of its range, which the range releases. */
+function lend(hold: ResponseReservation): ResponseMemory {
+  return {
+    begin: () => ({
+      grow: (bytes, deadlineMs) => hold.grow(bytes, deadlineMs),
+      charge: (bytes) => hold.charge(bytes),
+      release: () => undefined,
+    }),
+  };
 }
 
 /** One read's use of the remembered counts. */
