@@ -50,6 +50,8 @@ export interface KeyRange {
 
 /** Counts the work of a read. It ends the read by throwing. */
 export interface ReadMeter {
+  /** If true, it needs only what is loaded from the tree, and not a cost on which all members agree. */
+  readonly isForMemory?: boolean;
   charge(keys: number, bytes: number): void;
 }
 

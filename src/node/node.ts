@@ -170,6 +170,7 @@ export class KvorumNode {
       engine,
       stateMachine,
       config: config.node,
+      maxQueuedBytes: config.server.maxQueuedBytes,
       timers: options.guardedTimers ?? ports.timers,
       pendingInstall: replicator.pendingInstall,
       isSingleNode: () => hasNoPeers(raft.status().configuration, raft.id),

@@ -13,6 +13,7 @@ import { RequestBudget } from '../api/request_budget.ts';
 import { ResponseBudget } from '../api/response_budget.ts';
 import { restApi } from '../api/rest/rest_api.ts';
 import { startTcpListener } from '../api/tcp/listener.ts';
+import { UploadQueue } from '../api/upload_queue.ts';
 import { serveDirectory } from '../embedded/processes/directory_listener.ts';
 import type { DirectoryOptions } from '../embedded/processes/directory_rest.ts';
 import { DirectorySocket } from '../embedded/processes/directory_socket.ts';
@@ -82,6 +83,9 @@ export async function openListeners(
   const requests = new RequestBudget(largeRequestBytes);
   memory.track('requests', largeRequestBytes, () => requests.heldBytes);
   memory.track('responses', config.server.maxQueuedBytes, () => answers.heldBytes);
+  // Beyond either limit, the node would read a write only to reject it.
+  const acceptedBytes = Math.min(config.node.maxPendingBytes, config.raft.maxUncommittedBytes);
+  requests.uploads = new UploadQueue(acceptedBytes, ports.timers);
   const isLocal = [addresses.clientListen, config.server.etcdListen ?? 'none'].every(
     (address) => address === 'none' || isLoopback(address),
   );

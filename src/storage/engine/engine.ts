@@ -255,8 +255,13 @@ export class StorageEngine implements Engine {
     this.#queue.start();
   }
 
-  get(key: Uint8Array, revision: number, copiesValue = false): MaybePromise<StoredRecord | undefined> {
-    const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision);
+  get(
+    key: Uint8Array,
+    revision: number,
+    copiesValue = false,
+    meter?: ReadMeter,
+  ): MaybePromise<StoredRecord | undefined> {
+    const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision, meter);
     return record instanceof Promise ? record.then(liveRecord) : liveRecord(record);
   }
 
@@ -268,7 +273,8 @@ export class StorageEngine implements Engine {
 
   scan(request: ScanRequest): MaybePromise<ScanPage> {
     // A metered scan checks a write, and must read all that `page` will.
-    const merge = new ScanMerge(request, this.#dead, request.meter === undefined);
+    const mayPeek = request.meter === undefined || request.meter.isForMemory === true;
+    const merge = new ScanMerge(request, this.#dead, mayPeek);
     return this.#scan(merge, (round) =>
       merge.takeYield()
         ? new Promise<void>((resolve) => this.#timers.afterIo(resolve)).then(() => this.#tree.scan(round))

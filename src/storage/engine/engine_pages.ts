@@ -177,7 +177,9 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
   }
 
   #roundOf(start: Uint8Array, end: Uint8Array | undefined): ScanRequest {
-    const { revision, reverse, keysOnly, meter } = this.#request;
+    const { revision, reverse, meter } = this.#request;
+    // A full page only needs to know whether a key follows, whose value may take megabytes.
+    const keysOnly = this.#request.keysOnly || (this.#mayPeek && this.isFull);
     // Rounds double while they meet tombstones.
     const limit = Math.min(this.roundRecords + this.#tombstones, ROUND_RECORDS);
     const maxBytes = this.roundBytes;

@@ -173,7 +173,12 @@ export interface Engine extends KvEngine {
   /**
    * Point read for the APIs: omits tombstones. Without `copiesValue` the value is valid for this turn only.
    */
-  get(key: Uint8Array, revision: number, copiesValue?: boolean): MaybePromise<StoredRecord | undefined>;
+  get(
+    key: Uint8Array,
+    revision: number,
+    copiesValue?: boolean,
+    meter?: ReadMeter,
+  ): MaybePromise<StoredRecord | undefined>;
   /** Like `get`, for a caller that needs no value. */
   getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined>;
   /** Records may be views, valid for this turn only. */

@@ -136,7 +136,7 @@ export class MemtableReads {
     const bound = reverse ? start : end;
     const stop = bound === undefined ? -1 : mem.stageBound(bound);
     const page = this.collect(request, first, stop);
-    if (meter !== undefined) {
+    if (meter !== undefined && meter.isForMemory !== true) {
       // Other members, and this one after a restart, may find these keys in a table. A table also reads the
       // record at the range's end.
       const bytes = mem.wasm.weigh(first, stop, revision, reverse ? 1 : 0, page.records.length);

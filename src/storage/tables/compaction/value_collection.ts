@@ -28,6 +28,8 @@ const REWRITE_TABLE_RATIO = 0.25;
 const REWRITE_VALUES_RATIO = 0.08;
 /** Each collected table takes half a megabyte of the merge's memory. */
 const MAX_COLLECTED = 64;
+/** It also takes one of its blocks, which is as large as a value. */
+const MAX_BLOCKS_BYTES = 16 * 1024 * 1024;
 /** A merge moves at most this many times the larger of its inputs and the level base, to end soon. */
 const MAX_MOVED_FACTOR = 2;
 /** This many value tables below the table size divided by `SMALL_DIVISOR` are joined. */
@@ -96,11 +98,14 @@ export function planCollection(merge: Merge, state: CollectionState, spareBytes:
   const enoughBytes = MAX_MOVED_FACTOR * Math.max(options.levelBaseBytes, bytesOfTables(inputs));
   const tables: TableInfo[] = [];
   let movedBytes = 0;
+  let blocksBytes = 0;
   for (const candidate of candidates) {
     if (tables.length === MAX_COLLECTED || movedBytes >= enoughBytes) break;
     const bytes = fileBytesOfValues(candidate.info, candidate.bytes);
     if (movedBytes + bytes > spareBytes || !(isDue(candidate, state) || (joinsSmall && isSmall(candidate))))
       continue;
+    blocksBytes += candidate.info.valueBytes! / candidate.info.blockCount;
+    if (blocksBytes > MAX_BLOCKS_BYTES && tables.length > 0) break;
     tables.push(candidate.info);
     movedBytes += bytes;
   }

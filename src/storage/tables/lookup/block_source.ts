@@ -9,6 +9,7 @@
  * - An uncached payload is valid until the next block is loaded or `release` is called.
  */
 
+import { ByteSemaphore } from '../../../foundation/byte_semaphore.ts';
 import { copyBytes, u32At } from '../../../foundation/byte_views.ts';
 import type { Clock } from '../../../foundation/ports.ts';
 import { BlockChecksum } from '../../block_checksum.ts';
@@ -26,6 +27,8 @@ import {
 } from './table_memory.ts';
 
 const RAW_LENGTH_BYTES = 4;
+/** Further large reads would only wait for the thread pool, each with its buffer. */
+const MAX_READING_BYTES = 8 * 1024 * 1024;
 
 /** Consecutive blocks as the file has them from `offset` on, at the address `place`. */
 export interface BlockSpan {
@@ -47,6 +50,7 @@ export class BlockSource {
   #tempAllocations: number[] = [];
   /** In-flight block reads, keyed by index entry address. */
   readonly #pendingReads = new Map<number, Promise<() => BlockSpan>>();
+  readonly #largeReads = new ByteSemaphore(MAX_READING_BYTES);
 
   constructor(memory: TableMemory, scratch: number, cache: BlockCache, budget: ReadBudget) {
     this.#memory = memory;
@@ -101,9 +105,15 @@ export class BlockSource {
    * Like `readSpanSync`, through the thread pool. Call the returned function to get the blocks.
    * REQUIRES: the caller keeps the table open.
    */
-  async readSpanAsync(table: OpenTable, first: number, last: number): Promise<() => BlockSpan> {
+  readSpanAsync(table: OpenTable, first: number, last: number): Promise<() => BlockSpan> {
     const offset = this.startOf(first);
-    const stored = Buffer.allocUnsafeSlow(this.endOf(last) - offset);
+    const length = this.endOf(last) - offset;
+    if (length <= SCRATCH_BLOCK_BYTES) return this.#readInPool(table, offset, length);
+    return this.#largeReads.run(length, () => this.#readInPool(table, offset, length));
+  }
+
+  async #readInPool(table: OpenTable, offset: number, length: number): Promise<() => BlockSpan> {
+    const stored = Buffer.allocUnsafeSlow(length);
     this.asyncReads++;
     const bytesRead = await table.file.read(stored, offset);
     return () => {
