@@ -201,6 +201,24 @@ test('moves table reads to the thread pool after many slow reads, but not after 
   assert.ok(budget.warm, 'and forgiven');
 });
 
+test('keeps reading on the thread while a fast disk serves only a part of the blocks', () => {
+  const pooledShare = (diskShare: number, diskMs: number): number => {
+    const [ports, random] = [new SteppedPorts(), seeded(1)];
+    const budget = new ReadBudget(ports.clock);
+    let pooled = 0;
+    for (let i = 0; i < 50_000; i++) {
+      const [start, isWarm] = [budget.startMs(), budget.warm];
+      ports.nowMs += (random() < diskShare ? diskMs : 0.005) + (isWarm ? 0 : 0.06);
+      if (isWarm) budget.recordRead(start, 4096);
+      else pooled++;
+    }
+    return pooled / 50_000;
+  };
+  assert.ok(pooledShare(0.25, 0.12) < 0.05, `${pooledShare(0.25, 0.12)}`);
+  assert.ok(pooledShare(0.9, 0.12) > 0.9);
+  assert.ok(pooledShare(0.25, 2) > 0.7);
+});
+
 test('blocks the thread for only a few percent of the time when table files are cold', () => {
   const ports = new SteppedPorts();
   const budget = new ReadBudget(ports.clock);

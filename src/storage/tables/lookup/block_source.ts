@@ -213,6 +213,8 @@ const WINDOW = 8;
 const COLD_THRESHOLD = 3;
 /** Initial read history, seeded so that a slow first read already marks the files cold. */
 const INITIAL_HISTORY = (1 << (COLD_THRESHOLD - 1)) - 1;
+/** Fast reads can save up this much time for slow ones. */
+const MAX_SAVED_MS = 5;
 const PAUSE_FACTOR = 30;
 const MIN_PAUSE_MS = 10;
 const MAX_PAUSE_MS = 1_000;
@@ -223,7 +225,8 @@ const MAX_PAUSE_MS = 1_000;
  *
  * Synchronous reads are timed. If `COLD_THRESHOLD` of the last `WINDOW` reads were slow, the files count as
  * cold and reads use the pool, apart from occasional probes. A series of fast probes marks the files warm
- * again. One slow read is not enough, because the OS may have preempted the thread.
+ * again. One slow read is not enough, because the OS may have preempted the thread. Nor are slow reads
+ * that cost less than the fast ones have saved, as when a part of the files has left the page cache.
  *
  * Invariant: while files are cold, slow synchronous reads take at most about 1 / `PAUSE_FACTOR` of the time.
  */
@@ -233,6 +236,7 @@ export class ReadBudget {
   #history = INITIAL_HISTORY;
   #slowCount = COLD_THRESHOLD - 1;
   #coldUntilMs = 0;
+  #savedMs = 0;
 
   constructor(clock: Pick<Clock, 'monotonicMs'>) {
     this.#clock = clock;
@@ -252,10 +256,12 @@ export class ReadBudget {
   recordRead(startMs: number, bytes = 0): void {
     const nowMs = this.#clock.monotonicMs();
     const tookMs = nowMs - startMs;
-    const slow = tookMs > SLOW_MS + bytes / COPY_BYTES_PER_MS ? 1 : 0;
+    const savedMs = SLOW_MS + bytes / COPY_BYTES_PER_MS - tookMs;
+    const slow = savedMs < 0 ? 1 : 0;
+    this.#savedMs = Math.max(0, Math.min(MAX_SAVED_MS, this.#savedMs + savedMs));
     this.#slowCount += slow - ((this.#history >>> (WINDOW - 1)) & 1);
     this.#history = ((this.#history << 1) | slow) & ((1 << WINDOW) - 1);
-    if (slow === 1 && this.#slowCount >= COLD_THRESHOLD)
+    if (slow === 1 && this.#slowCount >= COLD_THRESHOLD && this.#savedMs === 0)
       this.#coldUntilMs = nowMs + Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, tookMs * PAUSE_FACTOR));
   }
 }
