@@ -18,6 +18,7 @@ import {
   type MemoryPlan,
   planMemory,
   SPARE_MEMTABLES,
+  VERSION_CACHE_SHARE,
 } from '../foundation/settings/memory_budget.ts';
 import type { MemtablePool } from './memtable/memtable.ts';
 import type { Tree } from './tree.ts';
@@ -67,6 +68,7 @@ export function largestMemtableBytes(config: StorageConfig): number {
 type Part =
   | 'memtables'
   | 'block_cache'
+  | 'version_cache'
   | 'log_cache'
   | 'pending_writes'
   | 'uncommitted_writes'
@@ -142,6 +144,10 @@ export class StoreMemory {
     return this.#memtableCount * (memtableBytes - this.#config.memtableSizeBytes);
   }
 
+  get versionCacheBytes(): number {
+    return Math.floor((this.#config.blockCacheBytes ?? this.plan.blockCacheBytes) * VERSION_CACHE_SHARE);
+  }
+
   usage(): PartUsage[] {
     return [...this.#parts].map(([part, { limitBytes, held }]) => ({ part, heldBytes: held(), limitBytes }));
   }
@@ -184,7 +190,7 @@ export class StoreMemory {
     for (const other of this.#sharers) {
       if (other === this) continue;
       bytes += Math.max(other.#cacheBytes(), other.#peakCacheBytes);
-      bytes += other.#held('memtables') + other.#held('log_cache');
+      bytes += other.#held('memtables') + other.#held('log_cache') + other.#held('version_cache');
     }
     return bytes;
   }
@@ -194,11 +200,4 @@ export class StoreMemory {
     const spareBytes = Math.min(this.#process.limitBytes / 4, this.plan.cacheBytes, MAX_CACHE_BYTES);
     return this.#process.availableBytes() <= spareBytes;
   }
-}
-
-/** The version cache may take an eighth as much as the block cache. */
-export function versionCacheBytes(memory: ProcessMemory, blockCacheBytes: number | undefined): number {
-  return Math.floor(
-    (blockCacheBytes ?? planMemory(defaultBudgetBytes(memory.limitBytes)).blockCacheBytes) / 8,
-  );
 }

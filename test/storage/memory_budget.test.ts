@@ -32,7 +32,7 @@ test('keeps the parts within the budget and the rejecting limits of 0.5.0 under 
     assert.ok(node.maxPendingBytes >= before(128) && raft.maxUncommittedBytes >= before(64), `${limit}`);
     assert.ok(server.maxQueuedBytes >= before(96) && server.maxQueuedBytesPerConnection >= before(32));
     const { memoryBytes, cacheBytes } = planMemory(defaultBudgetBytes(limit * MIB));
-    const storageBytes = 5 * storage.memtableSizeBytes + storage.logCacheBytes + cacheBytes;
+    const storageBytes = 5 * storage.memtableSizeBytes + storage.logCacheBytes + (9 / 8) * cacheBytes;
     const callBytes = node.maxPendingBytes + 2 * server.maxFrameBytes + server.maxQueuedBytes;
     if (limit >= 384) assert.ok(storageBytes + callBytes <= memoryBytes, `${limit}`);
   }
@@ -45,7 +45,7 @@ test('prints the sizes that a budget implies, and an override of one', () => {
     'memoryBytes: 192MiB',
     'memtableSizeBytes: 6MiB',
     'logCacheBytes: 1GiB',
-    '# blockCacheBytes: 58MiB',
+    '# blockCacheBytes: 51MiB',
     'maxPendingBytes: 32MiB',
   ])
     assert.match(text, `\n  ${line} `);
@@ -74,8 +74,8 @@ test('grows memtables for a large tree only into memory that the cache has left'
   };
   assert.equal(grown(4096, 1536), [64, true]);
   assert.equal(grown(960, 0), [32, true]);
-  assert.equal(grown(960, 500), [32, false]);
-  assert.equal(grown(960, 550), [16, true]);
+  assert.equal(grown(960, 430), [32, false]);
+  assert.equal(grown(960, 480), [16, true]);
   assert.equal(grown(128, 0), [5, false]);
 });
 

@@ -179,7 +179,7 @@ const storage = {
   blockCacheBytes: optionalNumber(
     0,
     MAX_CACHE_BYTES,
-    'Tables: maximum size of the block cache, which grows only as blocks are read. Default: what `memoryBytes` leaves, less filters and indexes, with no growth under memory pressure.',
+    'Tables: maximum size of the block cache, which grows only as blocks are read. Default: what `memoryBytes` leaves, less filters and indexes, with no growth under memory pressure. Version numbers of overwritten keys take up to an eighth more.',
   ),
   compression: choice(
     ['none', 'lz4'],

@@ -44,6 +44,9 @@ export const TABLE_MEMORY_BYTES = 2048 * MIB;
 /** Leaves a quarter to filters and indexes. */
 export const MAX_CACHE_BYTES = (3 / 4) * TABLE_MEMORY_BYTES;
 
+/** The version cache takes this much for each byte of the block cache, also of a configured one. */
+export const VERSION_CACHE_SHARE = 1 / 8;
+
 /** Shares of the JavaScript heap, whose limit V8 derives from the container's. */
 export const HEAP_SHARES = {
   /** The results that sessions keep for retries. */
@@ -86,6 +89,8 @@ export function planMemory(memoryBytes: number): MemoryPlan {
     sizes.logCacheBytes +
     requestBytes(sizes.maxPendingBytes, DEFAULT_FRAME_BYTES) +
     sizes.maxQueuedBytes;
-  const cacheBytes = Math.max(MIN_CACHE_BYTES, memoryBytes - bufferBytes);
-  return { ...sizes, memoryBytes, cacheBytes, blockCacheBytes: Math.min(cacheBytes, MAX_CACHE_BYTES) };
+  const cacheMib = Math.floor((memoryBytes - bufferBytes) / (1 + VERSION_CACHE_SHARE) / MIB);
+  const cacheBytes = Math.max(MIN_CACHE_BYTES, cacheMib * MIB);
+  const blockCacheBytes = Math.min(cacheBytes, MAX_CACHE_BYTES);
+  return { ...sizes, memoryBytes, cacheBytes, blockCacheBytes };
 }

@@ -36,7 +36,7 @@ import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
 import { openTree, ROCKSDB_ENTRY } from '../../storage/open_tree.ts';
-import { processMemory, StoreMemory, versionCacheBytes } from '../../storage/process_memory.ts';
+import { StoreMemory } from '../../storage/process_memory.ts';
 import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
@@ -188,9 +188,9 @@ async function openLocked(
     results: KEPT_RESULTS,
     engine,
     limits: config.limits,
-    versionCacheBytes:
-      tree.getNow === undefined ? 0 : versionCacheBytes(processMemory(), config.storage.blockCacheBytes),
+    versionCacheBytes: tree.getNow === undefined ? 0 : memory.versionCacheBytes,
   });
+  memory.track('version_cache', memory.versionCacheBytes, () => stateMachine.versionCache.sizeBytes);
   const { known, lost } = await startupState(context, engine.durable, damage);
   if (known.state !== undefined) stateMachine.restore(known.state.kv);
   await alignLog(log, known);
