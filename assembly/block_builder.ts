@@ -61,6 +61,7 @@ import {
   flagsOf,
   keyLengthOf,
   keyOf,
+  MAX_ENTRY_HEADER,
   MAX_ENTRY_KEY,
   modRevisionOf,
   sharedPrefix,
@@ -240,10 +241,11 @@ function addToBlock(builder: u32, descriptor: u32): u32 {
     restart = entries % RESTART_INTERVAL == 0;
     shared = restart || load<u32>(builder, 416) != 0 ? 0 : common;
     const restartBytes = (load<u32>(builder, 68) + (restart ? 2 : 1)) << 2;
-    const bytes =
-      load<u32>(builder, 48) - load<u32>(builder, 52) + entryBytes(descriptor, shared) + restartBytes;
+    const usedBytes = load<u32>(builder, 48) - load<u32>(builder, 52) + restartBytes;
+    const mayOverflow =
+      usedBytes + MAX_ENTRY_HEADER + keyLength + valueLengthOf(descriptor) > load<u32>(builder);
     if (
-      bytes > load<u32>(builder) ||
+      (mayOverflow && usedBytes + entryBytes(descriptor, shared) > load<u32>(builder)) ||
       entries == MAX_BLOCK_ENTRIES ||
       load<u32>(builder, 72) + keyLength > MAX_BLOCK_KEY_BYTES
     ) {

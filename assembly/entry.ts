@@ -82,7 +82,8 @@ export function sharedPrefix(a: u32, aLength: u32, b: u32, bLength: u32): u32 {
 }
 
 export function varintBytes(value: u64): u32 {
-  return value == 0 ? 1 : (((63 - clz<u64>(value)) / 7) as u32) + 1;
+  // The bits divided by seven, rounded up, without a division.
+  return ((64 - (clz<u64>(value) as u32)) * 9 + 64) >> 6;
 }
 
 export function writeVarint(at: u32, value: u64): u32 {
@@ -94,16 +95,22 @@ export function writeVarint(at: u32, value: u64): u32 {
   return at;
 }
 
+/** Converting to a signed number takes fewer instructions. */
+function integerOf(number: f64): u64 {
+  return number as i64 as u64;
+}
+
 /** Returns the encoded size of an entry. */
 export function entryBytes(descriptor: u32, shared: u32): u32 {
   const unshared = keyLengthOf(descriptor) - shared;
   const valueLength = valueLengthOf(descriptor);
   let bytes = varintBytes(shared as u64) + varintBytes(unshared as u64) + varintBytes(valueLength as u64) + 1;
-  bytes += varintBytes(modRevisionOf(descriptor) as u64) + varintBytes(load<f64>(descriptor, 24) as u64);
-  bytes += varintBytes(load<f64>(descriptor, 32) as u64) + varintBytes(load<u32>(descriptor, 56) as u64);
+  bytes +=
+    varintBytes(integerOf(modRevisionOf(descriptor))) + varintBytes(integerOf(load<f64>(descriptor, 24)));
+  bytes += varintBytes(integerOf(load<f64>(descriptor, 32))) + varintBytes(load<u32>(descriptor, 56) as u64);
   if (load<i64>(descriptor, 40) != 0) bytes += 8;
   const expiresAtMs = load<f64>(descriptor, 48);
-  if (expiresAtMs != 0) bytes += varintBytes(expiresAtMs as u64);
+  if (expiresAtMs != 0) bytes += varintBytes(integerOf(expiresAtMs));
   return bytes + unshared + valueLength;
 }
 
@@ -123,18 +130,18 @@ export function writeEntry(at: u32, descriptor: u32, shared: u32): u32 {
   if (lease != 0) shape |= LEASE;
   if (expiresAtMs != 0) shape |= EXPIRES;
   store<u8>(at++, shape as u8);
-  at = writeVarint(at, modRevisionOf(descriptor) as u64);
-  at = writeVarint(at, load<f64>(descriptor, 24) as u64);
-  at = writeVarint(at, load<f64>(descriptor, 32) as u64);
+  at = writeVarint(at, integerOf(modRevisionOf(descriptor)));
+  at = writeVarint(at, integerOf(load<f64>(descriptor, 24)));
+  at = writeVarint(at, integerOf(load<f64>(descriptor, 32)));
   at = writeVarint(at, load<u32>(descriptor, 56) as u64);
   if (lease != 0) {
     store<i64>(at, lease);
     at += 8;
   }
-  if (expiresAtMs != 0) at = writeVarint(at, expiresAtMs as u64);
+  if (expiresAtMs != 0) at = writeVarint(at, integerOf(expiresAtMs));
   copyShort(at, keyOf(descriptor) + shared, unshared);
   at += unshared;
-  if (valueLength != 0) memory.copy(at, valueOf(descriptor), valueLength);
+  copyShort(at, valueOf(descriptor), valueLength);
   return at + valueLength;
 }
 
