@@ -5,6 +5,7 @@ import { BoundedWarnings, silentLogger } from '../../src/foundation/observabilit
 import { realPorts } from '../../src/foundation/real_ports.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
 import { Proposals, SlowWrites } from '../../src/node/replication/proposals.ts';
+import { ENTRY_COMMAND } from '../../src/raft/types.ts';
 import { test } from '../suite.ts';
 
 const counts = ({ pendingCount, committed, failed }: Proposals): number[] => [
@@ -57,6 +58,48 @@ test('counts proposals as pending until they are committed, rejected or timed ou
   writes.close();
   assert.equal(counts(writes), [0, 2, 4]);
   assert.equal(await Promise.all(ends), ['failed', 'done', 'failed', 'failed', 'failed']);
+});
+
+test('answers half of a large batch a turn later if syncs are short, and keeps the order', async () => {
+  let [index, nowMs] = [0, 1];
+  const later: (() => void)[] = [];
+  const writes = new Proposals({
+    maxEntryBytes: 1_000,
+    maxPendingBytes: 1_000,
+    limits: parseConfig({}).limits,
+    raft: { propose: () => ({ ok: true, term: 1, index: ++index }) },
+    health: {
+      hasSpace: () => true,
+      isStalled: () => false,
+      spaceError: (text) => new KvError('NO_SPACE', text),
+    },
+    clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
+    slowWrites: new SlowWrites(0, new BoundedWarnings(silentLogger, realPorts().clock)),
+    timers: { afterIo: (run) => void later.push(run) },
+  });
+  const answers: number[] = [];
+  let sent = 0;
+  const unanswered = (): Promise<number> => Promise.resolve().then(() => sent - answers.length);
+  const batch = (count: number, workMs: number, syncMs: number): Promise<number> => {
+    const results = Array.from({ length: count }, () => ({ type: 'done', revision: sent++ }) as const);
+    for (const { revision } of results)
+      void writes
+        .add(new Uint8Array(1), 1e9)
+        .then((result) => answers.push(result.revision === revision ? revision : -1));
+    nowMs += workMs;
+    writes.flush(0);
+    nowMs += syncMs;
+    writes.noteCommitted([{ index, term: 1, kind: ENTRY_COMMAND, data: new Uint8Array(0) }]);
+    writes.resolveApplied(index, results);
+    return unanswered();
+  };
+  assert.equal([await batch(10, 5, 1), await batch(10, 5, 1), await batch(100, 5, 9)], [0, 0, 0]);
+  for (const release of [() => later.pop()!(), () => batch(1, 5, 1), () => writes.close()]) {
+    assert.is(await batch(100, 5, 1), 50);
+    await release();
+    assert.is(await unanswered(), 0);
+  }
+  assert.equal(answers, [...answers.keys()]);
 });
 
 test.run();

@@ -16,7 +16,7 @@
 import { KvError } from '../../foundation/errors.ts';
 import type { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import { PendingMap } from '../../foundation/pending_map.ts';
-import type { Clock } from '../../foundation/ports.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
 import type { Command, CommandResult } from '../../kv/model/command.ts';
 import type { StateMachineLimits } from '../../kv/model/limits.ts';
 import type { Entry, ProposeResult, RaftCore } from '../../raft/types.ts';
@@ -60,6 +60,9 @@ interface Batch {
 /** Placeholder for a command that is already in the log. */
 const NO_COMMAND = new Uint8Array(0);
 
+/** Half of a smaller batch does not pay for a sync of its own. */
+const MIN_HALVED_COMMANDS = 64;
+
 interface ProposalsOptions {
   readonly maxEntryBytes: number;
   readonly maxPendingBytes: number;
@@ -69,6 +72,8 @@ interface ProposalsOptions {
   readonly health: Pick<Health, 'hasSpace' | 'isStalled' | 'spaceError'>;
   readonly clock: Clock;
   readonly slowWrites: SlowWrites;
+  /** Given if the callers run on this thread. See `#endsLockstep`. */
+  readonly timers?: Pick<Timers, 'afterIo'> | undefined;
 }
 
 export class Proposals {
@@ -86,6 +91,9 @@ export class Proposals {
   /** The number of in-flight batches that contain a traced write. */
   #tracedBatches = 0;
   #renewalQueued = false;
+  #lastCommittedMs = Number.POSITIVE_INFINITY;
+  /** Resolves the second half of the last batch. */
+  #heldHalf: (() => void) | undefined;
   /** The index of the last lease renewal that this node has proposed. */
   renewalIndex = 0;
   /** Set while writes are delayed for a follower that is catching up. */
@@ -340,11 +348,38 @@ export class Proposals {
     this.committed += waiters.length;
     const nowMs = this.#options.clock.monotonicMs();
     this.throttle?.recordCommit(nowMs - batch.proposedMs);
+    if (this.#heldHalf !== undefined) this.#releaseHalf();
+    const count = this.#endsLockstep(batch) ? waiters.length >> 1 : waiters.length;
+    this.#lastCommittedMs = batch.committedMs;
     for (let i = 0; i < waiters.length; i++) {
       const waiter = waiters[i]!;
       if (!waiter.overdue) this.#reportTimings(waiter, nowMs, nowMs, batch, index);
-      waiter.resolve(results[i]!);
+      if (i < count) waiter.resolve(results[i]!);
     }
+    if (count < waiters.length) this.#holdHalf(waiters.slice(count), results.slice(count));
+  }
+
+  /**
+   * Callers that get their answers together write again together, and the thread then idles during each sync.
+   * If half of them are answered a turn later, one half works while the other's sync runs. That doubles the
+   * syncs, so it pays only if a sync is shorter than the work between two.
+   */
+  #endsLockstep({ waiters, proposedMs, committedMs }: Batch): boolean {
+    if (waiters.length < MIN_HALVED_COMMANDS || this.#options.timers === undefined || this.pending)
+      return false;
+    return committedMs - proposedMs < proposedMs - this.#lastCommittedMs;
+  }
+
+  #holdHalf(waiters: readonly Waiter[], results: readonly CommandResult[]): void {
+    this.#heldHalf = () => {
+      for (const [i, waiter] of waiters.entries()) waiter.resolve(results[i]!);
+    };
+    this.#options.timers?.afterIo(() => this.#releaseHalf());
+  }
+
+  #releaseHalf(): void {
+    this.#heldHalf?.();
+    this.#heldHalf = undefined;
   }
 
   #reportTimings(
@@ -424,6 +459,7 @@ export class Proposals {
   /** Rejects all queued and in-flight commands when the node stops. */
   close(reason = STOPPING): void {
     this.#stopReason = reason;
+    this.#releaseHalf();
     this.rejectQueued(reason(false));
     for (const [index, batch] of this.#inFlight) {
       this.#removeBatch(index, batch);

@@ -150,6 +150,7 @@ export class Replicator {
       return delayMs > 0 ? { catch_up_write_delay_ms: delayMs } : {};
     });
     this.proposals = new Proposals({
+      timers: options.batching === 'turn' && config.storage.durability === 'fsync' ? ports.timers : undefined,
       maxEntryBytes: config.raft.maxAppendBytes,
       maxPendingBytes: config.node.maxPendingBytes,
       limits: config.limits,
