@@ -3,7 +3,6 @@
 import { KvError } from '../foundation/errors.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
-import { REQUEST_SLAB_BYTES, Slab } from '../foundation/slab.ts';
 import type { Command, CommandResult, TxnCommand, WriteCommand } from '../kv/model/command.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import {
@@ -19,6 +18,7 @@ import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_range.ts';
 import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
+import { PutMemory } from './requests/put_memory.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { StoreTime } from './store_time.ts';
 import type { KeyLocks } from './transactions/key_locks.ts';
@@ -49,6 +49,7 @@ export interface StoreOptions extends SessionOptions {
 /** The memory of a put. The next put overwrites it if the channel has finished this one within the call. */
 interface PutBuffer {
   readonly memory: Uint8Array;
+  readonly release: (() => void) | undefined;
   /** The start of `memory`, which holds the command. */
   readonly bytes: Uint8Array;
   readonly keyBytes: number;
@@ -56,6 +57,8 @@ interface PutBuffer {
   /** Consists of views of `bytes`, so it also describes a later put with the same sizes and TTL. */
   decoded: Command | undefined;
 }
+
+const leaveToCaller = (): void => undefined;
 
 /** The default of a call's options, which needs no check. */
 export const NO_OPTIONS: CallOptions = {};
@@ -100,7 +103,7 @@ export class StoreCore implements ReadSource {
   private isClosed = false;
   private hasWritten = false;
   private spareWriter: ByteWriter | undefined;
-  private readonly putSlab = new Slab(REQUEST_SLAB_BYTES);
+  private readonly putMemory = new PutMemory();
   private sparePut: PutBuffer | undefined;
 
   constructor(options: StoreOptions) {
@@ -189,8 +192,11 @@ export class StoreCore implements ReadSource {
     const buffer = this.takePutBuffer(plainPutBytes(keyBytes, valueBytes, ttlMs), keyBytes, ttlMs);
     writePlainPut(buffer.bytes, 0, key, keyBytes, value, valueBytes, ttlMs);
     const result = this.channel.write(buffer.bytes, options, buffer.decoded);
-    if (result instanceof Promise) this.order.lastPlainWrite = result;
-    else this.sparePut = buffer;
+    if (result instanceof Promise) {
+      this.order.lastPlainWrite = result;
+      // A socket may still hold an earlier attempt of a put that has succeeded.
+      if (!this.isRemote) result.then(buffer.release, leaveToCaller);
+    } else this.sparePut = buffer;
     return result;
   }
 
@@ -201,10 +207,11 @@ export class StoreCore implements ReadSource {
       spare.decoded ??= decodeCommand(spare.bytes);
       return spare;
     }
-    const memory =
-      spare !== undefined && spare.memory.length >= size ? spare.memory : this.putSlab.allocate(size);
+    const fits = spare !== undefined && spare.memory.length >= size;
+    const memory = fits ? spare.memory : this.putMemory.allocate(size);
+    const { release } = fits ? spare : this.putMemory;
     const bytes = memory.length === size ? memory : memory.subarray(0, size);
-    return { memory, bytes, keyBytes, ttlMs, decoded: undefined };
+    return { memory, release, bytes, keyBytes, ttlMs, decoded: undefined };
   }
 
   /** A write that is pending, or has timed out or been cancelled, may still read its buffer. */
