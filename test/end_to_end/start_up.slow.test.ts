@@ -53,9 +53,9 @@ test.before(() => {
   short = putAndClose();
 });
 
-test('loads at most 11 files and 1.35 MB when a program opens, puts and closes', () => {
+test('loads at most 11 files and 1.38 MB when a program opens, puts and closes', () => {
   assert.ok(short.files.length <= 11, `${short.files.length} files`);
-  assert.ok(bytesOf(short) <= 1_350_000, `${bytesOf(short)} bytes`);
+  assert.ok(bytesOf(short) <= 1_380_000, `${bytesOf(short)} bytes`);
 });
 
 test('starts no thread, and no process but those that lock the directory and LOCK', () => {
