@@ -115,24 +115,30 @@ export class StoreMemory {
     this.#parts.set(part, { limitBytes, held });
   }
 
-  /** Also lets the pool's memtables grow as the tree wishes, into a quarter of the cache if that is free. */
+  /** Also lets the memtables grow for a large tree or for reads, into a free quarter of the cache. */
   trackMemtables(pool: Pick<MemtablePool, 'heldBytes' | 'nextSize'>, tree: Pick<Tree, 'flushBytes'>): void {
     const track = (): void =>
       this.track('memtables', this.#memtableCount * this.#memtableBytes, () => pool.heldBytes);
     track();
-    pool.nextSize = () => {
-      const { flushBytes = 0 } = tree;
-      while (this.#memtableBytes < flushBytes) {
-        const nextBytes = Math.min(2 * this.#memtableBytes, flushBytes);
-        const { cacheBytes } = this.plan;
-        const freeBytes =
-          cacheBytes - Math.max(this.#cacheBytes(), this.#peakCacheBytes) - this.#othersBytes();
-        if (this.#growthBytes(nextBytes) > Math.min(freeBytes, cacheBytes / 4)) break;
-        this.#memtableBytes = nextBytes;
-        track();
-      }
+    const largestBytes = largestMemtableBytes(this.#config);
+    pool.nextSize = (isRead) => {
+      this.#memtableBytes = this.#affordableMemtableBytes(isRead ? largestBytes : (tree.flushBytes ?? 0));
+      track();
       return this.#memtableBytes;
     };
+  }
+
+  /** Doubles the configured size towards `wantedBytes`. */
+  #affordableMemtableBytes(wantedBytes: number): number {
+    const { cacheBytes } = this.plan;
+    const freeBytes = cacheBytes - Math.max(this.#cacheBytes(), this.#peakCacheBytes) - this.#othersBytes();
+    let bytes = this.#config.memtableSizeBytes;
+    while (bytes < wantedBytes) {
+      const nextBytes = Math.min(2 * bytes, wantedBytes);
+      if (this.#growthBytes(nextBytes) > Math.min(freeBytes, cacheBytes / 4)) break;
+      bytes = nextBytes;
+    }
+    return bytes;
   }
 
   get #memtableCount(): number {

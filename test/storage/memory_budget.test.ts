@@ -79,6 +79,24 @@ test('grows memtables for a large tree only into memory that the cache has left'
   assert.equal(grown(128, 0), [5, false]);
 });
 
+test('has large memtables at first and while the store is read, but not for writes alone', async () => {
+  const [config, ports] = [storageOf({ memoryBytes: 4096 * MIB }), realPorts()];
+  const tree = await TablesTree.open({ disk: new MemoryDisk(), path: '/tree', ports });
+  const [memory, pool] = [new StoreMemory(config), new MemtablePool({ sizeBytes: 16 * MIB }, 2)];
+  memory.trackMemtables(pool, {});
+  const engine = new StorageEngine({ config, tree, ports, pool });
+  const key = Uint8Array.of(1);
+  const limits: number[] = [];
+  for (const [n, lookUp] of [() => undefined, () => engine.header(key), () => engine.get(key, 9)].entries()) {
+    engine.put(key, key, n + 1, 1, n + 1, 0, 0, 0n, 0);
+    for (let i = 0; i < 5_000; i++) lookUp();
+    await engine.checkpoint(n + 1, 1, () => key);
+    limits.push(memory.usage()[0]!.limitBytes / MIB / 5);
+  }
+  await engine.close();
+  assert.equal(limits, [64, 16, 64]);
+});
+
 test('shares the default budget among stores until they close, but not a configured one', async () => {
   const sharers = new Set<StoreMemory>();
   const machine = { limitBytes: 512 * MIB, availableBytes: () => 512 * MIB };

@@ -26,7 +26,7 @@ const SIZES = {
   /** Responses. */
   maxQueuedBytes: [12, 96],
   maxQueuedBytesPerConnection: [4, 32],
-  /** The memtables of a large store, which the block cache pays for. */
+  /** The memtables of a store that is large or much read, which the block cache pays for. */
   largestMemtableBytes: [8, 64],
 } as const;
 

@@ -90,7 +90,7 @@ export class Layers {
     this.#pool = pool;
     this.#timers = timers;
     this.#publisher = publisher;
-    this.#active = new Layer(pool.acquire());
+    this.#active = new Layer(pool.acquire(retention.isRead));
     this.#newestFirst = [this.#active];
     this.#publish();
   }
@@ -114,6 +114,22 @@ export class Layers {
 
   /** The newest version of a key at or below a revision, tombstones included. */
   find(key: Uint8Array, revision: number, copiesValue = false): StoredRecord | undefined {
+    this.#retention.recentGets++;
+    return this.#findCounting(key, revision, copiesValue);
+  }
+
+  /** As `find`, for the lookup of a write. */
+  findForWrite(key: Uint8Array, revision: number): StoredRecord | undefined {
+    if (this.#retention.isRead) return this.#findCounting(key, revision, false);
+    const memtables = this.#searchOrder;
+    for (let i = 0; i < memtables.length; i++) {
+      const record = memtables[i]!.at(key, revision, false);
+      if (record !== undefined) return record;
+    }
+    return undefined;
+  }
+
+  #findCounting(key: Uint8Array, revision: number, copiesValue: boolean): StoredRecord | undefined {
     const memtables = this.#searchOrder;
     const retention = this.#retention;
     retention.lookups++;
@@ -125,16 +141,6 @@ export class Layers {
       return record;
     }
     retention.misses++;
-    return undefined;
-  }
-
-  /** As `find`, but gives no reason to retain memtables, because a write supersedes what it looks up. */
-  findForWrite(key: Uint8Array, revision: number): StoredRecord | undefined {
-    const memtables = this.#searchOrder;
-    for (let i = 0; i < memtables.length; i++) {
-      const record = memtables[i]!.at(key, revision, false);
-      if (record !== undefined) return record;
-    }
     return undefined;
   }
 
@@ -152,7 +158,9 @@ export class Layers {
     const largestKey = this.active.largestKey();
     if (this.isAboveCeiling(largestKey)) this.ceiling = largestKey;
     this.#publisher?.reclaimer.collect();
-    const next = new Layer(this.#pool.acquire());
+    // The gets of reader threads are not counted.
+    const next = new Layer(this.#pool.acquire(this.#retention.isRead || this.#publisher !== undefined));
+    this.#retention.frozen();
     this.#active.applied = applied;
     this.#active.compactRevision = compactRevision;
     this.#frozen.push(this.#active);

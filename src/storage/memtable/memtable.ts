@@ -209,7 +209,7 @@ const MAX_POOLED_EXTRA_BYTES = 20 * 1024 * 1024;
  */
 export class MemtablePool {
   /** Returns the size of the next memtable. Those of an earlier size are not reused. */
-  nextSize: () => number = () => this.options.sizeBytes;
+  nextSize: (isRead: boolean) => number = () => this.options.sizeBytes;
   private options: MemtableOptions;
   private readonly maxPooled: number;
   private readonly free: Memtable[] = [];
@@ -247,10 +247,11 @@ export class MemtablePool {
 
   /**
    * Returns an empty memtable.
+   * @param isRead Whether it will also serve as a cache, for which a larger one is better.
    * @throws KvError UNAVAILABLE if memory allocation fails.
    */
-  acquire(): Memtable {
-    const sizeBytes = this.nextSize();
+  acquire(isRead = false): Memtable {
+    const sizeBytes = this.nextSize(isRead);
     if (sizeBytes !== this.options.sizeBytes) {
       this.options = { ...this.options, sizeBytes };
       this.clear();

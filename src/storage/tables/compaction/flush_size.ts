@@ -9,14 +9,15 @@ import { bytesOfTables, type Levels, totalFileBytes } from '../format/levels.ts'
 
 /** A flush doubles once the value tables, or the other tables, hold this many of its size. */
 const VALUE_FLUSHES = 256;
-const TABLE_FLUSHES = 8;
+const TABLE_FLUSHES = 2;
+/** Tables up to this share of the value tables add little to the writes, however often they are merged. */
+const CHEAP_TABLES_SHARE = 1 / 8;
 
 /** Returns `currentBytes`, doubled as often as the tree's size asks for, and at most `maxBytes`. */
 export function flushBytesFor(levels: Levels, currentBytes: number, maxBytes: number): number {
-  const outgrownBytes = Math.max(
-    totalFileBytes(levels.valueTables()) / VALUE_FLUSHES,
-    bytesOfTables(levels.all()) / TABLE_FLUSHES,
-  );
+  const valueBytes = totalFileBytes(levels.valueTables());
+  const tableBytes = bytesOfTables(levels.all()) - CHEAP_TABLES_SHARE * valueBytes;
+  const outgrownBytes = Math.max(valueBytes / VALUE_FLUSHES, tableBytes / TABLE_FLUSHES);
   let bytes = currentBytes;
   while (bytes <= outgrownBytes) bytes *= 2;
   return Math.min(bytes, maxBytes);
