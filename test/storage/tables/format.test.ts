@@ -335,7 +335,7 @@ test('a Bloom filter with 10 bits per key has no false negatives and about 1% fa
       Array.from({ length: count }, (_, i) => shape(first + i)).sort(Buffer.compare);
     const own = hashesOf(builder, keysFrom(0));
     const foreign = hashesOf(builder, keysFrom(count));
-    const bits = builder.buildFilter(own, blocks);
+    const bits = builder.buildFilter([own], blocks);
     let wrong = 0;
     for (let at = 0; at < own.length; at += 8) {
       assert.ok(filterHas(bits, blocks, own.readBigUInt64LE(at)));

@@ -152,6 +152,8 @@ export class WorkerRunner implements JobRunner {
       // may no longer resolve from the current directory.
       execArgv: [],
       env: withoutNodeOptions(),
+      // The thread makes few objects, but their large buffers stay until it collects them.
+      resourceLimits: { maxYoungGenerationSizeMb: 3 },
       // Detach the worker's streams from the parent's. They are never read: see thread_output.ts.
       stdout: true,
       stderr: true,

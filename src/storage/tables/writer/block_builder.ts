@@ -327,16 +327,17 @@ export class BlockBuilder {
    * REQUIRES: the builder is drained.
    * @throws KvError UNAVAILABLE if the memory cannot grow.
    */
-  buildFilter(hashes: Uint8Array, blocks: number): Uint8Array {
+  buildFilter(hashLists: readonly Uint8Array[], blocks: number): Uint8Array {
     const sizeBytes = blocks * FILTER_BLOCK_BYTES;
     if (this.#out.sizeBytes < sizeBytes) this.#growOut(sizeBytes);
     const bits = this.view(this.#out.start, sizeBytes).fill(0);
     const stepBytes = HASH_CAPACITY * HASH_BYTES;
-    for (let at = 0; at < hashes.length; at += stepBytes) {
-      const step = hashes.subarray(at, at + stepBytes);
-      this.#u8.set(step, this.#hashes);
-      this.wasm.addHashes(this.#out.start, blocks, this.#hashes, step.length / HASH_BYTES);
-    }
+    for (const hashes of hashLists)
+      for (let at = 0; at < hashes.length; at += stepBytes) {
+        const step = hashes.subarray(at, at + stepBytes);
+        this.#u8.set(step, this.#hashes);
+        this.wasm.addHashes(this.#out.start, blocks, this.#hashes, step.length / HASH_BYTES);
+      }
     return bits;
   }
 

@@ -92,8 +92,8 @@ export class TableWriter {
   #closed = false;
   #syncedBytes = 0;
   #stepSync: Promise<void> | undefined;
-  #hashes = new Uint8Array(64 * 1024);
-  #hashesLength = 0;
+  /** In pieces, because they take megabytes, and an array that doubles would take several times that. */
+  readonly #hashes: Uint8Array[] = [];
   readonly #references = new Map<number, number>();
   #smallestKey = NO_BYTES;
   #recordCount = 0;
@@ -167,7 +167,7 @@ export class TableWriter {
         'INTERNAL',
         `the versions of one key exceed the SSTable size limit of ${MAX_TABLE_BYTES} bytes`,
       );
-    this.#collectHashes(builder.hashes);
+    this.#hashes.push(new Uint8Array(builder.hashes));
     const { handles } = builder;
     for (let at = 0; at < handles.length; at += HANDLE_HEAD_BYTES)
       addReference(this.#references, handles, at);
@@ -271,17 +271,6 @@ export class TableWriter {
     this.#index.add(separator, offset, length, largestRevision, blockCrc, rawLength);
   }
 
-  #collectHashes(hashes: Uint8Array): void {
-    const end = this.#hashesLength + hashes.length;
-    if (end > this.#hashes.length) {
-      const larger = new Uint8Array(Math.max(end, 2 * this.#hashes.length));
-      larger.set(this.#hashes.subarray(0, this.#hashesLength));
-      this.#hashes = larger;
-    }
-    this.#hashes.set(hashes, this.#hashesLength);
-    this.#hashesLength = end;
-  }
-
   /**
    * Writes the filter, index, properties and footer, then syncs and renames the file. The caller syncs the
    * directory.
@@ -333,9 +322,8 @@ export class TableWriter {
 
   /** Encodes the filter, index, properties and footer in file order. */
   #sections(builder: BlockBuilder, properties: Uint8Array): Uint8Array[] {
-    const hashes = this.#hashes.subarray(0, this.#hashesLength);
     const filter = encodeFilter(
-      builder.buildFilter(hashes, filterBlocks(this.#keyCount, this.#options.bitsPerKey)),
+      builder.buildFilter(this.#hashes, filterBlocks(this.#keyCount, this.#options.bitsPerKey)),
     );
     const index = this.#index.encode();
     const filterLength = filter[0].length + filter[1].length + filter[2].length;
