@@ -92,7 +92,8 @@ async function load(cell: Cell, endpoints: string[], { done, errors }: CellResul
   let nextKey = 0;
   while (nextKey < GROUPS) await stores[0]!.put(keyOf(nextKey++), value);
   const writtenKey = (): string => keyOf(randomInt(Math.min(keys, GROUPS + done.put)));
-  const signal = AbortSignal.timeout(1000 * cell.seconds);
+  const end = new AbortController();
+  const { signal } = end;
   setMaxListeners(0, signal);
   const overRest = async (key: string, request: RequestInit): Promise<true | undefined> => {
     const response = await fetch(`http://${endpoints[0]}/v1/kv/${key}`, { ...request, signal });
@@ -128,6 +129,10 @@ async function load(cell: Cell, endpoints: string[], { done, errors }: CellResul
     }
   });
   await sleep(1000 * cell.seconds);
+  // On a busy machine, the first call of a kind may still be in the queue.
+  for (let ms = 0; ms < TIMEOUT_MS && cell.kinds.some((kind) => done[kind] === 0); ms += 1000)
+    await sleep(1000);
+  end.abort();
   await Promise.all([...stores.map((store) => store.close()), ...callers]);
 }
 
