@@ -24,6 +24,8 @@ const CONFIG: ConfigInput = {
   storage: { blockCacheBytes: 0, logRetainBytes: 0 },
   node: { requestTimeoutMs: 10_000 },
 };
+/** A plain put meets a damaged value only if that lies beside its key. */
+const UNSEPARATED: ConfigInput = { ...CONFIG, storage: { ...CONFIG.storage, minSeparatedBytes: 1_000_000 } };
 
 const keyOf = (i: number): string => `key-${String(i).padStart(5, '0')}`;
 const textOf = (i: number): string => `<value of ${keyOf(i)}>${'.'.repeat(1_500)}`;
@@ -145,7 +147,7 @@ for (const role of ['leader', 'follower'] as const) {
   });
 
   test(`resumes applying an entry after the repair when a ${role} hits corruption in it`, async () => {
-    const lab = await startWithData(3);
+    const lab = await startWithData(3, UNSEPARATED);
     const leader = await lab.leader();
     const node = role === 'leader' ? leader : lab.follower(leader);
     await corruptValue(lab, node.id, 7);
@@ -197,7 +199,7 @@ test('starts another repair when an entry hits corruption right after a snapshot
 });
 
 test('completes a repair when its source node crashes or the repaired node restarts', async () => {
-  const lab = await startWithData(3);
+  const lab = await startWithData(3, UNSEPARATED);
   const leader = await lab.leader();
   const node = lab.follower(leader);
   await corruptValue(lab, node.id, 7);
@@ -243,7 +245,7 @@ test('stays up and returns no wrong data when three nodes are corrupt in differe
 });
 
 test('serves intact data and rejects writes that need corrupt data on a single node', async () => {
-  const lab = await startWithData(1);
+  const lab = await startWithData(1, UNSEPARATED);
   const node = lab.node(1);
   await corruptValue(lab, 1, 7);
   assert.is(await codeOf(node.store.get(keyOf(7))), 'CORRUPT');
