@@ -21,7 +21,8 @@ const NAMES = ['a', 'b', 'leased', 'timed', 'victim', 'z'];
 
 /** Returns the disk after a crash. The keys are in a table, a block each, and `write` is only in the log. */
 async function crashedAfter(write: (store: Store) => Promise<unknown>): Promise<MemoryDisk> {
-  const lab = await ClusterLab.start(1);
+  // A put meets a damaged value only if that lies beside its key.
+  const lab = await ClusterLab.start(1, { storage: { minSeparatedBytes: 1_000_000 } });
   const { store } = await lab.leader();
   const lease = await store.leases.grant({ ttlMs: 3_600_000 });
   let revision = 0;
