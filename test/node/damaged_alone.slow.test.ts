@@ -16,7 +16,10 @@ const textOf = (i: number): string => `<value ${i}>`.padEnd(2_000, '.');
 for (const durability of ['os', 'fsync'] as const) {
   test(`rejects a write that hits corruption and keeps running, also after a reopen (${durability})`, async () => {
     const path = mkdtempSync(join(tmpdir(), 'kvorum-alone-'));
-    const config = { storage: { durability, memtableSizeBytes: MIB, blockCacheBytes: 0 } } as const;
+    // A plain write meets a damaged value only if that lies beside its key.
+    const config = {
+      storage: { minSeparatedBytes: 1_000_000, durability, memtableSizeBytes: MIB, blockCacheBytes: 0 },
+    } as const;
     try {
       const first = await open({ path, config });
       for (let i = 0; i < 1_500; i += 50)
