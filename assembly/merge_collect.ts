@@ -166,7 +166,15 @@ function stageRecord(descriptor: u32, keysOnly: bool): u32 {
   store<u32>(to, top);
   store<u32>(to, top + keyLength, 8);
   store<u32>(to, valueLength, 12);
-  if (keysOnly) store<u32>(to, flagsOf(descriptor) & ~SEPARATED, 60);
+  if (keysOnly) {
+    store<u32>(to, flagsOf(descriptor) & ~SEPARATED, 60);
+    // A value that is left out needs no address, so its length stands there.
+    store<u32>(
+      to,
+      isSeparated(descriptor) ? lengthOfHandle(handleOf(descriptor)) : valueLengthOf(descriptor),
+      8,
+    );
+  }
   copyShort(top, keyOf(descriptor), keyLength);
   if (valueLength != 0) memory.copy(top + keyLength, valueOf(descriptor), valueLength);
   return DONE;

@@ -28,6 +28,8 @@ export interface StoredRecord {
   readonly lease: bigint;
   /** Wall-clock milliseconds at which the key expires; 0 for never. */
   readonly expiresAtMs: number;
+  /** The length of a value that was left out on a request for `lengths`. */
+  readonly omittedBytes?: number;
 }
 
 /** What a write needs to know of the version that it replaces. Reading it follows no handle to a value. */
@@ -39,7 +41,7 @@ export interface BareHeader extends Omit<StoredRecord, 'value'> {
 }
 
 export function valueLengthOf(header: RecordHeader): number {
-  return header.value === undefined ? header.valueLength : header.value.length;
+  return header.value === undefined ? header.valueLength : header.value.length || (header.omittedBytes ?? 0);
 }
 
 /** The key range [start, end). An undefined `end` means no upper bound. */
@@ -65,6 +67,8 @@ export interface ScanRequest extends KeyRange {
   readonly maxBytes: number;
   /** Leave values empty. */
   readonly keysOnly: boolean;
+  /** With `keysOnly`, set `omittedBytes`. */
+  readonly lengths?: boolean | undefined;
   /** Include keys whose newest version is a tombstone. For internal use, such as the engine's merges. */
   readonly tombstones?: boolean;
   /** The records after this many may come with empty values. For the engine's merges. */
@@ -90,6 +94,8 @@ export interface VersionsRequest extends KeyRange {
   readonly maxRevision: number;
   readonly limit: number;
   readonly maxBytes: number;
+  /** The tree may set `omittedBytes` in place of a value. */
+  readonly lengths?: boolean;
 }
 
 /** The state persisted with each flush. Log entries up to `index` need not be replayed. */
@@ -152,12 +158,34 @@ export function ownedRecord(record: StoredRecord): StoredRecord {
 
 /** Copies a record and its bytes, so that it can outlive the current event loop turn. */
 export function copyRecord(record: StoredRecord): StoredRecord {
+  if (record.omittedBytes !== undefined) return copyWithLength(record);
   return copyWithValue(record, record.value.length === 0 ? NO_BYTES : new Uint8Array(record.value));
 }
 
 /** Copies a record, leaving the value empty. */
 export function copyWithoutValue(record: RecordHeader): StoredRecord {
   return copyWithValue(record, NO_BYTES);
+}
+
+/** Copies a record, keeping only the length of its value. */
+export function copyWithLength(record: RecordHeader): StoredRecord {
+  return withLength(record, new Uint8Array(record.key), valueLengthOf(record));
+}
+
+export function withLength(record: RecordHeader, key: Uint8Array, omittedBytes: number): StoredRecord {
+  const { modRevision, createRevision, version, subRevision, flags, lease, expiresAtMs } = record;
+  return {
+    key,
+    value: NO_BYTES,
+    modRevision,
+    createRevision,
+    version,
+    subRevision,
+    flags,
+    lease,
+    expiresAtMs,
+    omittedBytes,
+  };
 }
 
 /** Copies a record, using a `value` that the caller has already copied. */

@@ -3,7 +3,7 @@
  *
  * Retention is by count (the newest `historyRevisions`) or, if `historyHours` is set, by age only. The count
  * spares the last `RECENT_MS` unless it is set below its default. A size limit overrides both. Compaction
- * costs a pass over the LSM tree, so it waits until it can drop a tenth of the retained revision count.
+ * costs a pass over the LSM tree, so it waits until it can drop a tenth of the retained revisions or bytes.
  */
 
 const HOUR_MS = 3_600_000;
@@ -34,6 +34,7 @@ export interface CompactableStore {
  * @param lowOnSpace allows dropping all history, unless automatic compaction is disabled
  * @param lowestPin the lowest revision that a reader still uses
  * @param sizeLimitRevision the oldest revision that fits within the history size limit
+ * @param bytesAfter the size of the history that a compaction to a revision keeps
  */
 export function compactTarget(
   store: CompactableStore,
@@ -42,15 +43,17 @@ export function compactTarget(
   lowOnSpace: boolean,
   lowestPin: number,
   sizeLimitRevision = 0,
+  bytesAfter: (revision: number) => number = () => 0,
 ): number {
   if (keepsAllHistory(rules)) return 0;
   const oldest = lowOnSpace
     ? store.revision
     : Math.max(oldestRetainedRevision(store, rules, nowMs), sizeLimitRevision);
   const target = Math.min(oldest, lowestPin);
-  return target - store.compactRevision >= Math.max(1, (store.revision - oldest) / MIN_BATCH_DIVISOR)
-    ? target
-    : 0;
+  if (target <= store.compactRevision) return 0;
+  if (target - store.compactRevision >= (store.revision - oldest) / MIN_BATCH_DIVISOR) return target;
+  const keptBytes = bytesAfter(target);
+  return bytesAfter(store.compactRevision) - keptBytes > keptBytes / MIN_BATCH_DIVISOR ? target : 0;
 }
 
 /** Whether automatic compaction is disabled. */

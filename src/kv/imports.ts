@@ -9,7 +9,7 @@
  * - All checks precede the first write of a step.
  * - A step may write many revisions, and a large revision may take several steps.
  */
-import { copyWithoutValue, liveRecord } from '../foundation/record.ts';
+import { copyWithLength, liveRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import { changesKeys } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -221,7 +221,7 @@ export class Imports {
     if (change.version !== 0) {
       if (change.lease !== 0n) this.#grant(change, limits);
       writer.putImported(change);
-    } else if (old !== undefined) writer.remove(copyWithoutValue(old), change.sub);
+    } else if (old !== undefined) writer.remove(copyWithLength(old), change.sub);
     if (leases.get(oldLease)?.keys === 0) leases.remove(oldLease);
   }
 

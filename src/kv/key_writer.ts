@@ -124,6 +124,7 @@ export class KeyWriter {
     const old = prevKv || isCached ? whole : this.readPrevious(key);
     let createRevision = isCached ? versions.createRevision : revision;
     let version = isCached ? versions.version + 1 : 1;
+    let oldLength = isCached ? versions.valueLength : 0;
     let oldExpiresAtMs = 0;
     let oldLease = 0n;
     let previous: StoredRecord | undefined;
@@ -131,6 +132,7 @@ export class KeyWriter {
     if (old !== undefined && (old.flags & FLAG_TOMBSTONE) === 0) {
       createRevision = old.createRevision;
       version = old.version + 1;
+      oldLength = valueLengthOf(old);
       oldExpiresAtMs = old.expiresAtMs;
       oldLease = old.lease;
       previous = whole && copyRecord(whole);
@@ -138,14 +140,14 @@ export class KeyWriter {
     }
     if (this.quotas.active) {
       if (version === 1) this.quotas.addUsage(key, quotaBytes(key, value.length), 1);
-      else this.quotas.addUsage(key, value.length - valueLengthOf(old as RecordHeader), 0);
+      else this.quotas.addUsage(key, value.length - oldLength, 0);
     }
     // A key that is due has ended, although the leader has not deleted it yet.
     const keepsExpiry = keepTtl && version > 1 && (oldExpiresAtMs === 0 || oldExpiresAtMs > this.timeMs);
     const expiresAtMs = keepsExpiry ? oldExpiresAtMs : ttlMs === 0 ? 0 : this.expiryAfter(ttlMs);
-    this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, expiresAtMs);
+    this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, expiresAtMs, oldLength);
     if (version === 1) this.counts?.changed(key, 1, revision);
-    if (expiresAtMs === 0 && lease === 0n) versions.set(key, createRevision, version);
+    if (expiresAtMs === 0 && lease === 0n) versions.set(key, createRevision, version, value.length);
     else versions.invalidate(key);
     if (expiresAtMs !== oldExpiresAtMs) this.moveExpiryRow(key, oldExpiresAtMs, expiresAtMs, sub);
     if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
@@ -180,7 +182,18 @@ export class KeyWriter {
     const oldBytes = old === undefined ? 0 : quotaBytes(key, valueLengthOf(old));
     if (this.quotas.active) this.quotas.addUsage(key, quotaBytes(key, value.length) - oldBytes, old ? 0 : 1);
     if (old === undefined) this.counts?.changed(key, 1, revision);
-    this.engine.put(key, value, revision, createRevision, version, sub, 0, lease, 0);
+    this.engine.put(
+      key,
+      value,
+      revision,
+      createRevision,
+      version,
+      sub,
+      0,
+      lease,
+      0,
+      old && valueLengthOf(old),
+    );
     this.versions.invalidate(key);
     if (lease !== oldLease) this.moveLeaseRow(key, oldLease, lease, sub);
     if (isWatched)
@@ -209,7 +222,7 @@ export class KeyWriter {
 
   /**
    * Writes a tombstone over a live record at the current revision.
-   * REQUIRES: `victim` is a copy, with or without its value.
+   * REQUIRES: `victim` is a copy, with its value or the length of that.
    */
   remove(victim: RecordHeader, sub: number): void {
     const revision = this.revision;
@@ -222,7 +235,18 @@ export class KeyWriter {
       const header = this.engine.header(victim.key) as RecordHeader;
       this.quotas.addUsage(victim.key, -quotaBytes(victim.key, valueLengthOf(header)), -1);
     }
-    this.engine.put(victim.key, EMPTY_BYTES, revision, 0, 0, sub, FLAG_TOMBSTONE, 0n, 0);
+    this.engine.put(
+      victim.key,
+      EMPTY_BYTES,
+      revision,
+      0,
+      0,
+      sub,
+      FLAG_TOMBSTONE,
+      0n,
+      0,
+      valueLengthOf(victim),
+    );
     this.versions.invalidate(victim.key);
     this.counts?.changed(victim.key, -1, revision);
     if (victim.expiresAtMs !== 0) this.moveExpiryRow(victim.key, victim.expiresAtMs, 0, sub);
@@ -328,6 +352,8 @@ export class KeyWriter {
   }
 }
 
+/** Values are shorter than this. */
+const LENGTHS = 2 ** 24;
 const SHARD_BITS = 6;
 const MAX_PROBES = 32;
 const MAX_KEY_BYTES = 255;
@@ -344,7 +370,8 @@ const MIN_WORDS = 64;
  * no read of its previous record (docs/internals/decisions/0022_overwrites_skip_their_read.md).
  *
  *     slot    i32 hash, i32 record (its offset in 8-byte words, 0: the slot is empty)
- *     record  f64 createRevision, f64 version (0: invalidated), u8 keyLength, key, padding to 8 bytes
+ *     record  f64 createRevision, f64 sized, u8 keyLength, key, padding to 8 bytes
+ *     sized   version * LENGTHS + valueLength (0: invalidated)
  *
  * Invariants:
  * - A valid record describes its key's newest version, which is live and has neither lease nor expiry.
@@ -356,6 +383,7 @@ export class VersionCache {
   /** The values of the key that `find` has last found. */
   createRevision = 0;
   version = 0;
+  valueLength = 0;
   readonly #shardLimitBytes: number;
   /** Empty until the first admission. */
   #shards: Shard[] = [];
@@ -374,7 +402,7 @@ export class VersionCache {
     return this.#shards.reduce((sum, shard) => sum + shard.sizeBytes, 0);
   }
 
-  /** Returns whether the key is cached. A hit sets `createRevision` and `version`. */
+  /** Returns whether the key is cached. A hit sets `createRevision`, `version` and `valueLength`. */
   find(key: Uint8Array): boolean {
     this.#record = 0;
     if (this.#shards.length === 0 || key.length > MAX_KEY_BYTES) return false;
@@ -384,7 +412,9 @@ export class VersionCache {
     if (record === 0) return false;
     this.#record = record;
     this.createRevision = shard.words[record]!;
-    this.version = shard.words[record + 1]!;
+    const sized = shard.words[record + 1]!;
+    this.version = Math.floor(sized / LENGTHS);
+    this.valueLength = sized - this.version * LENGTHS;
     return this.version !== 0;
   }
 
@@ -392,12 +422,13 @@ export class VersionCache {
    * Records a key's new version. Only an overwrite admits a key, so inserts take no memory.
    * REQUIRES: the previous call was `find` with this key.
    */
-  set(key: Uint8Array, createRevision: number, version: number): void {
+  set(key: Uint8Array, createRevision: number, version: number, valueLength = 0): void {
     const record = this.#record !== 0 || version <= 1 ? this.#record : this.#admit(key);
     if (record === 0) return;
     const { words } = this.#shard;
     words[record] = createRevision;
-    words[record + 1] = version;
+    const sized = version * LENGTHS + valueLength;
+    words[record + 1] = valueLength < LENGTHS && sized <= Number.MAX_SAFE_INTEGER ? sized : 0;
   }
 
   invalidate(key: Uint8Array): void {

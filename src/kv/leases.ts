@@ -7,7 +7,7 @@
  * - Expiry uses store time, which comes from log entries, so all nodes agree on it.
  */
 
-import { copyWithoutValue, liveRecord, type StoredRecord } from '../foundation/record.ts';
+import { copyWithLength, liveRecord, type StoredRecord } from '../foundation/record.ts';
 import type { KvEngine } from '../storage/engine/engine_port.ts';
 import type { KeyWriter } from './key_writer.ts';
 import type { LeaseTable } from './lease_table.ts';
@@ -131,7 +131,7 @@ export class Leases {
   private attachedRecords(id: bigint): StoredRecord[] {
     return this.attachedKeys(id).flatMap((key) => {
       const record = liveRecord(this.engine.header(key));
-      return record === undefined ? [] : [copyWithoutValue(record)];
+      return record === undefined ? [] : [copyWithLength(record)];
     });
   }
 

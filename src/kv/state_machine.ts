@@ -9,7 +9,7 @@
  * - All checks precede the first write.
  * - Records in results and events are copies.
  */
-import { compareKeys, copyWithoutValue, keyAfter, liveRecord } from '../foundation/record.ts';
+import { compareKeys, copyWithLength, keyAfter, liveRecord } from '../foundation/record.ts';
 import type { KeyVersion, KvEngine, LoadRange, LoadRequest } from '../storage/engine/engine_port.ts';
 import { AlarmTable } from './alarms.ts';
 import { AuthTable } from './auth/auth.ts';
@@ -338,7 +338,7 @@ export class StateMachine {
       if (record === undefined || record.expiresAtMs === 0 || record.expiresAtMs > this.writer.timeMs)
         continue;
       if (sub === 0) this.writer.revision++;
-      this.writer.remove(copyWithoutValue(record), sub++);
+      this.writer.remove(copyWithLength(record), sub++);
     }
     this.writer.publish();
     return { type: 'done', revision: this.writer.revision };

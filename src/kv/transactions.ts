@@ -9,7 +9,7 @@
 import {
   compareKeys,
   copyRecord,
-  copyWithoutValue,
+  copyWithLength,
   keyAfter,
   liveRecord,
   type RecordHeader,
@@ -148,7 +148,7 @@ export class Transactions {
     }
     if (whole !== undefined && recordBytes(whole) > limits.maxCommandBytes)
       return this.executeSingle({ type: 'delete', key, end: undefined, prevKv }, limits);
-    const victim = whole === undefined ? copyWithoutValue(found) : copyRecord(whole);
+    const victim = whole === undefined ? copyWithLength(found) : copyRecord(whole);
     writer.revision++;
     writer.remove(victim, 0);
     writer.publish();

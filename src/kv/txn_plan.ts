@@ -8,7 +8,7 @@
 
 import {
   copyRecord,
-  copyWithoutValue,
+  copyWithLength,
   isBorrowed,
   liveRecord,
   type RecordHeader,
@@ -233,7 +233,7 @@ class Planner {
     } else {
       const maxKeys = this.deletesLeft + 1;
       const range = { start: key, end, revision, reverse: false, maxKeys, withValues: () => prevKv };
-      walkRange(engine, range, (record) => {
+      walkRange(engine, { ...range, lengths: true }, (record) => {
         if (--this.deletesLeft < 0) this.firstRefusal = tooManyDeletes(this.context.limits);
         else if (this.chargeWrite(record, 0)) this.planRemoval(record, prevKv, victims);
         return this.firstRefusal === undefined;
@@ -252,7 +252,7 @@ class Planner {
     }
     // Records that were read without their values are copies already, unless they lie in a memtable.
     const isCopy = !prevKv && record.value.length === 0 && !isBorrowed(record.key);
-    victims.push(isCopy ? record : (prevKv ? copyRecord : copyWithoutValue)(record));
+    victims.push(isCopy ? record : (prevKv ? copyRecord : copyWithLength)(record));
   }
 
   private releaseQuota(growth: QuotaGrowth, record: StoredRecord): void {

@@ -54,6 +54,8 @@ const DUTY_INTERVAL_MS = 200;
 const HOUSEKEEPING_MS = 1_000;
 const HAND_OVER_MS = 1_500;
 const CHECKPOINT_MS = 5_000;
+/** An embedded store that closes begins overdue merges for this long. */
+const OVERDUE_MS = 3_000;
 const REMOVED_LINGER_MS = 250;
 const PROGRESS_CHECK_MS = 500;
 
@@ -569,6 +571,13 @@ export class KvorumNode {
     }
   }
 
+  async #compactHistory(): Promise<void> {
+    const { engine, stateMachine } = this.#storage;
+    await engine.space.counted();
+    const mayWrite = this.#replicator.health.state === 'ok' && !stateMachine.alarms.has('corrupt');
+    if (mayWrite && this.#replicator.isSingleNode()) await this.#duties.compactHistory();
+  }
+
   /** Spares the next start the replay of the log. It gives up on a full disk, and never rejects. */
   async #checkpoint(): Promise<void> {
     const { disk, path, logger } = this.#options;
@@ -594,7 +603,11 @@ export class KvorumNode {
   async #stop(mayRestart: boolean): Promise<void> {
     const { readyLoop, applier } = this.#replicator;
     if (!readyLoop.failed) await this.#handOver();
+    // A program may never keep its store open for as long as background work takes.
+    const catchesUp = mayRestart && this.#options.embedded === true;
+    if (catchesUp && this.#mayFlush) await this.#compactHistory();
     if (mayRestart && this.#mayFlush && this.#housekeeping.canShrink) await this.#checkpoint();
+    if (catchesUp && this.#mayFlush) await this.#storage.engine.space.finishOverdue(OVERDUE_MS);
     this.#replicator.closed = true;
     this.#tasks?.stop();
     this.#replicator.snapshots.close();

@@ -23,6 +23,34 @@ import type {
 import type { MemoryTail } from './memtable/touch_pages.ts';
 import type { WasmMemory } from './wasm_module.ts';
 
+/** What a version counts beside its key and value: about its size in a table. */
+export const VERSION_OVERHEAD_BYTES = 16;
+
+/** How much space matters: under load, in a quiet store, while writes wait for it, or above all else. */
+export type SpaceNeed = 'busy' | 'quiet' | 'short' | 'all';
+
+export interface ReclaimOptions {
+  /** Takes effect after the running merge. */
+  readonly signal?: { readonly aborted: boolean } | undefined;
+  /** Called between merges, and must not throw. `leftBytes` may grow, because merges find more garbage. */
+  readonly onProgress?: ((progress: { doneBytes: number; leftBytes: number }) => void) | undefined;
+}
+
+/** How the engine steers a tree that merges by its counts. */
+export interface TreeSpace {
+  /** The size of the compacted versions that the tree still lists. */
+  readonly hiddenBytes: number;
+  /** False if the tree certainly has only one version of each key. */
+  readonly mayHoldHistory: boolean;
+  /** Whether the tree is far behind with its merges. */
+  readonly isOverdue: boolean;
+  /** Adds to `hiddenBytes`. */
+  count(bytes: number): void;
+  setNeed(need: SpaceNeed): void;
+  /** If `isOverdue`, merges at full speed, and begins no merge after `forMs`. Only `close` may follow. */
+  catchUp(forMs: number): Promise<void>;
+}
+
 /** A sorted, immutable source of records: a frozen memtable being flushed. */
 export interface Run {
   /** An upper bound, like `dataBytes`: it may include compacted versions that `records` omits. */
@@ -50,8 +78,6 @@ export interface TreeStats {
   readonly recordCount: number;
   /** Bytes held on disk. */
   readonly sizeBytes: number;
-  /** Estimated part of `sizeBytes` used by the newest versions. */
-  readonly liveBytes?: number;
   /** The part of `sizeBytes` that holds no version any more, and is freed once that is worthwhile. */
   readonly garbageBytes?: number;
   /** Size of the largest file. Compaction may need to write this much before it frees any space. */
@@ -133,6 +159,12 @@ export interface Tree {
   checkpoint(): Promise<void>;
   /** Allows the tree to drop versions superseded at or below `revision`, now or later. */
   compact(revision: number): void;
+  readonly space?: TreeSpace;
+  /**
+   * Resolves when no file holds a version or a tombstone that `compact` has allowed to drop.
+   * @throws KvError NO_SPACE, CORRUPT, CANCELLED, UNAVAILABLE, STORAGE_FAILED, CLOSED
+   */
+  reclaim?(options: ReclaimOptions): Promise<void>;
   /** The revision last passed to `compact`, or 0 if there is none or it is unknown. */
   readonly compactRevision: number;
   snapshot(): Promise<TreeSnapshot>;

@@ -26,8 +26,11 @@ test('adds a key to the version cache on overwrite, while an insert only updates
   const cache = new VersionCache(MIB);
   store(cache, 'a', 5, 1);
   assert.is(cache.sizeBytes, 0);
-  store(cache, 'a', 2 ** 53 - 1, 2 ** 40);
-  assert.equal(cached(cache, 'a'), [2 ** 53 - 1, 2 ** 40]);
+  store(cache, 'a', 2 ** 53 - 1, 2 ** 29 - 1);
+  assert.equal(cached(cache, 'a'), [2 ** 53 - 1, 2 ** 29 - 1]);
+  store(cache, 'a', 5, 2 ** 29);
+  assert.is(cached(cache, 'a'), undefined, 'a version that leaves no room for the length is read instead');
+  store(cache, 'a', 5, 2);
   cache.invalidate(bytes('a'));
   assert.is(cached(cache, 'a'), undefined);
   store(cache, 'a', 9, 1);

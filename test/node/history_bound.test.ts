@@ -3,7 +3,7 @@ import * as assert from 'uvu/assert';
 import { type CompactableStore, type CompactionRules, compactTarget } from '../../src/kv/compaction.ts';
 import { oldestRevisionWithinLimit } from '../../src/node/background/leader_duties.ts';
 import type { Engine } from '../../src/storage/engine/engine_port.ts';
-import { HistorySizeEstimator } from '../../src/storage/engine/history_size_estimator.ts';
+import { EarlierHistory, HistoryCounts } from '../../src/storage/engine/history_counts.ts';
 import { SpaceGate } from '../../src/storage/engine/write_throttle.ts';
 import { test } from '../suite.ts';
 
@@ -22,15 +22,15 @@ const storeAt = (revision: number): CompactableStore => ({
 
 /** Returns a fake engine with 1,000 revisions, each of which superseded `versionBytes`. */
 function engineWith(treeBytes: number, versionBytes = MIB): Engine {
-  const history = new HistorySizeEstimator();
+  const history = new HistoryCounts();
   for (let revision = 1; revision <= 1_000; revision++) {
-    history.put(versionBytes, false);
+    history.put(versionBytes, versionBytes);
     history.recordSample(revision);
   }
   return engineOf(history, treeBytes);
 }
 
-function engineOf(history: HistorySizeEstimator, treeBytes: number): Engine {
+function engineOf(history: HistoryCounts, treeBytes: number): Engine {
   const stats = () => ({ tree: { sizeBytes: treeBytes }, memtableBytes: 0 });
   return { history, spaceGate: new SpaceGate(), stats } as unknown as Engine;
 }
@@ -44,10 +44,10 @@ const oldestOfOld = (engine: Engine, rules: CompactionRules, spareBytes: number)
 
 /** Returns an engine that inserted 4,000 MiB and deleted all of it in revisions 991 to 1,000. */
 function emptiedEngine(): Engine {
-  const history = new HistorySizeEstimator();
+  const history = new HistoryCounts();
   for (let revision = 1; revision <= 1_000; revision++) {
-    if (revision <= 400) history.put(10 * MIB, true);
-    for (let i = 0; revision > 990 && i < 40; i++) history.deleted();
+    if (revision <= 400) history.put(10 * MIB, 0);
+    for (let i = 0; revision > 990 && i < 40; i++) history.deleted(10 * MIB);
     history.applied(revision);
   }
   return engineOf(history, 4_000 * MIB);
@@ -106,22 +106,33 @@ test('keeps deleted data in the history for an hour while the disk has ample spa
 });
 
 test('bounds the history of a queue that deletes as much as it inserts', () => {
-  const history = new HistorySizeEstimator();
+  const history = new HistoryCounts();
   for (let revision = 1; revision <= 1_000; revision++) {
-    history.put(MIB, true);
-    history.deleted();
+    history.put(MIB, 0);
+    history.deleted(MIB);
     history.applied(revision);
   }
   assert.is(oldestAfter(10 * MINUTE_MS, engineOf(history, 1_000 * MIB), RULES, UNLIMITED_SPACE), 871);
 });
 
-test('keeps the last hour of existing history after a restart', () => {
-  const history = new HistorySizeEstimator();
-  history.begin(0, 1_000, 8_000 * MIB, MIB);
+test('keeps the last hour of history that was not counted when it was written', () => {
+  const history = new HistoryCounts();
+  history.startAfter(1_000);
+  const earlier = new EarlierHistory(0, 1_000);
+  for (let revision = 1; revision <= 1_000; revision++) earlier.add(revision, 8 * MIB);
+  history.addEarlier(earlier, 0);
   const engine = engineOf(history, 8_000 * MIB);
   assert.is(oldestAfter(10 * MINUTE_MS, engine, RULES, UNLIMITED_SPACE), 0);
   assert.is(oldestAfter(55 * MINUTE_MS, engine, RULES, UNLIMITED_SPACE), 684);
   assert.is(oldestAfter(60 * MINUTE_MS, engine, RULES, UNLIMITED_SPACE), 984);
+});
+
+test('compacts a few revisions that hold much of the history', () => {
+  const target = (laterBytes: number): number =>
+    compactTarget(storeAt(50_000), RULES, 0, false, Number.POSITIVE_INFINITY, 20, (revision) =>
+      revision < 20 ? 100 * MIB + laterBytes : laterBytes,
+    );
+  assert.equal([target(MIB), target(2_000 * MIB)], [20, 0]);
 });
 
 test.run();

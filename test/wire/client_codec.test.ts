@@ -2,10 +2,12 @@
  * Tests the client protocol encoding: the documented example, round trips of every message, and that corrupt
  * input causes at most a PROTOCOL error.
  */
+
 import { readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import * as assert from 'uvu/assert';
 import { KvError } from '../../src/foundation/errors.ts';
+import type { StoredRecord } from '../../src/foundation/record.ts';
 import { ByteReader, ByteWriter } from '../../src/wire/bytes/varint.ts';
 import {
   readMembers,
@@ -57,7 +59,7 @@ const bytes = fc.uint8Array({ maxLength: 40 });
 const text = fc.string({ unit: 'grapheme', maxLength: 20 });
 const clusterId = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }).map(String);
 const optional = <T>(value: fc.Arbitrary<T>) => fc.option(value, { nil: undefined });
-const record = fc.record({
+const record: fc.Arbitrary<StoredRecord> = fc.record({
   key: bytes,
   value: bytes,
   modRevision: number,

@@ -4,7 +4,7 @@
  */
 import {
   compareKeys,
-  copyWithoutValue,
+  copyWithLength,
   type KeyRange,
   keyAfter,
   liveRecord,
@@ -19,7 +19,7 @@ import { needsFullScan, needsNoValues, RangeCollector, scansReverse } from './ra
 /** Returns a copy of a key's newest version, with an empty value. */
 export function latestWithoutValue(engine: KvEngine, key: Uint8Array): StoredRecord | undefined {
   const header = engine.header(key);
-  return header && copyWithoutValue(header);
+  return header && copyWithLength(header);
 }
 
 /** Whether a read of one key needs only the header of its newest version. */
@@ -142,6 +142,7 @@ const FIRST_PAGE_KEYS = 256;
 export const FIRST_COMPARED_KEYS = 1;
 
 interface WalkOptions extends KeyRange {
+  readonly lengths?: boolean;
   readonly revision: number;
   readonly reverse: boolean;
   /** Maximum number of keys to visit. */
@@ -163,13 +164,22 @@ export function walkRange(
   walk: WalkOptions,
   visit: (record: StoredRecord) => boolean,
 ): number {
-  const { revision, reverse, maxKeys, firstPageKeys = FIRST_PAGE_KEYS, withValues } = walk;
+  const { revision, reverse, maxKeys, firstPageKeys = FIRST_PAGE_KEYS, withValues, lengths } = walk;
   let { start, end } = walk;
   let seen = 0;
   while (seen < maxKeys) {
     const limit = Math.min(maxKeys - seen, seen === 0 ? firstPageKeys : PAGE_KEYS);
     const keysOnly = !withValues();
-    const page = engine.page({ start, end, revision, reverse, limit, maxBytes: PAGE_BYTES, keysOnly });
+    const page = engine.page({
+      start,
+      end,
+      revision,
+      reverse,
+      limit,
+      maxBytes: PAGE_BYTES,
+      keysOnly,
+      lengths,
+    });
     for (const record of page.records) {
       seen++;
       if (!visit(record)) return seen;

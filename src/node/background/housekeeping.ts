@@ -191,6 +191,7 @@ export class Housekeeping {
 
   async #round(): Promise<void> {
     const { engine, applier, config, clock } = this.#options;
+    engine.tidy();
     const bytes = applier.appliedBytes;
     this.#samples.push({ index: applier.appliedIndex, bytes });
     const durableIndex = engine.durable?.index ?? 0;

@@ -47,7 +47,7 @@ export class LeaderDuties {
   readonly expiry: OverdueExpiry;
   readonly #leases: LeaseExpiry;
   #catchUpAtMs = Number.NEGATIVE_INFINITY;
-  #compacting = false;
+  #compacting: Promise<void> | undefined;
   #lowSpaceSinceMs: number | undefined;
   constructor(options: LeaderDutiesOptions) {
     this.#options = options;
@@ -64,22 +64,22 @@ export class LeaderDuties {
     void this.#leases.run(term);
     void this.keyExpiry.run();
     void this.#catchUpClock();
-    const target = this.#compactTarget();
-    if (target > 0 && !this.#compacting) {
-      this.#compacting = true;
-      const compact = { type: 'compact', revision: target } as const;
-      // With auth enabled, the command must be marked as issued by the cluster.
-      const command = this.#options.stateMachine.auth.enabled ? asCluster(compact) : compact;
-      this.#options.propose(encodeCommand(command)).then(
-        () => {
-          this.#compacting = false;
-        },
-        (error) => {
-          this.#compacting = false;
-          this.#options.warn('history compaction failed; retrying', error);
-        },
-      );
-    }
+    void this.compactHistory();
+  }
+
+  /** Drops the history that is beyond its limits. Never rejects. REQUIRES: this node leads. */
+  compactHistory(): Promise<void> | undefined {
+    const { stateMachine, propose, warn } = this.#options;
+    const revision = this.#compactTarget();
+    if (revision === 0 || this.#compacting !== undefined) return this.#compacting;
+    const compact = { type: 'compact', revision } as const;
+    // With auth enabled, the command must be marked as issued by the cluster.
+    this.#compacting = propose(encodeCommand(stateMachine.auth.enabled ? asCluster(compact) : compact))
+      .catch((error: unknown) => warn('history compaction failed; retrying', error))
+      .then(() => {
+        this.#compacting = undefined;
+      });
+    return this.#compacting;
   }
 
   /**
@@ -110,18 +110,6 @@ export class LeaderDuties {
   #compactTarget(): number {
     const { engine, stateMachine, clock, storeClock, history, isLowOnSpace, lowestPin } = this.#options;
     if (keepsAllHistory(history)) return 0;
-    if (!engine.history.begun) {
-      const { tree } = engine.stats();
-      const sizeBytes = versionBytes(tree);
-      const { recordCount, liveBytes = sizeBytes } = tree;
-      const { compactRevision, revision } = stateMachine;
-      engine.history.begin(
-        compactRevision,
-        revision,
-        Math.max(0, sizeBytes - liveBytes),
-        sizeBytes / Math.max(1, recordCount),
-      );
-    }
     // Deletes free no space until their history is compacted.
     const lowOnSpace = isLowOnSpace();
     this.#lowSpaceSinceMs = lowOnSpace ? (this.#lowSpaceSinceMs ?? clock.monotonicMs()) : undefined;
@@ -136,6 +124,7 @@ export class LeaderDuties {
       lowOnSpace,
       honorsPins ? lowestPin() : Number.POSITIVE_INFINITY,
       oldestRevisionWithinLimit(engine, stateMachine, history, nowMs, spareBytes),
+      (revision) => engine.history.bytesAfter(revision),
     );
   }
 }

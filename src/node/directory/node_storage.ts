@@ -10,6 +10,7 @@
  *     log.durable      the log's last known durable position (docs/internals/formats/log.md)
  *     tree/            the LSM tree's files
  *     tree.damaged-N/  trees that failed to open and were set aside (damaged_storage.ts)
+ *     history.counts   the size of history and garbage (counts_file.ts)
  *     applied.state    backup of the tree's applied state (applied_state_backup.ts)
  *     snapshots/       snapshots created for or received from other nodes
  *
@@ -31,6 +32,7 @@ import { makeDataDirectory } from '../../storage/disk/data_directory.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { refuseForeignDirectory } from '../../storage/disk/foreign_directory.ts';
+import { CountsFile } from '../../storage/engine/counts_file.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
 import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
@@ -181,6 +183,9 @@ async function openLocked(
     mayRetain: (memtables) => memory.mayRetain(memtables),
     pool,
     publisher: options.publisher,
+    counts: await CountsFile.open(disk, path, (error) =>
+      logger?.debug('cannot keep the counts of history: they will be made again', { error }),
+    ),
   });
   opened.push(engine);
 

@@ -29,21 +29,21 @@ import type { StorageConfig } from '../../foundation/settings/config.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { Memtable, MemtablePool } from '../memtable/memtable.ts';
 import type { MemtablePublisher } from '../threads/memtable_publisher.ts';
-import type { Tree, TreeSnapshot } from '../tree.ts';
+import { type ReclaimOptions, type Tree, type TreeSnapshot, VERSION_OVERHEAD_BYTES } from '../tree.ts';
+import type { CountsFile } from './counts_file.ts';
 import { DeadRanges } from './dead_ranges.ts';
 import { FlushQueue, IdleMemory, isNoSpace, type Layer, Layers, memtablePoolFor } from './engine_layers.ts';
 import { runMerge, ScanMerge, VersionsMerge } from './engine_pages.ts';
 import type { Engine, EngineStats, LoadRequest } from './engine_port.ts';
-import { HistorySizeEstimator } from './history_size_estimator.ts';
+import type { HistoryCounts } from './history_counts.ts';
 import { MemtablePrefault } from './memtable_prefault.ts';
 import { MemtableRetention } from './memtable_retention.ts';
 import { NEWEST, Prefetch } from './prefetch.ts';
+import { SpaceKeeper } from './space_keeper.ts';
 import { memtablePressure, SpaceGate, WriteThrottle } from './write_throttle.ts';
 
 /** Number of bytes written between throttle updates. */
 const THROTTLE_UPDATE_BYTES = 128 * 1024;
-/** Typical size of a record in a table, without its key and value. */
-const STORED_RECORD_BYTES = 16;
 const LARGEST_RECORD_BYTES = 8 * 1024 * 1024;
 /** A retained memtable returns to the pool shortly before the active one is full. */
 const RETAIN_UNTIL_FILL = 0.9;
@@ -62,6 +62,8 @@ interface StorageEngineOptions {
   readonly publisher?: MemtablePublisher | undefined;
   /** Limit on the tree records preloaded for one entry. Default: 64 MiB. */
   readonly maxLoadedBytes?: number;
+  /** Without it, history is counted anew after each start. */
+  readonly counts?: CountsFile;
 }
 
 export class StorageEngine implements Engine {
@@ -69,7 +71,7 @@ export class StorageEngine implements Engine {
     throw error;
   };
   onDamage: (error: Error) => void = () => undefined;
-  history = new HistorySizeEstimator();
+  readonly space: SpaceKeeper;
   readonly spaceGate = new SpaceGate();
   readonly #tree: Tree;
   readonly #layers: Layers;
@@ -96,6 +98,7 @@ export class StorageEngine implements Engine {
   constructor(options: StorageEngineOptions) {
     const { config, tree, ports, publisher } = options;
     this.#tree = tree;
+    this.space = new SpaceKeeper(tree, ports, options.counts, (error) => this.#fail(asError(error)));
     this.#clock = ports.clock;
     this.#timers = ports.timers;
     this.#maxFrozenMemtables = config.maxFrozenMemtables;
@@ -122,6 +125,10 @@ export class StorageEngine implements Engine {
       onFlushed: (layer, elapsedMs) => this.#onFlushed(layer, elapsedMs),
       clock: ports.clock,
     });
+  }
+
+  get history(): HistoryCounts {
+    return this.space.history;
   }
 
   get synchronous(): boolean {
@@ -191,6 +198,7 @@ export class StorageEngine implements Engine {
     flags: number,
     lease: bigint,
     expiresAtMs: number,
+    replacedLength = 0,
   ): void {
     this.#active.put(
       key,
@@ -206,8 +214,9 @@ export class StorageEngine implements Engine {
     const bytes = key.length + value.length;
     const isLive = (flags & FLAG_TOMBSTONE) === 0;
     this.#dead.written(key, modRevision, isLive);
-    if (isLive) this.history.put(bytes + STORED_RECORD_BYTES, version === 1);
-    else this.history.deleted();
+    const replacedBytes = version === 1 ? 0 : key.length + replacedLength + VERSION_OVERHEAD_BYTES;
+    if (isLive) this.history.put(bytes + VERSION_OVERHEAD_BYTES, replacedBytes);
+    else this.history.deleted(replacedBytes);
     this.#bytesSinceUpdate += bytes;
     if (this.#throttle.limited) this.#throttle.spend(bytes);
     if (this.#bytesSinceUpdate >= THROTTLE_UPDATE_BYTES) this.#updateThrottle();
@@ -215,6 +224,7 @@ export class StorageEngine implements Engine {
 
   restoredAt(revision: number): void {
     this.#dead = new DeadRanges(revision);
+    this.space.restoredAt(revision);
   }
 
   get removedRevision(): number {
@@ -320,7 +330,7 @@ export class StorageEngine implements Engine {
       this.#prefetch.clear();
       this.#dead = new DeadRanges(NEWEST);
       this.#compactRevision = 0;
-      this.history = new HistorySizeEstimator();
+      this.space.installed();
       this.#frozenIndex = applied.index;
     } catch (error) {
       throw this.#handleTreeError(error);
@@ -331,6 +341,19 @@ export class StorageEngine implements Engine {
 
   separateValues(): void {
     this.#tree.separateValues?.();
+  }
+
+  async reclaim(revision: number, options: ReclaimOptions = {}): Promise<boolean> {
+    this.#assertUsable();
+    this.#compactRevision = Math.max(this.#compactRevision, revision);
+    this.history.compacted(revision);
+    this.space.compact(revision);
+    await this.#tree.reclaim?.(options);
+    return this.#tree.reclaim !== undefined;
+  }
+
+  tidy(): void {
+    this.space.tidy(this.spaceGate.isShort);
   }
 
   releaseIdleMemory(): void {
@@ -355,6 +378,7 @@ export class StorageEngine implements Engine {
     this.#queue.fail(new KvError('CLOSED', 'the storage engine is closed'));
     await this.#queue.suspend();
     await this.#tree.close();
+    await this.space.close();
   }
 
   /** Updates the write throttle from the flush and compaction backlog. */
@@ -376,6 +400,7 @@ export class StorageEngine implements Engine {
 
   #freeze(index: number, term: number, captureState: () => Uint8Array): void {
     this.#layers.freeze({ index, term, state: captureState() }, this.#compactRevision);
+    this.space.frozen();
     this.#prefault.rotated(this.#active, this.#layers.active);
     this.#active = this.#layers.active;
     this.#frozenIndex = index;
@@ -386,10 +411,7 @@ export class StorageEngine implements Engine {
     // Skip memtables under half full, because per-file overhead dominates their flush time.
     if (usedBytes * 2 >= sizeBytes) this.#throttle.recordFlush(dataBytes, elapsedMs);
     this.#updateThrottle();
-    if (layer.compactRevision > 0) {
-      this.#tree.compact(layer.compactRevision);
-      this.history.flushed(layer.compactRevision);
-    }
+    this.space.flushed(layer.compactRevision);
     if (!this.#prefetch.isLoading) this.#layers.dropFlushed(this.#retainsFlushed);
   }
 

@@ -177,14 +177,26 @@ export class ScanMerge extends PageLimits implements PageMerge<ScanRequest> {
   }
 
   #roundOf(start: Uint8Array, end: Uint8Array | undefined): ScanRequest {
-    const { revision, reverse, meter } = this.#request;
+    const { revision, reverse, meter, lengths } = this.#request;
     // A full page only needs to know whether a key follows, whose value may take megabytes.
     const keysOnly = this.#request.keysOnly || (this.#mayPeek && this.isFull);
     // Rounds double while they meet tombstones.
     const limit = Math.min(this.roundRecords + this.#tombstones, ROUND_RECORDS);
     const maxBytes = this.roundBytes;
     const maxValues = this.#mayPeek ? limit - 1 : limit;
-    return { start, end, revision, reverse, limit, maxBytes, keysOnly, tombstones: true, maxValues, meter };
+    return {
+      start,
+      end,
+      revision,
+      reverse,
+      limit,
+      maxBytes,
+      keysOnly,
+      lengths,
+      tombstones: true,
+      maxValues,
+      meter,
+    };
   }
 }
 

@@ -16,8 +16,8 @@ import type {
   StoredRecord,
   VersionsRequest,
 } from '../../foundation/record.ts';
-import type { TreeSnapshot, TreeStats } from '../tree.ts';
-import type { HistorySizeEstimator } from './history_size_estimator.ts';
+import type { ReclaimOptions, TreeSnapshot, TreeStats } from '../tree.ts';
+import type { HistoryCounts } from './history_counts.ts';
 import type { SpaceGate } from './write_throttle.ts';
 
 export interface KvEngine {
@@ -41,6 +41,7 @@ export interface KvEngine {
   /**
    * Writes one version, copying the key and value into engine memory.
    * REQUIRES: `modRevision` is higher than that of the key's newest version.
+   * @param replacedLength The length of the live value that this overwrites or deletes. Default: 0.
    */
   put(
     key: Uint8Array,
@@ -52,6 +53,7 @@ export interface KvEngine {
     flags: number,
     lease: bigint,
     expiresAtMs: number,
+    replacedLength?: number,
   ): void;
   /** Declares that no stored version is above `revision`, which the engine does not know after a start. */
   restoredAt?(revision: number): void;
@@ -125,8 +127,8 @@ export interface EngineStats {
 }
 
 export interface Engine extends KvEngine {
-  /** Estimates how much of the stored data is old versions. */
-  readonly history: HistorySizeEstimator;
+  /** Counts how much of the stored data is old versions. */
+  readonly history: HistoryCounts;
   /** Slows or stalls writes when disk space is low. */
   readonly spaceGate: SpaceGate;
   /** True while tree reads are synchronous. An entry applied in this turn then needs no `load`. */
@@ -190,6 +192,15 @@ export interface Engine extends KvEngine {
   snapshot(): Promise<TreeSnapshot>;
   /** Replaces all data with a snapshot's content. */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
+  /**
+   * Removes from the tree's files every version that was superseded up to `revision`, and the tombstones up to
+   * it. Resolves with false if the tree cannot do that on request.
+   * REQUIRES: `durable` covers a compaction to `revision`.
+   * @throws KvError as `Tree.reclaim`
+   */
+  reclaim(revision: number, options?: ReclaimOptions): Promise<boolean>;
+  /** Lets the tree free as much space as the load and the disk call for. Call about once a second. */
+  tidy(): void;
   /** Returns memory that has not been used for a while. Call about once a second. */
   releaseIdleMemory(): void;
   stats(): EngineStats;

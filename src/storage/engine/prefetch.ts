@@ -375,7 +375,9 @@ function scanOf(
   meter: ReadMeter | undefined,
 ): ScanRequest {
   const revision = at === 0 ? NEWEST : at;
-  return { start, end, revision, reverse, limit, maxBytes: PAGE.maxBytes, keysOnly, tombstones, meter };
+  const { maxBytes } = PAGE;
+  // A scan with tombstones is kept for the apply, and a delete counts the lengths.
+  return { start, end, revision, reverse, limit, maxBytes, keysOnly, lengths: tombstones, tombstones, meter };
 }
 
 /** Reads the items in order, at most `width` at a time. Stays synchronous as long as the reads do. */

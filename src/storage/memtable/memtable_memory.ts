@@ -112,7 +112,7 @@ export class MemtableMemory {
    * No code reads this object. It makes V8 create the hidden class of record literals with untyped fields.
    * Otherwise `KeyWriter.put` can miss its inline cache on every call.
    */
-  static readonly recordShape: Readonly<Record<keyof StoredRecord, null>> = {
+  static readonly recordShape: Readonly<Record<Exclude<keyof StoredRecord, 'omittedBytes'>, null>> = {
     key: null,
     value: null,
     modRevision: null,

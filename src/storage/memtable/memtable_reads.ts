@@ -18,6 +18,7 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
+  withLength,
 } from '../../foundation/record.ts';
 import { BATCH_ENTRIES, type MemtableMemory } from './memtable_memory.ts';
 
@@ -148,6 +149,7 @@ export class MemtableReads {
   private collect(request: ScanRequest, first: number, stop: number): ScanPage {
     const records: StoredRecord[] = [];
     const { revision, limit, maxBytes, keysOnly } = request;
+    const lengths = keysOnly && request.lengths === true;
     const { mem } = this;
     const { wasm } = mem;
     const reverse = request.reverse ? 1 : 0;
@@ -161,7 +163,9 @@ export class MemtableReads {
       node = wasm.cursorNode();
       for (let i = 0; i < found; i++) {
         const record = mem.record(mem.keyView(mem.batchNode(i)), mem.batchVersion(i), keysOnly);
-        records.push(record);
+        records.push(
+          lengths ? withLength(record, record.key, mem.valueView(mem.batchVersion(i)).length) : record,
+        );
         bytes += record.key.length + record.value.length;
         if (bytes >= maxBytes && i + 1 < found) return { records, more: true };
       }

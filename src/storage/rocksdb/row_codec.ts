@@ -20,8 +20,15 @@
  * - Among the rows of one version, the newest flush sorts first.
  * - No two flushes write the same row.
  */
+
 import { KvError } from '../../foundation/errors.ts';
-import { type AppliedState, FLAG_TOMBSTONE, type StoredRecord } from '../../foundation/record.ts';
+import {
+  type AppliedState,
+  FLAG_TOMBSTONE,
+  type ScanRequest,
+  type StoredRecord,
+  withLength,
+} from '../../foundation/record.ts';
 import { crc32 } from '../crc32.ts';
 
 const FORMAT = 1;
@@ -163,6 +170,13 @@ export class Row {
       lease: hasLease ? value.readBigInt64LE(FIXED_VALUE_BYTES) : 0n,
       expiresAtMs: expires ? readU64(value, expiresAt) : 0,
     };
+  }
+
+  /** As `record`, in the form that a scan asks for. */
+  scanned(value: Buffer, { keysOnly, lengths }: ScanRequest): StoredRecord {
+    if (!keysOnly || lengths !== true) return this.record(value, keysOnly);
+    const record = this.record(value);
+    return withLength(record, record.key, record.value.length);
   }
 }
 

@@ -195,7 +195,7 @@ function scanForward(pass: RowPass, page: Page, request: ScanRequest): Promise<b
     if (row.modRevision > request.revision) return NEXT;
     done = true;
     if (row.isTombstone && request.tombstones !== true) return NEXT_KEY;
-    return page.add(row.record(value, request.keysOnly)) ? NEXT_KEY : STOP;
+    return page.add(row.scanned(value, request)) ? NEXT_KEY : STOP;
   });
 }
 
@@ -217,7 +217,7 @@ async function scanBackward(pass: RowPass, page: Page, request: ScanRequest): Pr
     if (full) return STOP;
     if (row.modRevision > request.revision) return NEXT;
     // A later row of the same version comes from a newer flush, so it correctly replaces this one.
-    best = row.isTombstone && request.tombstones !== true ? undefined : row.record(value, request.keysOnly);
+    best = row.isTombstone && request.tombstones !== true ? undefined : row.scanned(value, request);
     return NEXT;
   });
   if (ended) emitBest();

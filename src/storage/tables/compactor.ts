@@ -12,14 +12,14 @@
  */
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import type { MaybePromise } from '../../foundation/record.ts';
-import { TokenBucket } from '../../foundation/token_bucket.ts';
 import { type Disk, DiskError } from '../disk/disk.ts';
+import type { ReclaimOptions, SpaceNeed, TreeSpace } from '../tree.ts';
 import {
   type Compaction,
   type CompactionOptions,
   fitToFreeSpace,
   garbageBytes,
+  liesAboveOlder,
   type Merge,
   type Move,
   pendingCompactionBytes,
@@ -27,7 +27,10 @@ import {
   pickForReads,
   pickGarbage,
 } from './compaction/compaction_picker.ts';
+import { compactionRate, RateLimiter } from './compaction/merge_rate.ts';
 import { ReadDebt } from './compaction/read_debt.ts';
+import { Reclaimer } from './compaction/reclaimer.ts';
+import { droppedBytes, versionBytesOf } from './compaction/space_pass.ts';
 import {
   type Collection,
   type CollectionState,
@@ -64,6 +67,8 @@ const BACKLOG_STALL_FACTOR = 256;
  * Maximum write pressure while damage blocks compaction. Writes must not stall, because repair needs them.
  */
 const BLOCKED_PRESSURE = 0.75;
+/** Merges are overdue with this share of garbage, if that is more than a table's size times the same share. */
+const OVERDUE_SHARE = 1 / 3;
 
 interface CompactorOptions {
   readonly disk: Disk;
@@ -87,7 +92,7 @@ interface PlannedMerge extends Merge {
   readonly separates: boolean;
 }
 
-export class Compactor {
+export class Compactor implements TreeSpace {
   /** Bytes written and read by compactions since the tree was opened. */
   bytesWritten = 0;
   bytesRead = 0;
@@ -113,11 +118,84 @@ export class Compactor {
   #temporaryBytes = 0;
   /** Whether the garbage in value tables is large beside the free space. */
   #isShortOfSpace = false;
+  #freeBytes = Number.POSITIVE_INFINITY;
+  readonly #reclaimer: Reclaimer;
+  /** What flushes have dropped of the garbage that `count` is about to add. */
+  #droppedEarlyBytes = 0;
+  /** Set while a closing store catches up. */
+  #catchUpEndMs: number | undefined;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
     this.#limiter = new RateLimiter(options.ports);
     this.readDebt = new ReadDebt(options.minReadDebtBytes, () => this.wake());
+    this.#reclaimer = new Reclaimer(() => ({
+      ...this.#collectionState(),
+      compactRevision: options.store.compactRevision,
+      freeBytes: this.#freeBytes,
+      readBytes: this.bytesRead,
+    }));
+  }
+
+  get hiddenBytes(): number {
+    return this.#reclaimer.hiddenBytes;
+  }
+
+  get mayHoldHistory(): boolean {
+    const { levels } = this.#options.store;
+    return levels.levels.some((tables, level) =>
+      tables.some(
+        (table) => table.info.recordCount > table.info.keyCount || liesAboveOlder(levels, table, level),
+      ),
+    );
+  }
+
+  get isOverdue(): boolean {
+    const { store, pickerOptions } = this.#options;
+    const { levels } = store;
+    if (levels.runCount() >= L0_SLOWDOWN_FACTOR * pickerOptions.l0Trigger) return true;
+    const valueBytes = valueGarbageBytes(levels);
+    const allBytes = Math.max(pickerOptions.tableSizeBytes, versionBytesOf(levels.all()) + valueBytes);
+    return this.hiddenBytes + valueBytes > OVERDUE_SHARE * allBytes;
+  }
+
+  count(bytes: number): void {
+    const addedBytes = bytes - this.#droppedEarlyBytes;
+    this.#droppedEarlyBytes = 0;
+    if (addedBytes <= 0) return;
+    this.#reclaimer.count(addedBytes);
+    this.wake();
+  }
+
+  /** Takes the size of the versions that a flush has left out. */
+  flushed(droppedBytes: number): void {
+    this.#droppedEarlyBytes += droppedBytes;
+  }
+
+  installed(): void {
+    this.#reclaimer.reset();
+  }
+
+  setNeed(need: SpaceNeed): void {
+    if (need === this.#reclaimer.need || this.#catchUpEndMs !== undefined) return;
+    this.#reclaimer.need = need;
+    if (need !== 'busy') this.wake();
+  }
+
+  async catchUp(forMs: number): Promise<void> {
+    if (!this.isOverdue) return;
+    if (this.#reclaimer.need === 'busy') this.#reclaimer.need = 'quiet';
+    this.#catchUpEndMs = this.#options.ports.clock.monotonicMs() + forMs;
+    this.wake();
+    await this.settled();
+  }
+
+  /** As `Tree.reclaim`, but files that have left the tree may still exist. */
+  reclaim(options: ReclaimOptions): Promise<void> {
+    const done = this.#reclaimer.request(options);
+    if (this.#pauseCount > 0) this.#reclaimer.failRequests(interrupted());
+    this.wake();
+    return done;
   }
 
   get running(): boolean {
@@ -155,6 +233,7 @@ export class Compactor {
   /** Cancels the running compaction and starts no other until `resume`. */
   async pause(): Promise<void> {
     this.#pauseCount++;
+    if (this.#reclaimer.isAwaited) this.#reclaimer.failRequests(interrupted());
     if (this.#control !== undefined) this.#control.cancelled = true;
     // Unblock a merge waiting in the rate limiter, so that it sees the cancellation.
     this.#limiter.setRate(Number.POSITIVE_INFINITY);
@@ -182,10 +261,11 @@ export class Compactor {
     // Yield, so that picking does not run in the caller's event loop turn.
     await new Promise<void>((resolve) => this.#options.ports.timers.afterIo(resolve));
     const { store, pickerOptions, damaged } = this.#options;
-    while (this.#pauseCount === 0 && store.failure === undefined) {
+    while (this.#pauseCount === 0 && store.failure === undefined && !this.#hasCaughtUpEnough) {
       if (store.levels.values.size > 0 && !(await this.#measureSpace())) break;
       const next =
         pickCompaction(store.levels, store.compactRevision, pickerOptions, damaged) ??
+        this.#reclaimer.next() ??
         pickCollection(this.#collectionState()) ??
         this.#pickForReads();
       this.#blocked = next === undefined && damaged.size > 0;
@@ -194,8 +274,20 @@ export class Compactor {
       this.#updatePressure();
     }
     this.#updatePressure();
+    if (this.#reclaimer.isAwaited) this.#reclaimer.failRequests(store.failure ?? this.#noRoomError());
     // Clear this in the same turn as the last pick, so that any later `wake` starts a new run.
     this.#running = undefined;
+  }
+
+  get #hasCaughtUpEnough(): boolean {
+    return this.#catchUpEndMs !== undefined && this.#options.ports.clock.monotonicMs() >= this.#catchUpEndMs;
+  }
+
+  #noRoomError(): KvError {
+    const files = this.#options.store.levels.files();
+    const neededBytes = 3 * files.reduce((most, info) => Math.max(most, info.fileBytes), 0);
+    const message = `no room to rewrite a table: that needs up to ${Math.ceil(neededBytes / 2 ** 20)} MiB of free disk space, and memory for a merge`;
+    return new KvError('NO_SPACE', message, { details: { neededBytes } });
   }
 
   /** Returns false if the compaction loop should stop for now. */
@@ -203,6 +295,7 @@ export class Compactor {
     const { disk, store, pickerOptions } = this.#options;
     try {
       const freeBytes = await disk.spaceLeftBytes(store.directory);
+      this.#freeBytes = freeBytes;
       const workingBytes = 2 * URGENT_SPACE_FACTOR * pickerOptions.tableSizeBytes;
       this.#isShortOfSpace = freeBytes < Math.max(workingBytes, valueGarbageBytes(store.levels));
       return this.#pauseCount === 0;
@@ -212,7 +305,7 @@ export class Compactor {
   }
 
   #pickForReads(): Compaction | undefined {
-    if (!this.readDebt.mayPay) return undefined;
+    if (!this.readDebt.mayPay || this.#catchUpEndMs !== undefined) return undefined;
     const { store, pickerOptions, damaged } = this.#options;
     const next = pickForReads(store.levels, store.compactRevision, pickerOptions, damaged);
     if (next === undefined) this.readDebt.forgive();
@@ -320,6 +413,8 @@ export class Compactor {
       levels: (levels) => levels.withChange({ removed: inputs, added, values, level: merge.level }),
       added: outputs,
     });
+    this.#reclaimer.count(-droppedBytes(inputs, added, this.#options.tables().minSeparatedBytes ?? 1));
+    if (merge.below.length === 0) for (const { info } of added) this.#reclaimer.writtenAtBottom.add(info);
   }
 
   #createMergeControl(
@@ -355,6 +450,8 @@ export class Compactor {
     if (compaction.kind === 'move') return compaction;
     const { disk, store, pickerOptions, damaged } = this.#options;
     const { tableSizeBytes } = pickerOptions;
+    // The inputs of the last merge may be the room for this one.
+    if (this.#reclaimer.need === 'short' || this.#reclaimer.isAwaited) await store.waitForDeletions();
     const freeBytes = await disk.spaceLeftBytes(store.directory);
     if (freeBytes < URGENT_SPACE_FACTOR * Math.max(tableSizeBytes, bytesOfTables(compaction.inputs.flat()))) {
       // Faster reads are not worth space that writes may need.
@@ -370,6 +467,7 @@ export class Compactor {
       const fitting =
         this.#plan(compaction, availableBytes) ??
         this.#plan(pickGarbage(levels, compactRevision, pickerOptions, damaged), availableBytes) ??
+        this.#plan(this.#reclaimer.worstValues(), availableBytes) ??
         this.#plan(pickCollection(this.#collectionState()), availableBytes);
       if (fitting !== undefined) return fitting;
     }
@@ -383,10 +481,14 @@ export class Compactor {
     const merge = wanted && fitToFreeSpace(store.levels, wanted, pickerOptions, fits);
     if (merge?.kind !== 'merge') return merge;
     const outputBytes = this.#outputBytes(merge);
-    const collection = planCollection(merge, this.#collectionState(), availableBytes - outputBytes);
-    if (merge.reason === 'values' && collection.tables.length === 0) return undefined;
-    const separates = availableBytes >= SEPARATION_HEADROOM * (outputBytes + collection.movedBytes);
-    return { ...merge, collection, separates };
+    for (const separates of [true, false]) {
+      const spareBytes = availableBytes - (separates ? SEPARATION_HEADROOM : 1) * outputBytes;
+      if (spareBytes < 0) continue;
+      const collection = planCollection(merge, this.#collectionState(), spareBytes);
+      if (merge.reason !== 'values' || collection.tables.length > 0)
+        return { ...merge, collection, separates };
+    }
+    return undefined;
   }
 
   /** Estimates the output size of a merge. Returns the worst case after a merge has run out of space. */
@@ -425,7 +527,10 @@ export class Compactor {
       // Lack of memory or disk space may be temporary.
       if (error.code === 'UNAVAILABLE' || error.code === 'NO_SPACE') return this.#scheduleRetry();
     }
-    if (error instanceof DiskError && error.code === 'NO_SPACE') this.#subtractsGarbage = false;
+    if (error instanceof DiskError && error.code === 'NO_SPACE' && this.#subtractsGarbage) {
+      this.#subtractsGarbage = false;
+      if (this.#reclaimer.isAwaited) return true;
+    }
     const damaged = damagedInput(error, inputs);
     if (damaged !== undefined) {
       this.#options.onDamage(damaged.fileNumber, damaged.error);
@@ -448,11 +553,16 @@ export class Compactor {
     this.#pressure = this.#blocked ? Math.min(pressure, BLOCKED_PRESSURE) : pressure;
     if (this.#pauseCount > 0) return;
     const urgency = Math.max(
+      this.#catchUpEndMs === undefined ? 0 : 1,
       clampedFraction(runs, 1, L0_STALL_FACTOR),
       clampedFraction(backlogRatio, 0, BACKLOG_STALL_FACTOR),
     );
     this.#limiter.setRate(compactionRate(urgency, idleBytesPerSecond));
   }
+}
+
+function interrupted(): KvError {
+  return new KvError('UNAVAILABLE', 'reclaiming space was interrupted: the store closes or loads a snapshot');
 }
 
 /** Estimates a running merge's output size from the fraction of its input processed so far. */
@@ -519,98 +629,4 @@ function checkOutputs(
   const isValid = compactRevision === 0 ? after === before : after <= before;
   if (!isValid)
     throw new KvError('INTERNAL', `record count mismatch in compaction: ${before} records in, ${after} out`);
-}
-
-/** Bucket capacity, in milliseconds at the current rate. */
-const BURST_MS = 50;
-const MS_PER_SECOND = 1000;
-/** At or above this urgency, compaction is not limited. */
-const UNLIMITED_URGENCY = 0.5;
-/** Multiplier on the idle rate just below `UNLIMITED_URGENCY`. */
-const MAX_SPEEDUP = 4;
-
-interface Waiter {
-  bytes: number;
-  readonly resolve: () => void;
-}
-
-/**
- * Limits compaction throughput with a token bucket over bytes, using the injected clock and timers. Flushes
- * are not limited.
- *
- * Invariants:
- * - A caller may overdraw the bucket. Later callers wait in FIFO order until the debt is repaid.
- * - A rate increase applies immediately to waiting callers.
- * - After `release`, no caller ever waits.
- */
-export class RateLimiter {
-  readonly #ports: Pick<Ports, 'clock' | 'timers'>;
-  readonly #bucket: TokenBucket;
-  readonly #waiters: Waiter[] = [];
-  #timer: TimerHandle | undefined;
-  #released = false;
-
-  constructor(ports: Pick<Ports, 'clock' | 'timers'>) {
-    this.#ports = ports;
-    this.#bucket = new TokenBucket(0, Number.POSITIVE_INFINITY, MS_PER_SECOND, ports.clock.monotonicMs());
-  }
-
-  get bytesPerSecond(): number {
-    return this.#bucket.rate;
-  }
-
-  /** Sets the rate. Infinity removes the limit. */
-  setRate(bytesPerSecond: number): void {
-    if (bytesPerSecond === this.#bucket.rate) return;
-    this.#bucket.refill(this.#ports.clock.monotonicMs());
-    this.#bucket.rate = bytesPerSecond;
-    this.#bucket.capacity = (bytesPerSecond * BURST_MS) / MS_PER_SECOND;
-    if (this.#waiters.length > 0) this.#wakeWaiters();
-  }
-
-  /** Acquires tokens for `bytes`. Returns a promise only if the caller must wait. */
-  take(bytes: number): MaybePromise<void> {
-    if (this.#released) return undefined;
-    if (this.#waiters.length === 0 && this.#bucket.waitMs(0, this.#ports.clock.monotonicMs()) === 0) {
-      this.#bucket.tokens -= bytes;
-      return undefined;
-    }
-    return new Promise<void>((resolve) => {
-      this.#waiters.push({ bytes, resolve });
-      this.#wakeWaiters();
-    });
-  }
-
-  /** Wakes all waiters and disables the limit permanently. */
-  release(): void {
-    this.#released = true;
-    this.#timer?.cancel();
-    this.#timer = undefined;
-    for (const waiter of this.#waiters.splice(0)) waiter.resolve();
-  }
-
-  #wakeWaiters(): void {
-    this.#timer?.cancel();
-    this.#timer = undefined;
-    const nowMs = this.#ports.clock.monotonicMs();
-    for (let waiter = this.#waiters[0]; waiter !== undefined; waiter = this.#waiters[0]) {
-      const waitMs = Math.ceil(this.#bucket.waitMs(0, nowMs));
-      if (waitMs > 0) {
-        this.#timer = this.#ports.timers.after(waitMs, () => this.#wakeWaiters());
-        return;
-      }
-      this.#waiters.shift();
-      this.#bucket.tokens -= waiter.bytes;
-      waiter.resolve();
-    }
-  }
-}
-
-/**
- * Returns the compaction rate for an urgency from 0 (no backlog) to 1 (writes stall). The rate starts low to
- * leave disk and CPU to foreground work, and rises to keep the backlog bounded. From 0.5 on it is unlimited.
- */
-export function compactionRate(urgency: number, idleBytesPerSecond: number): number {
-  if (urgency >= UNLIMITED_URGENCY) return Number.POSITIVE_INFINITY;
-  return idleBytesPerSecond * (1 + ((MAX_SPEEDUP - 1) * urgency) / UNLIMITED_URGENCY);
 }

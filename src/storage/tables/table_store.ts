@@ -72,6 +72,8 @@ export class TableStore {
   readonly commitSeconds = new Histogram(SYNC_BOUNDS);
   /** Tables removed from the manifest whose files are not deleted yet. */
   readonly #obsoleteFiles = new Set<number>();
+  /** Files whose deletion has failed. `purge` or the next open deletes them. */
+  readonly #undeleted = new Set<FileNumbers>();
   #deletionWaiters: (() => void)[] = [];
   /** Called after new levels are published. */
   onPublished: () => void = () => {};
@@ -261,16 +263,20 @@ export class TableStore {
 
   /** Deletes the files of a failed or cancelled job. On a disk error, the next open deletes them instead. */
   async discard(numbers: FileNumbers): Promise<void> {
-    const { first, count } = numbers;
     try {
-      await removeOrphans(
-        this.#disk,
-        this.directory,
-        (fileNumber) => fileNumber >= first && fileNumber < first + count && !this.#liveFiles.has(fileNumber),
-      );
+      await this.#removeUnused(numbers);
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
+      this.#undeleted.add(numbers);
     }
+  }
+
+  async #removeUnused({ first, count }: FileNumbers): Promise<void> {
+    await removeOrphans(
+      this.#disk,
+      this.directory,
+      (fileNumber) => fileNumber >= first && fileNumber < first + count && !this.#liveFiles.has(fileNumber),
+    );
   }
 
   /** Waits until all obsolete tables without readers have been deleted. */
@@ -278,6 +284,22 @@ export class TableStore {
     // Do not wait for obsolete tables that are still open: those are pinned.
     while (this.#obsoleteFiles.size > Math.max(0, this.set.stats().openTables - this.#liveFiles.size))
       await new Promise<void>((resolve) => this.#deletionWaiters.push(resolve));
+  }
+
+  /**
+   * Waits until the files that have left the tree so far are gone for good, also those that are being read.
+   * @throws DiskError
+   */
+  async purge(): Promise<void> {
+    const files = [...this.#obsoleteFiles];
+    while (files.some((fileNumber) => this.#obsoleteFiles.has(fileNumber)))
+      await new Promise<void>((resolve) => this.#deletionWaiters.push(resolve));
+    this.assertUsable();
+    for (const numbers of [...this.#undeleted]) {
+      await this.#removeUnused(numbers);
+      this.#undeleted.delete(numbers);
+    }
+    await this.#disk.syncDirectory(this.directory);
   }
 
   async close(): Promise<void> {
@@ -306,8 +328,8 @@ export class TableStore {
     try {
       await removeIfExists(this.#disk, tablePath(this.directory, fileNumber));
     } catch (error) {
-      // Ignore disk errors: the next open deletes the file.
       if (!(error instanceof DiskError)) throw error;
+      this.#undeleted.add({ first: fileNumber, count: 1 });
     }
   }
 }

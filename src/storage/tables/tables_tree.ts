@@ -30,10 +30,19 @@ import {
 import type { Disk } from '../disk/disk.ts';
 import type { MemoryTail } from '../memtable/touch_pages.ts';
 import { SerialLock } from '../serial_lock.ts';
-import type { Run, Tree, TreeSnapshot, TreeStats } from '../tree.ts';
+import {
+  type ReclaimOptions,
+  type Run,
+  type Tree,
+  type TreeSnapshot,
+  type TreeSpace,
+  type TreeStats,
+  VERSION_OVERHEAD_BYTES,
+} from '../tree.ts';
 import { type CompactionOptions, lastLevelFor } from './compaction/compaction_picker.ts';
 import { flushBytesFor } from './compaction/flush_size.ts';
 import { GET_BYTES, SEEK_BYTES } from './compaction/read_debt.ts';
+import { versionBytesOf } from './compaction/space_pass.ts';
 import { Compactor } from './compactor.ts';
 import { isValueTable, parseTableName, type TableInfo, type TableOptions } from './format/format.ts';
 import {
@@ -298,6 +307,8 @@ export class TablesTree implements Tree {
           compactRevision: Math.max(compactRevision, this.#store.compactRevision),
         });
         this.#bytesFlushed += totalFileBytes(added);
+        const runBytes = run.dataBytes + run.recordCount * VERSION_OVERHEAD_BYTES;
+        this.#compactor.flushed(Math.max(0, runBytes - versionBytesOf(placeTables(added, 0, 0))));
         const valueBytes = totalFileBytes(added.filter(isValueTable));
         this.#compactor.readDebt.flushed(valueBytes, bytesOfTables(this.#store.levels.all()));
       });
@@ -316,6 +327,16 @@ export class TablesTree implements Tree {
 
   compact(revision: number): void {
     if (this.#store.raiseCompactRevision(revision) && !this.#closed) this.#compactor.wake();
+  }
+
+  get space(): TreeSpace {
+    return this.#compactor;
+  }
+
+  async reclaim(options: ReclaimOptions): Promise<void> {
+    this.#assertUsable();
+    await this.#compactor.reclaim(options);
+    await this.#store.purge();
   }
 
   /** @throws KvError NOT_FOUND when nothing was flushed yet, CLOSED, UNAVAILABLE (no memory) */
@@ -367,7 +388,6 @@ export class TablesTree implements Tree {
     return {
       recordCount: stats.levels.reduce((sum, level) => sum + level.recordCount, 0),
       sizeBytes: stats.sizeBytes,
-      liveBytes: stats.liveBytes,
       garbageBytes: stats.values.garbageBytes,
       largestFileBytes: levels.files().reduce((most, info) => Math.max(most, info.fileBytes), 0),
       compactionTempBytes: this.#compactor.compactionTempBytes,
@@ -456,6 +476,7 @@ export class TablesTree implements Tree {
       this.#assertOpen();
       const levels = this.#levelsForInstall(added);
       await this.#store.commit({ levels: () => levels, added, applied, compactRevision: 0 });
+      this.#compactor.installed();
     });
   }
 

@@ -1,7 +1,7 @@
 /** Tests the compaction rate limiter with a manually advanced clock. */
 
 import * as assert from 'uvu/assert';
-import { compactionRate, RateLimiter } from '../../../src/storage/tables/compactor.ts';
+import { compactionRate, RateLimiter } from '../../../src/storage/tables/compaction/merge_rate.ts';
 import { test } from '../../suite.ts';
 import { SteppedPorts } from '../stepped_ports.ts';
 

@@ -34,6 +34,7 @@ import {
   type Levels,
   type PlacedTable,
   spanOf,
+  type ValueTable,
   weightOf,
   weightOfTables,
 } from '../format/levels.ts';
@@ -68,6 +69,8 @@ export interface Merge {
   readonly tableSizeBytes: number;
   /** Ascending keys at which a new output table must start. */
   readonly cutBefore?: readonly Uint8Array[];
+  /** The value tables to collect, most urgent first, if not those that are due (value_collection.ts). */
+  readonly collects?: readonly ValueTable[];
 }
 
 export type Compaction = Move | Merge;
@@ -156,6 +159,25 @@ export function pickForReads(
   if (levels.sortedRunCount() < 2) return undefined;
   const found = new Picker(levels, compactRevision, options, damaged).fromTop();
   return found?.kind === 'merge' ? { ...found, reason: 'reads' } : found;
+}
+
+/** Whether an older table may hold versions of the table's keys. */
+export function liesAboveOlder(levels: Levels, table: PlacedTable, level: number): boolean {
+  return (
+    levels.overlapsDeeperLevel(level, table.info) ||
+    (level === 0 && olderInLevel0(levels, [table]).length > 0)
+  );
+}
+
+/** Takes a table one level down, or rewrites it if it is at the bottom. Undefined if damage forbids that. */
+export function pickDescent(
+  levels: Levels,
+  table: PlacedTable,
+  level: number,
+  options: CompactionOptions,
+  damaged: ReadonlySet<number>,
+): Compaction | undefined {
+  return new Picker(levels, 0, options, damaged).descent(table, level);
 }
 
 /**
@@ -249,6 +271,20 @@ class Picker {
   fromTop(): Compaction | undefined {
     const level = this.#levels.levels.findIndex((tables) => tables.length > 0);
     return level === 0 ? this.#fromLevel0() : this.#fromLevel(level, 0);
+  }
+
+  descent(table: PlacedTable, level: number): Compaction | undefined {
+    const levels = this.#levels;
+    let merge: Merge;
+    if (!liesAboveOlder(levels, table, level)) merge = this.#merge([[table]], level, 'garbage');
+    else if (level === 0)
+      merge = this.#mergeGroup(groupsOfLevel0(levels).find(({ upper }) => upper.includes(table))!, 'garbage');
+    else {
+      const lower = levels.overlapping(level + 1, table.info);
+      if (lower.length === 0) return { kind: 'move', tables: [table], from: level, level: level + 1 };
+      merge = this.#merge(this.#expand(level, { upper: [table], lower }), level + 1, 'garbage');
+    }
+    return this.#isUndamaged(merge.inputs.flat()) ? merge : undefined;
   }
 
   #fromLevel0(): Compaction | undefined {

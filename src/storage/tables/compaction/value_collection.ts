@@ -7,6 +7,7 @@
  *
  * Invariants:
  * - A damaged value table is never collected.
+ * - A value table is begun only if all its live values fit, because moving a part of them frees nothing.
  * - Collecting ends: new value tables have no garbage, and a merge adds garbage only to those it collects.
  */
 import type { TableInfo } from '../format/format.ts';
@@ -50,7 +51,7 @@ export interface Collection {
   readonly movedBytes: number;
 }
 
-function garbageRatio({ info, liveBytes }: ValueTable): number {
+export function garbageRatio({ info, liveBytes }: ValueTable): number {
   return 1 - liveBytes / info.valueBytes!;
 }
 
@@ -88,22 +89,27 @@ export function planCollection(merge: Merge, state: CollectionState, spareBytes:
   const references = referencesOf(merge.reason === 'split' ? [] : inputs.map(({ info }) => info));
   // Above older data, a merge would read most of a value table for the few values that it refers to.
   const takesParts = merge.reason === 'values' || merge.below.length === 0;
-  const candidates = [...references]
-    .map(([fileNumber, bytes]) => ({ ...levels.values.get(fileNumber)!, bytes }))
-    .filter(({ bytes, liveBytes }) => takesParts || 2 * bytes >= liveBytes)
+  const referred = [...references.keys()]
+    .map((fileNumber) => levels.values.get(fileNumber)!)
+    .filter(({ info, liveBytes }) => takesParts || 2 * references.get(info.fileNumber)! >= liveBytes)
     .sort((a, b) => garbageRatio(b) - garbageRatio(a));
   const isSmall = ({ info }: ValueTable): boolean =>
     info.fileBytes < options.tableSizeBytes / SMALL_DIVISOR && !damaged.has(info.fileNumber);
-  const joinsSmall = candidates.filter(isSmall).length >= MIN_FRAGMENTS;
+  const joinsSmall = referred.filter(isSmall).length >= MIN_FRAGMENTS;
+  const candidates =
+    merge.collects ?? referred.filter((table) => isDue(table, state) || (joinsSmall && isSmall(table)));
   const enoughBytes = MAX_MOVED_FACTOR * Math.max(options.levelBaseBytes, bytesOfTables(inputs));
   const tables: TableInfo[] = [];
   let movedBytes = 0;
   let blocksBytes = 0;
+  let begunBytes = 0;
   for (const candidate of candidates) {
     if (tables.length === MAX_COLLECTED || movedBytes >= enoughBytes) break;
-    const bytes = fileBytesOfValues(candidate.info, candidate.bytes);
-    if (movedBytes + bytes > spareBytes || !(isDue(candidate, state) || (joinsSmall && isSmall(candidate))))
-      continue;
+    const wholeBytes = fileBytesOfValues(candidate.info, candidate.liveBytes);
+    if (begunBytes + wholeBytes > spareBytes) continue;
+    begunBytes += wholeBytes;
+    const bytes = fileBytesOfValues(candidate.info, references.get(candidate.info.fileNumber) ?? 0);
+    if (bytes === 0) continue;
     blocksBytes += candidate.info.valueBytes! / candidate.info.blockCount;
     if (blocksBytes > MAX_BLOCKS_BYTES && tables.length > 0) break;
     tables.push(candidate.info);

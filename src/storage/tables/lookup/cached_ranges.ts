@@ -104,7 +104,16 @@ export class CachedRanges {
     const bytes = this.#slab.allocate(memory.wasm.collectedEnd() - region);
     copyBytes(memory.u8.subarray(region, region + bytes.length), bytes, 0);
     const records: StoredRecord[] = [];
-    collectedRecords(memory, this.#area + LIST, memory.wasm.collectedCount(), region, bytes, records);
+    const lengths = request.keysOnly && request.lengths === true;
+    collectedRecords(
+      memory,
+      this.#area + LIST,
+      memory.wasm.collectedCount(),
+      region,
+      bytes,
+      records,
+      lengths,
+    );
     if (status === MERGE_STATUS.done) return { records, more: false };
     const isFull = records.length >= request.limit || memory.wasm.collectedBytes() >= request.maxBytes;
     if (!isFull || status === MERGE_STATUS.more) return { records, more: isFull ? true : undefined };

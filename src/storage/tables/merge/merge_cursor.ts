@@ -125,7 +125,7 @@ export class MergeCursor {
    * Appends the collected records to `records`, with handles in place of separated values. Returns the total
    * size of their keys and values.
    */
-  take(records: StoredRecord[]): number {
+  take(records: StoredRecord[], lengths = false): number {
     const { exports } = this.memory;
     const count = exports.collectedCount();
     if (count === 0) return 0;
@@ -134,7 +134,7 @@ export class MergeCursor {
     const slab = Buffer.allocUnsafeSlow(length);
     copyBytes(this.memory.bytes.subarray(this.#region, this.#region + length), slab, 0);
     const { words: u32, floats: f64, longs: i64 } = this.memory;
-    collectedRecords({ u32, f64, i64 }, this.#list, count, this.#region, slab, records);
+    collectedRecords({ u32, f64, i64 }, this.#list, count, this.#region, slab, records, lengths);
     exports.collectedTaken();
     return exports.collectedBytes();
   }

@@ -54,6 +54,7 @@ export interface ScanParams {
   readonly reverse: boolean;
   readonly tombstones: boolean;
   readonly keysOnly: boolean;
+  readonly lengths: boolean;
   /** For `newest`: 0 and the read revision. For `versions`: the requested revision range. */
   readonly smallestRevision: number;
   readonly largestRevision: number;
@@ -211,7 +212,7 @@ export class OpenScan {
   #takeBatch(status: number): boolean {
     this.charge();
     const before = this.#records.length;
-    this.#bytesLeft -= this.cursor.take(this.#records);
+    this.#bytesLeft -= this.cursor.take(this.#records, this.params.keysOnly && this.params.lengths);
     const count = this.#records.length - before;
     this.#limitLeft -= count;
     if (count > 0) this.#cursorAdvanced = true;

@@ -23,8 +23,10 @@ import {
   type ScanRequest,
   type StoredRecord,
   type VersionsRequest,
+  withLength,
 } from '../../../foundation/record.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
+import { FLAG_SEPARATED, handleLength, isSeparated } from '../format/handle.ts';
 import { ReadBudget } from '../lookup/block_source.ts';
 import type { RangeHead } from '../lookup/cached_ranges.ts';
 import type { ValueRead } from '../lookup/value_reader.ts';
@@ -121,7 +123,8 @@ export class TableScanner {
   }
 
   /** REQUIRES: the scan that has read the page stays open. */
-  #withValues(page: ScanPage, isSync: boolean, meter: ReadMeter | undefined): MaybePromise<ScanPage> {
+  #withValues(page: ScanPage, { params, isSync, meter }: OpenScan): MaybePromise<ScanPage> {
+    if (params.lengths) return { records: page.records.map(withoutHandle), more: page.more };
     return (
       this.#tables.readValues?.(page.records, { isSync, caches: false, meter })?.then(() => page) ?? page
     );
@@ -161,6 +164,7 @@ export class TableScanner {
       reverse: false,
       tombstones: true,
       keysOnly: false,
+      lengths: request.lengths === true,
       smallestRevision: minRevision,
       largestRevision: maxRevision,
       stop: end,
@@ -222,8 +226,8 @@ export class TableScanner {
           : scan.page(resumed === undefined ? undefined : position, limit, maxBytes);
       page =
         page instanceof Promise
-          ? page.then((read) => this.#withValues(read, isSync, meter))
-          : this.#withValues(page, isSync, meter);
+          ? page.then((read) => this.#withValues(read, scan))
+          : this.#withValues(page, scan);
     } catch (error) {
       this.#finishPage(scan, false);
       throw error;
@@ -334,6 +338,12 @@ export class TableScanner {
   }
 }
 
+function withoutHandle(record: StoredRecord): StoredRecord {
+  if (!isSeparated(record)) return record;
+  const flags = record.flags & ~FLAG_SEPARATED;
+  return withLength({ ...record, flags }, record.key, handleLength(record.value));
+}
+
 function isEmpty(range: { readonly start: Uint8Array; readonly end: Uint8Array | undefined }): boolean {
   return range.end !== undefined && compareKeys(range.start, range.end) >= 0;
 }
@@ -345,6 +355,7 @@ function scanParams(request: ScanRequest): ScanParams {
     reverse,
     tombstones: request.tombstones === true,
     keysOnly: request.keysOnly,
+    lengths: request.keysOnly && request.lengths === true,
     smallestRevision: 0,
     largestRevision: request.revision,
     stop: reverse ? (start.length === 0 ? undefined : start) : end,
@@ -362,6 +373,7 @@ function hasSameParams(a: ScanParams, b: ScanParams): boolean {
     a.reverse === b.reverse &&
     a.tombstones === b.tombstones &&
     a.keysOnly === b.keysOnly &&
+    a.lengths === b.lengths &&
     a.smallestRevision === b.smallestRevision &&
     a.largestRevision === b.largestRevision &&
     (a.stop === undefined || b.stop === undefined ? a.stop === b.stop : compareKeys(a.stop, b.stop) === 0)
