@@ -10,7 +10,7 @@ import { SPACE_USER } from '../../kv/model/keyspace.ts';
 import type { Caller } from '../../service/caller.ts';
 import type { Identity } from '../../service/identity.ts';
 import type { CallOptions, RequestContext, ResponseMemory, Service } from '../../service/service.ts';
-import { ByteReader, type ByteWriter } from '../../wire/bytes/varint.ts';
+import { ByteReader, ByteWriter } from '../../wire/bytes/varint.ts';
 import {
   writeMembers,
   writeStatus,
@@ -32,7 +32,7 @@ import {
   writeGetResponse,
   writeRangeResponse,
 } from '../../wire/client/client_codec.ts';
-import { OPCODE } from '../../wire/client/client_frames.ts';
+import { FRAME_HEADER_BYTES, OPCODE } from '../../wire/client/client_frames.ts';
 import {
   writeKeepAliveResponse,
   writeLeases,
@@ -54,6 +54,7 @@ import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
 import type { GetResponse, NodeStatus } from '../../wire/messages/messages.ts';
 import { readWorkRequest, writeWorkResponse } from '../../wire/queue/work_codec.ts';
+import { fitStatus, fitStatuses } from '../fitted_status.ts';
 
 /** Size allowance for a range response's fields other than its records. */
 const RESPONSE_OVERHEAD_BYTES = 64;
@@ -232,6 +233,14 @@ const readName = (reader: ByteReader): string => reader.string();
 const readNumber = (reader: ByteReader): number => reader.varint();
 const writeNumber = (out: ByteWriter, number: number): void => void out.varint(number);
 
+function fitsFrame<T>(client: ClientContext, write: (out: ByteWriter, response: T) => void) {
+  return (response: T): boolean => {
+    const out = new ByteWriter();
+    write(out, response);
+    return FRAME_HEADER_BYTES + out.sizeBytes <= client.maxFrameBytes;
+  };
+}
+
 const work = unary(
   readWorkRequest,
   (service, call, request, { onLeaving }) => service.work(request, Object.assign(call, { onLeaving })),
@@ -267,13 +276,17 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
 
   [OPCODE.STATUS]: unary(
     nothing,
-    (service, call) => withEndpoints(service.status(), service, call.reachedAt),
+    (service, call, _, client) =>
+      fitStatus(withEndpoints(service.status(), service, call.reachedAt), fitsFrame(client, writeStatus)),
     writeStatus,
   ),
   [OPCODE.CLUSTER_STATUS]: unary(
     nothing,
-    async (service, call) =>
-      (await service.clusterStatus(call)).map((status) => withEndpoints(status, service, call.reachedAt)),
+    async (service, call, _, client) =>
+      fitStatuses(
+        (await service.clusterStatus(call)).map((status) => withEndpoints(status, service, call.reachedAt)),
+        fitsFrame(client, writeStatuses),
+      ),
     writeStatuses,
   ),
   [OPCODE.MEMBERS]: unary(

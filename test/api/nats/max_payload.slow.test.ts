@@ -4,11 +4,12 @@ import * as assert from 'uvu/assert';
 import { connect } from '../../../src/client/connect.ts';
 import { storedKey, userKey } from '../../../src/kv/model/keyspace.ts';
 import { ByteReader, ByteWriter } from '../../../src/wire/bytes/varint.ts';
+import { readStatus, readStatuses } from '../../../src/wire/client/client_admin_codec.ts';
 import { readPage, writeScan } from '../../../src/wire/client/client_codec.ts';
 import { readLogPage, writeLogPageRequest } from '../../../src/wire/client/log_page_codec.ts';
 import { requireBinaries } from '../../binaries.ts';
 import { test } from '../../suite.ts';
-import { NatsLab } from './nats_lab.ts';
+import { NatsLab, timeoutOnlyPayload } from './nats_lab.ts';
 
 const binaries = requireBinaries(['nats-server']);
 const AS_JSON = { headers: { 'Content-Type': 'application/json' } };
@@ -79,6 +80,18 @@ if (binaries !== undefined)
       const payload = new ByteWriter().varint(0);
       writeLogPageRequest(payload, { from: 1, maxBytes: 1 << 24, waitMs: 0, reader: 'test', archived: 0 });
       assert.ok(readLogPage(await lab.request('archive-log', payload.finish()), 1).entries.length > 0);
+    });
+
+    test(`every status keeps the metrics that fit when NATS max_payload is ${maxPayload}`, async () => {
+      const lab = await labWithKeys();
+      for (const { metrics } of [
+        readStatus(await lab.request('status', timeoutOnlyPayload())),
+        readStatuses(await lab.request('cluster-status', timeoutOnlyPayload()))[0]!,
+        (await lab.message('status', '{}', AS_JSON)).json<{ metrics: object }>(),
+      ]) {
+        assert.ok('leader_priority' in metrics && 'storage_tree_bytes' in metrics);
+        assert.is('memory_responses_held_bytes' in metrics, maxPayload > 4_096);
+      }
     });
 
     test(`service discovery and the client work when NATS max_payload is ${maxPayload}`, async () => {

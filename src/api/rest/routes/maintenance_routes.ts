@@ -2,6 +2,7 @@
 import * as z from 'zod';
 import { shownHealthOf } from '../../../service/unfinished_import.ts';
 import { BackpressureGate } from '../../backpressure_gate.ts';
+import { fitStatus } from '../../fitted_status.ts';
 import { component, count, flag, revision, WriteResponse } from '../routing/components.ts';
 import { wholeNumber } from '../routing/parameters.ts';
 import { REVISION_HEADER } from '../routing/problem.ts';
@@ -40,7 +41,11 @@ export const STATUS_ROUTE: Route = jsonRoute({
   answer: Status,
   handle: ({ api, options }) => {
     const status = api.service.status(options);
-    return { ...status, health: shownHealthOf(status) };
+    const maxBytes = api.maxBodyBytes?.();
+    return fitStatus(
+      { ...status, health: shownHealthOf(status) },
+      (shown) => maxBytes === undefined || Buffer.byteLength(JSON.stringify(shown)) <= maxBytes,
+    );
   },
 });
 
