@@ -8,6 +8,7 @@
  * - Requests are admitted in order of arrival. One of any size is admitted if nothing is claimed.
  * - While others wait, a request that arrives slowly or runs long loses its claim, and continues without one.
  */
+import { ByteSemaphore, type Claim } from '../foundation/byte_semaphore.ts';
 import type { TimerHandle, Timers } from '../foundation/ports.ts';
 
 const CHECK_MS = 250;
@@ -16,6 +17,8 @@ const CLAIM_CHECKS = 16;
 const STALL_CHECKS = 8;
 /** 2 MiB a second, for all requests together: on a full link, more of them would only be slower. */
 const SLOW_BYTES_PER_CHECK = 512 * 1024;
+/** What a request of unknown size claims until it is complete: a value of the greatest default size. */
+const UNDECLARED_BYTES = 8 * 1024 * 1024;
 
 export interface UploadEvents {
   /** The wait has ended. Never called within `add`. */
@@ -29,15 +32,14 @@ export interface UploadEvents {
 export interface Upload {
   /** While true, the owner must not read the request. */
   readonly isWaiting: boolean;
-  /** Reports how much of the request has arrived in all. */
-  received(bytes: number): void;
+  /** Reports how much of the request has arrived in all, and its size if that was estimated. */
+  received(bytes: number, sizeBytes?: number): void;
   /** Ends the claim or the wait. May be called again. */
   release(): void;
 }
 
-interface QueuedUpload extends Upload {
+interface QueuedUpload extends Upload, Claim {
   isWaiting: boolean;
-  readonly sizeBytes: number;
   receivedBytes: number;
   readonly events: UploadEvents;
   /** The checks since its admission. */
@@ -45,23 +47,22 @@ interface QueuedUpload extends Upload {
 }
 
 export class UploadQueue {
-  readonly #limitBytes: number;
+  readonly #claims: ByteSemaphore;
   readonly #timers: Timers;
-  readonly #waiting = new Set<QueuedUpload>();
-  readonly #claims = new Set<QueuedUpload>();
-  #claimedBytes = 0;
+  /** Those that wait or have a claim, in order of arrival. */
+  readonly #uploads = new Set<QueuedUpload>();
   #bytesSinceCheck = 0;
   #checksSinceAnswer = 0;
   /** Runs while requests wait. */
   #timer: TimerHandle | undefined;
 
   constructor(limitBytes: number, timers: Timers) {
-    this.#limitBytes = limitBytes;
+    this.#claims = new ByteSemaphore(limitBytes);
     this.#timers = timers;
   }
 
   get waitingCount(): number {
-    return this.#waiting.size;
+    return this.#claims.waitingCount;
   }
 
   /** True if no admitted request has ended for two seconds of waiting, as without a quorum. */
@@ -76,45 +77,37 @@ export class UploadQueue {
       isWaiting: true,
       receivedBytes: 0,
       checks: 0,
-      received: (bytes) => {
+      received: (bytes, newSizeBytes = upload.sizeBytes) => {
         if (!upload.isWaiting) this.#bytesSinceCheck += bytes - upload.receivedBytes;
         upload.receivedBytes = bytes;
+        if (newSizeBytes !== upload.sizeBytes) this.#claims.resize(upload, newSizeBytes);
       },
-      release: () => this.#release(upload),
+      granted: () => {
+        upload.isWaiting = false;
+        // Not within this call, which may come from the same connection.
+        this.#timers.soon(events.admitted);
+        this.#stopChecksIfIdle();
+      },
+      release: () => {
+        if (!upload.isWaiting) this.#checksSinceAnswer = 0;
+        upload.isWaiting = false;
+        this.#remove(upload);
+      },
     };
-    if (this.#waiting.size > 0 || !this.#tryClaim(upload)) {
-      this.#waiting.add(upload);
-      this.#timer ??= this.#timers.every(CHECK_MS, () => this.#check());
-    }
+    this.#uploads.add(upload);
+    upload.isWaiting = !this.#claims.acquire(upload);
+    if (upload.isWaiting) this.#timer ??= this.#timers.every(CHECK_MS, () => this.#check());
     return upload;
   }
 
-  #tryClaim(upload: QueuedUpload): boolean {
-    if (this.#claimedBytes > 0 && this.#claimedBytes + upload.sizeBytes > this.#limitBytes) return false;
-    this.#claimedBytes += upload.sizeBytes;
-    this.#claims.add(upload);
-    upload.isWaiting = false;
-    return true;
+  #remove(upload: QueuedUpload): void {
+    this.#uploads.delete(upload);
+    this.#claims.release(upload);
+    this.#stopChecksIfIdle();
   }
 
-  #endClaim(upload: QueuedUpload): void {
-    if (this.#claims.delete(upload)) this.#claimedBytes -= upload.sizeBytes;
-  }
-
-  #release(upload: QueuedUpload): void {
-    if (!this.#waiting.delete(upload)) this.#checksSinceAnswer = 0;
-    upload.isWaiting = false;
-    this.#endClaim(upload);
-    this.#admit();
-  }
-
-  #admit(): void {
-    for (const upload of this.#waiting) {
-      if (!this.#tryClaim(upload)) return;
-      this.#waiting.delete(upload);
-      // Not within this call, which may come from the same connection.
-      this.#timers.soon(upload.events.admitted);
-    }
+  #stopChecksIfIdle(): void {
+    if (this.waitingCount > 0) return;
     this.#timer?.cancel();
     this.#timer = undefined;
   }
@@ -123,13 +116,51 @@ export class UploadQueue {
     this.#checksSinceAnswer++;
     const isSlow = this.#bytesSinceCheck < SLOW_BYTES_PER_CHECK;
     this.#bytesSinceCheck = 0;
-    for (const upload of this.#claims) {
+    for (const upload of [...this.#uploads].filter(({ isWaiting }) => !isWaiting)) {
       const allowedChecks = isSlow && upload.receivedBytes < upload.sizeBytes ? 1 : CLAIM_CHECKS;
-      if (++upload.checks > allowedChecks) this.#endClaim(upload);
+      if (++upload.checks > allowedChecks) this.#remove(upload);
     }
-    this.#admit();
-    for (const { events } of this.#waiting) events.waiting?.();
+    const waiting = [...this.#uploads].filter(({ isWaiting }) => isWaiting);
+    for (const { events } of waiting) events.waiting?.();
     // One at a time, so that a short stall does not let the whole queue in.
-    if (this.isStalled) [...this.#waiting].find(({ events }) => events.stalled)?.events.stalled?.();
+    if (this.isStalled) waiting.find(({ events }) => events.stalled)?.events.stalled?.();
+  }
+}
+
+/** A request that can be paused on its own: an HTTP/1.1 body or an HTTP/2 stream. */
+export interface UploadSource {
+  pause(): void;
+  /** May be called when the request is not paused, or has ended. */
+  resume(): void;
+  /** The wait must not count as the client's slowness. */
+  extendTimeout(ms: number): void;
+}
+
+/** Pauses a large request until its turn. */
+export class UploadTurn {
+  readonly #source: UploadSource;
+  #upload: Upload | undefined;
+
+  constructor(queue: UploadQueue | undefined, source: UploadSource, sizeBytes = UNDECLARED_BYTES) {
+    this.#source = source;
+    this.#upload = queue?.add(sizeBytes, {
+      admitted: () => source.resume(),
+      waiting: () => source.extendTimeout(CHECK_MS),
+    });
+    if (this.#upload?.isWaiting) source.pause();
+  }
+
+  /** Reports how much has arrived in all. */
+  received(bytes: number, isComplete: boolean): void {
+    // The bytes that were in transit at the pause may complete a request.
+    if (isComplete && this.#upload?.isWaiting) this.release();
+    this.#upload?.received(bytes, isComplete ? bytes : undefined);
+  }
+
+  /** Also resumes the source, because the rest of an answered request is read and dropped. */
+  release(): void {
+    this.#upload?.release();
+    this.#upload = undefined;
+    this.#source.resume();
   }
 }

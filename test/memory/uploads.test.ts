@@ -1,17 +1,20 @@
 /** Tests that large requests wait in their sockets, and that nothing waits for them for long. */
+import { once } from 'node:events';
+import { type OutgoingHttpHeaders, request } from 'node:http';
+import { type ClientHttp2Session, connect } from 'node:http2';
 import * as assert from 'uvu/assert';
 import { EtcdApi } from '../../src/api/etcd/etcd_api.ts';
 import { MessageAssembler } from '../../src/api/etcd/grpc_call.ts';
 import { http1Server } from '../../src/api/http/http1.ts';
 import { RequestBudget } from '../../src/api/request_budget.ts';
 import { restApi } from '../../src/api/rest/rest_api.ts';
-import { UploadQueue } from '../../src/api/upload_queue.ts';
+import { UploadQueue, UploadTurn } from '../../src/api/upload_queue.ts';
 import { parseConfig } from '../../src/foundation/settings/config.ts';
+import { ByteWriter } from '../../src/wire/bytes/varint.ts';
 import { OPCODE } from '../../src/wire/client/client_frames.ts';
 import { u32 } from '../api/etcd/h2_server.ts';
 import { FakeService } from '../api/fake_service.ts';
 import { getFields, putFields, type RawClient, withListener } from '../api/raw_client.ts';
-import { sendHttp } from '../hostile/whole_request.ts';
 import { test } from '../suite.ts';
 import { TestTime } from '../test_time.ts';
 import { until } from '../waiting.ts';
@@ -105,28 +108,75 @@ overTcp('does not pause a connection when it renews a lease', async (lab, dial) 
   await lab.reaches(2, 0);
 });
 
-test('delays large REST writes and rejects none when they exceed the budget', async () => {
-  const lab = new Lab();
-  const service = new FakeService();
-  lab.holdWrites(service);
-  const { server: config, limits } = parseConfig({});
-  const shared = { service, limits, ports: lab.time.ports() };
-  const api = new EtcdApi({
-    ...{ ...shared, config, requests: lab.requests, http1: http1Server },
-    moreHttp: (others) => restApi({ ...shared, others, onError: console.error }),
+/** Resolves to whether the write has succeeded. */
+type Send = (address: string, session: ClientHttp2Session) => Promise<boolean>;
+
+const overHttp1 =
+  (headers: OutgoingHttpHeaders): Send =>
+  async (address) => {
+    const sent = request(`http://${address}/v1/kv/k`, { method: 'PUT', headers, agent: false });
+    const [response] = await once(sent.end(VALUE), 'response');
+    return response.resume().statusCode < 300;
+  };
+
+const overHttp2 =
+  (headers: OutgoingHttpHeaders, body = VALUE): Send =>
+  async (_, session) => {
+    const stream = session.request({ ':method': 'PUT', ':path': '/v1/kv/k', ...headers });
+    const [head] = await once(stream.end(body).resume(), 'response');
+    return head[':status'] < 300 && head['grpc-status'] === undefined;
+  };
+
+const PUT_REQUEST = new ByteWriter().u8(0x0a).string('k').u8(0x12).byteString(VALUE).finish();
+const GRPC_PUT = Buffer.concat([Uint8Array.of(0), u32(PUT_REQUEST.length), PUT_REQUEST]);
+
+for (const [what, send] of Object.entries({
+  REST: overHttp1({}),
+  chunked: overHttp1({ 'transfer-encoding': 'chunked' }),
+  'HTTP/2': overHttp2({ 'content-length': VALUE.length }),
+  'unsized HTTP/2': overHttp2({}),
+  gRPC: overHttp2(
+    { ':method': 'POST', ':path': '/etcdserverpb.KV/Put', 'content-type': 'application/grpc' },
+    GRPC_PUT,
+  ),
+})) {
+  test(`delays large ${what} writes and rejects none when they exceed the budget`, async () => {
+    const lab = new Lab();
+    const service = new FakeService();
+    lab.holdWrites(service);
+    const { server: config, limits } = parseConfig({});
+    const shared = { service, limits, ports: lab.time.ports() };
+    const api = new EtcdApi({
+      ...{ ...shared, config, requests: lab.requests, http1: http1Server },
+      moreHttp: (others) => restApi({ ...shared, others, onError: console.error }),
+    });
+    const address = await api.listen('127.0.0.1:0');
+    const session = connect(`http://${address}`, { maxSessionMemory: 100 });
+    try {
+      const puts = Array.from({ length: 8 }, () => send(address, session).catch(String));
+      await lab.reaches(1, 7);
+      const [small] = await once(session.request({ ':path': '/v1/kv/none' }).resume(), 'response');
+      assert.is(small[':status'], 404);
+      lab.finishWrites();
+      assert.equal(await Promise.all(puts), Array(8).fill(true));
+      await until(() => lab.requests.heldBytes === 0, 'their memory is free');
+    } finally {
+      lab.finishWrites();
+      session.destroy();
+      await Promise.all([api.close(), lab.time.advance(5_000)]);
+    }
   });
-  const address = await api.listen('127.0.0.1:0');
-  try {
-    const puts = Array.from({ length: 8 }, () =>
-      sendHttp(address, '/v1/kv/k', { method: 'PUT', body: String(VALUE) }),
-    );
-    await lab.reaches(1, 7);
-    lab.finishWrites();
-    for (const { status } of await Promise.all(puts)) assert.ok(status < 300, `status ${status}`);
-  } finally {
-    lab.finishWrites();
-    await Promise.all([api.close(), lab.time.advance(5_000)]);
-  }
+}
+
+overTcp('charges only the bytes that have arrived when a connection renews a lease', async (lab, dial) => {
+  const client = await dial();
+  client.send(OPCODE.LEASE_KEEP_ALIVE, 3, (out) => out.varint(0).bigU64(7n));
+  await client.next(3);
+  const start = Buffer.alloc(MIB);
+  start.writeUInt32LE(6 * MIB);
+  client.socket.write(start);
+  await until(() => lab.requests.heldBytes >= MIB, 'the bytes have arrived');
+  assert.is(lab.requests.heldBytes, MIB);
 });
 
 for (const [what, receivedBytes, lapseMs] of [
@@ -144,19 +194,27 @@ for (const [what, receivedBytes, lapseMs] of [
   });
 }
 
-test('keeps room for the rest of a large gRPC message when others begin', () => {
+test('charges only the bytes that have arrived when a gRPC message is large', () => {
   const budget = new RequestBudget(3 * MIB);
-  const message = Buffer.concat([Uint8Array.of(0), u32(VALUE.length), VALUE]);
-  const sizes: number[] = [];
-  const begin = (): MessageAssembler => {
-    const assembler = new MessageAssembler(4 * MIB, budget, false);
-    for (const at of [0, MIB / 2]) assembler.push(message.subarray(at, at + MIB / 2), () => undefined);
-    return assembler;
+  const assembler = new MessageAssembler(4 * MIB, budget, false);
+  for (const at of [0, MIB / 2]) assembler.push(GRPC_PUT.subarray(at, at + MIB / 2), () => undefined);
+  assert.is(budget.heldBytes, MIB);
+});
+
+test('extends the timeout of a paused request, and resumes it when an estimate was too high', async () => {
+  const { queue, time } = new Lab();
+  const calls: unknown[] = [];
+  const source = {
+    pause: () => calls.push('pause'),
+    resume: () => calls.push('resume'),
+    extendTimeout: (ms: number) => calls.push(ms),
   };
-  const first = begin();
-  assert.throws(begin, /memory limit/);
-  first.push(message.subarray(MIB), ({ length }) => sizes.push(length));
-  assert.equal(sizes, [VALUE.length]);
+  const unsized = new UploadTurn(queue, source);
+  new UploadTurn(queue, source, MIB);
+  await time.advance(250);
+  unsized.received(MIB, true);
+  await time.advance(1);
+  assert.equal([calls, time.timers], [['pause', 250, 'resume'], 0]);
 });
 
 test('admits requests in order, also when one leaves the queue', () => {

@@ -16,6 +16,7 @@ import { LazySignal } from '../lazy_signal.ts';
 import { parseInTurn } from '../parse_queue.ts';
 import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
 import { requestContextOf } from '../request_contexts.ts';
+import { UploadTurn } from '../upload_queue.ts';
 import { etcdError, toGrpcError } from './etcd_errors.ts';
 import type { CountedMethod, GrpcCounts } from './grpc_counts.ts';
 import { LargeResponse, sendLargeMessage } from './large_response.ts';
@@ -180,6 +181,7 @@ class UnaryCall implements StreamReceiver {
   #message: Message | undefined;
   /** Held from the arrival of a large message, or of one whose stream stays open, until the call ends. */
   #reservation: Reservation | undefined;
+  #turn: UploadTurn | undefined;
   #admission: Promise<void> | undefined;
   #leaveParseQueue: (() => void) | undefined;
   /** Applies backpressure while a large response is streamed. */
@@ -208,6 +210,9 @@ class UnaryCall implements StreamReceiver {
     if (this.#stream.isClosed) return;
     try {
       this.#assembler.push(bytes, (message) => this.#onMessage(message));
+      if (this.#assembler.bufferedBytes > SMALL_REQUEST_BYTES)
+        this.#turn ??= new UploadTurn(this.#host.budget.uploads, this.#stream, this.#assembler.declaredBytes);
+      this.#turn?.received(this.#stream.receivedBytes, this.#message !== undefined);
       if (end) return this.#begin();
       const heldBytes = this.#message?.length ?? 0;
       if (heldBytes > 0) this.#reserve(heldBytes);
@@ -257,6 +262,7 @@ class UnaryCall implements StreamReceiver {
   #recordEnd(code: Code): void {
     this.#assembler.release();
     this.#reservation?.release();
+    this.#turn?.release();
     this.#leaveParseQueue?.();
     this.#startedMs = this.#counted.end(this.#startedMs, code);
   }
@@ -529,7 +535,6 @@ export class MessageAssembler {
   readonly #buffered: Reservation;
   readonly #gzip: boolean;
   #parts: Buffer[] = [];
-  #bufferedBytes = 0;
 
   /** @param gzip whether the client declared gzip as the encoding of compressed messages */
   constructor(maxBytes: number, budget: RequestBudget, gzip: boolean) {
@@ -540,7 +545,12 @@ export class MessageAssembler {
 
   /** The size of the incomplete message so far. */
   get bufferedBytes(): number {
-    return this.#bufferedBytes;
+    return this.#buffered.sizeBytes;
+  }
+
+  /** The size of the incomplete message in the end. REQUIRES: its prefix has arrived. */
+  get declaredBytes(): number {
+    return PREFIX_BYTES + this.#lengthOf(this.#parts[0]!);
   }
 
   /**
@@ -558,7 +568,7 @@ export class MessageAssembler {
     if (this.bufferedBytes < PREFIX_BYTES) return;
     const first = this.#parts[0]!;
     if (first.length < PREFIX_BYTES) this.#join();
-    if (this.bufferedBytes < PREFIX_BYTES + this.#lengthOf(this.#parts[0]!)) return;
+    if (this.bufferedBytes < this.declaredBytes) return;
     const all = this.#join();
     this.release();
     const rest = this.#emitComplete(all, onMessage);
@@ -568,7 +578,6 @@ export class MessageAssembler {
   /** Discards the buffered bytes and returns them to the budget. */
   release(): void {
     this.#buffered.release();
-    this.#bufferedBytes = 0;
     this.#parts = [];
   }
 
@@ -599,16 +608,12 @@ export class MessageAssembler {
   }
 
   #buffer(bytes: Buffer): void {
-    // A large message reserves all at once, or many would crowd each other out half read.
-    const declaredBytes =
-      this.bufferedBytes > SMALL_REQUEST_BYTES ? PREFIX_BYTES + this.#lengthOf(this.#parts[0]!) : 0;
-    if (!this.#buffered.resize(Math.max(declaredBytes, this.bufferedBytes + bytes.length))) {
+    if (!this.#buffered.resize(this.bufferedBytes + bytes.length)) {
       throw new GrpcError(
         CODE.RESOURCE_EXHAUSTED,
         'grpc: too many requests in flight: memory limit reached; retry later',
       );
     }
-    this.#bufferedBytes += bytes.length;
     // Copy, so that a small part does not retain the whole received chunk.
     this.#parts.push(Buffer.from(bytes));
   }

@@ -15,7 +15,6 @@ import { earnedMs } from '../request_budget.ts';
 import { REQUEST_ID } from '../request_contexts.ts';
 import { RequestPace } from '../request_pace.ts';
 import type { ConnectionBudget, ResponseBudget } from '../response_budget.ts';
-import type { Upload } from '../upload_queue.ts';
 import {
   type Http1,
   type Http1Options,
@@ -183,30 +182,25 @@ class Http1Server implements Http1 {
     const { 'content-length': length, 'transfer-encoding': coding } = request.headers;
     // Fast path for requests without a body, which includes most reads.
     if (length === undefined && coding === undefined) return handle(NO_BODY);
+    const upload = { deadlineMs: this.#options.ports.clock.monotonicMs() + REQUEST_TIMEOUT_MS };
     const body = new BodyCollector(this.#options, request.url?.length ?? 0, {
+      source: {
+        pause: () => request.pause(),
+        resume: () => request.resume(),
+        extendTimeout: (ms) => (upload.deadlineMs += ms),
+      },
+      declaredBytes: length === undefined ? undefined : Number(length),
       handle,
       reject: (status, problem, headers) =>
         answer.send(status, PROBLEM_TYPE, problem, { ...CLOSE, ...headers }),
     });
     let missingBytes = Number(length);
-    const upload = { deadlineMs: this.#options.ports.clock.monotonicMs() + REQUEST_TIMEOUT_MS };
     this.#uploads.set(request, upload);
-    let turn: Upload | undefined;
-    response.on('close', () => {
-      body.release();
-      turn?.release();
-      // Node discards the rest of an answered request.
-      request.resume();
-    });
+    response.on('close', () => body.release());
     request.on('data', (part: Buffer) => {
       missingBytes -= part.length;
       upload.deadlineMs += earnedMs(part.length);
       body.push(part, missingBytes === 0);
-      if (turn === undefined && missingBytes > 0 && body.isLargeAndIncomplete) {
-        turn = this.#options.budget.uploads?.add(Number(length), { admitted: () => request.resume() });
-        if (turn?.isWaiting) request.pause();
-      }
-      turn?.received(Number(length) - missingBytes);
     });
     request.on('end', () => {
       this.#uploads.delete(request);

@@ -71,6 +71,8 @@ class Exchange implements StreamReceiver {
       },
     };
     this.#body = new BodyCollector(options, path.length, {
+      source: stream,
+      declaredBytes: stream.contentLength < 0 ? undefined : stream.contentLength,
       handle: (body) =>
         handler(
           { method, ...splitUrl(path), header, body, reachedAt, remote, responseMemory, context },

@@ -6,6 +6,7 @@
 import { ByteWriter } from '../../wire/bytes/varint.ts';
 import { MAX_FIELD_BYTES, MAX_HEAD_BYTES } from '../http2/request_head.ts';
 import { type RequestBudget, Reservation, SMALL_REQUEST_BYTES, tooManyUploads } from '../request_budget.ts';
+import { type UploadQueue, type UploadSource, UploadTurn } from '../upload_queue.ts';
 import type { HttpHeaders, IncomingRequest } from './exchange.ts';
 
 export const PROBLEM_TYPE = 'application/problem+json';
@@ -35,7 +36,10 @@ export interface BodyLimits {
   readonly budget: RequestBudget;
 }
 
-interface BodyEvents {
+interface BodyOwner {
+  readonly source: UploadSource;
+  /** The `content-length`, if the request has one. */
+  readonly declaredBytes: number | undefined;
   handle(body: IncomingRequest['body']): void;
   reject(status: number, problem: string, headers?: HttpHeaders): void;
 }
@@ -51,8 +55,10 @@ interface BodyEvents {
 export class BodyCollector {
   readonly #maxBodyBytes: number;
   readonly #reservation: Reservation;
-  readonly #events: BodyEvents;
+  readonly #owner: BodyOwner;
   readonly #urlBytes: number;
+  readonly #uploads: UploadQueue | undefined;
+  #turn: UploadTurn | undefined;
   /** One growing buffer, because a list would hold an object for each part, which may be a single byte. */
   #bytes: ByteWriter | undefined;
   #isOver = false;
@@ -60,15 +66,12 @@ export class BodyCollector {
   #resolveLarge: ((body: Buffer) => void) | undefined;
 
   /** @param urlBytes The URL is held until the body ends, and can be as long as a key. */
-  constructor({ maxBodyBytes, budget }: BodyLimits, urlBytes: number, events: BodyEvents) {
+  constructor({ maxBodyBytes, budget }: BodyLimits, urlBytes: number, owner: BodyOwner) {
     this.#maxBodyBytes = maxBodyBytes;
     this.#reservation = new Reservation(budget);
+    this.#uploads = budget.uploads;
     this.#urlBytes = urlBytes;
-    this.#events = events;
-  }
-
-  get isLargeAndIncomplete(): boolean {
-    return this.#resolveLarge !== undefined && !this.#isOver;
+    this.#owner = owner;
   }
 
   push(bytes: Buffer, end: boolean): void {
@@ -85,12 +88,16 @@ export class BodyCollector {
       this.#bytes.raw(bytes);
     }
     if (isLarge && this.#resolveLarge === undefined)
-      this.#events.handle(new Promise((resolve) => (this.#resolveLarge = resolve)));
-    if (!end || this.#isOver) return;
+      this.#owner.handle(new Promise((resolve) => (this.#resolveLarge = resolve)));
+    if (this.#isOver) return;
+    if (isLarge && !end)
+      this.#turn ??= new UploadTurn(this.#uploads, this.#owner.source, this.#owner.declaredBytes);
+    this.#turn?.received(this.#sizeBytes, end);
+    if (!end) return;
     const all = this.#bytes?.view();
     const body = all === undefined ? bytes : Buffer.from(all.buffer, all.byteOffset, all.length);
     this.#isOver = true;
-    if (this.#resolveLarge === undefined) this.#events.handle(body);
+    if (this.#resolveLarge === undefined) this.#owner.handle(body);
     else this.#resolveLarge(body);
   }
 
@@ -98,11 +105,12 @@ export class BodyCollector {
   release(): void {
     this.#isOver = true;
     this.#bytes = undefined;
+    this.#turn?.release();
     this.#reservation.release();
   }
 
   #reject(status: number, problem: string, headers?: HttpHeaders): void {
     this.release();
-    this.#events.reject(status, problem, headers);
+    this.#owner.reject(status, problem, headers);
   }
 }

@@ -15,7 +15,8 @@
  * - A stream error resets only that stream. Any other error closes the connection with GOAWAY and a reason.
  * - The output of one event loop turn is sent in one write.
  * - Every header block is decoded, even for a rejected stream, to keep the HPACK state in sync.
- * - Flow control windows are replenished as data arrives. Receivers bound their own buffering.
+ * - Flow control windows are replenished as data arrives, except that of a paused stream. Receivers bound
+ *   their own buffering.
  * - Frames on a stream that the server has reset are ignored, because the client may not have seen the reset
  *   yet.
  */
@@ -57,7 +58,7 @@ import {
   parseRequestHead,
   type RequestHead,
 } from './request_head.ts';
-import { Http2Stream, Sender, type StreamHost, type StreamReceiver } from './stream.ts';
+import { FIRST_STREAM_WINDOW, Http2Stream, Sender, type StreamHost, type StreamReceiver } from './stream.ts';
 
 export interface Http2Limits {
   readonly maxStreams: number;
@@ -108,7 +109,6 @@ const PING_BYTES = Buffer.from('kvorum?!', 'latin1');
 const HEADER_TABLE_BYTES = 4_096;
 /** A header block of `MAX_HEAD_BYTES` fits in this many frames of the smallest size limit. */
 const MAX_CONTINUATIONS = 16;
-const STREAM_WINDOW = 1024 * 1024;
 const CONNECTION_WINDOW = 16 * 1024 * 1024;
 const MAX_SETTINGS = 64;
 const SETTINGS_COST = 20;
@@ -243,7 +243,7 @@ export class Http2Connection implements StreamHost {
       return;
     }
     for (const stream of [...this.streams.values()]) {
-      const limitMs = requestTimeoutMs + earnedMs(stream.receivedBytes);
+      const limitMs = requestTimeoutMs + stream.waitedMs + earnedMs(stream.receivedBytes);
       if (stream.awaitsRequest && nowMs - stream.openedMs >= limitMs) stream.fail(REASON.CANCEL);
     }
     if (silentMs >= idleTimeoutMs) {
@@ -454,7 +454,7 @@ export class Http2Connection implements StreamHost {
     const { sender } = this;
     writeSettings(sender.out, [
       [SETTING.MAX_CONCURRENT_STREAMS, this.options.limits.maxStreams],
-      [SETTING.INITIAL_WINDOW_SIZE, STREAM_WINDOW],
+      [SETTING.INITIAL_WINDOW_SIZE, FIRST_STREAM_WINDOW],
       [SETTING.MAX_HEADER_LIST_SIZE, MAX_HEAD_BYTES],
     ]);
     writeWindowUpdate(sender.out, 0, CONNECTION_WINDOW - DEFAULT_WINDOW);
@@ -527,11 +527,8 @@ export class Http2Connection implements StreamHost {
     }
     if (end) stream.remoteEnd();
     else if (data.length === 0) this.#chargeIdle(EMPTY_DATA_COST);
-    else if (stream.receiveWindow < STREAM_WINDOW / 2) {
-      writeWindowUpdate(this.sender.out, streamId, STREAM_WINDOW - stream.receiveWindow);
-      stream.receiveWindow = STREAM_WINDOW;
-    }
     stream.receiver?.data(data, end);
+    if (!end) stream.replenishWindow();
   }
 
   #headers(frame: FrameReader): void {
@@ -585,7 +582,7 @@ export class Http2Connection implements StreamHost {
     }
     const head = parseRequestHead(fields);
     if (head === undefined) throw new Http2Error(REASON.PROTOCOL_ERROR, 'malformed headers', streamId);
-    const stream = new Http2Stream(streamId, this, STREAM_WINDOW, this.#now());
+    const stream = new Http2Stream(streamId, this, FIRST_STREAM_WINDOW, this.#now());
     stream.contentLength = contentLengthOf(fields, streamId);
     if (end && stream.contentLength > 0) {
       throw new Http2Error(REASON.PROTOCOL_ERROR, 'body length does not match content-length', streamId);

@@ -12,6 +12,8 @@
  */
 
 import type { ByteStream } from '../../foundation/streams/byte_stream.ts';
+import { SMALL_REQUEST_BYTES } from '../request_budget.ts';
+import type { UploadSource } from '../upload_queue.ts';
 import { ByteOutput } from './byte_output.ts';
 import {
   beginFrame,
@@ -23,6 +25,7 @@ import {
   MAX_FRAME_BYTES,
   REASON,
   writeReset,
+  writeWindowUpdate,
 } from './frames.ts';
 import { HeaderEncoder } from './hpack.ts';
 
@@ -50,11 +53,14 @@ export interface StreamHost {
 }
 
 const STREAM_QUEUE_BYTES = 1024 * 1024;
+/** Just enough for a request to turn out large, because one that waits for its turn holds this much. */
+export const FIRST_STREAM_WINDOW = SMALL_REQUEST_BYTES + 2 * MAX_FRAME_BYTES;
+const STREAM_WINDOW = 1024 * 1024;
 
 const grpcHeaders = (out: ByteOutput, encoder: HeaderEncoder): void => encoder.grpcHeaders(out);
 const grpcOk = (out: ByteOutput, encoder: HeaderEncoder): void => encoder.grpcOk(out);
 
-export class Http2Stream {
+export class Http2Stream implements UploadSource {
   readonly id: number;
   readonly openedMs: number;
   receiver: StreamReceiver | undefined;
@@ -71,6 +77,8 @@ export class Http2Stream {
   /** The request's `content-length`, or -1 if it has none. */
   contentLength = -1;
   receivedBytes = 0;
+  /** How long the request has waited for its turn. */
+  waitedMs = 0;
   /** Response bytes queued by flow control. */
   queuedBytes = 0;
   readonly #host: StreamHost;
@@ -81,6 +89,7 @@ export class Http2Stream {
   #trailersPending = false;
   #endPending = false;
   #needsDrain = false;
+  #isPaused = false;
   #closed = false;
 
   constructor(id: number, host: StreamHost, receiveWindow: number, openedMs: number) {
@@ -119,6 +128,30 @@ export class Http2Stream {
   /** True if the client's backlog is so large that retryable requests should be rejected. */
   get isOverloaded(): boolean {
     return this.#host.sender.queuedBytes >= 2 * this.#host.maxQueuedBytes;
+  }
+
+  /** The client may still send what is left of its window. */
+  pause(): void {
+    this.#isPaused = true;
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    this.replenishWindow();
+  }
+
+  extendTimeout(ms: number): void {
+    this.waitedMs += ms;
+  }
+
+  /** Call it after the receiver has seen new data, so that it can pause the stream first. */
+  replenishWindow(): void {
+    // Padding can use up the window of a small request.
+    const lowBytes = this.receivedBytes > SMALL_REQUEST_BYTES ? STREAM_WINDOW / 2 : MAX_FRAME_BYTES;
+    if (this.receiveWindow >= lowBytes || this.#isPaused || this.remoteEnded || this.#closed) return;
+    writeWindowUpdate(this.out, this.id, STREAM_WINDOW - this.receiveWindow);
+    this.receiveWindow = STREAM_WINDOW;
+    this.#host.flushSoon();
   }
 
   /** Notifies a paused receiver if backpressure has ended. */

@@ -653,10 +653,7 @@ class LargeFrames {
     if (unreadBytes <= SMALL_REQUEST_BYTES || this.#current?.refusal !== undefined) return true;
     const isNew = this.#current === undefined;
     const { declaredBytes } = this.#frames;
-    // Frames that pass the queue reserve all at once, or they would crowd each other out half read.
-    const passes =
-      this.#budget.uploads !== undefined && (isNew ? !this.#queues : this.#current?.upload === undefined);
-    const frame = this.#admit(passes ? declaredBytes : unreadBytes, isNew);
+    const frame = this.#admit(unreadBytes, isNew);
     if (frame.refusal !== undefined) this.#frames.dropPayload();
     else if (isNew && this.#queues) frame.upload = this.#budget.uploads?.add(declaredBytes, this.#events);
     return frame.upload?.isWaiting !== true;
