@@ -216,6 +216,27 @@ for (const kind of ['get', 'scan', 'range']) {
   });
 }
 
+for (const valueBytes of [100_000, MIB]) {
+  test(`returns a shorter page of ${valueBytes}-byte values when there is no memory`, async () => {
+    const disk = new MemoryDisk();
+    const answers = new ResponseBudget({ limitBytes: 8 * MIB, ports });
+    answers
+      .connect(undefined, () => undefined)
+      .begin()
+      .charge(8 * MIB);
+    const call = { responseMemory: answers.connect(undefined, () => undefined), timeoutMs: 100 };
+    const request = { ...FIRST_ENTRY, start: FIRST_ENTRY.key, reverse: false, limit: 99, maxBytes: MIB };
+    for (const source of ['memtable', 'tables']) {
+      const { node, store } = await startSingleNode(disk);
+      await using _ = store;
+      if (source === 'memtable')
+        for (const key of 'abcdefghijkl') await store.put(key, Buffer.alloc(valueBytes));
+      const { records, more } = await node.service.scan(request, call);
+      assert.equal([records.length, more, answers.waitingReads], [Math.ceil(MIB / 4 / valueBytes), true, 0]);
+    }
+  });
+}
+
 test('collects few value tables in one merge when their blocks are large', async () => {
   const disk = new MemoryDisk();
   const runner = new InlineRunner({ disk });

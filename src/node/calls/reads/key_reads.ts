@@ -45,8 +45,11 @@ const MAX_CLOCK_SKEW_MS = 1_000;
 /** Smaller values skip the response memory reservation. The limit on the number of responses bounds them. */
 const LARGE_VALUE_BYTES = 64 * 1024;
 
-/** Smaller pages skip it too, such as those of a streamed range, which must not fail for a slow reader. */
+/** Smaller pages skip it too. A larger one that finds no memory is read again as a short page. */
 const LARGE_PAGE_BYTES = 1024 * 1024;
+const SHORT_PAGE_BYTES = 256 * 1024;
+/** A short page waits only for a value above 1 MiB. The rest is room for that value's key and block. */
+const LARGE_SHORT_PAGE_BYTES = SHORT_PAGE_BYTES + LARGE_PAGE_BYTES + 128 * 1024;
 
 const LINEARIZABLE: ReadOptions = { level: 'linearizable', minRevision: 0, revision: 0 };
 
@@ -313,9 +316,14 @@ export class KeyReads {
   #readPage(request: ScanPageRequest, options: CallOptions | undefined): MaybePromise<ScanPageResponse> {
     if (this.#options.gate.auth.enabled)
       this.#options.gate.checkScan(options?.identity, request.start, request.end);
-    const memory = this.#memoryOf(options, LARGE_PAGE_BYTES);
+    const isShort = request.maxBytes <= SHORT_PAGE_BYTES;
+    const memory = this.#memoryOf(options, isShort ? LARGE_SHORT_PAGE_BYTES : LARGE_PAGE_BYTES);
     if (memory === undefined) return this.#loadPage(request, undefined);
-    const restart = (error: unknown): Promise<ScanPageResponse> => {
+    const restart = (error: unknown): MaybePromise<ScanPageResponse> => {
+      if (!isShort) {
+        memory.cancel(error);
+        return this.scan({ ...request, maxBytes: SHORT_PAGE_BYTES }, options);
+      }
       const page = memory.restart(error, (call) => this.scan(request, call));
       if (request.revision !== 0) this.#replicator.pinnedRevisions.touch(request.revision);
       return page;

@@ -50,6 +50,12 @@ export class ReadMemory implements ReadMeter {
     this.#hold?.release();
   }
 
+  /** As `restart`, for a read that will ask for less instead of waiting. */
+  cancel(error: unknown): void {
+    this.release();
+    if (error !== MUST_WAIT) throw error;
+  }
+
   /** Call it with whatever the read throws. Rethrows a real error. */
   restart<T>(error: unknown, reread: (options: CallOptions) => MaybePromise<T>): Promise<T> {
     if (error !== MUST_WAIT || this.#reserved === undefined) {
