@@ -5,9 +5,8 @@
  * Invariant: a block is reused only after every put in it has succeeded. One that has failed, timed out or
  * been cancelled may still be read, so its block is left to the garbage collector.
  */
-import { REQUEST_SLAB_BYTES } from '../../foundation/slab.ts';
+import { newBlock, REQUEST_SLAB_BYTES, Slab } from '../../foundation/slab.ts';
 
-const MAX_SHARED_BYTES = REQUEST_SLAB_BYTES / 16;
 const MAX_FREE_BLOCKS = 8;
 
 interface Block {
@@ -22,28 +21,27 @@ export class PutMemory {
   release: (() => void) | undefined;
   readonly #free: Block[] = [];
   #block: Block | undefined;
-  #usedBytes = 0;
+  readonly #slab = new Slab(REQUEST_SLAB_BYTES, () => this.#nextBlock());
 
   /** Returns uninitialized bytes that start at a multiple of eight. */
   allocate(length: number): Uint8Array {
-    this.release = undefined;
-    if (length > MAX_SHARED_BYTES) return new Uint8Array(Buffer.allocUnsafeSlow(length).buffer);
-    if (this.#block === undefined || this.#usedBytes + length > REQUEST_SLAB_BYTES) {
-      this.#block?.release();
-      this.#block = this.#free.pop() ?? this.#newBlock();
-      this.#block.holders = 1;
-      this.#usedBytes = 0;
-    }
-    const at = this.#usedBytes;
-    this.#usedBytes = (at + length + 7) & ~7;
-    this.#block.holders++;
-    this.release = this.#block.release;
-    return new Uint8Array(this.#block.buffer, at, length);
+    const bytes = this.#slab.allocate(length);
+    const block = this.#slab.sharesBlock(length) ? this.#block : undefined;
+    if (block !== undefined) block.holders++;
+    this.release = block?.release;
+    return bytes;
+  }
+
+  #nextBlock(): ArrayBuffer {
+    this.#block?.release();
+    this.#block = this.#free.pop() ?? this.#newBlock();
+    this.#block.holders = 1;
+    return this.#block.buffer;
   }
 
   #newBlock(): Block {
     const block: Block = {
-      buffer: Buffer.allocUnsafeSlow(REQUEST_SLAB_BYTES).buffer,
+      buffer: newBlock(REQUEST_SLAB_BYTES),
       holders: 0,
       release: () => {
         if (--block.holders === 0 && this.#free.length < MAX_FREE_BLOCKS) this.#free.push(block);
