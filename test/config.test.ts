@@ -66,9 +66,26 @@ test('freezes the parsed configuration', () => {
 const INVALID_CASES: readonly (readonly [unknown, string])[] = [
   [{ limits: { maxKeyBytes: 0 } }, 'limits.maxKeyBytes is 0, allowed: at least 1'],
   [{ limits: { maxKeyBytes: 65_537 } }, 'limits.maxKeyBytes is 65537, allowed: at most 65536'],
-  [{ limits: { maxKeyBytes: '10' } }, 'limits.maxKeyBytes is "10", allowed: a value of type number'],
-  [{ limits: { maxKeyBytes: 1.5 } }, 'limits.maxKeyBytes is 1.5, allowed: a value of type int'],
-  [{ limits: { maxKeyBytes: null } }, 'limits.maxKeyBytes is null, allowed: a value of type number'],
+  [
+    { limits: { maxKeyBytes: '10' } },
+    'limits.maxKeyBytes is "10", allowed: a whole number of bytes from 1 to 65536, not a string (only files, flags and variables take units)',
+  ],
+  [
+    { limits: { maxKeyBytes: 1.5 } },
+    'limits.maxKeyBytes is 1.5, allowed: a whole number of bytes from 1 to 65536',
+  ],
+  [
+    { limits: { maxKeyBytes: null } },
+    'limits.maxKeyBytes is null, allowed: a whole number of bytes from 1 to 65536',
+  ],
+  [
+    { server: { idleTimeoutMs: Number.NaN } },
+    'server.idleTimeoutMs is NaN, allowed: a whole number of milliseconds from 1000 to 86400000',
+  ],
+  [
+    { storage: { memoryBytes: '128MiB' } },
+    'storage.memoryBytes is "128MiB", allowed: a whole number of bytes from 67108864 to 1125899906842624, not a string (only files, flags and variables take units)',
+  ],
   [{ storage: { durability: 'never' } }, 'storage.durability is "never", allowed: fsync, os, relaxed'],
   [{ storage: { tree: 'b' } }, 'storage.tree is "b", allowed: tables, rocksdb'],
   [

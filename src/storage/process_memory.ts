@@ -8,7 +8,7 @@
  */
 import { freemem, totalmem } from 'node:os';
 import { getHeapStatistics } from 'node:v8';
-import type { StorageConfig } from '../foundation/settings/config.ts';
+import { isMemtableSizeSet, type StorageConfig } from '../foundation/settings/config.ts';
 import {
   BASE_CACHE_BYTES,
   CACHE_STEP_BYTES,
@@ -61,7 +61,7 @@ export const memoryPlanOf = (config: StorageConfig, memory = processMemory()): M
 export function largestMemtableBytes(config: StorageConfig): number {
   const { memtableSizeBytes, tableSizeBytes, segmentSizeBytes } = config;
   const plan = memoryPlanOf(config);
-  if (memtableSizeBytes !== plan.memtableSizeBytes) return memtableSizeBytes;
+  if (isMemtableSizeSet(config) || memtableSizeBytes !== plan.memtableSizeBytes) return memtableSizeBytes;
   return Math.min(plan.largestMemtableBytes, Math.max(memtableSizeBytes, tableSizeBytes, segmentSizeBytes));
 }
 

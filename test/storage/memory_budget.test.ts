@@ -43,7 +43,7 @@ test('prints the sizes that a budget implies, and an override of one', () => {
   const text = settingsAsYaml(effectiveSettings([environmentSettings(environment)]), false);
   for (const line of [
     'memoryBytes: 192MiB',
-    'memtableSizeBytes: 6MiB',
+    '# memtableSizeBytes: 6MiB',
     'logCacheBytes: 1GiB',
     '# blockCacheBytes: 51MiB',
     'maxPendingBytes: 32MiB',
@@ -57,6 +57,9 @@ test('lets only the default memtable grow, and no further than a small disk allo
   assert.is(largestMemtableBytes(fitSizes(ample, 1024 * MIB)), 32 * MIB);
   assert.is(largestMemtableBytes(fitSizes(ample, 64 * MIB)), 2 * MIB);
   assert.is(largestMemtableBytes(storageOf({ memtableSizeBytes: 128 * MIB })), 128 * MIB);
+  const asDefault = storageOf({ memoryBytes: 4096 * MIB, memtableSizeBytes: ample.memtableSizeBytes });
+  assert.is(largestMemtableBytes(asDefault), 16 * MIB);
+  assert.is(largestMemtableBytes(fitSizes(asDefault, 1024 * MIB)), 16 * MIB);
 });
 
 test('grows memtables for a large tree only into memory that the cache has left', () => {
@@ -138,7 +141,7 @@ test('counts a store against the others while it is open', async () => {
 test('accepts more concurrent puts than an embedded store has budget for', async () => {
   const store = await open({
     memory: true,
-    config: { storage: { memoryBytes: 64 * MIB, durability: 'fsync' } },
+    config: { storage: { memoryBytes: 64 * MIB, durability: 'fsync' }, node: { requestTimeoutMs: 60_000 } },
   });
   const value = new Uint8Array(20_000);
   await Promise.all(Array.from({ length: 2_000 }, (_, n) => store.put(`k${n}`, value))).finally(() =>

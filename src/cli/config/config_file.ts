@@ -187,13 +187,14 @@ function settingRows({ config, locationOf }: EffectiveSettings, onlyExplicit: bo
   const automatic = new Map([
     ['storage.memoryBytes', memoryBytes],
     ['storage.blockCacheBytes', blockCacheBytes],
+    ['storage.memtableSizeBytes', config.storage.memtableSizeBytes],
   ]);
   return knownSettings().flatMap((setting) => {
     const { section, name } = setting;
     const values = new Map(Object.entries(config[section as keyof typeof config]));
     const value = redactSetting(section, name, values.get(name) ?? automatic.get(`${section}.${name}`));
-    const isAutomatic = !values.has(name);
     const from = locationOf(section, name) ?? DEFAULT;
+    const isAutomatic = from === DEFAULT && automatic.has(`${section}.${name}`);
     return value === undefined || (onlyExplicit && from === DEFAULT)
       ? []
       : [{ setting, value, from, isAutomatic }];

@@ -9,8 +9,8 @@
 import * as z from 'zod';
 import { findSimilarWord } from '../did_you_mean.ts';
 import { KvError, shortened } from '../errors.ts';
-import { isObject } from '../is_object.ts';
-import { describeIssue } from '../schema_issues.ts';
+import { fieldsOf, isObject } from '../is_object.ts';
+import { describeIssue, showValue } from '../schema_issues.ts';
 import { checkIssuer, isAddress, SECTIONS } from './config_schema.ts';
 import { addressesWithoutCredentials, HIDDEN, withoutCredentials } from './hidden_credentials.ts';
 import { AMPLE_BUDGET_BYTES, defaultBudgetBytes, planMemory } from './memory_budget.ts';
@@ -131,7 +131,14 @@ function problemOf(issue: z.core.$ZodIssue, redacted: unknown): string {
     const path = issue.path.map(String).join('.');
     return `unknown setting ${issue.keys.map((key) => unknownSetting(path, key)).join(', ')}`;
   }
-  return describeIssue(issue, redacted, 'configuration');
+  const [section = '', name = ''] = issue.path.map(String);
+  const setting = settingsIn(section)[name];
+  if (issue.code !== 'invalid_type' || setting?.type !== 'integer')
+    return describeIssue(issue, redacted, 'configuration');
+  const value = fieldsOf(fieldsOf(redacted)[section])[name];
+  const unit = name.includes('Bytes') ? ' of bytes' : name.endsWith('Ms') ? ' of milliseconds' : '';
+  const hint = typeof value === 'string' ? ', not a string (only files, flags and variables take units)' : '';
+  return `${section}.${name} is ${showValue(value)}, allowed: a whole number${unit} from ${setting.min} to ${setting.max}${hint}`;
 }
 
 function deepFreeze<T extends object>(value: T): T {
@@ -169,10 +176,19 @@ function withDefaults(given: Given, limitBytes: number | undefined): Config {
       const value = given[section]?.[name] ?? (planned === undefined ? defaultValue : plan[planned]);
       return value === undefined ? [] : [[name, value]];
     });
-  return Object.fromEntries(
+  const config = Object.fromEntries(
     Object.keys(SECTIONS).map((name) => [name, Object.fromEntries(valuesOf(name))]),
   ) as Config;
+  if (given['storage']?.['memtableSizeBytes'] !== undefined)
+    Reflect.set(config.storage, MEMTABLE_SIZE_SET, true);
+  return config;
 }
+
+/** A symbol, so that a copy of the section keeps it and no list of settings shows it. */
+const MEMTABLE_SIZE_SET = Symbol('memtableSizeBytes is set');
+
+/** True also if the size that was set equals the default. */
+export const isMemtableSizeSet = (storage: StorageConfig): boolean => MEMTABLE_SIZE_SET in storage;
 
 /** `door` is the former name of the section `server`, and is still accepted. */
 export const SECTION = 'server';

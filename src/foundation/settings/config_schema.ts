@@ -141,7 +141,7 @@ const storage = {
     MIB,
     GIB,
     'memtableSizeBytes',
-    'Memtable size; a full memtable is flushed to disk. Memtables of the default size grow up to fourfold where that pays and the budget has room.',
+    'Memtable size; a full memtable is flushed to disk. Unless this is set, memtables grow up to fourfold where that pays and the budget has room.',
   ),
   maxFrozenMemtables: number(
     1,
