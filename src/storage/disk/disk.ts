@@ -33,6 +33,8 @@ export class OwnLockError extends DiskError {}
 
 export interface DiskFile {
   readonly path: string;
+  /** A descriptor with which other threads can read the file until it is closed. */
+  readonly sharedDescriptor?: number | undefined;
   /**
    * Reads up to `target.length` bytes at `offset`. Returns the number read, which is less only at the end of
    * the file.

@@ -97,6 +97,11 @@ class NodeFile implements DiskFile {
         : fs.writevSync(fd, parts, offset);
   }
 
+  get sharedDescriptor(): number | undefined {
+    // Deno keeps a table of descriptors for each thread.
+    return 'Deno' in globalThis ? undefined : this.#fd;
+  }
+
   readSync(target: Uint8Array, offset: number): number {
     try {
       let count = 0;
