@@ -230,7 +230,6 @@ export class Reader {
     if (this.#closed) return;
     this.#closed = true;
     this.#client.close();
-    this.#tables?.close();
     this.#handle.port.close();
     this.#onClose?.();
   }

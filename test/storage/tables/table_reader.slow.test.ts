@@ -18,6 +18,11 @@ import { realPorts } from '../../../src/foundation/real_ports.ts';
 import { NodeDisk } from '../../../src/storage/disk/node_disk.ts';
 import { Memtable } from '../../../src/storage/memtable/memtable.ts';
 import { LookupScratch } from '../../../src/storage/tables/lookup/lookup_scratch.ts';
+import {
+  lendDescriptor,
+  recallDescriptor,
+  withDescriptor,
+} from '../../../src/storage/tables/lookup/shared_descriptor.ts';
 import { DEFER_TO_MAIN, TableReader } from '../../../src/storage/tables/lookup/table_reader.ts';
 import { TablesTree, type TablesTreeSettings } from '../../../src/storage/tables/tables_tree.ts';
 import { seeded } from '../../seeded.ts';
@@ -43,10 +48,11 @@ interface Fixture {
 async function withTree(
   settings: Partial<TablesTreeSettings>,
   run: (trial: Fixture) => Promise<void>,
+  disk = new NodeDisk(),
 ): Promise<void> {
   const path = mkdtempSync(join(tmpdir(), 'kvorum-reader-'));
   const tree = await TablesTree.open({
-    disk: new NodeDisk(),
+    disk,
     path,
     ports: realPorts(),
     settings: { ...SMALL_SETTINGS, ...settings },
@@ -109,7 +115,6 @@ for (const settings of [
       assert.ok(reader.blocksRead > 0);
       assert.is(reader.cacheHits > 0, !('blockCacheBytes' in settings));
       assert.is(reader.get(Buffer.alloc(70_000), 5), undefined, 'longer than any key');
-      reader.close();
       tree.forReaders.removeReader(place);
       tree.forReaders.removeReader(place);
       assert.is(tree.forReaders.addReader().reader, place.reader, 'the place is free again');
@@ -134,7 +139,6 @@ test('caches a block soon after a reader thread had to read it from a file', () 
       await sleep(5);
     }
     assert.ok(reader.cacheHits > 0);
-    reader.close();
     tree.forReaders.removeReader(place);
   }));
 
@@ -152,10 +156,9 @@ test('falls back to the main thread when a reader thread traps on a stale memory
       LookupScratch.prototype.lookup = lookup;
     }
     assert.equal(reader.get(key(1), newest), await tree.get(key(1), newest));
-    reader.close();
   }));
 
-test('falls back to the main thread when a reader thread finds oversized, missing or corrupt data', () =>
+test('falls back to the main thread when a reader thread finds oversized, truncated or corrupt data', () =>
   withTree({ blockCacheBytes: 0, levelBaseBytes: 1 << 20 }, async ({ tree, directory, flush }) => {
     const memtable = new Memtable({ sizeBytes: 1 << 20 });
     memtable.put(Buffer.from('large'), new Uint8Array(200_000).fill(3), 1, 1, 1, 0, 0, 0n, 0);
@@ -166,42 +169,27 @@ test('falls back to the main thread when a reader thread finds oversized, missin
     const present = Array.from({ length: 400 }, (_, i) => key(i)).filter(
       (one) => tree.getNow(one, newest) !== undefined,
     );
-    const gone = new TableReader(tree.forReaders.addReader());
-    for (const name of readdirSync(directory))
-      renameSync(join(directory, name), join(directory, `${name}.gone`));
-    assert.ok(present.every((one) => gone.get(one, newest) === DEFER_TO_MAIN));
     for (const name of readdirSync(directory)) {
       const bytes = readFileSync(join(directory, name));
-      bytes.fill(0xaa, 0, bytes.length >>> 1);
-      writeFileSync(join(directory, name.replace('.gone', '')), bytes);
+      writeFileSync(join(directory, name), bytes.fill(0xaa, 0, bytes.length >>> 1));
     }
     const damaged = new TableReader(tree.forReaders.addReader());
     const asked = present.filter((one) => damaged.get(one, newest) === DEFER_TO_MAIN);
     assert.ok(asked.length > present.length / 4 && asked.length < present.length, 'only what was damaged');
-    for (const name of readdirSync(directory)) {
-      if (!name.endsWith('.gone')) writeFileSync(join(directory, name), '');
-    }
+    for (const name of readdirSync(directory)) writeFileSync(join(directory, name), '');
     assert.ok(
       present.every((one) => damaged.get(one, newest) === DEFER_TO_MAIN),
       'a file that ends early',
     );
-    for (const name of readdirSync(directory)) {
-      if (name.endsWith('.gone'))
-        renameSync(join(directory, name), join(directory, name.replace('.gone', '')));
-    }
-    gone.close();
-    damaged.close();
-    reader.close();
   }));
 
-test("closes a reader thread's table file when the table was replaced", () =>
+test('keeps no replaced table open when a reader thread is idle', () =>
   withTree({ blockCacheBytes: 0 }, async ({ tree, directory, flush }) => {
     const reader = new TableReader(tree.forReaders.addReader());
     let newest = 0;
     for (let round = 0; round < 20; round++) {
       newest = await flush(200);
       await tree.settled();
-      for (let i = 0; i < 400; i++) reader.get(key(i), newest);
       const isListed = !skipUnlessLinux('/proc');
       const open = (isListed ? readdirSync('/proc/self/fd') : []).flatMap((fd) => {
         try {
@@ -214,8 +202,49 @@ test("closes a reader thread's table file when the table was replaced", () =>
       const deleted = open.filter((target) => target.startsWith(directory) && target.endsWith('(deleted)'));
       assert.equal(deleted, []);
       assert.ok(!isListed || open.some((target) => target.startsWith(directory)));
+      for (let i = 0; i < 400; i++) reader.get(key(i), newest);
     }
-    reader.close();
   }));
+
+class UnsharedDisk extends NodeDisk {
+  override async open(...args: Parameters<NodeDisk['open']>): ReturnType<NodeDisk['open']> {
+    return Object.defineProperty(await super.open(...args), 'sharedDescriptor', { value: undefined });
+  }
+}
+
+for (const [what, disk, defers] of [
+  ["reads with the tree's descriptor", new NodeDisk(), false],
+  ['falls back to the main thread without a shared descriptor', new UnsharedDisk(), true],
+] as const) {
+  test(`${what} when a table file is missing`, () =>
+    withTree(
+      { blockCacheBytes: 0 },
+      async ({ tree, directory, flush }) => {
+        const newest = await flush(300);
+        await tree.settled();
+        const reader = new TableReader(tree.forReaders.addReader());
+        assertSameAsTree(tree, reader, newest);
+        for (const name of readdirSync(directory))
+          renameSync(join(directory, name), join(directory, `${name}.gone`));
+        for (let i = 0; i < 400; i++) {
+          const record = tree.getNow(key(i), newest);
+          if (record !== undefined) assert.equal(reader.get(key(i), newest), defers ? DEFER_TO_MAIN : record);
+        }
+      },
+      disk,
+    ));
+}
+
+test('discards a read when its descriptor was recalled meanwhile', () => {
+  const words = new Int32Array(new SharedArrayBuffer(128));
+  lendDescriptor(words, 0, 7);
+  assert.is(withDescriptor(words, 0, String), '7');
+  const overtaken = (): string => {
+    recallDescriptor(words, 0);
+    return 'bytes of another file';
+  };
+  assert.is(withDescriptor(words, 0, overtaken), undefined);
+  withDescriptor(words, 0, () => assert.unreachable());
+});
 
 test.run();

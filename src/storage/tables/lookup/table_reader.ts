@@ -11,7 +11,7 @@
  * Invariants:
  * - All code inside an epoch is synchronous.
  * - Returned records own their bytes.
- * - The first read of a new version closes the files that the version no longer references.
+ * - No file stays open between reads (shared_descriptor.ts).
  */
 
 import { closeSync, openSync, readSync } from 'node:fs';
@@ -25,6 +25,7 @@ import { TRAILER_BYTES } from '../format/block_layout.ts';
 import { STORED_LZ4, STORED_PLAIN, tablePath } from '../format/format.ts';
 import { INDEX_ENTRY } from '../format/index_section.ts';
 import { FOUND, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
+import { withDescriptor } from './shared_descriptor.ts';
 import {
   FILL_RING_SLOTS,
   MAX_KEY_BYTES,
@@ -34,18 +35,14 @@ import {
   SCRATCH_FRAME,
   SCRATCH_STORED,
   TableViews,
+  UNIT_BYTES,
 } from './table_memory.ts';
 
 /** Returned when the tree's thread must serve the read instead. */
 export const DEFER_TO_MAIN = Symbol('ask');
 
 const FILE_NUMBER = 48;
-const VERSION_NUMBER_AT = 4;
-const LEVELS_AT = 8;
-const SLOT_BYTES = 16;
 const RAW_LENGTH_BYTES = 4;
-/** The value tables of about 4 GiB. */
-const MAX_OPEN_FILES = 256;
 /** Maximum polls for memory growth made by another thread. Growth becomes visible between loop iterations. */
 const MAX_GROWTH_POLLS = 100_000;
 
@@ -57,9 +54,6 @@ export class TableReader {
   readonly #scratch: LookupScratch;
   readonly #checksum: BlockChecksum;
   readonly #epoch: ReaderPin;
-  /** Open file descriptors, keyed by table file number. */
-  readonly #files = new Map<number, number>();
-  #versionNumber: number | undefined = 0;
 
   constructor(place: ReaderTreeSlot) {
     this.#slot = place;
@@ -85,8 +79,7 @@ export class TableReader {
     this.#epoch.enter();
     try {
       const version = views.publishedVersion();
-      if (this.#word(version + VERSION_NUMBER_AT) !== this.#versionNumber && !this.#switchVersion(version))
-        return DEFER_TO_MAIN;
+      if (!this.#ensureViewsCover(version + UNIT_BYTES)) return DEFER_TO_MAIN;
       scratch.stage(key);
       let status = scratch.lookup(version, key.length, revision);
       while (status === NEED_BLOCK) {
@@ -106,51 +99,6 @@ export class TableReader {
     }
   }
 
-  close(): void {
-    for (const file of this.#files.values()) closeSync(file);
-    this.#files.clear();
-  }
-
-  /**
-   * Switches to a new version and closes the files of removed tables. Returns false if the version cannot be
-   * read.
-   */
-  #switchVersion(version: number): boolean {
-    if (this.#files.size > 0) {
-      const named = this.#fileNumbers(version);
-      if (named === undefined) return false;
-      for (const [fileNumber, file] of this.#files) {
-        if (named.has(fileNumber)) continue;
-        this.#files.delete(fileNumber);
-        closeSync(file);
-      }
-    }
-    this.#versionNumber = this.#word(version + VERSION_NUMBER_AT);
-    return true;
-  }
-
-  #fileNumbers(version: number): Set<number> | undefined {
-    const named = new Set<number>();
-    const levels = this.#word(version);
-    if (levels === undefined) return undefined;
-    // The value tables follow the last level.
-    for (let level = 0; level <= levels; level++) {
-      const first = this.#word(version + LEVELS_AT + level * 8);
-      const count = this.#word(version + LEVELS_AT + level * 8 + 4);
-      if (first === undefined || count === undefined) return undefined;
-      for (let i = 0; i < count; i++) {
-        const table = this.#word(first + i * SLOT_BYTES);
-        if (table === undefined || !this.#ensureViewsCover(table + FILE_NUMBER + 8)) return undefined;
-        named.add(this.#views.f64[(table + FILE_NUMBER) >>> 3]!);
-      }
-    }
-    return named;
-  }
-
-  #word(address: number): number | undefined {
-    return this.#ensureViewsCover(address + 4) ? this.#views.u32[address >>> 2] : undefined;
-  }
-
   /**
    * Refreshes the views until they reach `end`, since the tree's thread may have grown the memory. Returns
    * false if they never do.
@@ -167,16 +115,16 @@ export class TableReader {
   /** Reads a block and returns its payload address. Returns 0 if the tree's thread must serve the read. */
   #readBlock(table: number, entry: number): number {
     const views = this.#views;
-    if (!this.#ensureViewsCover(entry + 40) || !this.#ensureViewsCover(table + FILE_NUMBER + 8)) return 0;
+    if (!this.#ensureViewsCover(entry + 40) || !this.#ensureViewsCover(table + UNIT_BYTES)) return 0;
     const length = views.u32[(entry + INDEX_ENTRY.length) >>> 2]!;
     const rawLength = views.u32[(entry + INDEX_ENTRY.rawLength) >>> 2]!;
     if (length > SCRATCH_BLOCK_BYTES || rawLength > SCRATCH_BLOCK_BYTES) return 0;
-    const file = this.#file(views.f64[(table + FILE_NUMBER) >>> 3]!);
-    if (file < 0) return 0;
     const place = this.#slot.scratch + SCRATCH_STORED;
     const stored = views.u8.subarray(place, place + length);
     this.blocksRead++;
-    if (readFully(file, stored, views.u32[(entry + INDEX_ENTRY.offset) >>> 2]!) !== length) return 0;
+    const offset = views.u32[(entry + INDEX_ENTRY.offset) >>> 2]!;
+    const read = (file: number): number => readFully(file, stored, offset);
+    if ((withDescriptor(views.i32, table, read) ?? this.#withOwnFile(table, read)) !== length) return 0;
     const named = u32At(stored, length - 4);
     if (
       named !== views.u32[(entry + INDEX_ENTRY.blockCrc) >>> 2] ||
@@ -210,25 +158,21 @@ export class TableReader {
       : 0;
   }
 
-  /** Returns the table's file descriptor, or -1 if the file cannot be opened. */
-  #file(fileNumber: number): number {
-    const cached = this.#files.get(fileNumber);
-    if (cached !== undefined) return cached;
+  /** Opens the file for one read, if the tree lends no descriptor. Returns -1 if it cannot be opened. */
+  #withOwnFile(table: number, read: (file: number) => number): number {
     let file: number;
     try {
-      file = openSync(tablePath(this.#slot.directory, fileNumber), 'r');
+      file = openSync(tablePath(this.#slot.directory, this.#views.f64[(table + FILE_NUMBER) >>> 3]!), 'r');
     } catch {
       // The table was deleted after this version was published, or the process is out of file descriptors.
       // Defer to the tree's thread.
       return -1;
     }
-    if (this.#files.size >= MAX_OPEN_FILES) {
-      const [oldest] = this.#files;
-      this.#files.delete(oldest![0]);
-      closeSync(oldest![1]);
+    try {
+      return read(file);
+    } finally {
+      closeSync(file);
     }
-    this.#files.set(fileNumber, file);
-    return file;
   }
 }
 
