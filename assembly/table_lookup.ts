@@ -2,7 +2,7 @@
 // and block indexes, and searches cached blocks. If it finds a handle and the value is wanted, it goes on in
 // that value table.
 //
-//   version  +0 u32 levelCount  +4 u32 number  +8 {u32 first, u32 count} x (levelCount + 1)
+//   version  +0 u32 levelCount  +4 u32 unused  +8 {u32 first, u32 count} x (levelCount + 1)
 //            `first` points to the level's table slots; the last pair is that of the value tables
 //   slot     16 B: +0 u32 table  +4 u32 largestKey  +8 u32 largestKeyLength  +12 u32 0
 //            of a value table, in the order of their numbers: +0 u32 table  +8 f64 fileNumber
@@ -10,6 +10,7 @@
 //            +8 u32 smallestKey  +12 u32 smallestKeyLength  +16 u32 largestKey  +20 u32 largestKeyLength
 //            +24 u32 entries  +28 u32 entryCount  +32 u32 keys  +36 u32 prefixes  +40 u32 skip
 //            +48 f64 fileNumber  +56 f64 smallestRevision  +64 f64 largestRevision
+//            +72 two words that no lookup uses (shared_descriptor.ts)
 //   entry    40 B, as in the file (docs/internals/formats/table.md):
 //            +0 u32 keyOffset  +4 u32 keyLength  +8 u32 offset  +12 u32 length
 //            +16 f64 largestRevision  +24 u32 blockCrc  +28 u32 rawLength  +32 u32 frame  +36 u32 recency

@@ -29,6 +29,7 @@ import {
 } from '../format/format.ts';
 import { INDEX_ENTRY_BYTES, INDEX_HEADER_BYTES, IndexView } from '../format/index_section.ts';
 import { decodedOrThrow, type ReadableFile, TableFile } from '../format/table_file.ts';
+import { lendDescriptor } from './shared_descriptor.ts';
 import type { TableMemory } from './table_memory.ts';
 
 const TABLE_HEADER_BYTES = 128;
@@ -118,9 +119,12 @@ export async function openTable(
   onDamage: (damage: TableDamage) => void,
 ): Promise<OpenTable> {
   const path = tablePath(directory, info.fileNumber);
-  const file = new TableFile(await disk.open(path, 'read'));
+  const opened = await disk.open(path, 'read');
+  const file = new TableFile(opened);
   try {
-    return await loadTable(file, info, memory, onDamage);
+    const table = await loadTable(file, info, memory, onDamage);
+    lendDescriptor(memory.i32, table.address, opened.sharedDescriptor);
+    return table;
   } catch (error) {
     await file.close();
     if (error instanceof KvError && error.code === 'CORRUPT') {

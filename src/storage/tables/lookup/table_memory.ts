@@ -130,8 +130,6 @@ export interface ReaderSlot {
 export class TableMemory extends TableViews {
   readonly #units = new ExtentAllocator();
   readonly maximumBytes: number;
-  /** Readers tell versions apart by number, because a later version may get the same address. */
-  lastVersionNumber = 0;
   /** Frees some memory for an allocation that must not fail. Returns false if nothing is left to free. */
   onOutOfMemory: () => boolean = () => false;
   readonly #reclaimer: Reclaimer;

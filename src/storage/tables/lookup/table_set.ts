@@ -29,6 +29,7 @@ import { BlockSource, ReadBudget } from './block_source.ts';
 import { CachedRanges, type RangeHead, type SlotRun } from './cached_ranges.ts';
 import { DAMAGED, LookupScratch, MISSING, NEED_BLOCK } from './lookup_scratch.ts';
 import { type OpenTable, openTable, type TableDamage } from './open_table.ts';
+import { recallDescriptor } from './shared_descriptor.ts';
 import { MAX_KEY_BYTES, TableMemory } from './table_memory.ts';
 import { type ValueRead, ValueReader } from './value_reader.ts';
 
@@ -475,6 +476,7 @@ export class TableSet {
     this.#byAddress.delete(table.address);
     this.#metaBytes -= table.bytes;
     this.#cache.drop(table.entries, table.info.blockCount);
+    recallDescriptor(this.memory.i32, table.address);
     this.memory.retire(table.address, table.bytes);
     this.#pendingOps++;
     const closed = () => {
@@ -546,7 +548,6 @@ class TableVersion {
     const { u32, f64 } = this.#memory;
     const { address } = this;
     u32[address >>> 2] = levels.length;
-    u32[(address + 4) >>> 2] = ++this.#memory.lastVersionNumber;
     const valuesPlace = address + HEADER_BYTES + levels.length * LEVEL_BYTES;
     let slot = valuesPlace + LEVEL_BYTES;
     for (const [number, level] of levels.entries()) {
