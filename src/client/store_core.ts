@@ -3,6 +3,7 @@
 import { KvError } from '../foundation/errors.ts';
 import type { Ports, Timers } from '../foundation/ports.ts';
 import type { MaybePromise } from '../foundation/record.ts';
+import { PutMemory } from '../foundation/slab.ts';
 import type { Command, CommandResult, TxnCommand, WriteCommand } from '../kv/model/command.ts';
 import { ByteWriter } from '../wire/bytes/varint.ts';
 import {
@@ -18,7 +19,6 @@ import type { Counters } from './increment.ts';
 import { KeyBuffer } from './requests/key_range.ts';
 import type { KnownOptions } from './requests/known_options.ts';
 import { type StoreLimits, unexpectedResult } from './requests/operations.ts';
-import { PutMemory } from './requests/put_memory.ts';
 import { type SessionOptions, withSessions } from './retries/session_channel.ts';
 import type { StoreTime } from './store_time.ts';
 import type { KeyLocks } from './transactions/key_locks.ts';
