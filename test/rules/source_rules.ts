@@ -90,6 +90,8 @@ const NOT_SIMULATED = [
   'src/storage/tables/jobs/job_worker.ts',
   'src/storage/tables/jobs/thread_output.ts',
   'src/storage/tables/jobs/worker_runner.ts',
+  // It waits only for a reader thread.
+  'src/storage/tables/lookup/shared_descriptor.ts',
   'src/transfer/etcd/etcd_client.ts',
   'src/transfer/etcd/live_import.ts',
   'src/transfer/files/text_input.ts',
