@@ -29,12 +29,14 @@ interface Timer {
 class VirtualTime implements Clock {
   readonly #startMs = Date.now();
   readonly #paced: boolean;
+  readonly #turnMs: number;
   /** Sorted by deadline. */
   readonly #timers: Timer[] = [];
   #nowMs = 0;
   #scheduled = false;
 
-  constructor(paced: boolean) {
+  constructor(paced: boolean, turnMs: number) {
+    this.#turnMs = turnMs;
     this.#paced = paced;
   }
 
@@ -80,7 +82,7 @@ class VirtualTime implements Clock {
     if (this.#scheduled || this.#timers.length === 0) return;
     this.#scheduled = true;
     if (this.#paced && !this.#isDue()) setTimeout(() => this.#turn(MIN_DELAY_MS), MIN_DELAY_MS);
-    else setImmediate(() => this.#turn(TURN_MS));
+    else setImmediate(() => this.#turn(this.#turnMs));
   }
 
   /** Runs at most one timer, so that its promise reactions run before the next timer. */
@@ -98,10 +100,10 @@ let virtual: VirtualTime | undefined;
 
 /**
  * `paced` keeps virtual time from outrunning real time. Tests over loopback sockets need that: the kernel
- * delivers in real time.
+ * delivers in real time. A longer `turnMs` makes a test cheaper that mostly waits.
  */
-export function useVirtualTime({ paced = false } = {}): void {
-  virtual = new VirtualTime(paced);
+export function useVirtualTime({ paced = false, turnMs = TURN_MS } = {}): void {
+  virtual = new VirtualTime(paced, turnMs);
   // The next test file in this process starts in real time.
   process.once('beforeExit', () => (virtual = undefined));
 }

@@ -6,6 +6,7 @@ import type { Ports } from '../foundation/ports.ts';
 import type { Config } from '../foundation/settings/config.ts';
 import { isLearnerOrJoining } from '../raft/configuration.ts';
 import type { RaftCore } from '../raft/types.ts';
+import { DISK_STALLED } from '../service/member_metrics.ts';
 import { importMetrics } from '../service/unfinished_import.ts';
 import type { EngineStats } from '../storage/engine/engine_port.ts';
 import type { StoreMemory } from '../storage/process_memory.ts';
@@ -33,6 +34,10 @@ export interface HealthOptions {
 /** Supplies additional metrics for the node's status. */
 export type MetricsSource = () => Readonly<Record<string, number>>;
 
+/** The error of a call that needs current data on a node that is left behind. */
+export const leftBehindError = (): KvError =>
+  new KvError('UNAVAILABLE', 'the disk of this node does not answer: use another node');
+
 export class Health {
   readonly #options: HealthOptions;
   readonly #storage: NodeStorage;
@@ -40,6 +45,10 @@ export class Health {
   readonly #startedMs: number;
   /** 'ok', or the code of the condition that blocks writes. */
   state = 'ok';
+  /** Whether work has waited too long for the disk (disk_watch.ts). Unlike `state`, it rejects no write. */
+  isDiskStalled = false;
+  /** Whether the stalled disk keeps this node from applying entries, while the others go on without it. */
+  isLeftBehind = false;
   /** Builds the error for aborted calls. Changes once, when the node fails. */
   endReason: StopReason = STOPPING;
   /** Metrics that other components add to the status. */
@@ -152,7 +161,7 @@ export class Health {
       uptimeMs: Math.round(ports.clock.monotonicMs() - this.#startedMs),
       rssBytes: rssBytes(),
       dataBytes: tree.sizeBytes + memtableBytes + log.sizeBytes(),
-      health: this.state,
+      health: this.state === 'ok' && this.isDiskStalled ? DISK_STALLED : this.state,
       alarms: stateMachine.alarms.list,
       endpoints,
       metrics: Object.assign(

@@ -20,7 +20,7 @@ import type { NodeId, PreVoteRequest, PreVoteResponse, VoteRequest, VoteResponse
  * (thesis 4.2.2). Its own vote does not count.
  */
 export function isPromotable(state: RaftState): boolean {
-  if (state.installing) return false;
+  if (state.installing || state.standsAside) return false;
   if (isVoter(state.configuration, state.id)) return true;
   const previous = state.history.previous();
   return (

@@ -35,7 +35,7 @@ import {
   tickLeader,
 } from './leader.ts';
 import { onUnreachable, replicate } from './replication.ts';
-import { becomeFollower, readIndexResponse, transferLeadership } from './roles.ts';
+import { becomeFollower, readIndexResponse, standAside, transferLeadership } from './roles.ts';
 import { PROGRESS_STATE_NAMES } from './state/progress.ts';
 import { RaftState } from './state/state.ts';
 import type {
@@ -158,6 +158,19 @@ export class Raft implements RaftCore {
 
   campaign(): void {
     campaign(this.#state, false);
+  }
+
+  get standsAside(): boolean {
+    return this.#state.standsAside;
+  }
+
+  /** Steps down, preferably for one of `successors`, and starts no election until `standAgain`. */
+  standAside(successors: readonly NodeId[]): void {
+    standAside(this.#state, successors);
+  }
+
+  standAgain(): void {
+    this.#state.standsAside = false;
   }
 
   hasReady(): boolean {

@@ -109,6 +109,22 @@ export function sendTimeoutNow(state: RaftState, to: NodeId): void {
   state.sendAsLeader({ type: 'timeoutNowRequest', from: state.id, to, term: state.term });
 }
 
+/**
+ * Becomes a follower that does not campaign. A leader first sends TimeoutNow to the first of `successors` that
+ * has all committed entries. If that one loses, a normal election follows. Nothing here waits for the disk.
+ */
+export function standAside(state: RaftState, successors: readonly NodeId[]): void {
+  state.standsAside = true;
+  if (state.role === 'leader') {
+    const { configuration, view } = state;
+    const next = successors.find(
+      (id) => configuration.voters.includes(id) && state.matchOf(id) >= view.commitIndex,
+    );
+    if (next !== undefined) sendTimeoutNow(state, next);
+  }
+  if (state.role !== 'follower') becomeFollower(state, state.term, 0);
+}
+
 /** Runs on each leader tick. Aborts the transfer on timeout, or if the target is no longer a voter. */
 export function tickTransfer(state: RaftState): void {
   if (state.transferee === 0) return;

@@ -1,8 +1,11 @@
 /**
- * Encodes a node's priority, and the leader's view of member health, in the `metrics` of the node status.
- * Nodes and clients of every release pass these through unchanged.
+ * Encodes a node's priority and disk waits, and the leader's view of member health, in the `metrics` of the
+ * node status. Nodes and clients of every release pass these through unchanged.
  *
  *     leader_priority                          the node's own `membership.priority`
+ *     disk_wait_seconds                        how long the node has been waiting for its disk
+ *     disk_longest_wait_seconds                its longest recent wait or flush; absent before 0.6.0
+ *     stands_aside                             1 while its stalled disk keeps it from leading
  *     member_silent_seconds{member="3"}        time since the last response; absent if responsive
  *     member_replaced_in_seconds{member="3"}   time until replacement; absent if none is scheduled
  *     member_spare{member="4"}                 1 for a learner that can replace a voter
@@ -31,6 +34,27 @@ export const priorityMetrics = (priority: number): Metrics => ({ [PRIORITY_METRI
 
 export const priorityOf = ({ metrics }: Pick<NodeStatus, 'metrics'>): number =>
   metrics[PRIORITY_METRIC] ?? DEFAULT_PRIORITY;
+
+/** The health of a node that has waited for its disk for at least `STALL_MS`. */
+export const DISK_STALLED = 'DISK_STALLED';
+export const STALL_MS = 3_000;
+
+export const DISK_WAIT_METRIC = 'disk_wait_seconds';
+const LONGEST_DISK_WAIT_METRIC = 'disk_longest_wait_seconds';
+const ASIDE_METRIC = 'stands_aside';
+
+export const diskMetrics = (waitMs: number, longestWaitMs: number, isAside: boolean): Metrics => ({
+  [DISK_WAIT_METRIC]: Math.round(waitMs) / 1_000,
+  [LONGEST_DISK_WAIT_METRIC]: Math.round(longestWaitMs) / 1_000,
+  ...(isAside && { [ASIDE_METRIC]: 1 }),
+});
+
+export function longestDiskWaitMsOf({ metrics }: Pick<NodeStatus, 'metrics'>): number | undefined {
+  const seconds = metrics[LONGEST_DISK_WAIT_METRIC];
+  return seconds === undefined ? undefined : seconds * 1_000;
+}
+
+export const standsAside = ({ metrics }: Pick<NodeStatus, 'metrics'>): boolean => ASIDE_METRIC in metrics;
 
 const memberMetricName = (name: string, id: number): string => `${name}{member="${id}"}`;
 

@@ -23,7 +23,7 @@ async function failingChecks(life: NodeLifecycle, path: string): Promise<string[
 
 test('reports live but not ready until all startup steps finish', async () => {
   const life = new NodeLifecycle();
-  const reads = ['data_corruption', 'serializable_read', 'linearizable_read'];
+  const reads = ['data_corruption', 'disk', 'serializable_read', 'linearizable_read'];
   assert.equal(await failingChecks(life, '/startupz'), ['data_directory', 'log_replay', 'catch_up']);
   assert.equal(await failingChecks(life, '/readyz'), ['startup', ...reads]);
   await life.during('membership', async () => {

@@ -2,12 +2,13 @@
  * The liveness, readiness and startup probes `/livez`, `/readyz` and `/startupz` (docs/operations/probes.md),
  * in the format of Kubernetes' own health endpoints.
  *
- * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full disk, a repair or a
- * slow start, which a restart would only prolong.
+ * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full or stalled disk, a
+ * repair or a slow start, which a restart would only prolong.
  */
 import { messageOf } from '../../foundation/errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
+import { standsAside } from '../../service/member_metrics.ts';
 import type { Service } from '../../service/service.ts';
 import { type NodeLifecycle, START_STEPS, type StartStep } from './node_lifecycle.ts';
 
@@ -38,6 +39,9 @@ const PROBES: Readonly<Record<string, Checks>> = {
     startup: ({ step }) => (step === undefined ? undefined : START_STEPS[step]),
     shutdown: ({ isStopping }) => (isStopping ? 'the node is shutting down' : undefined),
     data_corruption: requireService(corruptionProblem),
+    disk: requireService((service) =>
+      standsAside(service.status()) ? 'the disk does not answer' : undefined,
+    ),
     serializable_read: serializableRead,
     linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
   },

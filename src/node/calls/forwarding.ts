@@ -190,12 +190,12 @@ export class Forwarding {
    * on a partitioned node, because the write is committed.
    */
   async #awaitApplied(revision: number): Promise<void> {
-    const { waiters, clock, stateMachine } = this.#replicator;
+    const { waiters, clock, stateMachine, health } = this.#replicator;
     const deadlineMs = clock.monotonicMs() + LOCAL_APPLY_WAIT_MS;
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', `timed out waiting for this node to apply revision ${revision}`);
     await waiters
-      .until(() => stateMachine.revision >= revision, deadlineMs, timeoutError)
+      .until(() => stateMachine.revision >= revision || health.isLeftBehind, deadlineMs, timeoutError)
       .catch((error: unknown) => {
         if (!(error instanceof KvError)) throw error;
       });

@@ -14,6 +14,8 @@ import type { ReadState } from '../../raft/types.ts';
 import { STOPPING } from '../stop_reason.ts';
 
 const MAX_ROUNDS = 2;
+/** The reads of a round whose own deadlines lie within one such step share a promise. */
+const DEADLINE_STEP_MS = 50;
 
 interface Round {
   readonly promise: Promise<void>;
@@ -24,6 +26,8 @@ interface Round {
   requestedMs: number;
   /** The read index that must be applied, or 0 while it is unknown. */
   index: number;
+  /** The reads that give up before the round does, by deadline. */
+  early: Map<number, Round> | undefined;
 }
 
 interface ReadBarrierOptions {
@@ -42,6 +46,8 @@ export class ReadBarrier {
   readonly #confirmed: Round[] = [];
   /** Rounds whose request was lost and that now wait for a later round. Each keeps its own deadline. */
   readonly #retrying = new Set<Round>();
+  /** The unsettled rounds that have `early` reads. */
+  readonly #withEarly: Round[] = [];
   #lastContext = 0;
 
   constructor(options: ReadBarrierOptions) {
@@ -51,10 +57,27 @@ export class ReadBarrier {
   /**
    * Resolves when a read that starts now may be served from the applied state. Callers in the same event loop
    * turn share one promise.
+   * @param timeoutMs The read's own timeout, which counts if it is shorter than the node's.
    */
-  wait(): Promise<void> {
+  wait(timeoutMs?: number): Promise<void> {
     this.#nextRound ??= newRound(this.#options.nowMs() + this.#options.timeoutMs);
-    return this.#nextRound.promise;
+    const round = this.#nextRound;
+    if (timeoutMs === undefined || timeoutMs >= this.#options.timeoutMs) return round.promise;
+    const deadlineMs = Math.ceil((this.#options.nowMs() + timeoutMs) / DEADLINE_STEP_MS) * DEADLINE_STEP_MS;
+    return (round.early?.get(deadlineMs) ?? this.#addEarly(round, deadlineMs)).promise;
+  }
+
+  #addEarly(round: Round, deadlineMs: number): Round {
+    if (round.early === undefined) {
+      round.early = new Map();
+      this.#withEarly.push(round);
+      const forget = (): void => void this.#withEarly.splice(this.#withEarly.indexOf(round), 1);
+      round.promise.then(forget, forget);
+    }
+    const early = newRound(deadlineMs);
+    round.early.set(deadlineMs, early);
+    round.promise.then(early.resolve, early.reject);
+    return early;
   }
 
   get canStartRound(): boolean {
@@ -102,8 +125,16 @@ export class ReadBarrier {
     // Create the error lazily: most sweeps find no expired round.
     const timeoutError = (): KvError =>
       new KvError('TIMEOUT', 'linearizable read timed out waiting for a quorum');
+    const leaderError = (): KvError =>
+      new KvError('NO_LEADER', 'linearizable read timed out waiting for a leader');
+    for (const round of this.#withEarly)
+      for (const [deadlineMs, reads] of round.early ?? []) {
+        if (deadlineMs > nowMs) continue;
+        round.early?.delete(deadlineMs);
+        reads.reject(round === this.#nextRound ? leaderError() : timeoutError());
+      }
     if (this.#nextRound !== undefined && this.#nextRound.deadlineMs <= nowMs) {
-      this.#nextRound.reject(new KvError('NO_LEADER', 'linearizable read timed out waiting for a leader'));
+      this.#nextRound.reject(leaderError());
       this.#nextRound = undefined;
     }
     for (const [context, round] of this.#inFlight) {
@@ -169,5 +200,5 @@ function newRound(deadlineMs: number): Round {
   });
   // Waiters still see the rejection. This only prevents an unhandled rejection when none is left.
   promise.catch(() => undefined);
-  return { promise, resolve, reject, deadlineMs, requestedMs: 0, index: 0 };
+  return { promise, resolve, reject, deadlineMs, requestedMs: 0, index: 0, early: undefined };
 }

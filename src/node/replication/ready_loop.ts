@@ -56,6 +56,8 @@ const FORGET_PEER_MS = 5_000;
 const MAX_UNLISTED_PEERS = 64;
 /** Appends from the leader are dropped while more committed bytes than this wait to be applied. */
 const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
+/** Beyond this, responses to the leader's probes are lost, or they would pile up while a disk hangs. */
+const MAX_WAITING_APPENDS = 4_096;
 /** An upper bound on the size of a log record excluding its data. */
 const RECORD_OVERHEAD_BYTES = 64;
 
@@ -100,7 +102,11 @@ export class ReadyLoop {
   readonly #raft: RaftCore;
   #scheduled = false;
   #running = false;
-  #isStalled = false;
+  /** Set while proposals wait for the engine or for space in the log. */
+  #writable: Promise<void> | undefined;
+  /** The last index at which the log could not take the leader's entries. */
+  #refusedAtIndex: number | undefined;
+  #appendsDone = 0;
   #delayTimer: TimerHandle | undefined;
   #turns = 0;
   #reads = 0;
@@ -138,6 +144,17 @@ export class ReadyLoop {
   /** Whether more than `ms` have passed since the last tick. Time in which the machine slept counts. */
   hasStalledFor(ms: number): boolean {
     return elapsedMs(this.#options.clock, this.#lastTick) > ms;
+  }
+
+  /** Identifies the oldest append that is not durable yet, if any. */
+  get awaitedAppend(): number | undefined {
+    return this.#appendsInFlight > 0 ? this.#appendsDone : undefined;
+  }
+
+  /** Identifies the current wait of new entries for the engine or for space in the log, if any. */
+  get awaitedSpace(): object | number | undefined {
+    const isRefusing = this.#raft.leader !== 0 && this.#refusedAtIndex === this.#options.log.lastIndex();
+    return this.#writable ?? (isRefusing ? this.#refusedAtIndex : undefined);
   }
 
   get failed(): boolean {
@@ -227,12 +244,15 @@ export class ReadyLoop {
    * Returns true for an append that this node cannot accept now. The leader resends it like a lost message.
    */
   #mustDrop(message: Message): boolean {
+    if (message.type === 'snapshotChunkRequest') this.#refusedAtIndex = undefined;
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
     const { snapshots, log, storage } = this.#options;
     if (snapshots.installing || this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
-    return !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);
+    const isRefused = !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);
+    this.#refusedAtIndex = isRefused && !log.diskFull ? log.lastIndex() : undefined;
+    return isRefused;
   }
 
   /** Schedules a turn only if there is work. Most ticks and many peer responses produce none. */
@@ -302,11 +322,11 @@ export class ReadyLoop {
       return;
     }
     // On a full disk there is nothing to await, and the next tick retries.
-    if (this.#isStalled || log.diskFull || engine.noSpace) return;
-    this.#isStalled = true;
-    (engine.behind ? engine.caughtUp() : log.waitForSpace()).then(
+    if (this.#writable !== undefined || log.diskFull || engine.noSpace) return;
+    this.#writable = engine.behind ? engine.caughtUp() : log.waitForSpace();
+    this.#writable.then(
       () => {
-        this.#isStalled = false;
+        this.#writable = undefined;
         this.schedule();
       },
       (error) => this.fail(error),
@@ -338,7 +358,7 @@ export class ReadyLoop {
     if (hardState === undefined && entries.length === 0) {
       if (ready.messagesAfterAppend.length === 0) return;
       if (this.#appendsInFlight === 0) return this.#sendAll(ready.messagesAfterAppend);
-      this.#afterAppend(this.#lastAppend, ready);
+      if (this.#appendsInFlight < MAX_WAITING_APPENDS) this.#afterAppend(this.#lastAppend, ready);
       return;
     }
     let done = this.#options.log.append(hardState, entries, ready.mustSync);
@@ -358,6 +378,7 @@ export class ReadyLoop {
     this.#lastAppend = Promise.all([this.#lastAppend, done]).then(
       () => {
         this.#appendsInFlight--;
+        this.#appendsDone++;
         if (this.#failed || this.#stopped) return;
         this.guard(() => this.#onAppended(ready));
         this.scheduleIfNeeded();

@@ -65,6 +65,9 @@ export class RaftState {
    */
   fastElectionTicks = 0;
 
+  /** True while this node must not campaign. It still votes and accepts entries. */
+  standsAside = false;
+
   /** Candidate only: the vote responses received so far. */
   readonly votes = new Map<NodeId, boolean>();
 

@@ -359,6 +359,11 @@ export class SegmentedLog implements RaftLog {
     await this.#writer.flush();
   }
 
+  /** Identifies the sync in progress, if any. */
+  get runningSync(): object | undefined {
+    return this.#writer.commit.running;
+  }
+
   /** Runs maintenance operations one at a time. */
   #serialize(work: () => Promise<void>): Promise<void> {
     const done = this.#maintenanceTail.then(work);

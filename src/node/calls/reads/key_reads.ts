@@ -25,6 +25,7 @@ import type {
   ScanPageResponse,
 } from '../../../wire/messages/messages.ts';
 import type { OverdueExpiry } from '../../background/overdue_expiry.ts';
+import { leftBehindError } from '../../health.ts';
 import type { Replicator } from '../../replication/replicator.ts';
 import type { StoreClock } from '../../replication/store_clock.ts';
 import type { AuthGate } from '../auth/auth_gate.ts';
@@ -149,8 +150,8 @@ export class KeyReads {
   }
 
   /** Requests a read index and resolves when this node has applied it. */
-  #readIndex(): Promise<void> {
-    const ready = this.#replicator.reads.wait();
+  #readIndex(options: CallOptions | undefined): Promise<void> {
+    const ready = this.#replicator.reads.wait(options?.timeoutMs);
     this.#replicator.readyLoop.schedule();
     return ready;
   }
@@ -172,9 +173,10 @@ export class KeyReads {
 
   #awaitConsistency(request: ReadOptions, options: CallOptions | undefined): Promise<void> | undefined {
     if (request.level === 'eventual') return undefined;
+    if (this.#replicator.health.isLeftBehind) throw leftBehindError();
     if (request.level === 'linearizable') {
       if (this.#replicator.isSingleNode()) return this.#replicator.readyLoop.yieldIfNeeded();
-      return this.#readIndex();
+      return this.#readIndex(options);
     }
     if (this.#replicator.raft.leader === 0)
       throw new KvError(
@@ -188,7 +190,7 @@ export class KeyReads {
     if (!hasStalled || this.#replicator.isSingleNode()) return this.#awaitMinRevision(request, options);
     // After a stall, the node may be partitioned while stale messages still arrive from its sockets. Confirm
     // with a quorum.
-    return this.#readIndex().then(() => {
+    return this.#readIndex(options).then(() => {
       this.#confirmedStalls = Math.max(this.#confirmedStalls, stallCount);
       return this.#awaitMinRevision(request, options);
     });

@@ -61,6 +61,11 @@ export class GroupCommit {
     this.#onFailure = onFailure;
   }
 
+  /** Identifies the sync in progress, if any. */
+  get running(): object | undefined {
+    return this.#running;
+  }
+
   /** Makes `segment` the current one. The next sync also covers its predecessor. */
   roll(segment: Segment): void {
     this.#rolled.push(this.#current);

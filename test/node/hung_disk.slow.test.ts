@@ -1,0 +1,204 @@
+/** Tests disks that stop answering: a majority with working disks serves again, and a stalled node says so. */
+
+import * as assert from 'uvu/assert';
+import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';
+import { probePage } from '../../src/api/probes/probe_pages.ts';
+import type { KvError } from '../../src/foundation/errors.ts';
+import type { ConfigInput } from '../../src/foundation/settings/config.ts';
+import { text } from '../bytes.ts';
+import { test } from '../suite.ts';
+import { testPorts, useVirtualTime } from '../virtual_time.ts';
+import { sleep, until } from '../waiting.ts';
+import { ClusterLab, health, type LabNode } from './cluster_lab.ts';
+import { HangingDisk } from './hanging_disk.ts';
+
+useVirtualTime({ turnMs: 2 });
+
+const BOUND_MS = 15_000;
+const LARGE_VALUE = 'v'.repeat(256 * 1024);
+
+interface Scene {
+  readonly lab: ClusterLab;
+  readonly leader: LabNode;
+  readonly follower: LabNode;
+  readonly disks: readonly HangingDisk[];
+  diskOf(node: LabNode): HangingDisk;
+}
+
+async function withScene(count: number, config: ConfigInput, work: (scene: Scene) => Promise<void>) {
+  const disks = Array.from({ length: count }, () => new HangingDisk());
+  const raft = { tickMs: 50, electionTicks: 16 };
+  const byId = new Map(disks.map(({ disk }, i) => [i + 1, disk]));
+  const lab = await ClusterLab.start(count, { ...config, raft }, byId);
+  try {
+    const leader = await lab.leader();
+    await leader.store.put('key', 'before');
+    await work({ lab, leader, follower: lab.follower(leader), disks, diskOf: ({ id }) => disks[id - 1]! });
+  } finally {
+    await lab.stop();
+  }
+}
+
+const statusOf = ({ node }: LabNode) => node.service.status();
+const outcome = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => 'ok',
+    (error: KvError) => error.code,
+  );
+const put = ({ store }: LabNode, value = 'after') => outcome(store.put('key', value, { timeoutMs: 500 }));
+const probe = async ({ node }: LabNode, path: string) =>
+  (await probePage(NodeLifecycle.of(node.service), path, new URLSearchParams()))?.status;
+
+async function writeUntilReplaced({ leader, follower }: Scene, value?: string): Promise<void> {
+  const isServed = async () => {
+    await sleep(100);
+    return (await put(follower, value)) === 'ok' && statusOf(follower).leader !== leader.id;
+  };
+  await until(isServed, 'a write under another leader', BOUND_MS);
+}
+
+async function writeFor(node: LabNode, ms: number, value?: string): Promise<void> {
+  const endMs = testPorts.clock.monotonicMs() + ms;
+  while (testPorts.clock.monotonicMs() < endMs) await Promise.all([put(node, value), sleep(100)]);
+}
+
+/** Makes the others' statuses look like those of release 0.5.0. */
+function hideDiskWaits({ lab, leader }: Scene): void {
+  for (const { id, node } of lab.nodes.values())
+    if (id !== leader.id) node.parts.replication.health.metrics.length = 0;
+}
+
+test('replaces a leader whose disk hangs, and lets it lead again once the disk answers', () =>
+  withScene(3, {}, async (scene) => {
+    const { lab, leader, follower, diskOf } = scene;
+    diskOf(leader).hang();
+    await writeUntilReplaced(scene);
+    assert.equal([health(leader), health(follower)], ['DISK_STALLED', 'ok']);
+    assert.equal([await probe(leader, '/readyz/disk'), await probe(leader, '/livez')], [503, 200]);
+    leader.node.campaign();
+    assert.is(statusOf(leader).role, 'follower');
+    const { term } = statusOf(follower);
+    diskOf(leader).release();
+    await until(() => health(leader) === 'ok', 'the stall to end', BOUND_MS);
+    assert.is(text(await leader.store.get('key')), 'after');
+    assert.equal([statusOf(leader).term, await probe(leader, '/readyz')], [term, 200]);
+    assert.is(await (await lab.leader()).node.service.moveLeader(leader.id), leader.id);
+  }));
+
+for (const [what, pattern, durability] of [
+  ['its tables hang', /tables/, 'fsync'],
+  ['its manifest hangs', /MANIFEST/, 'fsync'],
+  ['its writes hang', /^write/, 'fsync'],
+  ['it cannot create a log segment', /^create.*log\//, 'fsync'],
+  ['its syncs hang with os durability', /^sync/, 'os'],
+  ['its syncs hang with relaxed durability', /^sync/, 'relaxed'],
+] as const)
+  test(`replaces a leader when ${what}`, () =>
+    withScene(3, { storage: { durability } }, async (scene) => {
+      scene.diskOf(scene.leader).hang(pattern);
+      await writeUntilReplaced(scene, LARGE_VALUE);
+      await writeFor(scene.follower, 3_000);
+      assert.is(health(scene.leader), 'DISK_STALLED');
+    }));
+
+test('replaces a leader that was idle when its disk hung, together with a follower of five', () =>
+  withScene(5, {}, async (scene) => {
+    await sleep(3_000);
+    scene.diskOf(scene.leader).hang();
+    scene.diskOf([...scene.lab.nodes.values()].findLast((one) => one !== scene.leader)!).hang();
+    await writeUntilReplaced(scene);
+  }));
+
+test('replaces a hung leader when its peers report no disk waits', () =>
+  withScene(3, {}, async (scene) => {
+    hideDiskWaits(scene);
+    scene.diskOf(scene.leader).hang();
+    await writeUntilReplaced(scene);
+  }));
+
+for (const [what, latencyMs, pattern, value] of [
+  ['syncs', 4_000, /^sync/, undefined],
+  ['flushes', 5_000, /^sync .*tables/, LARGE_VALUE],
+] as const)
+  test(`keeps the leader when the ${what} of all disks are equally slow`, () =>
+    withScene(3, {}, async ({ leader, disks }) => {
+      const { term } = statusOf(leader);
+      for (const disk of disks) disk.slowDown(pattern, latencyMs);
+      const stalled = until(() => health(leader) === 'DISK_STALLED', 'a stall', BOUND_MS);
+      await Promise.all([writeFor(leader, BOUND_MS, value), stalled]);
+      assert.equal([statusOf(leader).role, statusOf(leader).term], ['leader', term]);
+    }));
+
+for (const isOld of [false, true])
+  test(`keeps the leader while all disks hang, until those of its ${isOld ? 'older ' : ''}peers answer`, () =>
+    withScene(3, {}, async (scene) => {
+      if (isOld) hideDiskWaits(scene);
+      for (const disk of scene.disks) disk.hang();
+      await writeFor(scene.leader, 11_000);
+      assert.is(statusOf(scene.leader).role, 'leader');
+      for (const disk of scene.disks) if (disk !== scene.diskOf(scene.leader)) disk.release();
+      await writeUntilReplaced(scene);
+    }));
+
+for (const count of [1, 2])
+  test(`keeps leading, serves reads and reports the stall as one of ${count} voters`, () =>
+    withScene(count, {}, async ({ leader, diskOf }) => {
+      diskOf(leader).hang();
+      await writeFor(leader, 6_000);
+      assert.equal([statusOf(leader).role, health(leader)], ['leader', 'DISK_STALLED']);
+      assert.is(text(await leader.store.get('key')), 'before');
+      assert.is(await probe(leader, '/readyz'), 200);
+      diskOf(leader).release();
+      assert.is(await put(leader), 'ok');
+    }));
+
+test('reports no stall when the process was paused during a sync', () =>
+  withScene(1, {}, async ({ lab, leader, diskOf }) => {
+    diskOf(leader).hang();
+    await put(leader);
+    lab.sleep(leader.id);
+    await sleep(5_000);
+    lab.wake(leader.id, 'timers');
+    await sleep(500);
+    assert.is(health(leader), 'ok');
+  }));
+
+test('forwards writes and sends readers to other nodes when a follower hangs', () =>
+  withScene(3, {}, async ({ leader, follower, diskOf }) => {
+    const { term } = statusOf(leader);
+    await follower.store.get('key');
+    diskOf(follower).hang();
+    await writeFor(leader, 5_000);
+    assert.is(health(follower), 'DISK_STALLED');
+    for (const level of ['linearizable', 'sequential'] as const)
+      assert.is(await outcome(follower.store.get('key', { level })), 'UNAVAILABLE');
+    assert.is(text(await follower.store.get('key', { level: 'eventual' })), 'before');
+    assert.is(await Promise.race([put(follower), sleep(400)]), 'ok');
+    assert.is(statusOf(leader).term, term);
+  }));
+
+test('keeps the leader when a follower hangs as it becomes a candidate', () =>
+  withScene(3, {}, async ({ leader, follower, diskOf }) => {
+    const { term } = statusOf(leader);
+    diskOf(follower).hang();
+    assert.is(await outcome(leader.node.service.moveLeader(follower.id, { timeoutMs: 500 })), 'TIMEOUT');
+    await sleep(6_000);
+    assert.equal([await put(leader), statusOf(leader).term], ['ok', term]);
+    assert.equal([statusOf(follower).role, health(follower)], ['follower', 'DISK_STALLED']);
+    assert.is(await outcome(follower.store.get('key')), 'UNAVAILABLE');
+  }));
+
+test('ends a linearizable read at its own timeout on a leader that is cut off', () =>
+  withScene(3, {}, async ({ lab, leader }) => {
+    for (const id of lab.nodes.keys())
+      if (id !== leader.id) lab.network.setLink(leader.id, id, { held: true });
+    const request = { key: Uint8Array.of(1, 1), level: 'linearizable', minRevision: 0, revision: 0 } as const;
+    const read = (timeoutMs: number) =>
+      outcome(Promise.resolve(leader.node.service.get(request, { timeoutMs })));
+    const [short, long] = [read(200), read(4_000)];
+    assert.is(await Promise.race([short, sleep(500)]), 'TIMEOUT');
+    lab.network.heal();
+    assert.is(await long, 'ok');
+  }));
+
+test.run();
