@@ -9,6 +9,7 @@ import { isCorruptionError, KvError } from '../foundation/errors.ts';
 import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.ts';
 import type { Configuration, NodeId } from '../raft/types.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
+import { DiskWatch } from './background/disk_watch.ts';
 import type { Housekeeping } from './background/housekeeping.ts';
 import type { LeaderDuties } from './background/leader_duties.ts';
 import type { MaintenanceDuties } from './background/maintenance_duties.ts';
@@ -84,6 +85,7 @@ export class KvorumNode {
   readonly #queues: QueueService;
   readonly #housekeeping: Housekeeping;
   readonly #diskReserve: DiskReserve;
+  readonly #diskWatch: DiskWatch;
   readonly #repair: Repair;
   readonly #duties: LeaderDuties;
   readonly #time: ClockSync;
@@ -181,10 +183,9 @@ export class KvorumNode {
     const reserve = makeDiskReserve(replicator);
     const hold = makeArchiveHold(replicator, reserve);
     replicator.health.metrics.push(hold.metrics);
-    const statuses = new MemberStatuses({
-      clock,
-      fetchStatuses: () => forwarding.clusterStatus(replicator.status(), deadline()),
-    });
+    const fetchStatuses = () => forwarding.clusterStatus(replicator.status(), deadline());
+    const statuses = new MemberStatuses({ clock, fetchStatuses });
+    this.#diskWatch = new DiskWatch(replicator, { fetchStatuses });
     const space = makeClusterSpace(replicator, reserve, statuses);
     this.#diskReserve = reserve;
     this.#hold = hold;
@@ -443,6 +444,7 @@ export class KvorumNode {
 
   #sweep(): void {
     const nowMs = this.#options.ports.clock.monotonicMs();
+    this.#diskWatch.run(nowMs);
     this.#replicator.proposals.sweep(nowMs);
     this.#replicator.reads.sweep();
     this.#rpc.sweep();
