@@ -36,6 +36,7 @@ async function withScene(count: number, config: ConfigInput, work: (scene: Scene
     await work({ lab, leader, follower: lab.follower(leader), disks, diskOf: ({ id }) => disks[id - 1]! });
   } finally {
     await lab.stop();
+    for (const disk of disks) disk.release();
   }
 }
 
