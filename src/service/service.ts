@@ -215,6 +215,10 @@ export interface NodeSummary {
   readonly leader: number;
   /** True if the node lost its leader so recently that a normal election may still be running. */
   readonly isElecting?: boolean;
+  /** True while the node's disk does not answer. */
+  readonly isDiskStalled?: boolean;
+  /** True while that keeps the node from applying entries, and the others go on without it. */
+  readonly isLeftBehind?: boolean;
   /** The store's revision at this node. */
   readonly revision: number;
 }

@@ -485,6 +485,7 @@ async function healthPage(service: Service, query: URLSearchParams): Promise<Pag
 function activeAlarm(service: Service, excluded: ReadonlySet<string>): string | undefined {
   const isCorrupt = hasAlarm(service, 'corrupt') || service.status().health === 'CORRUPT';
   if (isCorrupt && !excluded.has('CORRUPT')) return 'ALARM CORRUPT';
+  if (service.summary().isDiskStalled && !excluded.has('DISK_STALLED')) return 'DISK_STALLED';
   const isFull = hasAlarm(service, 'nospace') || service.status().health === 'NO_SPACE';
   return isFull && !excluded.has('NOSPACE') ? 'ALARM NOSPACE' : undefined;
 }

@@ -227,7 +227,7 @@ export class KvService implements LocalService {
   }
 
   summary(): NodeSummary {
-    const { raft, readyLoop, stateMachine, storage, ports } = this.#replicator;
+    const { raft, readyLoop, stateMachine, storage, ports, health } = this.#replicator;
     const electionMs = Math.max(MIN_ELECTION_MS, ELECTION_TIMEOUTS * this.#replicator.electionTimeoutMs);
     return {
       nodeId: raft.id,
@@ -235,6 +235,8 @@ export class KvService implements LocalService {
       term: raft.term,
       leader: raft.leader,
       isElecting: raft.leader === 0 && ports.clock.monotonicMs() - readyLoop.leaderSeenMs < electionMs,
+      isDiskStalled: health.isDiskStalled,
+      isLeftBehind: health.isLeftBehind,
       revision: stateMachine.revision,
     };
   }

@@ -51,8 +51,8 @@ export class ResponseHeaders {
 
   /** True if the node has had no leader for longer than a normal election. */
   get isCutOff(): boolean {
-    const { leader, isElecting = false } = this.#service.summary();
-    return leader === 0 && !isElecting;
+    const { leader, isElecting = false, isLeftBehind = false } = this.#service.summary();
+    return (leader === 0 && !isElecting) || isLeftBehind;
   }
 
   /**
