@@ -13,7 +13,7 @@
 
 import type { Clock } from '../../foundation/ports.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
-import { priorityOf } from '../../service/member_metrics.ts';
+import { DISK_STALLED, priorityOf } from '../../service/member_metrics.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 import type { DiskReserve } from '../directory/disk_reserve.ts';
 import type { MemberStatuses } from './member_tracking.ts';
@@ -94,7 +94,7 @@ export class ClusterSpace {
    */
   #transferLeadership(others: readonly NodeStatus[], nowMs: number): void {
     const { raft, schedule, info } = this.#options;
-    const withSpace = others.filter((status) => !isDiskFull(status));
+    const withSpace = others.filter((status) => !isDiskFull(status) && status.health !== DISK_STALLED);
     const eligibility = (status: NodeStatus): number => (priorityOf(status) === 0 ? 0 : 1);
     const next = withSpace.toSorted(
       (a, b) => eligibility(b) - eligibility(a) || b.commitIndex - a.commitIndex,
