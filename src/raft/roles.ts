@@ -110,8 +110,8 @@ export function sendTimeoutNow(state: RaftState, to: NodeId): void {
 }
 
 /**
- * Becomes a follower that does not campaign. A leader first sends TimeoutNow to the first of `successors` that
- * has all committed entries. If that one loses, a normal election follows. Nothing here waits for the disk.
+ * Becomes a follower that does not campaign. A leader first sends TimeoutNow to the first of `successors`
+ * that has all committed entries. If that one loses, a normal election follows.
  */
 export function standAside(state: RaftState, successors: readonly NodeId[]): void {
   state.standsAside = true;

@@ -51,6 +51,7 @@ const HEALTHY_METRICS: Values = {
   kvorum_storage_damaged_tables: steady(0),
   kvorum_disk_free_bytes: steady(50 * GB),
   kvorum_disk_reserve_in_use: steady(0),
+  kvorum_disk_stalled: steady(0),
   kvorum_data_bytes: steady(10 * GB),
   'kvorum_certificate_expiry_time_seconds{use="clients"}': steady(300 * DAY),
   kvorum_audit_failing: steady(0),
@@ -111,6 +112,7 @@ const ALERT_CASES: readonly AlertCase[] = [
     on: 'one node',
     values: { 'kvorum_queue_oldest_job_seconds{queue="q"}': growing(60) },
   },
+  { alert: 'KvorumDiskStalled', on: 'one node', values: { kvorum_disk_stalled: steady(1) } },
   { alert: 'KvorumApplyBacklog', on: 'one node', values: { kvorum_apply_backlog_bytes: steady(60e6) } },
   {
     alert: 'KvorumWritesThrottled',

@@ -1,4 +1,4 @@
-/** Tests disks that stop answering: a majority with working disks serves again, and a stalled node says so. */
+/** Tests hung disks: a majority with working disks serves again, and a stalled node says so. */
 
 import * as assert from 'uvu/assert';
 import { NodeLifecycle } from '../../src/api/probes/node_lifecycle.ts';

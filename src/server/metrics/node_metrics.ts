@@ -4,6 +4,7 @@ import type { Metrics, Sample } from '../../foundation/observability/metrics/reg
 import type { AlarmType } from '../../kv/model/command.ts';
 import type { NodeParts } from '../../node/node.ts';
 import type { TlsCredentials } from '../../security/tls/tls_credentials.ts';
+import { DISK_STALLED, DISK_WAIT_METRIC } from '../../service/member_metrics.ts';
 import { hasUnfinishedImport } from '../../service/unfinished_import.ts';
 import type { NodeStatus } from '../../wire/messages/messages.ts';
 
@@ -17,8 +18,16 @@ export function addStatusMetrics(metrics: Metrics, status: () => NodeStatus): vo
   ]);
   metrics.gauge(
     'kvorum_healthy',
-    '1 while the node accepts writes; 0 while its disk is full or damaged, or when it was removed.',
+    '1 while the node accepts writes; 0 while its disk is full, stalled or damaged, or once removed.',
     () => Number(status().health === 'ok'),
+  );
+  metrics.gauge('kvorum_disk_stalled', "1 while the node's disk does not answer.", () =>
+    Number(status().health === DISK_STALLED),
+  );
+  metrics.gauge(
+    'kvorum_disk_wait_seconds',
+    'How long the node has been waiting for its disk.',
+    () => status().metrics[DISK_WAIT_METRIC] ?? 0,
   );
   metrics.gauge(
     'kvorum_import_unfinished',

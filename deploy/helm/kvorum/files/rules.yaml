@@ -129,6 +129,15 @@ groups:
           summary: Node {{ $labels.instance }} of {{ $labels.job }} restarts again and again
           description: "{{ $labels.instance }} has restarted {{ $value }} times in an hour."
           runbook_url: docs/operations/alerts.md#kvorumnoderestarts
+      - alert: KvorumDiskStalled
+        expr: kvorum_disk_stalled == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of {{ $labels.instance }} does not answer
+          description: "{{ $labels.instance }} has been waiting for its disk for a minute. The cluster takes writes only while a majority has working disks."
+          runbook_url: docs/operations/alerts.md#kvorumdiskstalled
       - alert: KvorumFsyncSlow
         expr: instance:kvorum_log_fsync_duration_seconds:p99_rate5m > 0.5
         for: 10m
