@@ -48,7 +48,12 @@ const MAX_WAITING_BYTES = 128 * 1024 * 1024;
  */
 const REFRESH_MS = 10_000;
 const MIN_REFRESH_MS = 200;
-const REFRESH_TIMEOUT_MS = 1_500;
+const REFRESH_TIMEOUT_MS = 2_000;
+/** How long the node waits for the leader's list. Its error names the members, so it must arrive in time. */
+const REFRESH_WAIT_MS = 1_500;
+const FIRST_LEADERLESS_WAIT_MS = 100;
+/** After a timeout, the nodes get this long to name their leader before the next attempt picks one. */
+const SURVEY_WAIT_MS = 50;
 /** If membership refreshes go unanswered this long, the client also tries former members. */
 const TRY_FORMER_MEMBERS_MS = 3_000;
 /** How often a call is retried after being rejected as unauthenticated. */
@@ -244,13 +249,15 @@ export class ClusterClient implements CallOwner {
     if (error.maybeApplied) call.outcomeUnknown = true;
     const leaderless = error.code === 'NOT_LEADER' || error.code === 'NO_LEADER';
     if (leaderless) {
-      // A route also asks nodes that are cut off, which says nothing about the leader.
-      const isNews = call.route === undefined || connection === this.endpoints.leader;
+      // A node that is cut off says nothing about the leader, and a route asks such nodes too.
+      const mayBeCutOff = call.route !== undefined || this.endpoints.isLeaderless(connection);
+      const isNews = !mayBeCutOff || connection === this.endpoints.leader;
       if (error.code === 'NO_LEADER' && isNews) this.endpoints.forgetLeader();
       this.endpoints.applyLeaderHint(error.details);
       this.refreshSoon();
     }
     const nowMs = this.ports.clock.monotonicMs();
+    if (error.code === 'TIMEOUT' || error.code === 'UNAVAILABLE') this.endpoints.survey(nowMs);
     const kind = call.request.retryWhenBehind ? 'revision' : 'call';
     const byDefault = this.shouldRetry(error, connection, call, kind);
     const shouldRetry = call.route?.retries(call, error, byDefault) ?? byDefault;
@@ -273,7 +280,7 @@ export class ClusterClient implements CallOwner {
     const redirected = leaderless && this.endpoints.leaderKnown && call.attempts <= MAX_REDIRECTS;
     const immediate = redirected || (connection.ended && call.attempts === 1);
     const pauseMs = immediate ? 0 : retryPauseMs(error, call.attempts, () => this.ports.random.next());
-    call.notBeforeMs = nowMs + pauseMs;
+    call.notBeforeMs = nowMs + pauseMs + (error.code === 'TIMEOUT' ? SURVEY_WAIT_MS : 0);
     if (redirected) call.avoid = undefined;
     this.enqueue(call);
   }
@@ -455,6 +462,9 @@ export class ClusterClient implements CallOwner {
     this.unansweredSinceMs ??= nowMs;
     const connection = this.endpoints.pick(false, undefined);
     if (connection === undefined) return;
+    const isFirst = this.lastRefreshMs === Number.NEGATIVE_INFINITY;
+    const waitMs =
+      isFirst && this.endpoints.isLeaderless(connection) ? FIRST_LEADERLESS_WAIT_MS : REFRESH_WAIT_MS;
     this.refreshing = true;
     this.refreshWanted = false;
     this.lastRefreshMs = nowMs;
@@ -462,7 +472,7 @@ export class ClusterClient implements CallOwner {
       opcode: OPCODE.MEMBERS,
       changes: false,
       attemptDeadlineMs: nowMs + REFRESH_TIMEOUT_MS,
-      write: (writer) => writer.varint(REFRESH_TIMEOUT_MS),
+      write: (writer) => writer.varint(waitMs),
       answered: (reader) => {
         this.refreshing = false;
         const members = readMembers(reader);
@@ -476,6 +486,7 @@ export class ClusterClient implements CallOwner {
       failed: (error) => {
         this.refreshing = false;
         this.refreshWanted = true;
+        this.endpoints.applyMemberHints(error.details);
         this.endpoints.applyLeaderHint(error.details);
       },
     });

@@ -77,6 +77,7 @@ async function* receiveBatches(
     const asking =
       progressMs === undefined ? undefined : timers.every(progressMs, () => connection.grant(requestId, 0));
     let ungrantedBytes = 0;
+    let wasAnswered = false;
     try {
       for (;;) {
         const next = await stream.next(signal);
@@ -87,6 +88,7 @@ async function* receiveBatches(
           ungrantedBytes = 0;
         }
         opened = true;
+        wasAnswered = true;
         // Suppress progress notifications that do not advance the revision, such as the first after a
         // reconnect.
         const advances = next.batch.events.length > 0 || next.batch.revision >= fromRevision;
@@ -106,6 +108,8 @@ async function* receiveBatches(
     const error = stream.error ?? new KvError('UNAVAILABLE', 'the node ended the watch');
     if (clock.monotonicMs() - openedMs >= AUTHENTICATED_AFTER_MS) attempts.unauthenticatedAttempts = 0;
     if (!cluster.shouldRetry(error, connection, attempts, 'revision') || cluster.isClosed) throw error;
+    // A stream that worked for a while has ended the last outage, even if the store was idle.
+    if (wasAnswered && clock.monotonicMs() - openedMs >= MAX_PAUSE_MS) failures = 0;
     failures++;
     if (opened && failures === 1)
       deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Number.POSITIVE_INFINITY);

@@ -10,6 +10,7 @@
  *   may be stale.
  * - No connection is used or authenticated until a majority of the configured endpoints agrees on the cluster
  *   (known_cluster.ts). If too few respond in time, a majority of those that did decides.
+ * - A node that reports no leader is picked only if no other can be.
  * - A connection whose node announced its shutdown is swept until its last call ends.
  */
 
@@ -17,6 +18,7 @@ import { backoffMs, withJitter } from '../../foundation/backoff.ts';
 import { type ErrorCode, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Dial } from '../../foundation/streams/byte_stream.ts';
+import { memberHintsOf } from '../../service/member_hints.ts';
 import { asKvError } from '../../wire/error_codec.ts';
 import type { Lineage } from '../../wire/messages/lineage.ts';
 import type { MemberInfo, MembersResponse } from '../../wire/messages/messages.ts';
@@ -33,6 +35,11 @@ const MAX_PAUSE_MS = 2_000;
 const FAILURES_UNTIL_GONE = 6;
 /** How long the first endpoint's cluster waits for endpoints that neither respond nor refuse. */
 const MAX_VOTE_MS = 1_000;
+/** How often all nodes are asked for their leader: while that is in doubt, and otherwise. */
+const MIN_SURVEY_MS = 250;
+const SURVEY_MS = 10_000;
+/** Watches stay on a node that is without a leader only for an election. */
+const MOVE_WATCHES_MS = 2_000;
 /** Connection errors that retrying cannot fix. */
 const PERMANENT: ReadonlySet<ErrorCode> = new Set([
   ...(['UNSUPPORTED_VERSION', 'CLUSTER_MISMATCH', 'AUTH_FAILED', 'UNSUPPORTED'] as const),
@@ -81,6 +88,9 @@ export class Endpoints {
   private readonly draining = new Set<TcpConnection>();
   /** Connections that have completed the handshake and are authenticating. */
   private readonly authenticating = new Set<TcpConnection>();
+  /** Since when a node has been reporting no leader, because it is cut off or its disk hangs. */
+  private readonly leaderlessSinceMs = new WeakMap<TcpConnection, number>();
+  private surveyedAtMs: number;
   private leaderId = 0;
   private leaderAddress: string | undefined;
   /** Connections that wait for the choice of the cluster. */
@@ -96,6 +106,7 @@ export class Endpoints {
 
   constructor(options: EndpointsOptions) {
     this.options = options;
+    this.surveyedAtMs = options.ports.clock.monotonicMs();
     this.addressOf = options.addressOf ?? ((member) => member.clientAddress);
     if (options.addresses.length > MAX_CONFIGURED)
       throw new KvError(
@@ -150,18 +161,48 @@ export class Endpoints {
       if (leader !== undefined && leader !== avoid) return undefined;
     }
     const usable = this.usable;
+    const anyHasLeader = usable.some(
+      (one) => !this.isLeaderless(one) && (one !== avoid || one === this.leader),
+    );
     let fallback: TcpConnection | undefined;
     for (let i = 0; i < usable.length; i++) {
       const connection = usable[(this.nextIndex + i) % usable.length]!;
       if (!connection.hasSpace) continue;
-      if (connection === avoid) {
-        fallback = connection;
+      if (connection === avoid || (anyHasLeader && this.isLeaderless(connection))) {
+        if (fallback === undefined || connection === avoid) fallback = connection;
         continue;
       }
       this.nextIndex = (this.nextIndex + i + 1) % usable.length;
       return connection;
     }
     return fallback;
+  }
+
+  isLeaderless(connection: TcpConnection): boolean {
+    return this.leaderlessSinceMs.has(connection);
+  }
+
+  /** Asks all nodes for their leader. They answer at once, whereas a call waits on a node that is cut off. */
+  survey(nowMs: number): void {
+    if (nowMs - this.surveyedAtMs < MIN_SURVEY_MS) return;
+    this.surveyedAtMs = nowMs;
+    const { usable } = this;
+    if (usable.length > 1) for (const connection of usable) connection.askForLeader();
+  }
+
+  private onLeaderReport(connection: TcpConnection, leader: number): void {
+    const leads = leader === connection.welcome.nodeId;
+    if (leads) this.setLeader(leader);
+    else if (connection.welcome.nodeId === this.leaderId) this.forgetLeader();
+    if (leader !== 0) {
+      this.leaderlessSinceMs.delete(connection);
+      return;
+    }
+    const nowMs = this.options.ports.clock.monotonicMs();
+    const sinceMs = this.leaderlessSinceMs.get(connection) ?? nowMs;
+    this.leaderlessSinceMs.set(connection, sinceMs);
+    if (nowMs - sinceMs >= MOVE_WATCHES_MS && (this.leader ?? connection) !== connection)
+      connection.endWatches(new KvError('UNAVAILABLE', 'the node no longer follows the leader'));
   }
 
   /** Describes each endpoint's state for an error message. */
@@ -218,7 +259,10 @@ export class Endpoints {
     }
     for (const connection of this.authenticating) connection.sweep(nowMs);
     this.chooseCluster();
-    const lost = unanswered || this.usable.length === 0;
+    const { usable } = this;
+    const isInDoubt = !this.leaderKnown || usable.some((one) => this.isLeaderless(one));
+    if (isInDoubt || nowMs - this.surveyedAtMs >= SURVEY_MS) this.survey(nowMs);
+    const lost = unanswered || usable.length === 0;
     for (const endpoint of this.endpoints.values()) {
       const { connection, connecting, former } = endpoint;
       connection?.sweep(nowMs);
@@ -241,6 +285,12 @@ export class Endpoints {
     if (typeof leaderAddress !== 'string' || leaderAddress === '') return;
     this.leaderAddress = this.addressOf({ id: this.leaderId, clientAddress: leaderAddress });
     this.add(this.leaderAddress, false);
+  }
+
+  /** Dials the members that a node without a leader knows. Its list may be stale, so it removes none. */
+  applyMemberHints(details: KvError['details']): void {
+    for (const address of memberHintsOf(details).map(this.addressOf))
+      if (address !== '') this.add(address, false);
   }
 
   forgetLeader(): void {
@@ -331,8 +381,10 @@ export class Endpoints {
       timeoutMs: this.options.connectTimeoutMs,
       name: this.options.name,
       closed: (connection, error) => this.lost(endpoint, connection, error),
-      leader: (_connection, leader, unsolicited) => {
-        if (unsolicited || (leader !== 0 && leader !== this.leaderId)) this.options.onStaleMembers();
+      leader: (connection, leader, unsolicited) => {
+        const isNews = unsolicited || (leader !== 0 && leader !== this.leaderId);
+        if (endpoint.connection === connection) this.onLeaderReport(connection, leader);
+        if (isNews) this.options.onStaleMembers();
       },
       progressed: () => this.options.changed(),
     }).then(
@@ -428,7 +480,8 @@ export class Endpoints {
     endpoint.connection = connection;
     endpoint.failures = 0;
     endpoint.lastError = undefined;
-    if (this.leaderId === 0) this.setLeader(connection.welcome.leader);
+    if (connection.welcome.leader === 0) this.onLeaderReport(connection, 0);
+    else if (this.leaderId === 0) this.setLeader(connection.welcome.leader);
     this.options.onStaleMembers();
     this.options.changed();
   }

@@ -20,6 +20,7 @@ import { isAddress } from '../../foundation/settings/config.ts';
 import type { ConfigurationChange, Member, NodeId, ProposeResult } from '../../raft/types.ts';
 import type { AdministrationCall } from '../../service/calls.ts';
 import type { Identity } from '../../service/identity.ts';
+import { withMemberHints } from '../../service/member_hints.ts';
 import type { CallOptions, MemberAddresses } from '../../service/service.ts';
 import type {
   MemberAddRequest,
@@ -349,8 +350,14 @@ export class MembershipCalls {
     const { forwarding, membership } = this.#options;
     checkOpen();
     const deadlineMs = deadline(options);
-    const members = raft.role === 'leader' ? membership.members() : await forwarding.members(deadlineMs);
-    return withReachableAddresses(options, members);
+    try {
+      const members = raft.role === 'leader' ? membership.members() : await forwarding.members(deadlineMs);
+      return withReachableAddresses(options, members);
+    } catch (error) {
+      if (!(error instanceof KvError)) throw error;
+      // The local list may be stale, so it is no result. But it lets a client find the majority.
+      throw withMemberHints(error, withReachableAddresses(options, membership.members()).members);
+    }
   }
 
   add(request: MemberAddRequest, options: CallOptions | undefined): Promise<MemberAddResponse> {

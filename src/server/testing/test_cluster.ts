@@ -212,7 +212,6 @@ class Cluster implements TestCluster {
 async function isConfirmedLeader(node: KvorumNode | undefined, ports: Ports): Promise<boolean> {
   const leads = (): boolean => node?.parts.replication.raft.role === 'leader';
   if (node === undefined || !leads()) return false;
-  // Reads share a barrier, which waits for the node's timeout whatever their own is.
   const answered = new AbortController();
   const limit = sleep(ports, CONFIRM_TIMEOUT_MS, answered.signal);
   const isConfirmed = await Promise.race([canServeReads(node.service), limit]);
