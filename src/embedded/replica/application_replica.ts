@@ -10,8 +10,10 @@ import type { ClusterClient } from '../../client/cluster/cluster_client.ts';
 import { SeenRevisions } from '../../client/types/seen_revisions.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { elapsedMs } from '../../foundation/moment.ts';
+import { processWarnings } from '../../foundation/observability/logger.ts';
 import type { TimerHandle } from '../../foundation/ports.ts';
 import { type MaybePromise, ownedRecord } from '../../foundation/record.ts';
+import { emitWarning } from '../../foundation/warnings.ts';
 import { checkedRevision } from '../../node/calls/reads/key_reads.ts';
 import { RangeReads } from '../../node/calls/reads/range_reads.ts';
 import { asStorageError } from '../../node/stop_reason.ts';
@@ -32,6 +34,9 @@ const SWEEP_MS = 50;
 const SWEEPS_PER_SECOND = 1_000 / SWEEP_MS;
 /** How long a write waits to show in the copy. After that it returns, and the reads wait instead. */
 const OWN_WRITE_MS = 500;
+/** Seconds without progress until the program is warned of its watches: with a known cause, and without. */
+const FAILING_SECONDS = 3;
+const SILENT_SECONDS = 15;
 
 export interface ApplicationReplicaOptions extends CopyOptions {
   /** A connected client. The caller closes it after the replica. */
@@ -47,6 +52,8 @@ export class ApplicationReplica {
   readonly #options: ApplicationReplicaOptions;
   readonly #follower: LogFollower;
   readonly #sweeper: TimerHandle;
+  /** The last progress of the copy, and what has happened since. */
+  #silence = { request: 0, index: 0, seconds: 0, isReported: false };
 
   /**
    * Resolves when the copy has caught up with the cluster, however long that takes while it makes progress.
@@ -86,7 +93,9 @@ export class ApplicationReplica {
     this.#sweeper = ports.timers.every(SWEEP_MS, () => {
       copy.sweep(ports.clock.monotonicMs());
       this.#publishFreshness();
-      if (++sweeps % SWEEPS_PER_SECOND === 0) copy.engine.releaseIdleMemory();
+      if (++sweeps % SWEEPS_PER_SECOND !== 0) return;
+      copy.engine.releaseIdleMemory();
+      this.#warnOfSilence();
     });
   }
 
@@ -239,17 +248,47 @@ export class ApplicationReplica {
     publisher.publishFreshUntil(untilMs);
   }
 
-  #behindError(needsReadIndex: boolean): KvError {
-    const { maxStaleMs, path } = this.#options;
+  /** Warns once for each outage. An error would end watches that can resume. Call it once a second. */
+  #warnOfSilence(): void {
+    const { logger } = this.#options;
+    const { index, watches } = this.copy;
+    const request = this.#follower.reachedRequest;
+    const silence = this.#silence;
+    if (request !== silence.request || index !== silence.index) {
+      if (silence.isReported) logger.info("the replica's watches get changes again");
+      this.#silence = { request, index, seconds: 0, isReported: false };
+      return;
+    }
+    const error = this.#obstacle();
+    const isDue = ++silence.seconds >= (error === undefined ? SILENT_SECONDS : FAILING_SECONDS);
+    if (!isDue || silence.isReported || watches.count === 0) return;
+    silence.isReported = true;
+    const message = `the replica's watches get no changes until it follows the cluster again${inParentheses(error)}`;
+    if (logger === processWarnings) emitWarning(message, 'KVORUM_SILENT_WATCH');
+    else logger.warn(message, { error });
+  }
+
+  /** Returns why the copy cannot follow the cluster, if that is known. */
+  #obstacle(): KvError | undefined {
+    const { path } = this.#options;
     const { noSpace, memoryShortage } = this.copy.engine;
-    const cause = noSpace
+    return noSpace
       ? new KvError('NO_SPACE', memoryShortage?.message ?? `not enough disk space for the replica in ${path}`)
       : this.#follower.error;
-    const why = cause === undefined ? '' : ` (${cause.code}: ${cause.message})`;
+  }
+
+  #behindError(needsReadIndex: boolean): KvError {
+    const { maxStaleMs } = this.#options;
+    const cause = this.#obstacle();
+    const why = inParentheses(cause);
     const staleMs = Math.round(maxStaleMs - this.#freshForMs());
     if (needsReadIndex || !(staleMs > maxStaleMs))
       return new KvError('TIMEOUT', `timed out waiting for the replica to catch up${why}`, { cause });
     const message = `the replica was last known to be current ${staleMs} ms ago, but maxStaleMs is ${maxStaleMs}${why}`;
     return new KvError('STALE', message, { cause, details: { staleMs } });
   }
+}
+
+function inParentheses(cause: KvError | undefined): string {
+  return cause === undefined ? '' : ` (${cause.code}: ${cause.message})`;
 }
