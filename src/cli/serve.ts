@@ -25,6 +25,7 @@ import {
 } from './config/setting_options.ts';
 import { NODE_VARIABLES } from './config/variables.ts';
 import { certsDirOf, type GlobalOptions, positiveInteger, resolveCredentials, tlsOf } from './endpoints.ts';
+import type { StalledExit } from './stalled_exit.ts';
 import type { Tracing } from './start_tracing.ts';
 import { EXIT_FAILED, fail, note, print } from './terminal/output.ts';
 import { onServiceSignals } from './terminal/signals.ts';
@@ -100,8 +101,10 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   let server: Server | undefined;
   let tracing: Tracing | undefined;
   let logger: Logger | undefined;
+  let exit: StalledExit | undefined;
   stopOnSignals(
     () => server,
+    () => exit,
     () => tracing,
     () => logger?.info('SIGHUP: certificate and key files reload when they change; settings need a restart'),
   );
@@ -113,10 +116,11 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   const { config, given } = await readSettings(options, certsDir, facts);
   await warnOfUnknownVariables(command);
   // Imported lazily, so that client commands do not pay for loading the server.
-  const [{ startServer }, { pinoLogger }, { tuneCollector }] = await Promise.all([
+  const [{ startServer }, { pinoLogger }, { tuneCollector }, { StalledExit }] = await Promise.all([
     import('../server/start_server.ts'),
     import('../foundation/observability/pino_logger.ts'),
     import('./heap_growth.ts'),
+    import('./stalled_exit.ts'),
   ]);
   tuneCollector();
   logger = pinoLogger(config.node.logLevel, { pid: process.pid }, { format: config.log.format });
@@ -143,6 +147,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
     // locked.
     process.exit(EXIT_FAILED);
   });
+  exit = new StalledExit(server, options.data, config.probes.drainMs);
   print(
     JSON.stringify({
       event: 'listening',
@@ -158,6 +163,7 @@ async function serve(options: ServeOptions, command: Command): Promise<void> {
   );
   process.send?.({ event: 'listening', node: server.nodeId });
   const failure = await server.ended;
+  void exit.watch();
   await server.stop();
   await tracing?.stop();
   if (failure !== undefined) {
@@ -205,20 +211,23 @@ async function loadTracing(variables: NodeJS.ProcessEnv): Promise<Tracing | unde
 /** Must be called before startup, because PID 1 in a container ignores signals that have no handler. */
 function stopOnSignals(
   getServer: () => Server | undefined,
+  getExit: () => StalledExit | undefined,
   tracing: () => Tracing | undefined,
   onHangup: () => void,
 ): void {
   let stopping = false;
   const stop = (reason: string): void => {
     const server = getServer();
+    const exit = getExit();
     // Exiting during startup is safe, because nothing has been acknowledged yet.
-    if (server === undefined) process.exit(EXIT_FAILED);
+    if (server === undefined || exit === undefined) process.exit(EXIT_FAILED);
     if (stopping) {
       // Under `kvorum local`, a signal to the group arrives twice. The parent kills a node that hangs.
       if (reason === 'disconnect' || process.send !== undefined) return;
-      process.exit(EXIT_FAILED);
+      exit.exitNow();
     }
     stopping = true;
+    void exit.watch();
     const ended = server.stop().then(() => tracing()?.stop());
     ended.then(
       () => process.exit(0),
