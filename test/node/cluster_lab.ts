@@ -10,7 +10,7 @@ import { createStore } from '../../src/client/store.ts';
 import type { Store } from '../../src/client/types/store_types.ts';
 import { EmbeddedChannel } from '../../src/embedded/embedded_channel.ts';
 import type { KvError } from '../../src/foundation/errors.ts';
-import { silentLogger } from '../../src/foundation/observability/logger.ts';
+import { type Logger, silentLogger } from '../../src/foundation/observability/logger.ts';
 import { type Config, type ConfigInput, parseConfig } from '../../src/foundation/settings/config.ts';
 import { initialMemberIdentity } from '../../src/node/directory/bootstrap.ts';
 import type { Identity } from '../../src/node/directory/identity.ts';
@@ -51,6 +51,8 @@ export class ClusterLab {
   readonly config: Config;
   /** Factor by which housekeeping runs more often. A change affects only nodes started afterwards. */
   speedup: number;
+  /** The logger of the nodes started afterwards. */
+  logger: Logger = silentLogger;
   readonly #initialMembers: Member[];
   readonly #joined = new Map<number, Identity>();
 
@@ -96,7 +98,7 @@ export class ClusterLab {
       config: this.config,
       ports,
       disk: diskUntilCrash(disk),
-      logger: silentLogger,
+      logger: this.logger,
       version: 'test',
       pid: id,
       rssBytes: () => 0,

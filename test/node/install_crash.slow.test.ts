@@ -83,6 +83,8 @@ test('a follower catches up after a power cut at any step of a snapshot installa
         lab.nodes.get(leader.id)!.node.service.status().appliedIndex;
       await until(() => disk.down || caughtUp(), 'the power cut or the end of the installation', WAIT_MS);
       if (!disk.down) operations = Math.max(operations, at - 1, disk.operations - before);
+      const installs = (): number => lab.nodes.get(id)?.node.parts.replication.snapshots.installedCount ?? 0;
+      const installedBefore = installs();
       if (lab.nodes.has(id)) lab.crash(id, rule, random);
       else disk.crash(rule, random);
       await lab.startNode(id);
@@ -92,7 +94,7 @@ test('a follower catches up after a power cut at any step of a snapshot installa
         console.error(`power cut at operation ${at}, rule ${rule}`);
         throw error;
       }
-      if ((await disk.list(`node-${id}/snapshots`)).some((name) => name.endsWith('.kvsnap'))) installed++;
+      if (installedBefore + installs() > 0) installed++;
       await lab.stopNode(id);
       const { damages } = await checkDirectory(disk, `node-${id}`, () => undefined);
       assert.equal(damages, []);

@@ -204,10 +204,8 @@ test('completes a repair when its source node crashes or the repaired node resta
   const node = lab.follower(leader);
   await corruptValue(lab, node.id, 7);
   assert.is(await codeOf(node.store.get(keyOf(7), { level: 'eventual' })), 'CORRUPT');
-  await until(
-    async () => (await lab.disks.get(node.id)!.list(`node-${node.id}/snapshots`)).length > 0,
-    'the repair to begin',
-  );
+  const { installer } = node.node.parts.replication.snapshots;
+  await until(() => installer.isActive || installer.installedCount > 0, 'the repair to begin');
   lab.crash(leader.id);
   await lab.startNode(leader.id);
   await waitForRepair(lab, node.id);
@@ -264,24 +262,22 @@ test('waits for disk space instead of stopping the node when a repair does not f
   const node = lab.follower(await lab.leader());
   await corruptValue(lab, node.id, 7);
   const disk = lab.disks.get(node.id)!;
-  // The disk has enough space to download the snapshot, but not to install it.
-  let fetched = false;
+  // The disk fills after the node has accepted the snapshot.
   let full = false;
-  let again = false;
   disk.observer = {
     operation: (operation, path) => {
-      const incoming = path.includes('/snapshots/incoming-');
-      if (operation === 'rename' && incoming) fetched = true;
-      if (operation !== 'create') return;
-      if (full && incoming) again = true;
-      if (full || !fetched || !path.includes('/tree/tables/')) return;
+      const { installing } = node.node.parts.replication.snapshots;
+      if (full || !installing || operation !== 'create' || !path.includes('/tree/tables/')) return;
       full = true;
       disk.capacityBytes = disk.usedBytes();
     },
   };
   assert.is(await codeOf(node.store.get(keyOf(7), { level: 'eventual' })), 'CORRUPT');
   await until(() => full || node.ended.is, 'the disk to be full');
-  await until(() => again || node.ended.is, 'the repair to be tried again');
+  await until(
+    () => 'snapshot_needed_bytes' in node.node.service.status().metrics || node.ended.is,
+    'the report',
+  );
   assert.is(node.ended.is, false, node.ended.reason?.message);
   assert.is(text(await node.store.get(keyOf(700), { level: 'eventual' })), textOf(700));
   disk.makeSpace();

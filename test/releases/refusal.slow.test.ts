@@ -7,6 +7,7 @@
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
 import * as assert from 'uvu/assert';
 import type { KvError } from '../../src/foundation/errors.ts';
@@ -274,8 +275,8 @@ async function backupAt(level: number) {
   const lab = await ClusterLab.start(1);
   try {
     const leader = await lab.leader();
-    const { snapshots, applier, log } = leader.node.parts.replication;
-    const save = async () => lab.disks.get(1)!.readFile((await snapshots.create(applier)).path);
+    const { log } = leader.node.parts.replication;
+    const save = async () => buffer((await leader.node.service.snapshot()).chunks);
     await leader.store.put('a', '1');
     const before = await save();
     const from = log.lastIndex() + 1;

@@ -12,13 +12,24 @@ import {
   recordSizeBound,
 } from '../../src/storage/snapshot/snapshot_format.ts';
 import { openSnapshot, verifySnapshot } from '../../src/storage/snapshot/snapshot_reader.ts';
-import { writeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
+import { encodeSnapshot } from '../../src/storage/snapshot/snapshot_writer.ts';
 import { codeOrMessageOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { formatRecord, formatRecords, plainRecord, RecordModel } from './record_model.ts';
 
 const APPLIED = { index: 2 ** 40 + 3, term: 7, state: Uint8Array.from({ length: 300 }, (_, i) => i % 256) };
+
+async function writeSnapshot(
+  disk: MemoryDisk,
+  path: string,
+  ...content: Parameters<typeof encodeSnapshot>
+): Promise<number> {
+  const file = await disk.open(path, 'create');
+  for await (const part of encodeSnapshot(...content)) await file.write([part], file.sizeBytes());
+  await file.sync();
+  return file.sizeBytes();
+}
 
 /** Returns a function that supplies the records to the writer one page at a time. */
 function pages(records: readonly StoredRecord[], size: number): () => StoredRecord[] {
@@ -190,19 +201,14 @@ test('rejects a snapshot file of another type or version', async () => {
   );
 });
 
-test('rejects unordered records and leaves no partial snapshot file', async () => {
-  const disk = new MemoryDisk();
+test('rejects unordered records', async () => {
   const records = randomRecords(20, 10);
   for (const wrong of [[...records].sort((a, b) => compareRecords(b, a)), [records[0]!, records[0]!]]) {
-    assert.is(await codeOrMessageOf(writeSnapshot(disk, '/s', APPLIED, pages(wrong, 5))), 'INTERNAL');
-    assert.not(await disk.exists('/s'));
+    assert.is(
+      await codeOrMessageOf(writeSnapshot(new MemoryDisk(), '/s', APPLIED, pages(wrong, 5))),
+      'INTERNAL',
+    );
   }
-  disk.capacityBytes = 1_000;
-  assert.match(
-    await codeOrMessageOf(writeSnapshot(disk, '/s', APPLIED, pages(randomRecords(100, 100), 5))),
-    'space',
-  );
-  assert.not(await disk.exists('/s'));
 });
 
 test.run();

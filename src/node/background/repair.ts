@@ -10,6 +10,8 @@
  * (Alagappan et al., FAST '18: restore corrupt data from peers, never guess). The snapshot must cover the
  * local applied index, so apply pauses during the fetch. Otherwise steady writes would always outrun it.
  *
+ * A node that has emptied its tree to make space (snapshot_space.ts) recovers in the same way.
+ *
  * Invariants:
  * - The snapshot is fully verified before use.
  * - Only one repair runs at a time.
@@ -23,8 +25,14 @@ import { lazy } from '../../foundation/lazy.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId } from '../../raft/types.ts';
-import type { SnapshotFile, SnapshotKey } from '../../storage/snapshot/snapshot_store.ts';
-import { encodeJson, PEER_SNAPSHOT, PEER_SNAPSHOT_READ, type PeerOperation } from '../../wire/peer_codec.ts';
+import type { SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
+import {
+  encodeJson,
+  PEER_SNAPSHOT,
+  PEER_SNAPSHOT_READ,
+  PEER_STATUS,
+  type PeerOperation,
+} from '../../wire/peer_codec.ts';
 import type { PeerRpc } from '../peers/peer_rpc.ts';
 import { parsePeerJson } from '../peers/peer_rpc.ts';
 import type { Replicator } from '../replication/replicator.ts';
@@ -42,6 +50,7 @@ const RETRY_MS = 1_000;
  * interrupting it.
  */
 const MAX_RETRY_MS = 10_000;
+const CHUNK_ATTEMPTS = 4;
 const CHUNK_BYTES = 512 * 1024;
 /** Maximum number of polls while waiting for a snapshot. */
 const MAX_POLLS = 1_500;
@@ -51,13 +60,20 @@ const snapshotRequestSchema = lazy(() => z.object({ minIndex: z.number().int().m
 const snapshotResponseSchema = lazy(() =>
   z.object({
     made: z
-      .object({ index: z.number(), term: z.number(), sizeBytes: z.number() })
+      .object({
+        index: z.number().int().min(0),
+        term: z.number().int().min(0),
+        sizeBytes: z.number().int().min(0),
+      })
       .optional()
       .transform((made): SnapshotKey | undefined => made),
   }),
 );
 const chunkRequestSchema = lazy(() =>
   z.object({ index: z.number().int().min(0), offset: z.number().int().min(0) }),
+);
+const statusSchema = lazy(() =>
+  z.object({ metrics: z.object({ storage_tree_bytes: z.number().positive() }) }),
 );
 
 interface RepairOptions {
@@ -72,6 +88,8 @@ export class Repair {
   #running = false;
   #closed = false;
   #stuckIndex = 0;
+  /** The number of installed snapshots when the state was last found wanting. */
+  #installsAtReport = 0;
   #blocked: { readonly over: Promise<void>; readonly end: () => void } | undefined;
   readonly #sleep: InterruptibleSleep;
 
@@ -102,6 +120,33 @@ export class Repair {
     if (this.#blocked === undefined) this.#block();
   }
 
+  /** Blocks reads until a snapshot is installed, and fetches one whenever the leader is not sending one. */
+  replaceDiscardedTree(): void {
+    this.markDataLost();
+    this.#installsAtReport = this.#replicator.snapshots.installedCount;
+    if (!this.#running) void this.#run();
+  }
+
+  /** The lowest index of a snapshot that repairs the store. */
+  get minIndex(): number {
+    return Math.max(this.#replicator.applier.appliedIndex, this.#stuckIndex);
+  }
+
+  onInstalled(): void {
+    this.#sleep.interrupt();
+  }
+
+  /** Returns the size of a peer's tables, or undefined if the peer does not say. */
+  async treeBytesOf(peer: NodeId): Promise<number | undefined> {
+    try {
+      const body = await this.#options.rpc.call(peer, PEER_STATUS, new Uint8Array(0), CALL_TIMEOUT_MS);
+      return parsePeerJson(statusSchema(), body).metrics.storage_tree_bytes;
+    } catch (error) {
+      this.#replicator.logger.debug("failed to get the size of a peer's tables", { peer, error });
+      return undefined;
+    }
+  }
+
   /**
    * Reports corruption and starts a repair. Stops the node if apply is stuck and there is no peer.
    * @param stuck true if the error occurred while applying the next entry
@@ -114,8 +159,9 @@ export class Repair {
     // Blocked without a repair means `markDataLost`, where no entry is partly applied.
     if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
     if (stuck && this.#blocked === undefined) this.#block();
+    // An install resumes apply, which may hit new corruption before the repair has ended.
+    if (stuck || !this.#running) this.#installsAtReport = this.#replicator.snapshots.installedCount;
     if (this.#running) return;
-    this.#running = true;
     this.#replicator.health.setDamaged(true);
     logger.error(
       isSingleNode
@@ -145,62 +191,73 @@ export class Repair {
     const { applier, snapshots } = this.#replicator;
     if (operation === PEER_SNAPSHOT_READ) {
       const { index, offset } = parsePeerJson(chunkRequestSchema(), body);
-      const bytes = snapshots.read(index, offset, CHUNK_BYTES);
+      const bytes = await snapshots.find(index)?.read(offset, CHUNK_BYTES);
       if (bytes === undefined) throw new KvError('NOT_FOUND', `no snapshot at index ${index} on this node`);
       return bytes;
     }
     const { minIndex } = parsePeerJson(snapshotRequestSchema(), body);
     const latest = snapshots.latest();
-    if (latest !== undefined && latest.index >= minIndex) {
+    if (latest !== undefined && latest.index >= minIndex && !this.#running) {
       const { index, term, sizeBytes } = latest;
+      snapshots.find(index)?.touch();
       return encodeJson({ made: { index, term, sizeBytes } });
     }
     if (this.#running)
       throw new KvError(
         'UNAVAILABLE',
-        'cannot serve a snapshot for repair: the store of this node is also corrupt',
+        'cannot serve a snapshot for repair: the store of this node is also corrupt or incomplete',
       );
     if (applier.appliedIndex < minIndex)
       throw new KvError(
         'UNAVAILABLE',
         `cannot serve a snapshot for repair: this node has not applied index ${minIndex} yet`,
       );
-    snapshots.createInBackground(applier);
+    snapshots.createInBackground();
     return encodeJson({});
   }
 
+  /** Whether a snapshot, pulled or pushed, has replaced the state that was reported. */
+  get #isRepaired(): boolean {
+    const { snapshots, applier } = this.#replicator;
+    return snapshots.installedCount > this.#installsAtReport && applier.appliedIndex >= this.#stuckIndex;
+  }
+
   async #run(): Promise<void> {
-    const { logger, applier } = this.#replicator;
-    for (let failures = 0; !this.#closed; failures++) {
+    const { logger, applier, snapshots, health } = this.#replicator;
+    this.#running = true;
+    for (let failures = 0; !this.#closed && !this.#isRepaired; ) {
+      if (snapshots.installing) {
+        await this.#sleep.start(POLL_MS);
+        continue;
+      }
       try {
-        // The install resumes apply, which may hit new corruption before the attempt returns.
-        if ((await this.#repair()) && applier.appliedIndex >= this.#stuckIndex) {
-          this.#running = false;
-          this.#stuckIndex = 0;
-          this.#replicator.health.setDamaged(false);
-          this.#unblock();
-          return;
-        }
+        await this.#repair();
       } catch (error) {
         logger.warn('failed to repair the corrupt store; retrying', { error });
       }
-      await this.#sleep.start(backoffMs(RETRY_MS, MAX_RETRY_MS, failures));
+      if (!this.#isRepaired) await this.#sleep.start(backoffMs(RETRY_MS, MAX_RETRY_MS, failures++));
     }
+    if (this.#closed) return;
+    this.#running = false;
+    this.#stuckIndex = 0;
+    health.setDamaged(false);
+    this.#unblock();
+    if (!snapshots.installing) applier.resume();
   }
 
-  /** Makes one repair attempt. Returns false if no peer could help or the node's state changed meanwhile. */
-  async #repair(): Promise<boolean> {
+  /** Makes one repair attempt. */
+  async #repair(): Promise<void> {
     const { raft, applier, snapshots } = this.#replicator;
     const peers = raft
       .status()
       .configuration.members.map(({ id }) => id)
       .filter((id) => id !== raft.id)
       .sort((a, b) => Number(b === raft.leader) - Number(a === raft.leader));
-    if (peers.length === 0) return false;
+    if (peers.length === 0) return;
     await this.#tryTransferLeadership();
     await applier.pause();
     try {
-      return await this.#repairFromOneOf(peers);
+      await this.#repairFromOneOf(peers);
     } finally {
       // A running snapshot install resumes the applier itself when it finishes.
       if (!this.#closed && this.#blocked === undefined && !snapshots.installing) applier.resume();
@@ -222,50 +279,56 @@ export class Repair {
     }
   }
 
-  async #repairFromOneOf(peers: readonly NodeId[]): Promise<boolean> {
-    const { raft, logger } = this.#replicator;
+  async #repairFromOneOf(peers: readonly NodeId[]): Promise<void> {
+    const { raft, logger, snapshots } = this.#replicator;
     const wasLeader = raft.role === 'leader';
+    const { installedCount } = snapshots;
     for (const peer of peers) {
       try {
-        const file = await this.#fetch(peer, wasLeader);
-        if (file !== undefined) return await this.#replaceWith(file);
+        await this.#installFrom(peer, wasLeader);
       } catch (error) {
-        if (this.#closed) return false;
+        if (this.#closed) return;
         logger.warn("failed to repair the store from a peer's snapshot", { peer, error });
+        // Another peer's snapshot would not fit either.
+        if (error instanceof KvError && error.code === 'NO_SPACE') return;
       }
-      if (this.#shouldAbort(wasLeader)) return false;
+      if (this.#shouldAbort(wasLeader) || snapshots.installing || snapshots.installedCount > installedCount)
+        return;
     }
-    return false;
   }
 
   /**
-   * Downloads a snapshot from a peer.
+   * Installs a snapshot from a peer.
    * @param wasLeader whether this node was leader at the start. A node elected meanwhile aborts, to resume
    * apply and transfer leadership.
    */
-  async #fetch(peer: NodeId, wasLeader: boolean): Promise<SnapshotFile | undefined> {
+  async #installFrom(peer: NodeId, wasLeader: boolean): Promise<void> {
     const made = await this.#awaitSnapshot(peer, wasLeader);
-    if (made === undefined) return undefined;
-    const { rpc } = this.#options;
-    const store = this.#replicator.storage.snapshots;
-    let offset = store.receive(made, 0, new Uint8Array(0));
-    while (offset < made.sizeBytes) {
-      if (this.#shouldAbort(wasLeader)) return undefined;
+    const { installer } = this.#replicator.snapshots;
+    if (made === undefined || installer.isActive || this.#shouldAbort(wasLeader)) return;
+    await installer.pull(made, peer, async (offset) => {
+      if (this.#shouldAbort(wasLeader))
+        throw new KvError('UNAVAILABLE', 'snapshot download aborted: this node has become the leader');
       const body = encodeJson({ index: made.index, offset });
-      const bytes = await rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
-      if (bytes.length === 0)
-        throw new KvError(
-          'PROTOCOL',
-          `snapshot download truncated: the peer sent an empty chunk at offset ${offset}`,
-        );
-      const next = store.receive(made, offset, bytes);
-      if (next < offset)
-        throw new KvError('UNAVAILABLE', 'snapshot download aborted: the leader is sending another snapshot');
-      // Backpressure: wait for disk writes to catch up.
-      if (next === offset) await this.#sleep.start(POLL_MS);
-      offset = next;
+      const bytes = await this.#readChunk(peer, body);
+      if (bytes.length > 0) return bytes;
+      throw new KvError(
+        'PROTOCOL',
+        `snapshot download truncated: the peer sent an empty chunk at offset ${offset}`,
+      );
+    });
+  }
+
+  /** Outlasts a lost message or connection, because a download that fails starts from its beginning. */
+  async #readChunk(peer: NodeId, body: Uint8Array): Promise<Uint8Array> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await this.#options.rpc.call(peer, PEER_SNAPSHOT_READ, body, CALL_TIMEOUT_MS);
+      } catch (error) {
+        if (attempt === CHUNK_ATTEMPTS || !(error instanceof KvError && error.retryable)) throw error;
+      }
+      await this.#sleep.start(attempt * POLL_MS);
     }
-    return store.finishIncoming();
   }
 
   /**
@@ -273,10 +336,9 @@ export class Repair {
    * abort.
    */
   async #awaitSnapshot(peer: NodeId, wasLeader: boolean): Promise<SnapshotKey | undefined> {
-    const { applier } = this.#replicator;
     const { rpc } = this.#options;
     for (let poll = 0; poll < MAX_POLLS && !this.#shouldAbort(wasLeader); poll++) {
-      const request = encodeJson({ minIndex: Math.max(applier.appliedIndex, this.#stuckIndex) });
+      const request = encodeJson({ minIndex: this.minIndex });
       const { made } = parsePeerJson(
         snapshotResponseSchema(),
         await rpc.call(peer, PEER_SNAPSHOT, request, SNAPSHOT_REQUEST_TIMEOUT_MS),
@@ -288,22 +350,7 @@ export class Repair {
   }
 
   #shouldAbort(wasLeader: boolean): boolean {
-    return this.#closed || (!wasLeader && this.#replicator.raft.role === 'leader');
-  }
-
-  async #replaceWith(file: SnapshotFile): Promise<boolean> {
-    const { raft, log, applier, snapshots } = this.#replicator;
-    const { restore } = this.#replicator.readyLoop;
-    for (let poll = 0; poll < MAX_POLLS && !this.#closed; poll++) {
-      if (applier.appliedIndex > file.index) return false;
-      const ready = raft.commitIndex >= file.index || log.lastIndex() < file.index;
-      if (ready && !snapshots.installing) {
-        await snapshots.repairWith(file, raft, applier, restore);
-        return true;
-      }
-      await this.#sleep.start(POLL_MS);
-    }
-    return false;
+    return this.#closed || this.#isRepaired || (!wasLeader && this.#replicator.raft.role === 'leader');
   }
 
   #block(): void {

@@ -19,6 +19,7 @@ import type { Configuration } from '../../raft/types.ts';
 import { crc32 } from '../../storage/crc32.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import { isNoSpace } from '../../storage/log/segments/segment.ts';
+import { SerialLock } from '../../storage/serial_lock.ts';
 import { asStorageError } from '../stop_reason.ts';
 
 const FILE_NAME = 'applied.state';
@@ -32,6 +33,7 @@ export class AppliedStateBackup {
   readonly #path: string;
   /** Applied index of the last backup written, or 0 if none is known. */
   #index = 0;
+  readonly #lock = new SerialLock();
 
   /** @param path the data directory */
   constructor(disk: Disk, path: string) {
@@ -43,7 +45,11 @@ export class AppliedStateBackup {
    * Writes `applied` unless the existing backup already covers `cutIndex`.
    * @throws DiskError
    */
-  async ensureCovers(cutIndex: number, applied: AppliedState): Promise<void> {
+  ensureCovers(cutIndex: number, applied: AppliedState): Promise<void> {
+    return this.#lock.run(() => this.#write(cutIndex, applied));
+  }
+
+  async #write(cutIndex: number, applied: AppliedState): Promise<void> {
     if (this.#index >= cutIndex) return;
     const temporary = `${this.#path}/${FILE_NAME}.tmp`;
     const bytes = encode(applied);

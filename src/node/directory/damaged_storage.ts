@@ -5,7 +5,7 @@ import { decodeConfiguration } from '../../raft/configuration.ts';
 import { type Configuration, ENTRY_CONFIGURATION } from '../../raft/types.ts';
 import { type Disk, DiskError } from '../../storage/disk/disk.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
-import type { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
+import { readNewestSnapshotState } from '../../storage/snapshot/snapshot_files.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import { decodeNodeState, type NodeState } from '../node_state.ts';
 import { readAppliedStateBackup } from './applied_state_backup.ts';
@@ -43,7 +43,6 @@ export interface TreeRecoveryContext {
   readonly path: string;
   readonly identity: Identity;
   readonly log: SegmentedLog;
-  readonly snapshots: SnapshotStore;
 }
 
 /** A previously applied state, used as the starting point for repairing an empty tree. */
@@ -83,8 +82,9 @@ export function withTreeSetAside(error: KvError, newPath: string): KvError {
   });
 }
 
-async function findAppliedState(context: TreeRecoveryContext): Promise<KnownState | undefined> {
-  const { disk, path, log, snapshots } = context;
+/** Returns an applied state at or after the start of the log, if there is one. */
+export async function findAppliedState(context: TreeRecoveryContext): Promise<KnownState | undefined> {
+  const { disk, path, log } = context;
   const from = log.firstIndex() - 1;
   if (from === 0) return { index: 0, term: 0, state: undefined };
   const numbers = (await damagedTreeNumbers(disk, path)).sort((a, b) => b - a);
@@ -94,7 +94,7 @@ async function findAppliedState(context: TreeRecoveryContext): Promise<KnownStat
   }
   const backup = await readAppliedStateBackup(disk, path);
   if (backup !== undefined && backup.index >= from) return decodeKnownState(backup);
-  const snapshot = snapshots.latest();
+  const snapshot = await readNewestSnapshotState(disk, `${path}/snapshots`);
   // A snapshot beyond the end of the log may have been received but never installed.
   if (snapshot === undefined || snapshot.index < from || snapshot.index > log.lastIndex()) return undefined;
   return decodeKnownState(snapshot);
@@ -127,6 +127,26 @@ function latestConfiguration(
     from += entries.length;
   }
   return configuration;
+}
+
+/** Returns the trees that were set aside, oldest first, with the size of their tables. */
+export async function damagedTrees(disk: Disk, path: string): Promise<{ path: string; sizeBytes: number }[]> {
+  const trees = [];
+  for (const number of (await damagedTreeNumbers(disk, path)).sort((a, b) => a - b)) {
+    const tree = { path: `${path}/tree.damaged-${number}`, sizeBytes: 0 };
+    trees.push(tree);
+    try {
+      for (const name of await disk.list(`${tree.path}/tables`)) {
+        const file = await disk.open(`${tree.path}/tables/${name}`, 'read');
+        tree.sizeBytes += file.sizeBytes();
+        await file.close();
+      }
+    } catch (error) {
+      // The tree is damaged, and an operator may be deleting it. What is unreadable does not count.
+      if (!(error instanceof DiskError)) throw error;
+    }
+  }
+  return trees;
 }
 
 async function damagedTreeNumbers(disk: Disk, path: string): Promise<number[]> {

@@ -12,13 +12,14 @@
  *     tree.damaged-N/  trees that failed to open and were set aside (damaged_storage.ts)
  *     history.counts   the size of history and garbage (counts_file.ts)
  *     applied.state    backup of the tree's applied state (applied_state_backup.ts)
- *     snapshots/       snapshots created for or received from other nodes
+ *     snapshots/       empty; older releases kept snapshots here (snapshot_files.ts)
  *
  * Invariants:
  * - The log is authoritative for everything above the tree's durable index.
  * - A tree ahead of the log comes from a snapshot installed just before a crash. The log is reset to follow
  *   it.
  * - A gap between the tree and the start of the log is repaired from a peer, or fails the open.
+ * - A tree at index 0 was emptied to make space for a snapshot (snapshot_space.ts).
  */
 
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
@@ -37,17 +38,20 @@ import { StorageEngine } from '../../storage/engine/engine.ts';
 import { memtablePoolFor } from '../../storage/engine/engine_layers.ts';
 import { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { parseSegmentName } from '../../storage/log/segments/format.ts';
+import { isNoSpace } from '../../storage/log/segments/segment.ts';
 import { openTree, ROCKSDB_ENTRY } from '../../storage/open_tree.ts';
 import { StoreMemory } from '../../storage/process_memory.ts';
-import { SnapshotStore } from '../../storage/snapshot/snapshot_store.ts';
+import { removeSnapshotFiles } from '../../storage/snapshot/snapshot_files.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import type { Tree } from '../../storage/tree.ts';
 import { KEPT_RESULTS } from '../../wire/commands/result_codec.ts';
-import { decodeNodeState } from '../node_state.ts';
+import { decodeNodeState, encodeNodeState } from '../node_state.ts';
 import { asStorageError } from '../stop_reason.ts';
 import { readLevel } from '../upgrade/features.ts';
+import { AppliedStateBackup } from './applied_state_backup.ts';
 import {
+  findAppliedState,
   findRecoveryState,
   type KnownState,
   setTreeAside,
@@ -76,7 +80,7 @@ export interface NodeStorage {
   readonly log: SegmentedLog;
   readonly engine: StorageEngine;
   readonly memory: StoreMemory;
-  readonly snapshots: SnapshotStore;
+  readonly stateBackup: AppliedStateBackup;
   readonly stateMachine: StateMachine;
   readonly appliedIndex: number;
   readonly appliedTerm: number;
@@ -85,6 +89,10 @@ export interface NodeStorage {
    * Set if the engine has lost applied data. Reads, apply and flushes must then wait for a peer's snapshot.
    */
   readonly lost: KvError | undefined;
+  /** Lets the node start without any of its trees. @throws DiskError */
+  backUpState(): Promise<void>;
+  /** Returns the applied state before the first entry. */
+  emptyState(): Uint8Array;
   close(): Promise<void>;
 }
 
@@ -166,9 +174,7 @@ async function openLocked(
     const { settleTree } = await import('./rocksdb_conversion.ts');
     identity = await settleTree(options, identity, kind, log);
   }
-  const snapshots = await SnapshotStore.open({ disk, path: `${path}/snapshots` });
-  opened.push(snapshots);
-  const context: TreeRecoveryContext = { disk, path, identity, log, snapshots };
+  const context: TreeRecoveryContext = { disk, path, identity, log };
   const { tree, damage } = await openTreeOrSetAside(context, options, memory);
   // A retained memtable acts as a cache, so skip it if the configured cache is smaller than a memtable.
   const { blockCacheBytes = Number.POSITIVE_INFINITY, memtableSizeBytes } = config.storage;
@@ -197,8 +203,17 @@ async function openLocked(
   });
   memory.track('version_cache', memory.versionCacheBytes, () => stateMachine.versionCache.sizeBytes);
   const { known, lost } = await startupState(context, engine.durable, damage);
+  const empty = { configuration: identity.configuration, kv: stateMachine.captureState() };
   if (known.state !== undefined) stateMachine.restore(known.state.kv);
   await alignLog(log, known);
+  if (lost !== undefined && engine.durable?.index === 0) engine.markDiscarded();
+  const stateBackup = new AppliedStateBackup(disk, path);
+  const lostState = lost && known.state && { ...known, state: encodeNodeState(known.state) };
+  const backUpState = async (): Promise<void> => {
+    const applied = (engine.durable?.index ?? 0) >= known.index ? engine.durable : lostState;
+    if (applied !== undefined) await stateBackup.ensureCovers(applied.index, applied);
+  };
+  await removeOldSnapshots(context, lost === undefined ? undefined : backUpState);
   if (lost === undefined)
     await levelMark.align(() => readLevel(engine, stateMachine.revision), known.index, log);
   const { clusterId } = identity;
@@ -213,7 +228,9 @@ async function openLocked(
     log,
     engine,
     memory,
-    snapshots,
+    stateBackup,
+    backUpState,
+    emptyState: () => encodeNodeState(empty),
     stateMachine,
     appliedIndex: known.index,
     appliedTerm: known.term,
@@ -225,6 +242,20 @@ async function openLocked(
         if (await disk.exists(path)) throw error;
       }),
   };
+}
+
+/** @param backUpState Given if one of the files may be the only source of the applied state. */
+async function removeOldSnapshots(
+  { disk, path }: TreeRecoveryContext,
+  backUpState: (() => Promise<void>) | undefined,
+): Promise<void> {
+  try {
+    await backUpState?.();
+    await removeSnapshotFiles(disk, `${path}/snapshots`);
+  } catch (error) {
+    // The node can start all the same, and its next start tries again.
+    if (!isNoSpace(error)) throw error;
+  }
 }
 
 /**
@@ -309,7 +340,7 @@ async function assertLogExists(disk: Disk, path: string): Promise<void> {
 /** Opens the tree. If it is corrupt and peers have the data, sets it aside and opens an empty one. */
 async function openTreeOrSetAside(
   context: TreeRecoveryContext,
-  { config, ports }: OpenStorageOptions,
+  { config, ports, logger }: OpenStorageOptions,
   memory: StoreMemory,
 ): Promise<{ readonly tree: Tree; readonly damage: KvError | undefined }> {
   const { disk, path, identity } = context;
@@ -321,6 +352,10 @@ async function openTreeOrSetAside(
     if (!(error instanceof KvError && isCorruptionError(error)) || identity.tree !== 'tables') throw error;
     if ((await findRecoveryState(context)) === undefined) throw error;
     const where = await setTreeAside(context);
+    logger?.error('set a damaged tree aside; the node rebuilds its data from its log or from a peer', {
+      setAside: where,
+      error,
+    });
     await makeDurableDirectory(disk, `${path}/tree`);
     return { tree: await open(), damage: withTreeSetAside(error, where) };
   }
@@ -345,7 +380,9 @@ async function startupState(
   const file = `${path}/log`;
   const problem = `entries are missing: the log begins at entry ${log.firstIndex()}, but the LSM tree holds entries only up to ${index}`;
   const gap = new KvError('CORRUPT', `${file}: ${problem}`, { details: { file, offset: 0, problem } });
-  const known = identity.tree === 'tables' ? await findRecoveryState(context) : undefined;
+  let known: KnownState | undefined;
+  if (durable?.index === 0) known = await findAppliedState(context);
+  else if (identity.tree === 'tables') known = await findRecoveryState(context);
   if (known === undefined) throw damage ?? gap;
   return { known, lost: damage ?? gap };
 }

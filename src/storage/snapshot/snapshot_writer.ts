@@ -1,19 +1,17 @@
 /**
- * Writes a snapshot file (snapshot_format.ts) from pages of records.
+ * Encodes a snapshot (snapshot_format.ts) from pages of records.
  *
  * Invariants:
- * - On success the file's content is durable. The caller must sync the directory.
- * - Memory use is about one page plus WRITE_BYTES.
- * - On failure the partial file is removed.
+ * - The bytes depend only on the records, not on how they are paged.
+ * - Memory use is about one page plus PART_BYTES.
  */
-import { isError, KvError } from '../../foundation/errors.ts';
+import { KvError } from '../../foundation/errors.ts';
 import {
   type AppliedState,
   compareKeys,
   type MaybePromise,
   type StoredRecord,
 } from '../../foundation/record.ts';
-import { type Disk, type DiskFile, SYNC_STEP_BYTES } from '../disk/disk.ts';
 import {
   BLOCK_HEADER_BYTES,
   BLOCK_TARGET_BYTES,
@@ -26,10 +24,11 @@ import {
   sealBlock,
 } from './snapshot_format.ts';
 
-const WRITE_BYTES = 512 * 1024;
-const BUFFER_BYTES = WRITE_BYTES + 4 * BLOCK_TARGET_BYTES;
+/** With the block that completes it, a part usually fits in one chunk of a transfer. */
+const PART_BYTES = 420 * 1024;
+const BUFFER_BYTES = PART_BYTES + 4 * BLOCK_TARGET_BYTES;
 
-/** Packs records into blocks in a buffer that is reused after each write. */
+/** Packs records into blocks in a buffer that is reused after each part. */
 class BlockPacker {
   #buffer = new Uint8Array(BUFFER_BYTES);
   #size = 0;
@@ -42,6 +41,10 @@ class BlockPacker {
 
   get size(): number {
     return this.#size;
+  }
+
+  get hasPart(): boolean {
+    return this.#blockStart < 0 && this.#size >= PART_BYTES;
   }
 
   append(record: StoredRecord): void {
@@ -93,70 +96,28 @@ class BlockPacker {
 }
 
 /**
- * Writes a snapshot to `path`, which must not exist. `nextRecords` returns pages in record order and an empty
- * page at the end. Each page is consumed synchronously, so records may be views.
- * @returns The file size in bytes.
- * @throws DiskError, KvError INTERNAL if records are out of order, or any error from `nextRecords`.
+ * Yields a snapshot in parts, each valid until the next is requested. `nextRecords` returns pages in record
+ * order and an empty page at the end. A page must stay valid until the next is requested.
+ * @throws KvError INTERNAL if records are out of order, or any error from `nextRecords`.
  */
-export async function writeSnapshot(
-  disk: Disk,
-  path: string,
+export async function* encodeSnapshot(
   applied: AppliedState,
   nextRecords: () => MaybePromise<StoredRecord[]>,
-): Promise<number> {
-  const file = await disk.open(path, 'create');
-  let sizeBytes: number;
-  try {
-    sizeBytes = await writeTo(file, applied, nextRecords);
-  } catch (error) {
-    await removePartialFile(disk, file, error);
-    throw error;
-  }
-  await file.close();
-  return sizeBytes;
-}
-
-/** Whether a write of `sizeBytes` that ended at `endOffset` has completed a step. */
-export function endsSyncStep(endOffset: number, sizeBytes: number): boolean {
-  return endOffset % SYNC_STEP_BYTES < sizeBytes;
-}
-
-async function writeTo(
-  file: DiskFile,
-  applied: AppliedState,
-  nextRecords: () => MaybePromise<StoredRecord[]>,
-): Promise<number> {
+): AsyncGenerator<Uint8Array, void, void> {
   const packer = new BlockPacker();
   const header = encodeHeader(applied);
-  await file.write([header], 0);
-  let offset = header.length;
-  for (;;) {
-    const records = await nextRecords();
-    for (const record of records) packer.append(record);
-    if (records.length > 0 && packer.size < WRITE_BYTES) continue;
-    packer.closeBlock();
-    const bytes = packer.take();
-    if (bytes.length > 0) await file.write([bytes], offset);
-    offset += bytes.length;
-    if (records.length === 0) break;
-    if (endsSyncStep(offset, bytes.length)) await file.sync();
+  let sizeBytes = header.length + FOOTER_BYTES;
+  yield header;
+  for (let records = await nextRecords(); records.length > 0; records = await nextRecords()) {
+    for (const record of records) {
+      packer.append(record);
+      if (!packer.hasPart) continue;
+      sizeBytes += packer.size;
+      yield packer.take();
+    }
   }
-  const sizeBytes = offset + FOOTER_BYTES;
-  const footer = encodeFooter({ recordCount: packer.recordCount, sizeBytes, blocksCrc: packer.blocksCrc });
-  await file.write([footer], offset);
-  await file.sync();
-  return sizeBytes;
-}
-
-/**
- * Closes and removes a partial file. A cleanup error is attached to the original error instead of replacing
- * it.
- */
-async function removePartialFile(disk: Disk, file: DiskFile, cause: unknown): Promise<void> {
-  try {
-    await file.close();
-    await disk.remove(file.path);
-  } catch (error) {
-    if (isError(cause) && cause.cause === undefined) cause.cause = error;
-  }
+  packer.closeBlock();
+  sizeBytes += packer.size;
+  if (packer.size > 0) yield packer.take();
+  yield encodeFooter({ recordCount: packer.recordCount, sizeBytes, blocksCrc: packer.blocksCrc });
 }

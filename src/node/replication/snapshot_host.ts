@@ -1,0 +1,44 @@
+/** The parts of the replicator that snapshots use. Some are constructed later, so read them on use. */
+import type { Logger } from '../../foundation/observability/logger.ts';
+import type { Clock, Timers } from '../../foundation/ports.ts';
+import type { Config } from '../../foundation/settings/config.ts';
+import type { Raft } from '../../raft/raft.ts';
+import type { Configuration, NodeId } from '../../raft/types.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import type { NodeStorage } from '../directory/node_storage.ts';
+import type { NodeState } from '../node_state.ts';
+import type { Applier } from './applier.ts';
+
+export interface SnapshotListener {
+  damaged(error: unknown, blocksApply: boolean): void;
+  /** While the local state is incomplete, returns a promise for the end of the repair. */
+  pendingRepair(): Promise<void> | undefined;
+  /** Called before the tree is emptied to make space. The state is then incomplete. */
+  treeDiscarded(): void;
+  /** Returns the lowest index of a snapshot that can complete the state. */
+  minRepairIndex(): number;
+  snapshotInstalled(): void;
+  /** Returns the size of a peer's tables, or undefined if the peer does not say. */
+  treeBytesOf(peer: NodeId): Promise<number | undefined>;
+}
+
+export interface SnapshotHost {
+  readonly options: { readonly disk: Disk; readonly path: string };
+  readonly config: Config;
+  readonly clock: Clock;
+  readonly timers: Timers;
+  readonly logger: Logger;
+  readonly listener: SnapshotListener;
+  readonly storage: NodeStorage;
+  readonly engine: NodeStorage['engine'];
+  readonly log: NodeStorage['log'];
+  readonly raft: Raft;
+  readonly applier: Applier;
+  readonly proposals: { rejectUpToSnapshot(index: number): void };
+  readonly readyLoop: {
+    restore(state: NodeState): void;
+    syncPeers(configuration: Configuration): void;
+    schedule(): void;
+  };
+  readonly fail: (error: unknown) => void;
+}

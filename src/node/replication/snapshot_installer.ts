@@ -1,0 +1,327 @@
+/**
+ * Builds tables from a snapshot while it arrives, pushed by the leader or pulled by a repair (repair.ts).
+ *
+ * An install has these steps, each durable before the next:
+ * - Space is freed, if need be by emptying the tree (snapshot_space.ts).
+ * - The engine atomically replaces its contents, once the whole snapshot is verified.
+ * - The log is reset to the snapshot's index, unless it holds that entry.
+ * - Raft is notified.
+ *
+ * A crash in between leaves the tree empty or ahead of the log. Startup detects both (node_storage.ts).
+ *
+ * Invariants:
+ * - At most one snapshot is installed at a time, and no entry is applied meanwhile.
+ * - Reads and appends are blocked from the last record until the state machine has switched too.
+ */
+
+import { corruptFile, KvError } from '../../foundation/errors.ts';
+import type { StoredRecord } from '../../foundation/record.ts';
+import { sleep } from '../../foundation/sleep.ts';
+import type { NodeId, SnapshotChunk } from '../../raft/types.ts';
+import { IncomingSnapshot, type SnapshotKey } from '../../storage/snapshot/incoming_snapshot.ts';
+import { OFFER_BYTES } from '../../storage/snapshot/outgoing_snapshot.ts';
+import { SnapshotReader } from '../../storage/snapshot/snapshot_reader.ts';
+import { backUpAppliedState } from '../directory/applied_state_backup.ts';
+import { decodeNodeState } from '../node_state.ts';
+import { asStorageError } from '../stop_reason.ts';
+import type { SnapshotHost } from './snapshot_host.ts';
+import { SnapshotSpace } from './snapshot_space.ts';
+
+/** The delay before the leader may offer a snapshot again. */
+const RETRY_MS = 1_000;
+/** The delay before asking again for a chunk that the leader had not encoded yet. */
+const NOT_READY_RETRY_MS = 2;
+const COMMIT_POLL_MS = 200;
+/** Rounds of `sweep` that a transfer may make no progress. */
+const MAX_IDLE_ROUNDS = 300;
+
+/** Returns the chunk of a peer's snapshot at an offset. */
+type Fetch = (offset: number) => Promise<Uint8Array>;
+
+interface Transfer {
+  readonly incoming: IncomingSnapshot;
+  /** Raft's term and last index when the leader began to push. Undefined for a repair. */
+  readonly pushedAt: { readonly term: number; readonly lastIndex: number } | undefined;
+  /** Resolves with the error, or with undefined after the install. */
+  readonly over: Promise<unknown>;
+  idleRounds: number;
+}
+
+export class SnapshotInstaller {
+  installedCount = 0;
+  readonly space: SnapshotSpace;
+  readonly #host: SnapshotHost;
+  readonly #unpinTables: () => void;
+  #closing: AbortController | undefined;
+  #isClosed = false;
+  #transfer: Transfer | undefined;
+  #switchover: { readonly over: Promise<void>; readonly end: () => void } | undefined;
+  /** The index of the last snapshot offered, unless a repair asked for it. */
+  #pushedIndex = Number.POSITIVE_INFINITY;
+
+  constructor(host: SnapshotHost, unpinTables: () => void) {
+    this.#host = host;
+    this.#unpinTables = unpinTables;
+    this.space = new SnapshotSpace(host);
+  }
+
+  get isActive(): boolean {
+    return this.#transfer !== undefined;
+  }
+
+  /** Set while the engine and the state machine may disagree. Resolves when they agree or the node fails. */
+  get pendingInstall(): Promise<void> | undefined {
+    return this.#switchover?.over;
+  }
+
+  /** The error code that says why the node cannot serve, if a snapshot is the reason. */
+  get health(): string | undefined {
+    if (this.space.shortage !== undefined) return 'NO_SPACE';
+    return this.#host.engine.isDiscarded ? 'UNAVAILABLE' : undefined;
+  }
+
+  /**
+   * Whether entries must be dropped. A node that has emptied its tree acknowledges none, so that the newest
+   * committed entry is always on a majority that has all data. The exception is a new leader that must commit
+   * before it can give this node a snapshot.
+   */
+  refusesEntries(leaderCommit: number): boolean {
+    const { engine, listener } = this.#host;
+    return (
+      this.#switchover !== undefined || (engine.isDiscarded && leaderCommit >= listener.minRepairIndex())
+    );
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#closing?.abort();
+    this.#transfer?.incoming.abort('the node is stopping');
+  }
+
+  /** Ends a transfer that its sender has given up. Called once a second. */
+  sweep(): void {
+    const { raft } = this.#host;
+    if (raft.commitIndex >= this.#pushedIndex) this.space.reset();
+    const transfer = this.#transfer;
+    if (transfer === undefined) return;
+    const { incoming, pushedAt } = transfer;
+    if (++transfer.idleRounds > MAX_IDLE_ROUNDS) incoming.abort('it makes no progress');
+    if (pushedAt === undefined || incoming.isComplete) return;
+    if (raft.term !== pushedAt.term || raft.lastIndex !== pushedAt.lastIndex)
+      incoming.abort('the leader has changed, or sends entries instead');
+  }
+
+  /** Takes chunks from the leader. Raft passes on no other chunk until one is answered. */
+  receive(chunks: readonly SnapshotChunk[]): void {
+    const { raft, readyLoop, fail } = this.#host;
+    for (const chunk of chunks) {
+      this.#take(chunk)
+        .then((nextOffset) => {
+          if (nextOffset === undefined || this.#isClosed) return;
+          raft.snapshotChunkStored(chunk.snapshot.index, nextOffset);
+          readyLoop.schedule();
+        })
+        .catch(fail);
+    }
+  }
+
+  /**
+   * Replaces the local state with a peer's snapshot.
+   * @throws KvError UNAVAILABLE if another install is running; NO_SPACE, CORRUPT, CLOSED, or an error of
+   * `fetch`. Any other error has stopped the node.
+   */
+  async pull(key: SnapshotKey, from: NodeId, fetch: Fetch): Promise<void> {
+    if (this.isActive) throw new KvError('UNAVAILABLE', 'another snapshot is being installed');
+    const transfer = this.#begin(key, from, undefined);
+    const { incoming, over } = transfer;
+    try {
+      while (!incoming.isComplete && (await incoming.wantsMore())) {
+        incoming.add(incoming.receivedBytes, await fetch(incoming.receivedBytes));
+        transfer.idleRounds = 0;
+      }
+    } catch (error) {
+      incoming.abort('the download failed');
+      await over;
+      throw error;
+    }
+    const error = await over;
+    if (error !== undefined) throw error;
+  }
+
+  /** Returns the offset to ask for next, or undefined once the snapshot is installed. */
+  async #take({ snapshot, from, offset, data }: SnapshotChunk): Promise<number | undefined> {
+    const { term, lastIndex } = this.#host.raft;
+    const running = this.#transfer;
+    if (running?.pushedAt !== undefined) {
+      if (running.pushedAt.term !== term || !isSame(running.incoming.key, snapshot)) {
+        running.incoming.abort('the leader sends another snapshot');
+        await running.over;
+        return 0;
+      }
+    }
+    const transfer = running ?? this.#begin(snapshot, from, { term, lastIndex });
+    const { incoming } = transfer;
+    if (transfer.pushedAt !== undefined) {
+      transfer.idleRounds = 0;
+      incoming.add(offset, data);
+      if (data.length === 0) await this.#sleep(NOT_READY_RETRY_MS);
+      if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
+      if ((await transfer.over) === undefined) return undefined;
+    }
+    await this.#sleep(RETRY_MS);
+    // Releases up to 0.5.0 offer a snapshot with a whole chunk. Asking for the last byte makes waiting cheap.
+    const lastByte = snapshot.sizeBytes - 1;
+    const isOlderLeader = offset === 0 ? data.length > OFFER_BYTES : offset === lastByte;
+    return isOlderLeader && this.space.shortage !== undefined ? lastByte : 0;
+  }
+
+  #begin(key: SnapshotKey, from: NodeId, pushedAt: Transfer['pushedAt']): Transfer {
+    const { applier, listener, fail } = this.#host;
+    const incoming = new IncomingSnapshot(key);
+    if (this.#isClosed) incoming.abort('the node is stopping');
+    this.#pushedIndex = pushedAt === undefined ? Number.POSITIVE_INFINITY : key.index;
+    const end = (): void => {
+      incoming.abort('it has ended');
+      this.#transfer = undefined;
+      this.#endSwitchover();
+    };
+    const over = this.#install(incoming, from, pushedAt === undefined).then(
+      () => {
+        end();
+        listener.snapshotInstalled();
+      },
+      (thrown: unknown) => {
+        const error = asStorageError(thrown);
+        if (!isRetryable(error)) fail(error instanceof PartialInstallError ? error.cause : error);
+        end();
+        if (isRetryable(error) && !this.#isClosed && listener.pendingRepair() === undefined) applier.resume();
+        return error;
+      },
+    );
+    this.#transfer = { incoming, pushedAt, over, idleRounds: 0 };
+    return this.#transfer;
+  }
+
+  async #install(incoming: IncomingSnapshot, from: NodeId, isRepair: boolean): Promise<void> {
+    const { applier, engine, storage, raft, readyLoop, proposals, logger } = this.#host;
+    const { index, term, sizeBytes } = incoming.key;
+    await applier.pause();
+    if (applier.appliedIndex > index) incoming.abort('this node has applied later entries');
+    incoming.throwIfAborted();
+    const neededBytes = await this.space.admit(incoming.key, from);
+    const reader = await SnapshotReader.start(incoming);
+    const { applied } = reader;
+    if (applied.index !== index || applied.term !== term)
+      throw corruptFile(incoming.path, 0, 'the header does not match the announced index or term');
+    const state = decodeNodeState(applied.state);
+    const { configuration } = state;
+    try {
+      await this.space.free(neededBytes, incoming, this.#unpinTables);
+      await engine.install(
+        applied,
+        this.#thenSwitch(storage.levelMark.raisingFor(reader.records()), incoming),
+      );
+    } catch (error) {
+      this.#endSwitchover();
+      if (!isRepair && !this.#isClosed) logger.warn('failed to install a snapshot', { index, error });
+      if (hasCode(asStorageError(error), 'NO_SPACE')) await this.space.overflowed(incoming, neededBytes);
+      throw error;
+    }
+    try {
+      // A log that holds the entry is kept, because other nodes may rely on the later ones.
+      if (raft.commitIndex < index) {
+        await backUpAppliedState(storage.stateBackup, configuration, index, applied);
+        await this.#resetLog(index, term);
+      }
+      readyLoop.restore(state);
+    } catch (error) {
+      throw new PartialInstallError(error);
+    }
+    raft.snapshotInstalled({ index, term, sizeBytes, configuration });
+    engine.resumeReads();
+    this.installedCount++;
+    this.space.reset();
+    proposals.rejectUpToSnapshot(index);
+    readyLoop.syncPeers(raft.status().configuration);
+    applier.resume({ index, term, configuration });
+    logger.info(isRepair ? 'repaired the store from a snapshot' : 'installed a snapshot', {
+      index,
+      sizeBytes,
+    });
+  }
+
+  /**
+   * Yields the records, and ends when the engine may switch to them: the snapshot's last entry is committed
+   * here, or the log lacks it and so holds no committed entry after it.
+   */
+  async *#thenSwitch(
+    records: AsyncIterable<StoredRecord[]>,
+    incoming: IncomingSnapshot,
+  ): AsyncGenerator<StoredRecord[]> {
+    const { raft, log, timers } = this.#host;
+    const { index, term } = incoming.key;
+    yield* records;
+    for (;;) {
+      this.#beginSwitchover();
+      // Entries that Raft has accepted reach the log in the next turn.
+      await new Promise<void>((resolve) => timers.afterIo(resolve));
+      incoming.throwIfAborted();
+      if (raft.commitIndex >= index || (log.term(index) !== term && raft.role !== 'leader')) return;
+      this.#endSwitchover();
+      if (this.#transfer?.pushedAt !== undefined) incoming.abort('the log has reached it');
+      await this.#sleep(COMMIT_POLL_MS);
+    }
+  }
+
+  /** The engine has already switched, so on a full disk this retries until space is free. */
+  async #resetLog(index: number, term: number): Promise<void> {
+    const { log, logger } = this.#host;
+    for (;;) {
+      try {
+        return await log.reset(index, term);
+      } catch (error) {
+        if (this.#isClosed || !hasCode(error, 'NO_SPACE')) throw error;
+        logger.warn('no disk space to reset the log after installing a snapshot; retrying', { error });
+      }
+      await this.#sleep(RETRY_MS);
+    }
+  }
+
+  #beginSwitchover(): void {
+    let end: () => void = () => undefined;
+    const over = new Promise<void>((resolve) => {
+      end = resolve;
+    });
+    this.#switchover = { over, end };
+  }
+
+  #endSwitchover(): void {
+    this.#switchover?.end();
+    this.#switchover = undefined;
+  }
+
+  async #sleep(delayMs: number): Promise<void> {
+    this.#closing ??= new AbortController();
+    if (!this.#isClosed) await sleep(this.#host, delayMs, this.#closing.signal);
+  }
+}
+
+function isSame(a: SnapshotKey, b: SnapshotKey): boolean {
+  return a.index === b.index && a.term === b.term && a.sizeBytes === b.sizeBytes;
+}
+
+function hasCode(error: unknown, ...codes: KvError['code'][]): boolean {
+  return error instanceof KvError && codes.includes(error.code);
+}
+
+/** Once the engine has switched there is no rollback: the next startup continues from the new contents. */
+function isRetryable(error: unknown): boolean {
+  return hasCode(error, 'CORRUPT', 'NO_SPACE', 'CLOSED');
+}
+
+/** The engine installed the snapshot, but the rest of the node could not follow. */
+class PartialInstallError extends Error {
+  constructor(cause: unknown) {
+    super('failed to finish installing a snapshot', { cause });
+  }
+}

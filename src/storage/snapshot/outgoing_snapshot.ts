@@ -1,0 +1,269 @@
+/**
+ * A snapshot that is encoded from a pinned view of the tree whenever it is read, and so needs no file. One
+ * pass finds its size and verifies the tables. Each reader then makes a pass of its own.
+ *
+ * Invariants:
+ * - Every pass yields the same bytes.
+ * - The chunk at offset 0 is only an offer: it is tiny and starts no pass.
+ */
+import { KvError } from '../../foundation/errors.ts';
+import type { AppliedState } from '../../foundation/record.ts';
+import type { Tree, TreeSnapshot } from '../tree.ts';
+import { HEADER_FIXED_BYTES } from './snapshot_format.ts';
+import { encodeSnapshot } from './snapshot_writer.ts';
+
+export const OFFER_BYTES = HEADER_FIXED_BYTES;
+const PAGE_BYTES = 256 * 1024;
+const READ_AHEAD_BYTES = 2 * 1024 * 1024;
+const MAX_PASSES = 64;
+/** A tree that cannot reopen a view gives this many at the start. */
+const SPARE_VIEWS = 16;
+/** Rounds of `sweep` after which an unused pass or snapshot expires. */
+const MAX_IDLE_ROUNDS = 60;
+/** The same while it keeps deleted tables. Longer than Raft's and a repair's longest retry delay. */
+const COSTLY_IDLE_ROUNDS = 15;
+/** Releases up to 0.5.0 leave the last chunk unanswered for the whole install. */
+const MAX_STALLED_ROUNDS = 3_600;
+/** An offer that nobody takes lasts at least this multiple of the time that it took to make. */
+const OFFER_LIFETIME_FACTOR = 10;
+
+/** Reads a snapshot from its start, for a reader in this process. Expires if the reader stays idle. */
+export interface SnapshotClaim {
+  /** Returns undefined if the snapshot was dropped. */
+  read(offset: number, maxBytes: number): Promise<Uint8Array | undefined>;
+  release(): void;
+}
+
+export class OutgoingSnapshot {
+  readonly applied: AppliedState;
+  /** 0 until `measure` has finished. */
+  sizeBytes = 0;
+  isDropped = false;
+  readonly #view: TreeSnapshot;
+  readonly #spareViews: TreeSnapshot[];
+  readonly #onError: (error: unknown) => void;
+  #offer: Uint8Array | undefined;
+  readonly #peerPasses = new Set<Pass>();
+  readonly #claims = new Set<Pass>();
+  #isForPeers = false;
+  #measureRounds = 0;
+  /** Rounds since a peer asked for any chunk, and for a new one. */
+  #idleRounds = 0;
+  #stalledRounds = 0;
+
+  private constructor(view: TreeSnapshot, spareViews: TreeSnapshot[], onError: (error: unknown) => void) {
+    this.applied = view.applied;
+    this.#view = view;
+    this.#spareViews = spareViews;
+    this.#onError = onError;
+  }
+
+  /** @param onError Called when a reader's pass fails, which drops the snapshot. */
+  static async pin(
+    tree: Pick<Tree, 'snapshot'>,
+    onError: (error: unknown) => void,
+  ): Promise<OutgoingSnapshot> {
+    const view = await tree.snapshot();
+    if (view.reopen !== undefined) return new OutgoingSnapshot(view, [], onError);
+    view.release();
+    // Views that are opened in one turn are equal.
+    const views = await Promise.all(Array.from({ length: SPARE_VIEWS + 1 }, () => tree.snapshot()));
+    return new OutgoingSnapshot(views.pop()!, views, onError);
+  }
+
+  /** Whether dropping it would free disk space. */
+  get keepsDeletedFiles(): boolean {
+    return this.#view.keepsDeletedFiles?.() ?? false;
+  }
+
+  get isClaimed(): boolean {
+    return this.#claims.size > 0;
+  }
+
+  get acceptsReaders(): boolean {
+    return !this.isDropped && (this.#view.reopen !== undefined || this.#spareViews.length > 0);
+  }
+
+  /** @throws KvError CORRUPT, or CLOSED if it is dropped meanwhile */
+  async measure(): Promise<void> {
+    let sizeBytes = 0;
+    try {
+      for await (const part of partsOf(this.applied, this.#view)) {
+        this.#offer ??= part.slice(0, OFFER_BYTES);
+        sizeBytes += part.length;
+      }
+    } catch (error) {
+      this.drop();
+      throw error;
+    }
+    this.sizeBytes = sizeBytes;
+  }
+
+  /** Returns a chunk for a peer: empty if it is not encoded yet, and undefined if it never will be. */
+  readNow(offset: number, maxBytes: number): Uint8Array | undefined {
+    this.touch();
+    return offset === 0 ? this.#offer : this.#passAt(offset)?.readNow(offset, maxBytes);
+  }
+
+  /** Like `readNow`, but waits for the chunk. */
+  async read(offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
+    this.touch();
+    let bytes: Uint8Array | undefined;
+    // Another reader may move the pass beyond the offset meanwhile.
+    while (bytes === undefined && !this.isDropped) bytes = await this.#passAt(offset)?.read(offset, maxBytes);
+    return bytes;
+  }
+
+  /** Records that a peer still wants it. */
+  touch(): void {
+    this.#isForPeers = true;
+    this.#idleRounds = 0;
+  }
+
+  /**
+   * Releasing the last claim drops the snapshot, unless a peer has asked for it.
+   * @throws KvError OVERLOADED, UNAVAILABLE
+   */
+  claim(): SnapshotClaim {
+    if (this.#claims.size >= MAX_PASSES)
+      throw new KvError('OVERLOADED', `too many snapshot downloads (the limit is ${MAX_PASSES}); try again`);
+    const pass = this.#openPass(this.#claims);
+    return {
+      read: (offset, maxBytes) => pass.read(offset, maxBytes),
+      release: () => {
+        pass.close();
+        if (!this.isClaimed && !this.#isForPeers) this.drop();
+      },
+    };
+  }
+
+  /** Expires what is idle. Called once a second. @param isOutdated Whether entries were applied since. */
+  sweep(isOutdated: boolean): void {
+    if (this.sizeBytes === 0) {
+      this.#measureRounds++;
+      return;
+    }
+    for (const pass of [...this.#peerPasses, ...this.#claims])
+      if (++pass.idleRounds > MAX_IDLE_ROUNDS) pass.close();
+    const isCostly = this.keepsDeletedFiles;
+    const maxIdle = isCostly ? COSTLY_IDLE_ROUNDS : MAX_IDLE_ROUNDS;
+    const maxOffered = Math.max(COSTLY_IDLE_ROUNDS, OFFER_LIFETIME_FACTOR * this.#measureRounds);
+    const isIdle = ++this.#idleRounds > maxIdle;
+    const isStalled = ++this.#stalledRounds > (this.#peerPasses.size > 0 ? MAX_STALLED_ROUNDS : maxOffered);
+    if (!this.isClaimed && (isIdle || (isStalled && (isCostly || isOutdated)))) this.drop();
+  }
+
+  drop(): void {
+    this.isDropped = true;
+    for (const pass of [...this.#peerPasses, ...this.#claims]) pass.close();
+    for (const view of [this.#view, ...this.#spareViews.splice(0)]) view.release();
+  }
+
+  /** Requests do not name their reader, so each takes the pass that is nearest before its offset. */
+  #passAt(offset: number): Pass | undefined {
+    const passes = [...this.#peerPasses].sort((a, b) => b.position - a.position);
+    const nearest = passes.find(({ position }) => position <= offset);
+    if (nearest?.position !== offset) this.#stalledRounds = 0;
+    if (nearest !== undefined) return nearest;
+    if (passes.length >= MAX_PASSES) passes[0]!.close();
+    try {
+      return this.#openPass(this.#peerPasses);
+    } catch (error) {
+      this.#fail(error);
+      return undefined;
+    }
+  }
+
+  #openPass(passes: Set<Pass>): Pass {
+    const view = this.isDropped ? undefined : (this.#view.reopen?.() ?? this.#spareViews.pop());
+    if (view === undefined) throw new KvError('UNAVAILABLE', 'the snapshot takes no more readers; try again');
+    const onClose = (): void => {
+      passes.delete(pass);
+      view.release();
+    };
+    const pass = new Pass(partsOf(this.applied, view), onClose, (error) => this.#fail(error));
+    passes.add(pass);
+    return pass;
+  }
+
+  #fail(error: unknown): void {
+    this.drop();
+    this.#onError(error);
+  }
+}
+
+function partsOf(applied: AppliedState, view: TreeSnapshot): AsyncGenerator<Uint8Array, void, void> {
+  return encodeSnapshot(applied, () => view.next(PAGE_BYTES));
+}
+
+/** Encodes a snapshot a little ahead of its reader. It can repeat its last read, but not go further back. */
+class Pass {
+  /** The offset of the last read. */
+  position = 0;
+  idleRounds = 0;
+  readonly #source: AsyncIterator<Uint8Array, void>;
+  readonly #onClose: () => void;
+  readonly #onError: (error: unknown) => void;
+  /** They hold the bytes from `#start` to `#end`. */
+  readonly #parts: Uint8Array[] = [];
+  #start = 0;
+  #end = 0;
+  #encoding: Promise<void> | undefined;
+  #isAtEnd = false;
+  #isClosed = false;
+
+  constructor(
+    source: AsyncIterator<Uint8Array, void>,
+    onClose: () => void,
+    onError: (error: unknown) => void,
+  ) {
+    this.#source = source;
+    this.#onClose = onClose;
+    this.#onError = onError;
+  }
+
+  readNow(offset: number, maxBytes: number): Uint8Array | undefined {
+    if (this.#isClosed || offset < this.position) return undefined;
+    this.position = offset;
+    this.idleRounds = 0;
+    this.#advance();
+    const at = offset - this.#start;
+    return this.#parts[0]?.subarray(at, at + maxBytes) ?? new Uint8Array(0);
+  }
+
+  async read(offset: number, maxBytes: number): Promise<Uint8Array | undefined> {
+    for (;;) {
+      const bytes = this.readNow(offset, maxBytes);
+      if (bytes?.length !== 0 || this.#encoding === undefined) return bytes;
+      await this.#encoding;
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#parts.length = 0;
+    this.#onClose();
+  }
+
+  #advance(): void {
+    while (this.#parts.length > 0 && this.#start + this.#parts[0]!.length <= this.position)
+      this.#start += this.#parts.shift()!.length;
+    // The part after the current one is wanted, however large they are.
+    if (this.#isAtEnd || (this.#parts.length > 1 && this.#end - this.position >= READ_AHEAD_BYTES)) return;
+    this.#encoding ??= this.#source.next().then(
+      (next) => {
+        this.#encoding = undefined;
+        if (this.#isClosed) return;
+        if (next.done === true) this.#isAtEnd = true;
+        else {
+          this.#parts.push(next.value.slice());
+          this.#end += next.value.length;
+        }
+        this.#advance();
+      },
+      (error: unknown) => {
+        if (!this.#isClosed) this.#onError(error);
+      },
+    );
+  }
+}
