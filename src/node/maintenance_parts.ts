@@ -20,7 +20,7 @@ import type { Membership } from './calls/membership.ts';
 import { QuotaCounter } from './calls/quota_service.ts';
 import { ArchiveHold } from './calls/reads/log_pages.ts';
 import type { Watches } from './calls/reads/watches.ts';
-import { AppliedStateBackup, backUpAppliedState } from './directory/applied_state_backup.ts';
+import { backUpAppliedState } from './directory/applied_state_backup.ts';
 import { DiskReserve } from './directory/disk_reserve.ts';
 import { largestUnitBytes } from './replication/fitted_sizes.ts';
 import type { Replicator } from './replication/replicator.ts';
@@ -88,12 +88,12 @@ export function makeArchiveHold(
 }
 
 export function makeHousekeeping(
-  { options, config, clock, engine, log, raft, applier, snapshots }: Replicator,
+  { storage, config, clock, engine, log, raft, applier, snapshots }: Replicator,
   reserve: DiskReserve,
   hold: ArchiveHold,
   onFailure: (error: unknown) => void,
 ): Housekeeping {
-  const backup = new AppliedStateBackup(options.disk, options.path);
+  const backup = storage.stateBackup;
   const retention = new FollowerRetention();
   return new Housekeeping({
     engine,

@@ -133,6 +133,10 @@ export class KvorumNode {
       failed: (error) => this.#failed(error),
       damaged: (error, blocksApply) => this.#repair.reportCorruption(error, blocksApply),
       pendingRepair: () => this.#repair.blocked,
+      treeDiscarded: () => this.#repair.replaceDiscardedTree(),
+      minRepairIndex: () => this.#repair.minIndex,
+      snapshotInstalled: () => this.#repair.onInstalled(),
+      treeBytesOf: (peer) => this.#repair.treeBytesOf(peer),
     });
     this.#replicator = replicator;
     const { raft, transport, deadline } = replicator;
@@ -305,7 +309,8 @@ export class KvorumNode {
       },
       unreachable: (peer) => readyLoop.guard(() => raft.reconnectFailed(peer)),
     });
-    if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
+    if (this.#storage.engine.isDiscarded) this.#repair.replaceDiscardedTree();
+    else if (this.#storage.lost !== undefined) this.#repair.reportCorruption(this.#storage.lost, true);
     const { voters } = this.#storage.appliedConfiguration;
     const isSoleVoter = voters.length === 1 && voters[0] === this.identity.nodeId;
     if (isSoleVoter && this.#checks.start.passed) raft.campaign();
@@ -333,7 +338,10 @@ export class KvorumNode {
     if (!this.#checks.start.passed) return;
     if (readyLoop.hasStalledFor(electionTimeoutMs)) this.#stallCount++;
     readyLoop.tick();
-    if (this.#diskReserve.isReclaiming) this.#diskReserve.run();
+    if (this.#diskReserve.isReclaiming) {
+      this.#replicator.snapshots.freeSpace();
+      this.#diskReserve.run();
+    }
     if (this.#diskReserve.isReclaiming || this.#housekeeping.isDueEarly) this.#keepHouse();
   }
 

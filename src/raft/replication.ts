@@ -137,6 +137,7 @@ export function recoverLostAppends(state: RaftState): void {
       if (progress.state === REPLICATE || progress.probeSent) sendEmptyAppend(state, progress);
       else if (progress.state === PROBE) state.replicationPending = true;
     }
+    progress.silentHeartbeats = progress.respondedSinceHeartbeat ? 0 : progress.silentHeartbeats + 1;
     progress.respondedSinceHeartbeat = false;
     progress.matchAtHeartbeat = progress.match;
   }
@@ -180,6 +181,8 @@ function onRejected(state: RaftState, progress: Progress, message: AppendRespons
 /** Heartbeat intervals without a response before the first resend of a chunk. */
 const RESEND_HEARTBEATS = 3;
 const MAX_RESEND_DOUBLINGS = 5;
+/** Election timeouts without a response after which a follower gets no more chunks. */
+const SILENT_TIMEOUTS = 5;
 
 /**
  * The leader side of a snapshot transfer (Raft paper, section 7). One chunk per follower is in flight at a
@@ -201,6 +204,12 @@ function startSnapshot(state: RaftState, progress: Progress): void {
 function sendChunk(state: RaftState, progress: Progress): void {
   if (progress.snapshotWaitTicks >= 0) return;
   progress.snapshotWaitTicks = 0;
+  // A snapshot pins tables, so none is made or kept for a follower that is down.
+  if (
+    progress.silentHeartbeats * state.options.heartbeatTicks >
+    SILENT_TIMEOUTS * state.options.electionTicks
+  )
+    return;
   const snapshot = chooseSnapshot(state, progress);
   if (snapshot === undefined) {
     state.snapshotWanted = Math.max(state.snapshotWanted, state.view.firstIndex() - 1);
@@ -215,6 +224,7 @@ function sendChunk(state: RaftState, progress: Progress): void {
   if (data === undefined) {
     // The snapshot was deleted mid-transfer. The next attempt picks another.
     progress.snapshot = undefined;
+    progress.snapshotAttempts = 0;
     return;
   }
   progress.snapshotAttempts++;
@@ -235,8 +245,10 @@ function sendChunk(state: RaftState, progress: Progress): void {
  */
 function chooseSnapshot(state: RaftState, progress: Progress): SnapshotMeta | undefined {
   const needed = state.view.firstIndex() - 1;
-  if (progress.snapshot !== undefined && progress.snapshot.index >= needed) return progress.snapshot;
+  const { snapshot } = progress;
   const latest = state.options.snapshots.latest();
+  const isRemade = latest?.index === snapshot?.index && latest?.sizeBytes !== snapshot?.sizeBytes;
+  if (snapshot !== undefined && snapshot.index >= needed && !isRemade) return snapshot;
   if (latest === undefined || latest.index < needed || latest.index <= progress.match) return undefined;
   progress.snapshot = latest;
   progress.snapshotOffset = 0;
@@ -265,6 +277,7 @@ export function onSnapshotChunkResponse(
   const { snapshot } = progress;
   if (progress.state !== SNAPSHOT || snapshot === undefined || message.snapshotIndex !== snapshot.index)
     return;
+  progress.silentHeartbeats = 0;
   const before = progress.snapshotOffset;
   progress.snapshotOffset = Math.min(message.nextOffset, snapshot.sizeBytes);
   if (progress.snapshotOffset === snapshot.sizeBytes && before < snapshot.sizeBytes)

@@ -96,7 +96,10 @@ export interface SnapshotSource {
    * `Ready.snapshotWanted`.
    */
   latest(): SnapshotMeta | undefined;
-  /** Returns bytes [offset, offset + maxBytes) of the snapshot at `index`, or undefined if it was deleted. */
+  /**
+   * Returns up to `maxBytes` at `offset` of the snapshot at `index`, or undefined if it was deleted. It returns
+   * no bytes if they are not ready, and the follower then asks again.
+   */
   read(index: number, offset: number, maxBytes: number): Uint8Array | undefined;
 }
 

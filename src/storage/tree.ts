@@ -71,6 +71,10 @@ export interface TreeSnapshot {
   readonly applied: AppliedState;
   /** Returns the next records in record order, up to about `maxBytes`. Returns an empty array at the end. */
   next(maxBytes: number): MaybePromise<StoredRecord[]>;
+  /** Opens another view of the same records, from the first. REQUIRES: this one is not released. */
+  reopen?(): TreeSnapshot;
+  /** Whether the view keeps files on disk that the tree no longer needs. */
+  keepsDeletedFiles?(): boolean;
   release(): void;
 }
 

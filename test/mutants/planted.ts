@@ -452,9 +452,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     },
     edits: [
       {
-        find: 'const file = await store.create(view);',
+        find: 'await snapshot.measure();',
         replace:
-          'const applied = { index: applier.appliedIndex, term: applier.appliedTerm, state: applier.capture() }; const file = await store.create({ applied, next: (bytes) => view.next(bytes) });',
+          'snapshot.applied = { index: applier.appliedIndex, term: applier.appliedTerm, state: applier.capture() }; await snapshot.measure();',
       },
     ],
   },

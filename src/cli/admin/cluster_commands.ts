@@ -5,6 +5,7 @@ import { KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { alarmText, conditionTexts } from '../../service/member_conditions.ts';
 import { memberHealthOf } from '../../service/member_metrics.ts';
+import { snapshotNotes } from '../../service/snapshot_space.ts';
 import { importNotes, shownHealthOf } from '../../service/unfinished_import.ts';
 import { clockStatusOf, offsetText } from '../../wire/messages/clock_status.ts';
 import type { MembersResponse, NodeStatus } from '../../wire/messages/messages.ts';
@@ -146,7 +147,7 @@ function notesOf(nodes: readonly NodeStatus[]): string[] {
     if (clock?.isOff !== true) return [];
     return `${offsetText(clock.offsetMs, `the wall clock of node ${node.id}`)}: the node rejects point-in-time reads`;
   });
-  return [...alarms, ...importNotes(nodes), ...clocks];
+  return [...alarms, ...importNotes(nodes), ...snapshotNotes(nodes), ...clocks];
 }
 
 /** @param nodes The node statuses, if available. They include each node's view of its peers. */

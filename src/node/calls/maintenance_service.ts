@@ -12,8 +12,8 @@ import { USER_SPACE_END, USER_SPACE_START } from '../../kv/model/keyspace.ts';
 import type { StateMachine } from '../../kv/state_machine.ts';
 import type { CallOptions, SnapshotStream } from '../../service/service.ts';
 import { throwIfFailed } from '../../service/service.ts';
+import type { SnapshotClaim } from '../../storage/snapshot/outgoing_snapshot.ts';
 import { sizeWithTrailer, withTrailer } from '../../storage/snapshot/portable_file.ts';
-import type { SnapshotClaim } from '../../storage/snapshot/snapshot_store.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import type {
   AlarmsResponse,
@@ -139,11 +139,11 @@ export class MaintenanceService {
 
   /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT */
   async snapshot(): Promise<SnapshotStream> {
-    const { snapshots, applier, checkOpen } = this.#replicator;
+    const { snapshots, checkOpen } = this.#replicator;
     checkOpen();
-    const { index, sizeBytes, state } = await snapshots.create(applier);
+    const { claim, sizeBytes, state } = await snapshots.claim();
     const { revision } = decodeNodeState(state).kv;
-    const chunks = this.#chunks(snapshots.claim(index), sizeBytes);
+    const chunks = this.#chunks(claim, sizeBytes);
     return {
       revision,
       sizeBytes,
@@ -152,26 +152,23 @@ export class MaintenanceService {
     };
   }
 
-  async *#chunks(
-    claim: SnapshotClaim | undefined,
-    sizeBytes: number,
-  ): AsyncGenerator<Uint8Array, void, void> {
+  async *#chunks(claim: SnapshotClaim, sizeBytes: number): AsyncGenerator<Uint8Array, void, void> {
     const { timers, checkOpen } = this.#replicator;
     try {
       for (let at = 0; at < sizeBytes; ) {
         checkOpen();
-        const chunk = claim?.read(at, SNAPSHOT_CHUNK_BYTES);
+        const chunk = await claim.read(at, SNAPSHOT_CHUNK_BYTES);
         if (chunk === undefined || chunk.length === 0)
           throw new KvError(
             'UNAVAILABLE',
-            'the snapshot is no longer available: a newer one replaced it, or it was not read for a minute; restart the download',
+            'the snapshot is no longer available: a newer one replaced it, the node needed its disk space, or it was not read for a minute; restart the download',
           );
         at += chunk.length;
         yield chunk;
         await new Promise<void>((resolve) => timers.afterIo(resolve));
       }
     } finally {
-      claim?.release();
+      claim.release();
     }
   }
 

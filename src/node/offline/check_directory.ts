@@ -181,7 +181,13 @@ function checkTree(
   for (const item of report.notes) notes.push(item);
   const manifest = `${path}/${MANIFEST_NAME}`;
   const appliedIndex = report.applied?.index ?? 0;
-  if (appliedIndex < logStart && !report.damages.some(({ file }) => file === manifest || file === path)) {
+  if (report.applied?.index === 0 && logStart > 0) {
+    const problem = 'the LSM tree was emptied to make space for a snapshot, which the next start fetches';
+    notes.push({ file: path, offset: undefined, problem });
+  } else if (
+    appliedIndex < logStart &&
+    !report.damages.some(({ file }) => file === manifest || file === path)
+  ) {
     const problem = `the LSM tree is missing or belongs to another node: it holds entries up to ${appliedIndex} only, and the log begins after entry ${logStart}`;
     damages.push({ file: path, offset: undefined, problem });
   }

@@ -183,6 +183,8 @@ export class Applier {
   pause(): Promise<void> {
     this.#paused = true;
     if (!this.#busy) return Promise.resolve();
+    // On a full disk, the engine never catches up.
+    this.#interrupt?.();
     return new Promise((resolve) => this.#idleWaiters.push(resolve));
   }
 

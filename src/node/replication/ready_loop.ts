@@ -247,7 +247,8 @@ export class ReadyLoop {
     if (message.type === 'snapshotChunkRequest') this.#refusedAtIndex = undefined;
     if (message.type !== 'appendRequest' || message.entries.length === 0) return false;
     const { snapshots, log, storage } = this.#options;
-    if (snapshots.installing || this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
+    if (snapshots.installer.refusesEntries(message.commit)) return true;
+    if (this.applier.backlogBytes > MAX_BACKLOG_BYTES) return true;
     let bytes = 0;
     for (const entry of message.entries) bytes += entry.data.length + RECORD_OVERHEAD_BYTES;
     const isRefused = !log.hasSpace(bytes) || !storage.levelMark.admits(message.entries);
@@ -340,10 +341,8 @@ export class ReadyLoop {
     // Send before appending, so that followers write the entries in parallel with the leader.
     if (ready.entries.length > 0) this.#flushTransport();
     this.#append(ready);
-    if (ready.snapshotWanted > 0) snapshots.createInBackground(applier);
-    if (ready.snapshotChunks.length > 0) {
-      snapshots.receive(ready.snapshotChunks, this.#raft, applier, this.restore);
-    }
+    if (ready.snapshotWanted > 0) snapshots.createInBackground();
+    if (ready.snapshotChunks.length > 0) snapshots.installer.receive(ready.snapshotChunks);
     if (ready.committed.length > 0) {
       // The mark of a replayed raise may have been lost.
       if (ready.committed[0]!.index <= this.#lastIndexAtStart) storage.levelMark.admits(ready.committed);

@@ -16,6 +16,7 @@ import type { StateMachine } from '../../kv/state_machine.ts';
 import { isSoleVoter } from '../../raft/configuration.ts';
 import { Raft } from '../../raft/raft.ts';
 import type { CallOptions } from '../../service/service.ts';
+import { shortageMetrics } from '../../service/snapshot_space.ts';
 import { asCluster } from '../../wire/commands/as_user.ts';
 import { encodeCommand } from '../../wire/commands/command_codec.ts';
 import { clockMetrics } from '../../wire/messages/clock_status.ts';
@@ -34,14 +35,12 @@ import { Proposals, SlowWrites } from './proposals.ts';
 import { ReadBarrier } from './read_barrier.ts';
 import { type LoopListener, ReadyLoop } from './ready_loop.ts';
 import { SingleNodeWriter } from './single_node_writer.ts';
+import type { SnapshotListener } from './snapshot_host.ts';
 import { Snapshots } from './snapshots.ts';
 import { StoreClock } from './store_clock.ts';
 
 /** The node, as its replicator sees it. */
-interface ReplicatorListener extends LoopListener {
-  /** While corruption leaves the local state incomplete, returns a promise for the end of the repair. */
-  pendingRepair(): Promise<void> | undefined;
-}
+type ReplicatorListener = LoopListener & SnapshotListener;
 
 export class Replicator {
   readonly options: NodeOptions;
@@ -107,22 +106,7 @@ export class Replicator {
         : this.fail(error);
 
     this.transport = new GuardedTransport(options.transport(identity), timers);
-    this.snapshots = new Snapshots({
-      store: storage.snapshots,
-      levelMark: storage.levelMark,
-      engine,
-      log,
-      timers,
-      onInstalled: (index) => {
-        this.proposals.rejectUpToSnapshot(index);
-        this.readyLoop.syncPeers(this.raft.status().configuration);
-      },
-      onFailure: this.fail,
-      onDamage: (error) => listener.damaged(error, false),
-      isIntact: () => listener.pendingRepair() === undefined,
-      info: (message, facts) => logger.info(message, facts),
-      warn: (message, error) => logger.warn(message, { error }),
-    });
+    this.snapshots = new Snapshots(this);
     this.raft = new Raft({
       id: identity.nodeId,
       log,
@@ -176,6 +160,7 @@ export class Replicator {
     this.storeClock = storeClock;
     this.clockCheck = new ClockCheck({ disk, path, clock, logger, storeClock, store: stateMachine });
     this.health.metrics.push(() => clockMetrics(this.clockCheck.status));
+    this.health.metrics.push(() => shortageMetrics(this.snapshots.installer.space.shortage));
     this.readyLoop = new ReadyLoop(this);
     this.applier = this.readyLoop.applier;
     const writesWithinCall = options.batching === 'turn' && log.supportsSyncAppend;
@@ -217,7 +202,9 @@ export class Replicator {
   }
 
   status(): NodeStatus {
-    return this.health.status(this.applier.appliedIndex);
+    const status = this.health.status(this.applier.appliedIndex);
+    const { health } = this.snapshots.installer;
+    return health === undefined || status.health !== 'ok' ? status : { ...status, health };
   }
 
   /** Encodes a command under the cluster's identity, which needs no permissions. */
@@ -237,7 +224,7 @@ export class Replicator {
 
   /** Returns a promise for the end of the running repair or snapshot install, if any. No read runs before. */
   readonly pendingInstall = (): Promise<void> | undefined =>
-    this.listener.pendingRepair() ?? this.snapshots.pendingInstall;
+    this.listener.pendingRepair() ?? this.snapshots.installer.pendingInstall;
 
   /** The deadline of a call that starts now. */
   readonly deadline = (call?: CallOptions): number =>

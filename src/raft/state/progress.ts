@@ -77,6 +77,8 @@ export class Progress {
    * lost.
    */
   matchAtHeartbeat = 0;
+  /** Heartbeats in a row that the follower has not responded to. */
+  silentHeartbeats = 0;
   snapshot: SnapshotMeta | undefined = undefined;
   snapshotOffset = 0;
   /** Ticks since the last chunk; -1 when the next one may be sent at once. */

@@ -92,6 +92,8 @@ export class StorageEngine implements Engine {
   #compactRevision = 0;
   /** The log index of the last memtable freeze, initially the tree's durable index. */
   #frozenIndex: number;
+  /** Set while the contents are discarded. The reads that wait for the next install. */
+  #waitingReads: (() => void)[] | undefined;
   #failed = false;
   #closed = false;
 
@@ -271,12 +273,30 @@ export class StorageEngine implements Engine {
     copiesValue = false,
     meter?: ReadMeter,
   ): MaybePromise<StoredRecord | undefined> {
+    if (this.isDiscarded) return this.#getLater(key, revision, copiesValue, meter);
     const record = this.#layers.find(key, revision, copiesValue) ?? this.#tree.get(key, revision, meter);
     return record instanceof Promise ? record.then(liveRecord) : liveRecord(record);
   }
 
+  /** A separate method, so that `get` allocates no closure context. */
+  #getLater(...request: Parameters<Engine['get']>): MaybePromise<StoredRecord | undefined> {
+    return this.#withContents(() => this.get(...request));
+  }
+
+  /** A read that began before `discard` must not take the empty tree for the truth. */
+  #withContents<T>(read: () => MaybePromise<T>): MaybePromise<T> {
+    const waiting = this.#waitingReads;
+    if (waiting === undefined) return read();
+    this.#assertUsable();
+    return new Promise<void>((resolve) => waiting.push(resolve)).then(() => this.#withContents(read));
+  }
+
+  #scanTree(round: ScanRequest): MaybePromise<ScanPage> {
+    return this.#withContents(() => this.#tree.scan(round));
+  }
+
   getHeader(key: Uint8Array, revision: number): MaybePromise<RecordHeader | undefined> {
-    if (this.#tree.header === undefined) return this.get(key, revision);
+    if (this.#tree.header === undefined || this.isDiscarded) return this.get(key, revision);
     const header = this.#layers.findForWrite(key, revision) ?? this.#tree.header(key, revision);
     return header instanceof Promise ? header.then(liveRecord) : liveRecord(header);
   }
@@ -287,8 +307,8 @@ export class StorageEngine implements Engine {
     const merge = new ScanMerge(request, this.#dead, mayPeek);
     return this.#scan(merge, (round) =>
       merge.takeYield()
-        ? new Promise<void>((resolve) => this.#timers.afterIo(resolve)).then(() => this.#tree.scan(round))
-        : this.#tree.scan(round),
+        ? new Promise<void>((resolve) => this.#timers.afterIo(resolve)).then(() => this.#scanTree(round))
+        : this.#scanTree(round),
     );
   }
 
@@ -297,12 +317,14 @@ export class StorageEngine implements Engine {
       new VersionsMerge(request),
       this.#layers,
       (layer, round) => layer.memtable.versions(round),
-      (round) => this.#tree.versions(round),
+      (round) => this.#withContents(() => this.#tree.versions(round)),
     );
   }
 
   async checkpoint(index: number, term: number, captureState: () => Uint8Array): Promise<void> {
     this.#assertUsable();
+    if (this.isDiscarded)
+      throw new KvError('UNAVAILABLE', 'cannot flush while this node waits for a snapshot');
     if (index > this.#frozenIndex || this.#active.recordCount > 0) this.#freeze(index, term, captureState);
     this.#queue.start();
     const waiting = new Set(this.#layers.awaitingFlush);
@@ -316,6 +338,27 @@ export class StorageEngine implements Engine {
 
   snapshot(): Promise<TreeSnapshot> {
     return this.#tree.snapshot();
+  }
+
+  get isDiscarded(): boolean {
+    return this.#waitingReads !== undefined;
+  }
+
+  /** Until `resumeReads`, reads wait and checkpoints fail. */
+  markDiscarded(): void {
+    this.#waitingReads ??= [];
+  }
+
+  /** Deletes all records to make space for an `install`. The tree then holds `emptyState` at index 0. */
+  discard(emptyState: Uint8Array): Promise<void> {
+    this.markDiscarded();
+    return this.install({ index: 0, term: 0, state: emptyState }, (async function* () {})());
+  }
+
+  /** Ends `markDiscarded`. Call it once the state machine knows which history the new contents lack. */
+  resumeReads(): void {
+    for (const wake of this.#waitingReads ?? []) wake();
+    this.#waitingReads = undefined;
   }
 
   async install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void> {
@@ -375,6 +418,7 @@ export class StorageEngine implements Engine {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
+    for (const wake of this.#waitingReads ?? []) wake();
     this.#queue.fail(new KvError('CLOSED', 'the storage engine is closed'));
     await this.#queue.suspend();
     await this.#tree.close();

@@ -346,24 +346,33 @@ export class TablesTree implements Tree {
     if (applied === undefined)
       throw new KvError('NOT_FOUND', 'cannot snapshot the LSM tree: nothing has been flushed yet');
     const { runs, release } = this.#runs.pinRuns();
-    let snapshot: TablesSnapshot | undefined;
-    const unpin = (): void => {
-      if (snapshot !== undefined) this.#snapshots.delete(snapshot);
-      release();
+    const files = this.#store.levels.files();
+    const keepsDeletedFiles = (): boolean => {
+      const live = new Set(this.#store.levels.files().map(({ fileNumber }) => fileNumber));
+      return files.some(({ fileNumber }) => !live.has(fileNumber));
     };
-    try {
-      snapshot = new TablesSnapshot({
+    let views = 0;
+    const reopen = (): TreeSnapshot => {
+      const unpin = (): void => {
+        this.#snapshots.delete(snapshot);
+        if (--views === 0) release();
+      };
+      const snapshot = new TablesSnapshot({
         pinned: { runs, release: unpin },
         applied,
         compactRevision,
         readValues: (records) => this.#runs.readValues(records, { isSync: false, caches: false }),
       });
+      views++;
+      this.#snapshots.add(snapshot);
+      return Object.assign(snapshot, { reopen, keepsDeletedFiles });
+    };
+    try {
+      return reopen();
     } catch (error) {
       release();
       throw error;
     }
-    this.#snapshots.add(snapshot);
-    return snapshot;
   }
 
   /**
