@@ -8,6 +8,7 @@ import type { ConfigInput } from '../../src/foundation/settings/config.ts';
 import { checkDirectory } from '../../src/node/offline/check_directory.ts';
 import type { MemoryDisk } from '../../src/storage/disk/memory_disk.ts';
 import { LOSS_RULES } from '../../src/storage/disk/memory_disk_nodes.ts';
+import { tablePath } from '../../src/storage/tables/format/format.ts';
 import { codeOrMessageOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
@@ -104,9 +105,10 @@ function stallTransfers(leader: LabNode): () => void {
   };
 }
 
-async function removeTable(disk: MemoryDisk, id: number): Promise<void> {
+async function damageTable(disk: MemoryDisk, id: number): Promise<void> {
   const path = `node-${id}/tree/tables`;
-  await disk.remove(`${path}/${(await disk.list(path))[0]}`);
+  const file = `${path}/${(await disk.list(path))[0]}`;
+  disk.cutShort(file, (await disk.readFile(file)).length - 1);
 }
 
 test('two followers catch up with one transfer each on disks of twice the data', async () => {
@@ -271,10 +273,20 @@ test('a download that keeps deleted tables gives way to writes', async () => {
   assert.is(await codeOrMessageOf(buffer(chunks)), 'UNAVAILABLE');
 });
 
+test('starts after a crash that left its disk full of unfinished tables', async () => {
+  const { lab, id, disk } = await startWith(MIB / 2);
+  lab.crash(id);
+  const file = await disk.open(tablePath(`node-${id}/tree/tables`, 1_000_000), 'create');
+  await file.write([new Uint8Array(4 * MIB)], 0);
+  disk.copyOnWrite = true;
+  disk.capacityBytes = disk.usedBytes() - MIB;
+  await assertCatchesUp(lab, await lab.startNode(id));
+});
+
 test('logs a damaged tree that it sets aside when its log covers everything', async () => {
   const { lab, id, disk, logged } = await startWith(MIB, { cutsLogs: false });
   await lab.stopNode(id);
-  await removeTable(disk, id);
+  await damageTable(disk, id);
   await assertCatchesUp(lab, await lab.startNode(id));
   assert.match(logged.join(), 'set a damaged tree aside');
 });
@@ -286,7 +298,7 @@ for (const need of ['lags', 'has a damaged tree']) {
     if (need === 'lags') await leaveBehind(id);
     else {
       await lab.stopNode(id);
-      await removeTable(disk, id);
+      await damageTable(disk, id);
     }
     disk.capacityBytes = MIB;
     for (const one of [...lab.nodes.keys()]) lab.crash(one, 'none');

@@ -42,6 +42,7 @@ import { isNoSpace } from '../../storage/log/segments/segment.ts';
 import { openTree, ROCKSDB_ENTRY } from '../../storage/open_tree.ts';
 import { StoreMemory } from '../../storage/process_memory.ts';
 import { removeSnapshotFiles } from '../../storage/snapshot/snapshot_files.ts';
+import { parseTableName } from '../../storage/tables/format/format.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
 import type { MemtablePublisher } from '../../storage/threads/memtable_publisher.ts';
 import type { Tree } from '../../storage/tree.ts';
@@ -164,7 +165,7 @@ async function openLocked(
     await writeIdentity(disk, path, identity);
   }
   await checkTreeVersion(disk, path, identity);
-  const log = await openLog(options, identity);
+  const log = await openLogFreeingSpace(options, identity);
   opened.push(log);
   memory.track('log_cache', config.storage.logCacheBytes, () => log.cachedBytes);
   if (
@@ -288,6 +289,26 @@ async function checkTreeVersion(disk: Disk, path: string, { tree }: Identity): P
   } catch (error) {
     // Corruption is detected again and handled when the tree is opened.
     if (!isCorruptionError(error)) throw error;
+  }
+}
+
+/** An interrupted install may have filled the disk with files that are otherwise deleted after this. */
+async function openLogFreeingSpace(options: OpenStorageOptions, identity: Identity): Promise<SegmentedLog> {
+  const { disk, path } = options;
+  try {
+    return await openLog(options, identity);
+  } catch (error) {
+    if (!(error instanceof KvError && error.code === 'NO_SPACE') || identity.tree !== 'tables') throw error;
+    // Without a manifest no file is known to be unneeded, and the caller releases the reserve instead.
+    const manifest = await readManifest(disk, `${path}/tree`).catch(() => undefined);
+    if (manifest === undefined) throw error;
+    const live = new Set(manifest.levels.files().map(({ fileNumber }) => fileNumber));
+    for (const name of await namesIn(disk, `${path}/tree/tables`)) {
+      const table = parseTableName(name);
+      if (table !== undefined && !live.has(table.fileNumber)) await disk.remove(`${path}/tree/tables/${name}`);
+    }
+    if (manifest.applied !== undefined) await removeSnapshotFiles(disk, `${path}/snapshots`);
+    return openLog(options, identity);
   }
 }
 
