@@ -215,10 +215,10 @@ function onSnapshotChunk(state: RaftState, message: SnapshotChunkRequest): void 
   state.snapshotChunks.push({ from: message.from, snapshot, offset, data, last });
 }
 
-/** Called when the ready loop has stored a chunk. Asks the leader for the chunk at `nextOffset`. */
-export function onChunkStored(state: RaftState, snapshotIndex: number, nextOffset: number): void {
+/** Called when the ready loop has stored a chunk. Asks the leader for the chunk at `nextOffset`, if any. */
+export function onChunkStored(state: RaftState, snapshotIndex: number, nextOffset?: number): void {
   if (state.incoming?.index === snapshotIndex) state.incoming = undefined;
-  if (state.role !== 'follower' || state.leader === 0) return;
+  if (state.role !== 'follower' || state.leader === 0 || nextOffset === undefined) return;
   const { id: from, leader: to, term } = state;
   state.sendAfterAppend({ type: 'snapshotChunkResponse', from, to, term, snapshotIndex, nextOffset });
 }

@@ -232,7 +232,7 @@ export class Raft implements RaftCore {
     this.#state.view.applied(index);
   }
 
-  snapshotChunkStored(snapshotIndex: number, nextOffset: number): void {
+  snapshotChunkStored(snapshotIndex: number, nextOffset?: number): void {
     onChunkStored(this.#state, snapshotIndex, nextOffset);
   }
 

@@ -402,7 +402,7 @@ export interface RaftCore {
    * Reports that an incoming chunk was stored. `nextOffset` is the next offset needed; 0 restarts the
    * transfer.
    */
-  snapshotChunkStored(snapshotIndex: number, nextOffset: number): void;
+  snapshotChunkStored(snapshotIndex: number, nextOffset?: number): void;
   /**
    * Reports that the incoming snapshot is installed: the state machine, configuration and log now continue
    * from it.
