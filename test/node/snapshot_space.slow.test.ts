@@ -253,6 +253,22 @@ test('a follower rejects a corrupt transfer and accepts the next', async () => {
   assert.is(snapshots.read, read);
 });
 
+test('a chunk that is sent twice does not double the rest of the transfer', async () => {
+  const { lab, leader, id, leaveBehind } = await startWith(4 * MIB);
+  await leaveBehind(id);
+  const sent = countSent(leader);
+  const { installer } = partsOf(await lab.startNode(id)).snapshots;
+  const receive = installer.receive.bind(installer);
+  installer.receive = (chunks) => {
+    receive(chunks);
+    if (chunks[0]!.data.length < VALUE_BYTES) return;
+    installer.receive = receive;
+    receive(chunks);
+  };
+  await assertCatchesUp(lab, lab.node(id));
+  assert.ok(sent.bytes < 4 * MIB + VALUE_BYTES, `${sent.bytes} bytes`);
+});
+
 test('a leader keeps no snapshot for a follower that died during the transfer', async () => {
   const { lab, leader, id, leaveBehind } = await startWith(2 * MIB);
   await leaveBehind(id);

@@ -305,7 +305,8 @@ async function openLogFreeingSpace(options: OpenStorageOptions, identity: Identi
     const live = new Set(manifest.levels.files().map(({ fileNumber }) => fileNumber));
     for (const name of await namesIn(disk, `${path}/tree/tables`)) {
       const table = parseTableName(name);
-      if (table !== undefined && !live.has(table.fileNumber)) await disk.remove(`${path}/tree/tables/${name}`);
+      if (table !== undefined && !live.has(table.fileNumber))
+        await disk.remove(`${path}/tree/tables/${name}`);
     }
     if (manifest.applied !== undefined) await removeSnapshotFiles(disk, `${path}/snapshots`);
     return openLog(options, identity);

@@ -45,6 +45,8 @@ interface Transfer {
   /** Resolves with the error, or with undefined after the install. */
   readonly over: Promise<unknown>;
   idleRounds: number;
+  /** The offset of the last duplicate chunk. */
+  duplicateOffset?: number;
 }
 
 export class SnapshotInstaller {
@@ -117,7 +119,7 @@ export class SnapshotInstaller {
     for (const chunk of chunks) {
       this.#take(chunk)
         .then((nextOffset) => {
-          if (nextOffset === undefined || this.#isClosed) return;
+          if (this.#isClosed) return;
           raft.snapshotChunkStored(chunk.snapshot.index, nextOffset);
           readyLoop.schedule();
         })
@@ -148,7 +150,7 @@ export class SnapshotInstaller {
     if (error !== undefined) throw error;
   }
 
-  /** Returns the offset to ask for next, or undefined once the snapshot is installed. */
+  /** Returns the offset to ask for next, or undefined if there is nothing to ask for. */
   async #take({ snapshot, from, offset, data }: SnapshotChunk): Promise<number | undefined> {
     const { term, lastIndex } = this.#host.raft;
     const running = this.#transfer;
@@ -163,6 +165,11 @@ export class SnapshotInstaller {
     const { incoming } = transfer;
     if (transfer.pushedAt !== undefined) {
       transfer.idleRounds = 0;
+      // Answering both copies of a resent chunk would double all later ones. A third means a lost answer.
+      if (offset < incoming.receivedBytes && offset !== transfer.duplicateOffset) {
+        transfer.duplicateOffset = offset;
+        return undefined;
+      }
       incoming.add(offset, data);
       if (data.length === 0) await this.#sleep(NOT_READY_RETRY_MS);
       if (!incoming.isComplete && (await incoming.wantsMore())) return incoming.receivedBytes;
