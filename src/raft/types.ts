@@ -97,8 +97,8 @@ export interface SnapshotSource {
    */
   latest(): SnapshotMeta | undefined;
   /**
-   * Returns up to `maxBytes` at `offset` of the snapshot at `index`, or undefined if it was deleted. It returns
-   * no bytes if they are not ready, and the follower then asks again.
+   * Returns up to `maxBytes` at `offset` of the snapshot at `index`, or undefined if it was deleted.
+   * It returns no bytes if they are not ready, and the follower then asks again.
    */
   read(index: number, offset: number, maxBytes: number): Uint8Array | undefined;
 }
