@@ -79,4 +79,16 @@ test('retains the log after a restart until the backup has reconnected', async (
   assert.not(await disk.exists('node/log.archived'));
 });
 
+test('ends the hold of a restart once every backup from before it has reconnected', async () => {
+  const { disk, hold, round } = await setUp();
+  hold.recordProgress('a', 7);
+  hold.recordProgress('b', 7);
+  await round();
+  const again = await setUp(disk);
+  again.hold.recordProgress('a', 9);
+  assert.is(await again.round(), 0);
+  again.hold.recordProgress('b', 8);
+  assert.is(await again.round(), 8);
+});
+
 test.run();

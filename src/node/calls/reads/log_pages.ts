@@ -104,7 +104,7 @@ const MAX_READERS = 16;
 /** Replicas ask at least once a second. */
 const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
-/** Stands for the backups that the marker file remembers. */
+/** Stands for the backups of a marker file without names, as releases before 0.6.0 write it. */
 const EARLIER_READER = 'before the restart';
 
 interface ArchiveHoldOptions {
@@ -122,6 +122,8 @@ interface ArchiveHoldOptions {
 interface Reader {
   readonly archived: number;
   readonly untilMs: number;
+  /** Known only from the marker file. */
+  readonly isEarlier?: true;
 }
 
 /**
@@ -129,7 +131,7 @@ interface Reader {
  *
  * Each backup polls all members in turn and reports its last archived index. Later entries are retained for
  * `HOLD_MS` after its last request. The marker file `log.archived` preserves the hold across a restart, so
- * that the backup has time to reconnect.
+ * that the backup has time to reconnect. It has a line with the name of each backup.
  *
  * Invariant: the hold is released when the log exceeds `maxBytes` or the spare disk space. A stalled backup
  * thus takes at most half of the space that the store has left, and never stops writes.
@@ -137,8 +139,8 @@ interface Reader {
 export class ArchiveHold {
   readonly #options: ArchiveHoldOptions;
   readonly #readers = new Map<string, Reader>();
-  /** Whether the marker file exists. */
-  #isMarked = false;
+  /** The content of the marker file, if it exists. */
+  #mark: string | undefined;
   #isBusy = false;
   /** True while the log exceeds its limit. Prevents repeated warnings. */
   #isTooLong = false;
@@ -151,9 +153,29 @@ export class ArchiveHold {
   /** Continues the hold of the previous process. @throws DiskError */
   async load(): Promise<void> {
     const { disk, path, clock } = this.#options;
-    this.#isMarked = await disk.exists(`${path}/${MARKER_FILE}`);
-    if (this.#isMarked)
-      this.#readers.set(EARLIER_READER, { archived: 0, untilMs: clock.monotonicMs() + HOLD_MS });
+    const file = `${path}/${MARKER_FILE}`;
+    if (!(await disk.exists(file))) return;
+    this.#mark = await disk.readFile(file).then(
+      (bytes) => Buffer.from(bytes).toString(),
+      (error: unknown) => {
+        if (!(error instanceof DiskError)) throw error;
+        return '';
+      },
+    );
+    const names = this.#mark.endsWith('\n')
+      ? this.#mark.slice(0, -1).split('\n', MAX_READERS)
+      : [EARLIER_READER];
+    for (const name of names)
+      this.#readers.set(name, { archived: 0, untilMs: clock.monotonicMs() + HOLD_MS, isEarlier: true });
+  }
+
+  /** Returns the backup that has archived least, however long the log is. */
+  slowest(): { readonly archived: number; readonly silentMs: number } | undefined {
+    const nowMs = this.#options.clock.monotonicMs();
+    const [reader] = [...this.#readers.values()]
+      .filter(({ untilMs }) => untilMs > nowMs)
+      .sort((a, b) => a.archived - b.archived);
+    return reader && { archived: reader.archived, silentMs: nowMs + HOLD_MS - reader.untilMs };
   }
 
   recordReplica(): void {
@@ -173,14 +195,14 @@ export class ArchiveHold {
     this.#readers.set(reader, { archived, untilMs });
     const [oldest] = this.#readers.keys();
     if (this.#readers.size > MAX_READERS && oldest !== undefined) this.#readers.delete(oldest);
+    // A short program may end before the next round.
+    this.#updateMark();
   }
 
   /** Reports the backups that have asked this node for entries within `HOLD_MS`. */
   readonly metrics = (): Readonly<Record<string, number>> => {
     const nowMs = this.#options.clock.monotonicMs();
-    const heard = [...this.#readers].filter(
-      ([name, { untilMs }]) => name !== EARLIER_READER && untilMs > nowMs,
-    );
+    const heard = [...this.#readers].filter(([, { isEarlier, untilMs }]) => !isEarlier && untilMs > nowMs);
     return backupMetrics(
       heard.map(([, { archived, untilMs }]) => ({ archived, silentMs: nowMs + HOLD_MS - untilMs })),
     );
@@ -210,29 +232,42 @@ export class ArchiveHold {
   }
 
   #updateMark(): void {
-    const isWanted = this.#readers.size > 0;
-    if (this.#isBusy || this.#isMarked === isWanted) return;
+    // Once a backup is back, the others are not written again, or short runs would wait for them for ever.
+    const names = [...this.#readers].flatMap(([name, { isEarlier }]) => (isEarlier ? [] : `${name}\n`));
+    const mark = this.#readers.size > 0 ? names.sort().join('') || this.#mark : undefined;
+    if (this.#isBusy || this.#mark === mark) return;
     this.#isBusy = true;
-    this.#syncMarkerFile(isWanted).then(
+    this.#syncMarkerFile(mark).then(
       () => {
         this.#isBusy = false;
+        this.#updateMark();
       },
       (error) => {
         this.#isBusy = false;
         if (!(error instanceof DiskError)) throw error;
         // Not fatal: without the marker, the only risk is truncating unarchived entries after a restart.
-        this.#isMarked = isWanted;
+        this.#mark = mark;
         this.#options.warn('failed to update the marker file of the continuous backup', { error });
       },
     );
   }
 
-  async #syncMarkerFile(isWanted: boolean): Promise<void> {
+  async #syncMarkerFile(mark: string | undefined): Promise<void> {
     const { disk, path } = this.#options;
     const file = `${path}/${MARKER_FILE}`;
-    if (isWanted) await (await disk.open(file, 'open')).close();
-    else await disk.remove(file);
+    if (mark === undefined) await disk.remove(file);
+    else {
+      // In place, because an empty file holds the log too, and can be made on a full disk.
+      const marker = await disk.open(file, 'open');
+      try {
+        await marker.truncate(0);
+        await marker.write([Buffer.from(mark)], 0);
+        await marker.sync();
+      } finally {
+        await marker.close();
+      }
+    }
     await disk.syncDirectory(path);
-    this.#isMarked = isWanted;
+    this.#mark = mark;
   }
 }
