@@ -13,9 +13,11 @@
  * - Bootstrap members that restore the same snapshot with the same members and revision bump start with
  *   identical state and form one cluster.
  */
+
 import { createHash } from 'node:crypto';
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
+import { compareKeys, liveRecord, type StoredRecord } from '../../foundation/record.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import { SECRET_BYTES } from '../../kv/model/auth_types.ts';
 import type { ImportStep } from '../../kv/model/import_types.ts';
@@ -106,7 +108,8 @@ async function buildDataDirectory(
   const storage = await openStorage({ disk, path, config, ports, create: async () => identity });
   try {
     const applied = { index, term, state: encodeNodeState({ configuration, kv }) };
-    await storage.engine.install(applied, storage.levelMark.raisingFor(reader.records()));
+    const records = withoutCompacted(reader.records(), kv.compactRevision);
+    await storage.engine.install(applied, storage.levelMark.raisingFor(records));
     refuseNewerLevel(storage.levelMark.level, options.file);
     await storage.log.reset(index, term);
     // Persist the snapshot's term, so that no node takes part in an earlier one.
@@ -116,6 +119,25 @@ async function buildDataDirectory(
   }
   await beginLineage(disk, path, clusterId, parent);
   return { clusterId, revision: kv.revision, records: reader.recordCount };
+}
+
+/** Leaves out the versions that no read can return. REQUIRES: a key's versions come newest first. */
+async function* withoutCompacted(
+  pages: AsyncIterable<StoredRecord[]>,
+  compactRevision: number,
+): AsyncGenerator<StoredRecord[]> {
+  let settledKey: Uint8Array | undefined;
+  for await (const page of pages) {
+    const kept = page.filter((record) => {
+      if (record.modRevision > compactRevision) return true;
+      if (settledKey !== undefined && compareKeys(settledKey, record.key) === 0) return false;
+      settledKey = record.key;
+      return liveRecord(record) !== undefined;
+    });
+    // The next page may reuse this one's memory.
+    settledKey &&= new Uint8Array(settledKey);
+    if (kept.length > 0) yield kept;
+  }
 }
 
 /**
