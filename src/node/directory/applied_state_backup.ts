@@ -49,6 +49,18 @@ export class AppliedStateBackup {
     return this.#lock.run(() => this.#write(cutIndex, applied));
   }
 
+  /** Leaves no copy of a state before `index`, whose sessions may hold erased values. @throws DiskError */
+  removeBefore(index: number): Promise<void> {
+    return this.#lock.run(async () => {
+      if (this.#index < index) {
+        this.#index = 0;
+        await this.#disk.removeTree(`${this.#path}/${FILE_NAME}`);
+      }
+      await this.#disk.removeTree(`${this.#path}/${FILE_NAME}.tmp`);
+      await this.#disk.syncDirectory(this.#path);
+    });
+  }
+
   async #write(cutIndex: number, applied: AppliedState): Promise<void> {
     if (this.#index >= cutIndex) return;
     const temporary = `${this.#path}/${FILE_NAME}.tmp`;

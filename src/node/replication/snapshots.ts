@@ -70,6 +70,13 @@ export class Snapshots implements SnapshotSource {
     for (const snapshot of this.#snapshots) if (snapshot.keepsDeletedFiles) snapshot.drop();
   }
 
+  /** Like `freeSpace`, but spares the snapshots that are being read. Returns whether it has spared any. */
+  dropUnread(): boolean {
+    const costly = this.#snapshots.filter((one) => !one.isDropped && one.keepsDeletedFiles);
+    for (const snapshot of costly) if (snapshot.isUnread) snapshot.drop();
+    return costly.some(({ isDropped }) => !isDropped);
+  }
+
   /** Ends idle transfers, and drops idle snapshots. Called once a second. */
   sweep(isLowOnSpace: boolean): void {
     this.installer.sweep();

@@ -16,6 +16,7 @@ export const OFFER_BYTES = HEADER_FIXED_BYTES;
 const PAGE_BYTES = 256 * 1024;
 const READ_AHEAD_BYTES = 2 * 1024 * 1024;
 const MAX_PASSES = 64;
+const UNREAD_ROUNDS = 3;
 /** A tree that cannot reopen a view gives this many at the start. */
 const SPARE_VIEWS = 16;
 /** Rounds of `sweep` after which an unused pass or snapshot expires. */
@@ -78,6 +79,10 @@ export class OutgoingSnapshot {
 
   get isClaimed(): boolean {
     return this.#claims.size > 0;
+  }
+
+  get isUnread(): boolean {
+    return !this.isClaimed && this.#idleRounds >= UNREAD_ROUNDS;
   }
 
   get acceptsReaders(): boolean {
