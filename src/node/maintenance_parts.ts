@@ -39,7 +39,8 @@ export function makeDiskReserve(replicator: Replicator): DiskReserve {
     disk,
     path,
     maxBytes: 2 * largestMemtableBytes(storage) + storage.tableSizeBytes,
-    dataBytes: () => health.dataBytes,
+    // Memtables that exceed the log are flushed, and serve only as a cache.
+    dataBytes: () => Math.min(health.dataBytes, engine.stats().tree.sizeBytes + 2 * log.sizeBytes()),
     neededBytes: () => {
       const { sizeBytes, largestFileBytes = 0 } = engine.stats().tree;
       // Covers a flush plus either a two-table merge or log space that is freed only in whole segments.

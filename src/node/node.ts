@@ -6,6 +6,7 @@
  */
 
 import { isCorruptionError, KvError } from '../foundation/errors.ts';
+import { lazy } from '../foundation/lazy.ts';
 import { hasNoPeers, isSoleVoter, removedMembers } from '../raft/configuration.ts';
 import type { Configuration, NodeId } from '../raft/types.ts';
 import { PEER_STATUS, type PeerOperation } from '../wire/peer_codec.ts';
@@ -46,6 +47,7 @@ import { ClockSync, PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { QueueService } from './queues/queue_service.ts';
+import type { ReclaimService } from './reclaim/reclaim_service.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
 import { Replicator } from './replication/replicator.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
@@ -91,6 +93,8 @@ export class KvorumNode {
   readonly #time: ClockSync;
   readonly #maintenanceDuties: MaintenanceDuties;
   readonly #hold: ArchiveHold;
+  /** Loaded on first use. */
+  readonly #reclaims: () => Promise<ReclaimService>;
   #tasks: PeriodicTasks | undefined;
   /** Counts gaps between ticks longer than an election timeout (process paused or overloaded). */
   #stallCount = 0;
@@ -224,6 +228,17 @@ export class KvorumNode {
     const maintenance = new MaintenanceService(replicator, { rpc, forwarding, submitter });
     const memberDuties = makeMemberDuties(replicator, membership, statuses);
     this.#maintenanceDuties = makeMaintenanceDuties(replicator, maintenance, space, memberDuties);
+    this.#reclaims = lazy(async () => {
+      const { ReclaimService } = await import('./reclaim/reclaim_service.ts');
+      return new ReclaimService(replicator, {
+        rpc,
+        submitter,
+        reserve,
+        hold,
+        duties: this.#duties,
+        barrier: (call) => keyReads.readBarrier(call),
+      });
+    });
     this.service = new KvService(replicator, {
       gate,
       keyReads,
@@ -234,6 +249,7 @@ export class KvorumNode {
       maintenance,
       watches: this.#watches,
       queues: this.#queues,
+      reclaims: this.#reclaims,
       logPages: new LogPages(replicator, hold),
       repair: this.#repair,
       onRemoved: () => this.#removed(),
@@ -254,6 +270,7 @@ export class KvorumNode {
       upgrade: (query) => this.features.answer(query),
       queue: (query) => this.#queues.answer(query),
       queueActivity: (query) => this.#queues.answerActivity(query),
+      reclaim: async (query) => (await this.#reclaims()).answer(query),
       clocks: () => this.#queues.answerClocks(),
     });
   }

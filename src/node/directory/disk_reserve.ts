@@ -140,7 +140,21 @@ export class DiskReserve {
 
   /** Starts a round unless one is running. Called about once a second, and every tick while reclaiming. */
   run(): void {
-    this.#currentRound ??= this.#round()
+    this.#start(() => this.#round());
+  }
+
+  /** Shrinks the file to its target at once, which a round does only from twice that. */
+  async trim(): Promise<void> {
+    while (this.#currentRound !== undefined) await this.#currentRound;
+    this.#start(async () => {
+      await this.#round();
+      if ((this.#bytes ?? 0) > this.#target()) await this.#shrink(this.#target());
+    });
+    await this.idle();
+  }
+
+  #start(round: () => Promise<void>): void {
+    this.#currentRound ??= round()
       .catch((error: unknown) => this.#options.warn('failed to maintain the disk space reserve', error))
       .finally(() => {
         this.#currentRound = undefined;
