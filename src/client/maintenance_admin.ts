@@ -1,5 +1,7 @@
 /** The public maintenance API, shared by the embedded store and the cluster client. */
+
 import { KvError } from '../foundation/errors.ts';
+import type { Ports } from '../foundation/ports.ts';
 import { userKey } from '../kv/model/keyspace.ts';
 import { storedPrefixOf } from './requests/key_range.ts';
 import { checkRevision } from './requests/operations.ts';
@@ -10,6 +12,8 @@ import type {
   NodeHash,
   Quota,
   QuotaSettings,
+  ReclaimOptions,
+  ReclaimResult,
   StoreAlarm,
   StoreMaintenance,
 } from './types/maintenance_types.ts';
@@ -19,9 +23,11 @@ const NO_OPTIONS: ChannelOptions = {};
 
 export class MaintenanceAdmin implements StoreMaintenance {
   readonly #call: CallByName;
+  readonly #ports: Ports;
 
-  constructor(call: CallByName) {
+  constructor(call: CallByName, ports: Ports) {
     this.#call = call;
+    this.#ports = ports;
   }
 
   async compact(
@@ -30,6 +36,11 @@ export class MaintenanceAdmin implements StoreMaintenance {
   ): Promise<number> {
     checkNonNegativeInt('revision', revision);
     return this.#call('compact', [{ revision, physical: options.physical ?? false }], options);
+  }
+
+  async reclaim(options: ReclaimOptions = NO_OPTIONS): Promise<ReclaimResult> {
+    const { ReclaimRun } = await import('./reclaim_run.ts');
+    return new ReclaimRun(this.#call, this.#ports, options).result();
   }
 
   hash(options: ChannelOptions = NO_OPTIONS): Promise<HashComparison> {

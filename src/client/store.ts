@@ -333,7 +333,7 @@ class KvStore<In, Out, K> extends StoreReads<In, Out, K> implements Store<In, Ou
     const { channel, limits } = this.core;
     if (channel.call === undefined)
       throw new KvError('UNSUPPORTED', 'maintenance is not available in reader threads');
-    const admin = new MaintenanceAdmin(channel.call);
+    const admin = new MaintenanceAdmin(channel.call, this.core.ports);
     return withCheckedArguments<StoreMaintenance>(admin, MAINTENANCE_CALLS, limits.strict);
   }
 

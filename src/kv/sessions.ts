@@ -61,6 +61,8 @@ type Slot =
   | number
   | { readonly result: KeptResult; readonly cachedBytes: number; readonly fingerprint: number | undefined };
 
+type KeptWrite = Pick<WriteId, 'session' | 'sequence'>;
+
 export interface SessionUsage {
   readonly id: number;
   readonly lastActiveMs: number;
@@ -98,6 +100,20 @@ export class SessionTable {
     const session = this.sessions.get(id);
     if (session === undefined || sequence < session.acknowledgedBelow) return true;
     return session.slots.get(sequence) !== undefined;
+  }
+
+  /** Returns each session's last write whose kept result may show a key or a value. */
+  lastWritesWithData(): KeptWrite[] {
+    return [...this.sessions.values()].flatMap(({ id, slots }) => {
+      const last = slots
+        .entries()
+        .findLast(([, slot]) => typeof slot !== 'number' && showsData(this.codec.restore(slot.result)));
+      return last === undefined ? [] : [{ session: id, sequence: last[0] }];
+    });
+  }
+
+  keeps({ session, sequence }: KeptWrite): boolean {
+    return this.sessions.get(session)?.slots.get(sequence) !== undefined;
   }
 
   has(session: number): boolean {
@@ -254,6 +270,26 @@ function newSession(id: number, acknowledgedBelow: number, lastActiveMs: number)
 
 export function failed(code: FailedResult['code'], message: string, revision: number): FailedResult {
   return { type: 'failed', revision, code, message };
+}
+
+function showsData(result: CommandResult): boolean {
+  switch (result.type) {
+    case 'txn':
+      return result.results.some(showsData);
+    case 'put':
+      return result.previous !== undefined;
+    case 'delete':
+      return result.previous.length > 0;
+    case 'range':
+      return result.records.length > 0;
+    case 'touch':
+    case 'lease':
+    case 'done':
+      return false;
+    default:
+      // A sum is a value, and the message of a failure may quote one.
+      return true;
+  }
 }
 
 const RESULT_BYTES = 64;

@@ -33,7 +33,7 @@ export class SlowCalls implements Middleware {
     if (tookMs < this.#slowMs) return;
     const { operation, caller, context, identity } = call;
     // An idle worker, replica or backup waits on purpose.
-    const isLongPoll = operation === 'work' || operation === 'archiveLog';
+    const isLongPoll = operation === 'work' || operation === 'archiveLog' || operation === 'reclaimMember';
     if (isLongPoll && tookMs < this.#slowMs + (call.request as { readonly waitMs: number }).waitMs) return;
     this.#warnings.warn('slow call', {
       operation,

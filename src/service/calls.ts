@@ -7,6 +7,7 @@
  * Invariant: a call or command without a row is a compile error, so nothing new is allowed by accident. So is
  * a row that does not fit the signature of its method.
  */
+
 import type { MaybePromise } from '../foundation/record.ts';
 import type { PlainCommand } from '../kv/model/command.ts';
 import type { ByteReader, ByteWriter } from '../wire/bytes/varint.ts';
@@ -39,6 +40,12 @@ import {
   writeHashRequest,
   writeQuotaRequest,
 } from '../wire/client/client_maintenance_codec.ts';
+import {
+  readReclaimPlan,
+  readReclaimStatus,
+  writeReclaimPoll,
+  writeReclaimScope,
+} from '../wire/client/reclaim_codec.ts';
 import type { AdminAction } from '../wire/commands/actions.ts';
 import { writeAlarm } from '../wire/commands/maintenance_codec.ts';
 import { readWorkResponse, writeWorkRequest } from '../wire/queue/work_codec.ts';
@@ -309,6 +316,29 @@ export const CALLS = {
     needs: 'compaction',
     optionsAt: 1,
     tcp: { opcode: OPCODE.COMPACT, ...SLOW, changes: true, write: writeCompact, read: readNumber },
+  },
+  // Any node serves these two, also under a leader of an earlier release.
+  reclaim: {
+    needs: 'compaction',
+    optionsAt: 1,
+    tcp: {
+      opcode: OPCODE.RECLAIM,
+      ...SLOW,
+      changes: true,
+      preferLeader: false,
+      write: writeReclaimScope,
+      read: readReclaimPlan,
+    },
+  },
+  reclaimMember: {
+    needs: 'compaction',
+    optionsAt: 1,
+    tcp: {
+      opcode: OPCODE.RECLAIM_MEMBER,
+      attemptTimeoutMs: 20_000,
+      write: writeReclaimPoll,
+      read: readReclaimStatus,
+    },
   },
   hash: {
     needs: 'maintenance',

@@ -19,6 +19,7 @@ import type {
 } from '../kv/model/command.ts';
 import type { QuotaState } from '../kv/quotas.ts';
 import type { LogPage, LogPageRequest } from '../wire/client/log_page_codec.ts';
+import type { ReclaimPlan, ReclaimPoll, ReclaimScope, ReclaimStatus } from '../wire/client/reclaim_codec.ts';
 import type { Lineage } from '../wire/messages/lineage.ts';
 import type {
   AlarmsResponse,
@@ -359,6 +360,10 @@ export interface Service {
   moveLeader(to: number, options?: CallOptions): Promise<number>;
   /** Discards history before a revision, which itself stays readable. Returns the store's revision. */
   compact(request: CompactRequest, options?: CallOptions): Promise<number>;
+  /** Begins a reclaim: drops history and kept results from the replicated state, as the scope says. */
+  reclaim(scope: ReclaimScope, options?: CallOptions): Promise<ReclaimPlan>;
+  /** Has a member clean its directory for a reclaim, and waits up to a second for the end of that. */
+  reclaimMember(poll: ReclaimPoll, options?: CallOptions): Promise<ReclaimStatus>;
   /** Hashes this node's key space. The default timeout is two minutes, as for `clusterHash`. */
   hash(request: HashRequest, options?: CallOptions): Promise<KeyHash>;
   /** The hashes of all members at one revision. Members that differ raise the alarm CORRUPT. */

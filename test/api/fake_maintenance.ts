@@ -5,6 +5,12 @@ import { formatPrefix } from '../../src/kv/quotas.ts';
 import type { CallOptions, QuotaService, SnapshotStream, UpgradeService } from '../../src/service/service.ts';
 import type { LogPage, LogPageRequest } from '../../src/wire/client/log_page_codec.ts';
 import type {
+  ReclaimPlan,
+  ReclaimPoll,
+  ReclaimScope,
+  ReclaimStatus,
+} from '../../src/wire/client/reclaim_codec.ts';
+import type {
   AlarmsResponse,
   ClusterHash,
   CompactRequest,
@@ -95,6 +101,24 @@ export abstract class FakeMaintenance {
   async compact({ revision, physical }: CompactRequest): Promise<number> {
     await this.recordCall(`compact ${revision}${physical ? ' physical' : ''}`);
     return Math.min(revision + 1, Number.MAX_SAFE_INTEGER);
+  }
+
+  async reclaim(scope: ReclaimScope): Promise<ReclaimPlan> {
+    await this.recordCall(`reclaim ${scope}`);
+    return { run: 9, index: 8, compactRevision: 7 };
+  }
+
+  async reclaimMember({ member }: ReclaimPoll): Promise<ReclaimStatus> {
+    await this.recordCall(`reclaimMember ${member}`);
+    return {
+      step: 'ended',
+      doneBytes: 3,
+      leftBytes: 0,
+      beforeBytes: 2,
+      afterBytes: 1,
+      problem: '',
+      copies: [],
+    };
   }
 
   async hash({ revision, compactRevision }: HashRequest): Promise<KeyHash> {

@@ -108,6 +108,7 @@ const admin: StoreCall[] = [
     run: (kv, options) => kv.auth.grant('r', 'read', { key: 'k' }, options),
   },
   { name: 'upkeep.compact', writes: true, run: (kv, options) => kv.upkeep.compact(1, options) },
+  { name: 'upkeep.reclaim', run: (kv, options) => kv.upkeep.reclaim(options) },
   { name: 'upkeep.hash', run: (kv, options) => kv.upkeep.hash(options) },
   { name: 'upkeep.nodeHash', run: (kv, options) => kv.upkeep.nodeHash(options) },
   { name: 'upkeep.alarms', run: (kv, options) => kv.upkeep.alarms(options) },

@@ -41,6 +41,9 @@ const SAMPLES: Record<AdministrationCall, (service: Service, options: CallOption
   archiveLog: (service, options) =>
     service.archiveLog({ from: 1, archived: 0, maxBytes: 1, waitMs: 0, reader: 'test' }, options),
   compact: (service, options) => service.compact({ revision: 0, physical: false }, options),
+  reclaim: (service, options) => service.reclaim('compacted', options),
+  reclaimMember: (service, options) =>
+    service.reclaimMember({ member: 1, scope: 'space', run: 1, index: 0 }, options),
   'quotas.set': ({ quotas }, options) => quotas.set(key('q'), LIMITS, options),
   'quotas.list': ({ quotas }, options) => quotas.list(options),
   'quotas.remove': ({ quotas }, options) => quotas.remove(key('q'), options),

@@ -2,6 +2,7 @@
  * Handles the client protocol's unary requests for every listener that uses the protocol. Also holds the
  * shared key validation.
  */
+
 import { isWildcard, resolveWildcard } from '../../foundation/address.ts';
 import { KvError } from '../../foundation/errors.ts';
 import type { MaybePromise } from '../../foundation/record.ts';
@@ -49,6 +50,12 @@ import {
 } from '../../wire/client/client_maintenance_codec.ts';
 import { writeLineage } from '../../wire/client/lineage_codec.ts';
 import { readLogPageRequest, writeLogPage } from '../../wire/client/log_page_codec.ts';
+import {
+  readReclaimPoll,
+  readReclaimScope,
+  writeReclaimPlan,
+  writeReclaimStatus,
+} from '../../wire/client/reclaim_codec.ts';
 import { readLease } from '../../wire/commands/lease_codec.ts';
 import { readAlarm } from '../../wire/commands/maintenance_codec.ts';
 import { encodeResult } from '../../wire/commands/result_codec.ts';
@@ -368,6 +375,16 @@ const HANDLERS: Readonly<Record<number, Handler>> = {
     readCompact,
     (service, call, request) => service.compact(request, call),
     writeNumber,
+  ),
+  [OPCODE.RECLAIM]: unary(
+    readReclaimScope,
+    (service, call, scope) => service.reclaim(scope, call),
+    writeReclaimPlan,
+  ),
+  [OPCODE.RECLAIM_MEMBER]: unary(
+    readReclaimPoll,
+    (service, call, poll) => service.reclaimMember(poll, call),
+    writeReclaimStatus,
   ),
   [OPCODE.HASH]: unary(
     readHashRequest,

@@ -1,9 +1,11 @@
-/** The maintenance commands `kvorum compact`, `hash` and `alarm`. */
+/** The maintenance commands `kvorum compact`, `reclaim`, `hash` and `alarm`. */
+
 import type { Command } from 'commander';
 import type { AlarmOf, StoreAlarm } from '../../client/types/maintenance_types.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { type GlobalOptions, positiveInteger, withAdmin } from '../endpoints.ts';
 import { EXIT_FAILED, note, print, printJson, table } from '../terminal/output.ts';
+import { addReclaim } from './reclaim_command.ts';
 
 const HASH_DISPLAY_DIGITS = 16;
 const EXIT_INCOMPLETE = 2;
@@ -25,6 +27,8 @@ export function addMaintenanceCommands(program: Command): void {
         else print(`compacted at ${compactRevision}; the current revision is ${current}`);
       }),
     );
+
+  addReclaim(program);
 
   program
     .command('hash')

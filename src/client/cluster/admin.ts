@@ -58,7 +58,7 @@ export class AdminClient implements AsyncDisposable {
 
   constructor(cluster: ClusterClient) {
     this.cluster = cluster;
-    this.maintenance = new MaintenanceAdmin(cluster.callByName);
+    this.maintenance = new MaintenanceAdmin(cluster.callByName, cluster.ports);
     this.upkeep = this.maintenance;
   }
 

@@ -6,7 +6,12 @@
 import { hasProperty, propertyOf } from '../../foundation/is_object.ts';
 import type { GrantKeys, StoreAuth } from '../types/auth_types.ts';
 import type { ContendOptions, GrantOptions, StoreLeases } from '../types/lease_types.ts';
-import type { QuotaSettings, StoreAlarm, StoreMaintenance } from '../types/maintenance_types.ts';
+import type {
+  QuotaSettings,
+  ReclaimOptions,
+  StoreAlarm,
+  StoreMaintenance,
+} from '../types/maintenance_types.ts';
 import type {
   BatchOperation,
   CallOptions,
@@ -324,6 +329,13 @@ const QUOTA: Rules<QuotaSettings> = { maxBytes: ANY, maxKeys: ANY, maxRequestsPe
 
 export const MAINTENANCE_CALLS: Readonly<Record<keyof StoreMaintenance, Signature>> = {
   compact: [_, new KnownOptions('compact', { physical: FLAG, ...CALL }, ['effect'])],
+  reclaim: [
+    new KnownOptions<ReclaimOptions>('reclaim', {
+      keepHistory: FLAG,
+      onProgress: rule('a function', (value) => typeof value === 'function'),
+      ...CALL,
+    }),
+  ],
   hash: [LAST],
   nodeHash: [new KnownOptions('nodeHash', { revision: ANY, compactRevision: ANY, ...CALL }, ['past'])],
   alarms: [LAST],

@@ -176,7 +176,8 @@ const SINGLE_WORDS: readonly Row[] = [
      etcdListenIfFree peerAddress clientAddress etcdAddress nodeId clusterId leader matchIndex prefixEncoding
      startEncoding endEncoding gteEncoding gtEncoding ltEncoding lteEncoding onProgress fragment
      watchId target separator metadata flags acquire release force cacheTtl fillCache batchSize session
-     sessionId duration seconds milliseconds time timestamp index plain keepTypes transport`,
+     sessionId duration seconds milliseconds time timestamp index plain keepTypes transport keepHistory complete
+     notReached beforeBytes afterBytes doneBytes leftBytes`,
   ],
 ];
 

@@ -73,6 +73,48 @@ export interface HashComparison {
   readonly differing: readonly number[];
 }
 
+/** `timeoutMs` limits the whole reclaim, which by default takes as long as it needs. */
+export interface ReclaimOptions extends CallOptions {
+  /** Erases only the history that is already compacted. */
+  readonly keepHistory?: boolean | undefined;
+  /** Called about once a second, and when a member has ended. If it throws, the call rejects. */
+  readonly onProgress?: ((progress: ReclaimProgress) => void) | undefined;
+}
+
+export interface ReclaimProgress {
+  /** The id of the member whose turn it is. */
+  readonly member: number;
+  readonly step: 'waiting' | 'files' | 'tables' | 'log' | 'backup' | 'snapshots' | 'unreachable' | 'ended';
+  /** How much of its tables the member has rewritten. */
+  readonly doneBytes: number;
+  /** An estimate, which may grow. */
+  readonly leftBytes: number;
+}
+
+/** A place that may still hold what a reclaim has erased elsewhere. */
+export interface NotReached {
+  readonly type: 'member' | 'replicas' | 'backups' | 'audit';
+  /** The member itself, or the members that know of such a copy. A copy may exist although none knows of it. */
+  readonly members: readonly number[];
+  readonly problem: string;
+}
+
+export interface ReclaimResult {
+  /** True if no member's directory holds what was deleted or overwritten up to `compactRevision`. */
+  readonly complete: boolean;
+  readonly compactRevision: number;
+  readonly members: readonly {
+    readonly id: number;
+    /** The size of the member's directory, or 0 if it is unknown. */
+    readonly beforeBytes: number;
+    readonly afterBytes: number;
+    /** Why the member is incomplete, or empty. */
+    readonly problem: string;
+  }[];
+  /** The incomplete members, and always the three types of copies that no reclaim reaches. */
+  readonly notReached: readonly NotReached[];
+}
+
 /**
  * Store maintenance. With authentication enabled, every call except listing alarms needs an action:
  * `compaction`, `maintenance` (hashes), `alarms` or `quotas`.
@@ -87,6 +129,12 @@ export interface StoreMaintenance {
     revision: number,
     options?: CallOptions & { readonly physical?: boolean | undefined },
   ): Promise<number>;
+  /**
+   * Drops all history, erases it from the files of one member after another, and gives the disk space back.
+   * This cannot be undone. Check `complete` in the result: the call also resolves if a member is absent.
+   * @throws KvError ALARM_CORRUPT, IMPORT_UNFINISHED, UNSUPPORTED
+   */
+  reclaim(options?: ReclaimOptions): Promise<ReclaimResult>;
   /**
    * Compares the hashes of all members, and raises the `corrupt` alarm for those that differ. May take up to
    * two minutes.

@@ -26,6 +26,12 @@ import type {
   WatchSink,
 } from '../../service/service.ts';
 import { type LogPage, type LogPageRequest, REPLICA_READER } from '../../wire/client/log_page_codec.ts';
+import type {
+  ReclaimPlan,
+  ReclaimPoll,
+  ReclaimScope,
+  ReclaimStatus,
+} from '../../wire/client/reclaim_codec.ts';
 import type { AdminAction } from '../../wire/commands/actions.ts';
 import { type Lineage, termStarts } from '../../wire/messages/lineage.ts';
 import type {
@@ -47,6 +53,7 @@ import type {
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Repair } from '../background/repair.ts';
+import type { ReclaimService } from '../reclaim/reclaim_service.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
@@ -79,6 +86,7 @@ interface KvServiceOptions {
   readonly membership: Membership;
   readonly watches: Watches;
   readonly maintenance: MaintenanceService;
+  readonly reclaims: () => Promise<ReclaimService>;
   readonly logPages: LogPages;
   readonly queues: Pick<Service, 'work' | 'queueActivity' | 'clocks'> & { endForbidden(): void };
   readonly repair: Repair;
@@ -282,6 +290,16 @@ export class KvService implements LocalService {
 
   compact(...call: Parameters<MaintenanceService['compact']>): Promise<number> {
     return this.#options.maintenance.compact(...call);
+  }
+
+  async reclaim(scope: ReclaimScope, options?: CallOptions): Promise<ReclaimPlan> {
+    await this.#authorizeLocally(CALLS.reclaim.needs, options);
+    return (await this.#options.reclaims()).begin(scope, options);
+  }
+
+  async reclaimMember(poll: ReclaimPoll, options?: CallOptions): Promise<ReclaimStatus> {
+    await this.#authorizeLocally(CALLS.reclaimMember.needs, options);
+    return (await this.#options.reclaims()).poll(poll);
   }
 
   async hash(request: HashRequest, options?: CallOptions): Promise<KeyHash> {

@@ -123,6 +123,16 @@ function requestFields(operation: string, request: unknown, argument: unknown, a
       return numberField('member', request) + textField('peerAddress', argument) + addressFields(argument);
     case 'compact':
       return numberField('upTo', propertyOf(request, 'revision'));
+    case 'reclaim':
+      return textField('scope', request) + numberField('upTo', propertyOf(answer, 'compactRevision'));
+    case 'reclaimMember': {
+      const step = propertyOf(answer, 'problem') ? 'incomplete' : propertyOf(answer, 'step');
+      return (
+        numberField('member', propertyOf(request, 'member')) +
+        textField('scope', propertyOf(request, 'scope')) +
+        textField('step', step)
+      );
+    }
     case 'changeAlarm':
       return alarmFields(request, argument);
     case 'leases.keepAlive':

@@ -365,7 +365,7 @@ export class SegmentedLog implements RaftLog {
   }
 
   /** Runs maintenance operations one at a time. */
-  #serialize(work: () => Promise<void>): Promise<void> {
+  #serialize<T>(work: () => Promise<T>): Promise<T> {
     const done = this.#maintenanceTail.then(work);
     // Keep the chain alive after a failure. The caller gets the error through `done`.
     this.#maintenanceTail = done.then(
@@ -390,10 +390,34 @@ export class SegmentedLog implements RaftLog {
     });
   }
 
-  async #cut(index: number): Promise<void> {
-    const { segments, failure } = this.#writer;
-    if (failure !== undefined) throw failure;
+  /**
+   * Starts a segment whose file holds nothing of the entries so far, and neither will any later one. Returns
+   * its sequence number, or undefined on a full disk.
+   */
+  seal(): Promise<number | undefined> {
+    return this.#serialize(() => this.#openWriter.rollToNewFile());
+  }
+
+  /** Returns the index that `cut` needs to remove the segments before `sequence`, a result of `seal`. */
+  lastIndexBefore(sequence: number): number {
+    const { segments } = this.#writer;
+    const at = segments.findIndex((segment) => segment.sequence >= sequence);
+    return at <= 0 ? this.#start.index : this.#state.positions.firstAtOrAfter(segments[at]!.position) - 1;
+  }
+
+  /** Returns whether the files of the segments before `sequence` are gone for good. Call `cut` first. */
+  purge(sequence: number): Promise<boolean> {
+    return this.#serialize(() => this.#openWriter.purge(sequence));
+  }
+
+  get #openWriter(): LogWriter {
+    if (this.#writer.failure !== undefined) throw this.#writer.failure;
     if (this.#closed) throw new KvError('CLOSED', 'the Raft log is closed');
+    return this.#writer;
+  }
+
+  async #cut(index: number): Promise<void> {
+    const { segments } = this.#openWriter;
     const { positions } = this.#state;
     let count = 0;
     let startIndex = this.#start.index;

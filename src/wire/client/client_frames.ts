@@ -58,6 +58,8 @@ export const OPCODE = {
   CLUSTER_HASH: 0x42,
   ALARMS: 0x43,
   ALARM: 0x44,
+  RECLAIM: 0x45,
+  RECLAIM_MEMBER: 0x46,
   QUOTAS: 0x48,
   QUOTA: 0x49,
   WORK: 0x50,

@@ -33,7 +33,7 @@ export const ACTIONS = [
  * - `members`: add, update, promote and remove members, and transfer leadership.
  * - `users`: manage users, roles and grants.
  * - `backup`: take a snapshot of the whole store.
- * - `compaction`: drop history.
+ * - `compaction`: drop history, and reclaim its space.
  * - `quotas`: set, remove and list quotas.
  * - `alarms`: raise and clear alarms.
  * - `maintenance`: compute hashes of the store.

@@ -1,5 +1,7 @@
 /** Every place where a store's calls take an object, and a sample value for every option. */
+
 import type { Store, Transaction } from '../../../src/client/types/store_types.ts';
+import { KvError } from '../../../src/foundation/errors.ts';
 import { itemsOf, LEASE } from './world.ts';
 
 /** The arguments from the object on, unchecked as those of a JavaScript caller. */
@@ -307,6 +309,16 @@ export const SITES: readonly Site[] = [
     hash: '',
   })),
   site('StoreMaintenance.compact', ({ maintenance }, ...rest) => maintenance.compact(3, ...rest)),
+  site(
+    'StoreMaintenance.reclaim',
+    async ({ maintenance }, ...rest) => (await maintenance.reclaim(...rest)).compactRevision,
+    {
+      pairs: {
+        keepHistory: pair({}, { keepHistory: true }),
+        onProgress: pair({}, { onProgress: () => Promise.reject(new KvError('CANCELLED', 'enough')) }),
+      },
+    },
+  ),
   site('StoreMaintenance.changeAlarm', ({ maintenance }, ...rest) =>
     maintenance.changeAlarm('clear', ALARM, ...rest),
   ),

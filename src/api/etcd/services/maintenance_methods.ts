@@ -53,8 +53,10 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
           isLearner: status.role === 'learner',
         };
       }),
-      // A no-op, because background compaction reclaims space continuously.
-      unary('Defragment', DefragmentRequest, DefragmentResponse, () => ({ header: headers.header() })),
+      unary('Defragment', DefragmentRequest, DefragmentResponse, async (_request, call) => {
+        await defragment(service, call);
+        return { header: headers.header() };
+      }),
       unary('MoveLeader', MoveLeaderRequest, MoveLeaderResponse, async ({ targetID }, call) => {
         const { nodeId, leader } = service.summary();
         if (leader === 0) throw etcdError('NoLeader');
@@ -100,6 +102,19 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
       ),
     ],
   };
+}
+
+/** As in etcd, the node finishes its work if the client gives up. */
+async function defragment(service: Service, call: CallContext): Promise<void> {
+  const { run, index } = await service.reclaim('space', callOptionsOf(service, call));
+  const poll = { member: service.summary().nodeId, scope: 'space', run, index } as const;
+  for (;;) {
+    const { step, problem } = await service.reclaimMember(poll, callOptionsOf(service, call));
+    if (problem !== '')
+      throw new GrpcError(CODE.FAILED_PRECONDITION, `cannot defragment the node: ${problem}`);
+    if (step === 'ended') return;
+    call.signal.throwIfAborted();
+  }
 }
 
 function alarmOf({ type, member }: Alarm): ReturnType<typeof AlarmMember.create> {

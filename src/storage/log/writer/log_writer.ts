@@ -33,6 +33,8 @@ const RELAXED_BATCH_BYTES = 1024 * 1024;
 export const SOFT_QUEUE_BYTES = 16 * 1024 * 1024;
 /** A changed commit index is piggybacked on an append after this many bytes of entries. */
 const COMMIT_EVERY_BYTES = 64 * 1024;
+/** One roll may lead to a recycled spare, and others may meet appends that wait for space. */
+const MAX_ROLLS = 8;
 const NO_ENTRIES: readonly Entry[] = [];
 const NO_DATA = new Uint8Array(0);
 
@@ -302,9 +304,34 @@ export class LogWriter implements SealableLog {
   /** Ends the current segment early, unless the disk is full. The next one starts small. */
   async roll(): Promise<void> {
     await this.space.prepareSmallSpare();
+    this.drain();
     if (this.failure !== undefined) throw this.failure;
     try {
       if (!this.isBusy && !this.space.overwritesFail) this.#tryRoll(this.space.reserveBytes);
+    } catch (error) {
+      throw this.fail(error);
+    }
+  }
+
+  /** As `SegmentedLog.seal`. REQUIRES: no segment is removed meanwhile. */
+  async rollToNewFile(): Promise<number | undefined> {
+    await this.space.files.clear();
+    await this.space.settled();
+    // From here on, only the current segment and the spare can be recycled files.
+    const { sequence } = this.#current;
+    const isNew = (): boolean => this.#current.sequence > sequence && !this.#current.isRecycled;
+    for (let rolls = 0; rolls < MAX_ROLLS && !isNew(); rolls++) await this.roll();
+    if (!isNew()) return undefined;
+    this.#obsolete.recyclesFrom = this.#current.sequence;
+    return this.#current.sequence;
+  }
+
+  /** As `SegmentedLog.purge`. */
+  async purge(sequence: number): Promise<boolean> {
+    // A full disk may have refused earlier removals.
+    await this.removeOldest(0);
+    try {
+      return await this.space.files.areGoneBefore(sequence);
     } catch (error) {
       throw this.fail(error);
     }

@@ -9,7 +9,7 @@
  */
 import type { Ports, TimerHandle } from '../../../foundation/ports.ts';
 import type { Disk } from '../../disk/disk.ts';
-import { HEADER_BYTES, type SegmentName, segmentName } from '../segments/format.ts';
+import { HEADER_BYTES, parseSegmentName, type SegmentName, segmentName } from '../segments/format.ts';
 import { awaitSync, isNoSpace, Segment } from '../segments/segment.ts';
 
 const RECYCLED = '.recycled';
@@ -72,6 +72,16 @@ export class SegmentFiles {
   clear(): Promise<void> {
     while (this.#kept.length > 0) this.#removeOldest();
     return this.#removals;
+  }
+
+  /** Returns whether no segment before `sequence` has a file, also after a power loss. */
+  async areGoneBefore(sequence: number): Promise<boolean> {
+    const { disk, path } = this.#options;
+    const segments = (await disk.list(path)).flatMap(
+      (name) => parseSegmentName(name.replace(RECYCLED, '')) ?? [],
+    );
+    await awaitSync(disk.syncDirectory(path));
+    return segments.every((segment) => segment.sequence >= sequence);
   }
 
   #removeOldest(): void {

@@ -479,6 +479,8 @@ function ignore(): void {}
  * - A removal that fails with NO_SPACE is retried with the next removal or at the next start.
  */
 export class ObsoleteSegments {
+  /** Segments with a lower sequence number are deleted, because their entries must leave the disk. */
+  recyclesFrom = 0;
   readonly #disk: Disk;
   readonly #path: string;
   readonly #space: SegmentSpace;
@@ -500,7 +502,8 @@ export class ObsoleteSegments {
     try {
       for (let segment = this.#segments[0]; segment !== undefined; segment = this.#segments[0]) {
         await this.#space.release(segment);
-        if (this.#space.recycles) await this.#space.files.keep(segment);
+        if (segment.sequence >= this.recyclesFrom && this.#space.recycles)
+          await this.#space.files.keep(segment);
         else await removeFile(this.#disk, this.#path, segment.file.path, segment.file);
         this.#segments.shift();
       }

@@ -1,0 +1,333 @@
+/**
+ * Removes compacted history from every file of this node's directory.
+ *
+ * Invariants:
+ * - Each step is one that a node may take at any time, so a kill needs no recovery of its own.
+ * - A step that fails does not stop the others, which may free the space that it lacked.
+ * - Entries that a continuous backup has not archived are never cut.
+ * - Unless its scope is `space`, a job ends without a problem only if all removals are durable.
+ */
+import { KvError, messageOf } from '../../foundation/errors.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
+import { throwIfFailed } from '../../service/service.ts';
+import { SYSTEM_ENTRY } from '../../storage/disk/data_directory.ts';
+import { removeSnapshotFiles } from '../../storage/snapshot/snapshot_files.ts';
+import {
+  COPY_TYPES,
+  NO_PROGRESS,
+  type ReclaimPoll,
+  type ReclaimStatus,
+} from '../../wire/client/reclaim_codec.ts';
+import type { CommandSubmitter } from '../calls/command_submitter.ts';
+import type { ArchiveHold } from '../calls/reads/log_pages.ts';
+import { backUpAppliedState } from '../directory/applied_state_backup.ts';
+import type { DiskReserve } from '../directory/disk_reserve.ts';
+import type { Replicator } from '../replication/replicator.ts';
+import { directoryBytes, removeEntries, setAsideEntries } from './directory_files.ts';
+
+/** How long a job waits for something that makes no progress. */
+const PATIENCE_MS = 30_000;
+/** The same for the scope `space`, because etcdctl gives up after five seconds. */
+const SHORT_PATIENCE_MS = 1_000;
+const FULL_DISK_MS = 10_000;
+/** A backup asks the members in turn, and each for up to this long. */
+const BACKUP_TURN_MS = 5_000;
+const BACKUP_PATIENCE_MS = 120_000;
+/** A replica that lacks a cut entry copies the whole store. One that keeps up has fetched it by now. */
+const REPLICA_MS = 1_000;
+const SNAPSHOT_CHECK_MS = 200;
+const STALL_MINUTES = 10;
+
+export interface JobParts {
+  readonly submitter: CommandSubmitter;
+  readonly reserve: DiskReserve;
+  readonly hold: ArchiveHold;
+}
+
+/**
+ * Waits until `isDone` holds, or `position` has not changed for `limitMs`. Keeps a sleeping node awake.
+ * @throws KvError UNAVAILABLE when the node stops
+ */
+export async function waitUpTo(
+  { waiters, clock }: Replicator,
+  limitMs: number,
+  isDone: () => boolean,
+  position = (): number => 0,
+): Promise<boolean> {
+  const timeout = new KvError('TIMEOUT', 'no progress');
+  for (let last: number | undefined; !isDone() && position() !== last; ) {
+    last = position();
+    await waiters
+      .until(isDone, clock.monotonicMs() + limitMs, () => timeout)
+      .catch((error: unknown) => {
+        if (error !== timeout) throw error;
+      });
+  }
+  return isDone();
+}
+
+export class ReclaimJob {
+  status: ReclaimStatus = { ...NO_PROGRESS, step: 'waiting' };
+  readonly #replicator: Replicator;
+  readonly #parts: JobParts;
+  readonly #request: ReclaimPoll;
+  readonly #erases: boolean;
+  readonly #patienceMs: number;
+  readonly #problems = new Set<string>();
+  #progressedAtMs: number;
+  #installedCount = 0;
+
+  constructor(replicator: Replicator, parts: JobParts, request: ReclaimPoll) {
+    this.#replicator = replicator;
+    this.#parts = parts;
+    this.#request = request;
+    this.#erases = request.scope !== 'space';
+    this.#patienceMs = this.#erases ? PATIENCE_MS : SHORT_PATIENCE_MS;
+    this.#progressedAtMs = replicator.clock.monotonicMs();
+  }
+
+  get hasEnded(): boolean {
+    return this.status.step === 'ended';
+  }
+
+  /** A snapshot from a member that was not clean yet may have brought history back. */
+  get isOutdated(): boolean {
+    return this.hasEnded && this.status.problem === '' && this.#hasInstalled;
+  }
+
+  get #hasInstalled(): boolean {
+    const { snapshots } = this.#replicator;
+    return snapshots.installing || snapshots.installedCount !== this.#installedCount;
+  }
+
+  /** Describes a job that seems to hang, as on a disk that does not respond. */
+  get stall(): string | undefined {
+    if (this.#replicator.clock.monotonicMs() - this.#progressedAtMs < STALL_MINUTES * 60_000)
+      return undefined;
+    return `the step "${this.status.step}" has made no progress for ${STALL_MINUTES} minutes`;
+  }
+
+  /** Never rejects. */
+  async run(): Promise<void> {
+    const { waiters, logger, config } = this.#replicator;
+    const { hold } = this.#parts;
+    await this.#step('waiting', () => this.#runSteps());
+    const isKnown = {
+      replicas: hold.hasReplicas,
+      backups: hold.slowest() !== undefined,
+      audit: config.audit.directory !== undefined,
+    };
+    const problem = [...this.#problems].join('; ');
+    this.#update({ step: 'ended', problem, copies: COPY_TYPES.filter((type) => isKnown[type]) });
+    const { beforeBytes, afterBytes } = this.status;
+    if (problem === '') logger.info('reclaimed disk space', { beforeBytes, afterBytes });
+    else logger.warn('failed to reclaim all disk space', { problem });
+    waiters.check();
+  }
+
+  async #runSteps(): Promise<void> {
+    const { log, snapshots } = this.#replicator;
+    const { disk, path } = this.#replicator.options;
+    await this.#catchUp();
+    this.#installedCount = snapshots.installedCount;
+    this.#update({ beforeBytes: await directoryBytes(disk, path) });
+    if (this.#erases) await this.#step('files', () => this.#removeSetAside());
+    await this.#step('files', () => this.#removeSnapshotFiles());
+    // What can go at once makes room for the merges.
+    let segment: number | undefined;
+    await this.#step('log', async () => {
+      segment = await log.seal();
+      if (segment !== undefined && this.#isUnneeded(segment)) await this.#cutBefore(segment);
+    });
+    await this.#step('tables', () => this.#rewriteTables());
+    await this.#step('log', async () => this.#dropLog(segment ?? (await log.seal())));
+    await this.#step('files', () => this.#parts.reserve.trim());
+    this.#update({ afterBytes: await directoryBytes(disk, path) });
+    if (this.#erases && this.#hasInstalled) this.#problems.add('it has installed a snapshot meanwhile');
+  }
+
+  async #step(step: ReclaimStatus['step'], work: () => Promise<void>): Promise<void> {
+    this.#update({ step });
+    try {
+      this.#replicator.checkOpen();
+      await work();
+    } catch (error) {
+      this.#problems.add(messageOf(error) || 'unknown error');
+    }
+  }
+
+  #update(change: Partial<ReclaimStatus>): void {
+    this.status = { ...this.status, ...change };
+    this.#progressedAtMs = this.#replicator.clock.monotonicMs();
+  }
+
+  get #isIntact(): boolean {
+    const { snapshots, pendingInstall } = this.#replicator;
+    return !snapshots.installing && pendingInstall() === undefined;
+  }
+
+  #checkIntact(): void {
+    this.#replicator.checkOpen();
+    if (!this.#isIntact) throw new KvError('UNAVAILABLE', 'it is installing a snapshot or waiting for one');
+  }
+
+  async #catchUp(): Promise<void> {
+    const { applier } = this.#replicator;
+    const { index } = this.#request;
+    const isReady = (): boolean => applier.appliedIndex >= index && this.#isIntact;
+    if (await waitUpTo(this.#replicator, PATIENCE_MS, isReady, () => applier.appliedIndex)) return;
+    this.#checkIntact();
+    throw new KvError('TIMEOUT', `it lags behind: it has applied entry ${applier.appliedIndex} of ${index}`);
+  }
+
+  async #removeSetAside(): Promise<void> {
+    const { disk, path } = this.#replicator.options;
+    const names = await setAsideEntries(disk, path);
+    if (names.length === 0) return;
+    this.#checkIntact();
+    if (this.#request.scope === 'all') await removeEntries(disk, path, names);
+    else this.#problems.add(`${names.join(', ')} stayed with the history: delete what you do not need`);
+  }
+
+  /** Waits for `work`, and meanwhile calls `check`, which may throw. */
+  async #watch<T>(work: Promise<T>, everyMs: number, check: () => void): Promise<T> {
+    let isSettled = false;
+    void Promise.allSettled([work]).then(() => {
+      isSettled = true;
+      this.#replicator.waiters.check();
+    });
+    while (!(await waitUpTo(this.#replicator, everyMs, () => isSettled))) check();
+    return work;
+  }
+
+  /** Gives up on a full disk, where the engine would retry for ever. */
+  async #checkpoint(): Promise<void> {
+    const { engine, applier } = this.#replicator;
+    this.#checkIntact();
+    const flush = engine.checkpoint(applier.appliedIndex, applier.appliedTerm, applier.capture);
+    await this.#watch(flush, FULL_DISK_MS, () => {
+      if (engine.noSpace)
+        throw engine.memoryShortage ?? new KvError('NO_SPACE', 'no disk space to flush the memtables');
+    });
+    this.#checkIntact();
+  }
+
+  async #rewriteTables(): Promise<void> {
+    const { engine, stateMachine, snapshots } = this.#replicator;
+    // As in etcd, a watch from the compact revision still works after a defragmentation.
+    const revision = this.#erases ? stateMachine.compactRevision : stateMachine.oldestWatchable - 1;
+    await this.#checkpoint();
+    const rewriting = engine.reclaim(revision, {
+      onProgress: (progress) => this.#update({ step: 'tables', ...progress }),
+    });
+    stateMachine.onCompacted?.();
+    const isRewritten = await this.#watch(rewriting, SNAPSHOT_CHECK_MS, () => {
+      // The old tables stay for as long as a snapshot reads them.
+      if (snapshots.dropUnread() && this.status.leftBytes === 0)
+        this.status = { ...this.status, step: 'snapshots' };
+    });
+    if (!isRewritten && this.#erases)
+      this.#problems.add('RocksDB cannot erase on request: move the data to storage.tree "tables"');
+  }
+
+  #isUnneeded(segment: number): boolean {
+    const index = this.#replicator.log.lastIndexBefore(segment);
+    return (
+      this.#isArchived(index) && this.#followersBelow(index).length === 0 && !this.#parts.hold.hasReplicas
+    );
+  }
+
+  #isArchived(index: number): boolean {
+    return (
+      index < this.#replicator.log.firstIndex() || (this.#parts.hold.slowest()?.archived ?? index) >= index
+    );
+  }
+
+  #followersBelow(
+    index: number,
+  ): { readonly match: number; readonly recentlyActive: boolean; readonly state: string }[] {
+    const { raft } = this.#replicator;
+    if (raft.role !== 'leader') return [];
+    return raft.status().progress.filter(({ id, match }) => id !== raft.id && match < index);
+  }
+
+  /** @param segment The first to stay, or undefined if the log could not begin one. */
+  async #dropLog(segment: number | undefined): Promise<void> {
+    const { log, applier } = this.#replicator;
+    if (segment === undefined) throw new KvError('NO_SPACE', 'no disk space for a new log segment');
+    const isApplied = (): boolean => applier.appliedIndex >= log.lastIndexBefore(segment);
+    await waitUpTo(this.#replicator, this.#patienceMs, isApplied, () => applier.appliedIndex);
+    const index = log.lastIndexBefore(segment);
+    if (!(await this.#awaitFollowers(index))) {
+      if (!this.#erases) return;
+      // Without the log, its transfer would be in vain.
+      if (this.#followersBelow(index).some(({ state }) => state === 'snapshot'))
+        throw new KvError('UNAVAILABLE', 'the log stays for a follower that is loading a snapshot');
+    }
+    if (this.#parts.hold.hasReplicas) await waitUpTo(this.#replicator, REPLICA_MS, () => false);
+    if (this.#erases && !this.#isArchived(index)) await this.#awaitBackups(index);
+    await this.#cutBefore(segment);
+    if ((await log.purge(segment)) || !this.#erases) return;
+    this.#problems.add(
+      this.#isArchived(index)
+        ? `the log up to entry ${index} cannot be removed yet`
+        : `the log stays, because a continuous backup has not archived entry ${index}: let the backup run; if it no longer exists, delete log.archived while the store is closed`,
+    );
+  }
+
+  /** Spares a follower that keeps up a snapshot. Returns false if one responds but makes no progress. */
+  async #awaitFollowers(index: number): Promise<boolean> {
+    const replicator = this.#replicator;
+    const lagging = () => this.#followersBelow(index);
+    // Each quorum check resets the activity, so only a longer silence counts.
+    const silenceMs = Math.min(replicator.electionTimeoutMs, this.#patienceMs);
+    const isDone = (): boolean => lagging().length === 0;
+    const isHeard = (): boolean => isDone() || lagging().some(({ recentlyActive }) => recentlyActive);
+    let last = { position: -1, atMs: 0 };
+    while (
+      !(await waitUpTo(replicator, silenceMs, isDone)) &&
+      (await waitUpTo(replicator, silenceMs, isHeard))
+    ) {
+      const position = lagging().reduce((sum, { match }) => sum + match, 0);
+      const atMs = replicator.clock.monotonicMs();
+      if (position !== last.position) last = { position, atMs };
+      else if (atMs - last.atMs >= this.#patienceMs) return false;
+    }
+    return true;
+  }
+
+  async #awaitBackups(index: number): Promise<void> {
+    const { hold, submitter } = this.#parts;
+    this.#update({ step: 'backup' });
+    // A backup holds on to the last command that it has archived (history_anchor.ts). This one does nothing.
+    const nothing = { type: 'closeSession', session: 0 } as const;
+    throwIfFailed(await submitter.submitInternal(nothing, { identity: INTERNAL_IDENTITY }));
+    const goneMs = 2 * BACKUP_TURN_MS * this.#replicator.applier.appliedConfiguration.members.length;
+    const isOver = (): boolean => this.#isArchived(index) || (hold.slowest()?.silentMs ?? 0) > goneMs;
+    await waitUpTo(this.#replicator, BACKUP_PATIENCE_MS, isOver, () => hold.slowest()?.archived ?? 0);
+    this.#update({ step: 'log' });
+  }
+
+  async #cutBefore(segment: number): Promise<void> {
+    const { engine, log, applier, storage } = this.#replicator;
+    const neededIndex = Math.max(log.lastIndexBefore(segment), this.#request.index);
+    if ((engine.durable?.index ?? 0) < neededIndex) await this.#checkpoint();
+    this.#checkIntact();
+    const applied = engine.durable;
+    if (applied === undefined) return;
+    await backUpAppliedState(storage.stateBackup, applier.appliedConfiguration, applied.index, applied);
+    this.#checkIntact();
+    await storage.stateBackup.removeBefore(applied.index);
+    this.#checkIntact();
+    const archived = Math.max(log.firstIndex() - 1, this.#parts.hold.slowest()?.archived ?? applied.index);
+    await log.cut(Math.min(log.lastIndexBefore(segment), applied.index, archived));
+  }
+
+  async #removeSnapshotFiles(): Promise<void> {
+    const { disk, path } = this.#replicator.options;
+    await removeSnapshotFiles(disk, `${path}/snapshots`);
+    const name = (await disk.list(`${path}/snapshots`)).find((entry) => !SYSTEM_ENTRY.test(entry));
+    if (name !== undefined && this.#erases)
+      this.#problems.add(`snapshots/${name} is not the node's own: move or delete it`);
+  }
+}

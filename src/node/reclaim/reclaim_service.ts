@@ -1,0 +1,171 @@
+/**
+ * The two calls of a reclaim (docs/internals/decisions/0039_a_reclaim_is_polled.md). `begin` changes the
+ * replicated state. `poll` then has one member clean its directory (reclaim_job.ts), through any node.
+ *
+ * Invariants:
+ * - Only commands that every release knows are logged.
+ * - Nothing is stored about a run. A member that does not know the run of a poll begins its job.
+ * - A node runs one job at a time, and a job goes on when the polls end.
+ */
+import * as z from 'zod';
+import { KvError } from '../../foundation/errors.ts';
+import { lazy } from '../../foundation/lazy.ts';
+import { INTERNAL_IDENTITY } from '../../service/identity.ts';
+import { type CallOptions, throwIfFailed } from '../../service/service.ts';
+import { SerialLock } from '../../storage/serial_lock.ts';
+import {
+  COPY_TYPES,
+  NO_PROGRESS,
+  RECLAIM_SCOPES,
+  RECLAIM_STEPS,
+  type ReclaimPlan,
+  type ReclaimPoll,
+  type ReclaimScope,
+  type ReclaimStatus,
+} from '../../wire/client/reclaim_codec.ts';
+import { encodeCommand } from '../../wire/commands/command_codec.ts';
+import { encodeJson } from '../../wire/peer_codec.ts';
+import type { LeaderDuties } from '../background/leader_duties.ts';
+import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
+import { askPeer } from '../peers/status_queries.ts';
+import type { Replicator } from '../replication/replicator.ts';
+import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
+
+const POLL_MS = 1_000;
+const PEER_TIMEOUT_MS = 3_000;
+/** A client that is at work acknowledges its results within this time, and so keeps its session. */
+const ACKNOWLEDGE_MS = 1_000;
+const CLOSES_AT_ONCE = 256;
+const MAX_JOBS = 32;
+const RUN_BYTES = 6;
+
+const count = lazy(() => z.number().int().min(0));
+const querySchema = lazy(() =>
+  z.object({
+    reclaim: z.object({ member: count(), scope: z.enum(RECLAIM_SCOPES), run: count(), index: count() }),
+  }),
+);
+const answerSchema = lazy(() =>
+  z.object({
+    reclaim: z.object({
+      step: z.enum(RECLAIM_STEPS),
+      doneBytes: count(),
+      leftBytes: count(),
+      beforeBytes: count(),
+      afterBytes: count(),
+      problem: z.string(),
+      copies: z.array(z.enum(COPY_TYPES)),
+    }),
+  }),
+);
+
+interface ReclaimParts extends JobParts {
+  readonly rpc: PeerRpc;
+  readonly duties: Pick<LeaderDuties, 'expireAllDue'>;
+  readonly barrier: (call?: CallOptions) => Promise<void>;
+}
+
+export class ReclaimService {
+  readonly #replicator: Replicator;
+  readonly #parts: ReclaimParts;
+  /** Oldest first. */
+  readonly #jobs = new Map<string, ReclaimJob>();
+  readonly #turns = new SerialLock();
+
+  constructor(replicator: Replicator, parts: ReclaimParts) {
+    this.#replicator = replicator;
+    this.#parts = parts;
+  }
+
+  /** @throws KvError ALARM_CORRUPT, IMPORT_UNFINISHED, or as a write */
+  async begin(scope: ReclaimScope, call?: CallOptions): Promise<ReclaimPlan> {
+    const { stateMachine, applier, ports } = this.#replicator;
+    const run = ports.random.bytes(RUN_BYTES).reduce((number, byte) => number * 256 + byte, 0);
+    if (scope === 'space') return { run, index: 0, compactRevision: stateMachine.compactRevision };
+    await this.#parts.barrier(call);
+    if (stateMachine.imports.running !== undefined)
+      throw new KvError('IMPORT_UNFINISHED', 'cannot reclaim space during an import from etcd');
+    if (stateMachine.alarms.has('corrupt'))
+      throw new KvError('ALARM_CORRUPT', 'cannot reclaim space while the alarm CORRUPT is active');
+    if (scope === 'all') await this.#dropHistory(call);
+    const { compactRevision } = stateMachine;
+    await this.#dropResults(call);
+    return { run, index: applier.appliedIndex, compactRevision };
+  }
+
+  async #dropHistory(call: CallOptions | undefined): Promise<void> {
+    const { stateMachine, raft } = this.#replicator;
+    const { duties, submitter, barrier } = this.#parts;
+    // A single node may have been closed or asleep when keys expired.
+    if (this.#replicator.isSingleNode()) await duties.expireAllDue(raft.term);
+    const { revision, compactRevision } = stateMachine;
+    // A store that was never written to stays new, as an import from etcd requires.
+    if (revision <= Math.max(1, compactRevision)) return;
+    const result = await submitter.submit(encodeCommand({ type: 'compact', revision }), call);
+    if (result.type === 'failed' && result.code !== 'COMPACTED') throwIfFailed(result);
+    await barrier(call);
+  }
+
+  /** Closes the sessions that keep keys or values. A retry in a closed session is refused, not applied. */
+  async #dropResults(call: CallOptions | undefined): Promise<void> {
+    const { sessions } = this.#replicator.stateMachine;
+    const { submitter, barrier } = this.#parts;
+    const writes = sessions.lastWritesWithData();
+    await waitUpTo(this.#replicator, ACKNOWLEDGE_MS, () => !writes.some((id) => sessions.keeps(id)));
+    const asCluster = { identity: INTERNAL_IDENTITY, timeoutMs: call?.timeoutMs };
+    const close = async (session: number): Promise<unknown> =>
+      throwIfFailed(await submitter.submitInternal({ type: 'closeSession', session }, asCluster));
+    while (writes.length > 0) {
+      const kept = writes.splice(0, CLOSES_AT_ONCE).filter((id) => sessions.keeps(id));
+      await Promise.all(kept.map(({ session }) => close(session)));
+    }
+    await barrier(call);
+  }
+
+  /** Returns when the member's job has ended, or after `POLL_MS`. @throws KvError OVERLOADED, UNAVAILABLE */
+  async poll(request: ReclaimPoll): Promise<ReclaimStatus> {
+    const { member } = request;
+    if (member === this.#replicator.raft.id) return this.#pollHere(request);
+    try {
+      const query = { reclaim: request };
+      const answer = await askPeer(this.#parts.rpc, member, query, answerSchema(), PEER_TIMEOUT_MS);
+      const problem = 'it runs a release before 0.6.0: upgrade it';
+      return answer?.reclaim ?? { ...NO_PROGRESS, step: 'ended', problem };
+    } catch (error) {
+      if (!(error instanceof KvError)) throw error;
+      // The caller polls again at once.
+      await waitUpTo(this.#replicator, POLL_MS, () => false);
+      return { ...NO_PROGRESS, step: 'unreachable', problem: error.message };
+    }
+  }
+
+  /** Handles a poll that a peer has authorized. */
+  async answer(body: Uint8Array): Promise<Uint8Array> {
+    return encodeJson({ reclaim: await this.#pollHere(parsePeerJson(querySchema(), body).reclaim) });
+  }
+
+  async #pollHere(request: ReclaimPoll): Promise<ReclaimStatus> {
+    const job = this.#jobOf(request);
+    await waitUpTo(this.#replicator, POLL_MS, () => job.hasEnded);
+    // A job that the end of this node has cut short begins again in its next life.
+    this.#replicator.checkOpen();
+    const running = [...this.#jobs.values()].find(({ hasEnded }) => !hasEnded);
+    const problem = job.hasEnded ? undefined : running?.stall;
+    return problem === undefined ? job.status : { ...job.status, step: 'ended', problem };
+  }
+
+  #jobOf(request: ReclaimPoll): ReclaimJob {
+    const name = `${request.run} ${request.scope} ${request.index}`;
+    const known = this.#jobs.get(name);
+    if (known?.isOutdated === false) return known;
+    this.#jobs.delete(name);
+    for (const [other, { hasEnded }] of this.#jobs)
+      if (hasEnded && this.#jobs.size >= MAX_JOBS) this.#jobs.delete(other);
+    if (this.#jobs.size >= MAX_JOBS)
+      throw new KvError('OVERLOADED', `${MAX_JOBS} reclaims are waiting on this node; try again`);
+    const job = new ReclaimJob(this.#replicator, this.#parts, request);
+    this.#jobs.set(name, job);
+    void this.#turns.run(() => job.run());
+    return job;
+  }
+}
