@@ -28,6 +28,7 @@ import { Membership } from './calls/membership.ts';
 import { KeyReads } from './calls/reads/key_reads.ts';
 import { type ArchiveHold, LogPages } from './calls/reads/log_pages.ts';
 import { Watches } from './calls/reads/watches.ts';
+import type { ReclaimService } from './calls/reclaim/reclaim_service.ts';
 import { MemberChecks } from './checks/member_checks.ts';
 import type { DiskReserve } from './directory/disk_reserve.ts';
 import { EpochRecord } from './directory/epoch_record.ts';
@@ -47,7 +48,6 @@ import { ClockSync, PeerFrames } from './peer_frames.ts';
 import { PeerRpc } from './peers/peer_rpc.ts';
 import { dispatchStatusQuery } from './peers/status_queries.ts';
 import { QueueService } from './queues/queue_service.ts';
-import type { ReclaimService } from './reclaim/reclaim_service.ts';
 import { fitToDisk } from './replication/fitted_sizes.ts';
 import { Replicator } from './replication/replicator.ts';
 import { asStorageError, STOPPING } from './stop_reason.ts';
@@ -229,7 +229,7 @@ export class KvorumNode {
     const memberDuties = makeMemberDuties(replicator, membership, statuses);
     this.#maintenanceDuties = makeMaintenanceDuties(replicator, maintenance, space, memberDuties);
     this.#reclaims = lazy(async () => {
-      const { ReclaimService } = await import('./reclaim/reclaim_service.ts');
+      const { ReclaimService } = await import('./calls/reclaim/reclaim_service.ts');
       return new ReclaimService(replicator, {
         rpc,
         submitter,
