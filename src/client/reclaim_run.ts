@@ -100,7 +100,7 @@ export class ReclaimRun {
 
   #leftMs(): number | undefined {
     const { timeoutMs } = this.#options;
-    if (!timeoutMs) return undefined;
+    if (timeoutMs === undefined || timeoutMs === null) return undefined;
     const leftMs = timeoutMs - Math.floor(this.#ports.clock.monotonicMs() - this.#startMs);
     if (leftMs <= 0) throw new KvError('TIMEOUT', `request timed out after ${timeoutMs} ms`);
     return leftMs;

@@ -94,7 +94,7 @@ export interface ReclaimProgress {
 /** A place that may still hold what a reclaim has erased elsewhere. */
 export interface NotReached {
   readonly type: 'member' | 'replicas' | 'backups' | 'audit';
-  /** The member itself, or the members that know of such a copy. A copy may exist although none knows of it. */
+  /** The member itself, or the members that know of such a copy. A copy may be unknown to all. */
   readonly members: readonly number[];
   readonly problem: string;
 }

@@ -53,7 +53,6 @@ import type {
 } from '../../wire/messages/messages.ts';
 import type { PeerOperation } from '../../wire/peer_codec.ts';
 import type { Repair } from '../background/repair.ts';
-import type { ReclaimService } from '../reclaim/reclaim_service.ts';
 import type { Replicator } from '../replication/replicator.ts';
 import { noLeaderError } from '../waiters.ts';
 import { type AuthGate, checkWithBarrierRetry } from './auth/auth_gate.ts';
@@ -72,6 +71,7 @@ import type { LogPages } from './reads/log_pages.ts';
 import { RangeReads, readRangePage } from './reads/range_reads.ts';
 import type { Watches } from './reads/watches.ts';
 import { AuthWatches } from './reads/watches.ts';
+import type { ReclaimService } from './reclaim/reclaim_service.ts';
 
 /** A normal election ends within this many election timeouts: two rounds of the longest randomized wait. */
 const ELECTION_TIMEOUTS = 4;

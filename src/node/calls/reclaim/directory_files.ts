@@ -3,7 +3,7 @@
  *
  * Invariant: a file that Kvorum has not created is never removed.
  */
-import { type Disk, DiskError } from '../../storage/disk/disk.ts';
+import { type Disk, DiskError } from '../../../storage/disk/disk.ts';
 
 /** What a repair, a salvage or a recovery has set aside or left unfinished. */
 const SET_ASIDE =

@@ -7,22 +7,22 @@
  * - Entries that a continuous backup has not archived are never cut.
  * - Unless its scope is `space`, a job ends without a problem only if all removals are durable.
  */
-import { KvError, messageOf } from '../../foundation/errors.ts';
-import { INTERNAL_IDENTITY } from '../../service/identity.ts';
-import { throwIfFailed } from '../../service/service.ts';
-import { SYSTEM_ENTRY } from '../../storage/disk/data_directory.ts';
-import { removeSnapshotFiles } from '../../storage/snapshot/snapshot_files.ts';
+import { KvError, messageOf } from '../../../foundation/errors.ts';
+import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
+import { throwIfFailed } from '../../../service/service.ts';
+import { SYSTEM_ENTRY } from '../../../storage/disk/data_directory.ts';
+import { removeSnapshotFiles } from '../../../storage/snapshot/snapshot_files.ts';
 import {
   COPY_TYPES,
   NO_PROGRESS,
   type ReclaimPoll,
   type ReclaimStatus,
-} from '../../wire/client/reclaim_codec.ts';
-import type { CommandSubmitter } from '../calls/command_submitter.ts';
-import type { ArchiveHold } from '../calls/reads/log_pages.ts';
-import { backUpAppliedState } from '../directory/applied_state_backup.ts';
-import type { DiskReserve } from '../directory/disk_reserve.ts';
-import type { Replicator } from '../replication/replicator.ts';
+} from '../../../wire/client/reclaim_codec.ts';
+import { backUpAppliedState } from '../../directory/applied_state_backup.ts';
+import type { DiskReserve } from '../../directory/disk_reserve.ts';
+import type { Replicator } from '../../replication/replicator.ts';
+import type { CommandSubmitter } from '../command_submitter.ts';
+import type { ArchiveHold } from '../reads/log_pages.ts';
 import { directoryBytes, removeEntries, setAsideEntries } from './directory_files.ts';
 
 /** How long a job waits for something that makes no progress. */

@@ -8,11 +8,11 @@
  * - A node runs one job at a time, and a job goes on when the polls end.
  */
 import * as z from 'zod';
-import { KvError } from '../../foundation/errors.ts';
-import { lazy } from '../../foundation/lazy.ts';
-import { INTERNAL_IDENTITY } from '../../service/identity.ts';
-import { type CallOptions, throwIfFailed } from '../../service/service.ts';
-import { SerialLock } from '../../storage/serial_lock.ts';
+import { KvError } from '../../../foundation/errors.ts';
+import { lazy } from '../../../foundation/lazy.ts';
+import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
+import { type CallOptions, throwIfFailed } from '../../../service/service.ts';
+import { SerialLock } from '../../../storage/serial_lock.ts';
 import {
   COPY_TYPES,
   NO_PROGRESS,
@@ -22,13 +22,13 @@ import {
   type ReclaimPoll,
   type ReclaimScope,
   type ReclaimStatus,
-} from '../../wire/client/reclaim_codec.ts';
-import { encodeCommand } from '../../wire/commands/command_codec.ts';
-import { encodeJson } from '../../wire/peer_codec.ts';
-import type { LeaderDuties } from '../background/leader_duties.ts';
-import { type PeerRpc, parsePeerJson } from '../peers/peer_rpc.ts';
-import { askPeer } from '../peers/status_queries.ts';
-import type { Replicator } from '../replication/replicator.ts';
+} from '../../../wire/client/reclaim_codec.ts';
+import { encodeCommand } from '../../../wire/commands/command_codec.ts';
+import { encodeJson } from '../../../wire/peer_codec.ts';
+import type { LeaderDuties } from '../../background/leader_duties.ts';
+import { type PeerRpc, parsePeerJson } from '../../peers/peer_rpc.ts';
+import { askPeer } from '../../peers/status_queries.ts';
+import type { Replicator } from '../../replication/replicator.ts';
 import { type JobParts, ReclaimJob, waitUpTo } from './reclaim_job.ts';
 
 const POLL_MS = 1_000;
