@@ -39,8 +39,8 @@ test('salvage applies a put over a corrupt block, and names the affected key', a
   damageTable(path);
   const { status, stdout, stderr } = await kvorum(['check', '--salvage', path]);
   assert.match(stderr, 'key "k" has its newest value');
-  assert.match(stdout, /: 1 damage$/m);
-  assert.is(status, 1);
+  assert.match(stdout, /^lost: \{"start":.*no damage is left/s);
+  assert.is(status, 0);
   const store = await open({ path, logger: silentLogger });
   try {
     assert.is(text(await store.get('k')), 'new');
@@ -51,7 +51,7 @@ test('salvage applies a put over a corrupt block, and names the affected key', a
 
 test('salvage lists the corruption and reports when only a backup can help', async () => {
   const path = await crashedAfter('delete');
-  damageTable(path);
+  rmSync(join(path, 'tree/MANIFEST'));
   const { stdout, stderr } = await kvorum(['check', '--salvage', path]);
   assert.match(stderr, 'restore it from a backup');
   assert.match(stdout, /: 1 damage$/m);

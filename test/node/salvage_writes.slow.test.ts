@@ -12,7 +12,7 @@ import { failureIfAny, failureOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
 import { testPorts, useVirtualTime } from '../virtual_time.ts';
-import { ClusterLab } from './cluster_lab.ts';
+import { ClusterLab, LAB_CONFIG } from './cluster_lab.ts';
 
 useVirtualTime();
 
@@ -52,7 +52,7 @@ async function salvage(disk: MemoryDisk, named: string[] = []): Promise<string[]
     disk,
     path: 'node-1',
     ports: testPorts,
-    config: parseConfig({}),
+    config: parseConfig(LAB_CONFIG),
     onLogSalvaged: () => assert.unreachable('the log is sound'),
     onKeyRestarted: (key) => named.push(keyName(key)),
   });
@@ -62,12 +62,12 @@ async function salvage(disk: MemoryDisk, named: string[] = []): Promise<string[]
 }
 
 /** Starts the node and returns the value and version of three keys. */
-async function startAndRead(disk: MemoryDisk): Promise<string[]> {
+async function startAndRead(disk: MemoryDisk, key = 'victim'): Promise<string[]> {
   const lab = ClusterLab.create(1, {}, 1);
   lab.disks.set(1, disk);
   try {
     const { store } = await lab.startNode(1);
-    const entries = await Promise.all(['b', 'victim', 'z'].map((name) => store.getEntry(name)));
+    const entries = await Promise.all(['b', key, 'z'].map((name) => store.getEntry(name)));
     return entries.map((entry) => `${text(entry?.value)?.trimEnd()} ${entry?.version}`);
   } finally {
     await lab.stop();
@@ -90,7 +90,7 @@ async function putTwice(store: Store): Promise<void> {
 test('salvages puts over a corrupt record and restarts the version count of the key', async () => {
   const disk = await crashedAfter(putTwice);
   await damage(disk, 'victim');
-  assert.match((await failureOf(startAndRead(disk.fork()))).message, 'damaged');
+  assert.match((await failureOf(startAndRead(disk.fork()))).message, /damaged.*check --salvage/);
   assert.equal(await salvage(disk), ['victim']);
   assert.equal(await startAndRead(disk), SALVAGED);
 });
@@ -108,27 +108,33 @@ test('completes a salvage on retry after a crash at any disk operation', async (
     const named: string[] = [];
     await failureIfAny(salvage(disk, named));
     disk.crash(LOSS_RULES[at % LOSS_RULES.length]!, seeded(at));
-    assert.equal([...new Set(await salvage(disk, named))], ['victim'], `operation ${at}`);
+    const failure = await failureIfAny(salvage(disk, named));
+    if (failure !== undefined) assert.match(failure.message, 'nothing to salvage');
+    assert.ok(await disk.exists('node-1/lost-keys.before-recovery-1'), `operation ${at}`);
+    assert.equal([...new Set(named)], ['victim'], `operation ${at}`);
     assert.equal(await startAndRead(disk), SALVAGED, `operation ${at}`);
   }
 });
 
-test('fails a salvage when a compare, delete, lease or expiry depends on a corrupt record', async () => {
+test('deletes a key whose logged write depends on a corrupt record, and applies the other writes', async () => {
   const then = [{ type: 'put', key: 'victim', value: 'new' }] as const;
-  const cases: [string, (store: Store) => Promise<unknown>][] = [
-    ['victim', (store) => store.txn({ compare: [{ key: 'victim', version: 2 }], then })],
+  const gone = 'undefined undefined';
+  const cases: [string, string, (store: Store) => Promise<unknown>][] = [
+    ['victim', gone, (store) => store.txn({ compare: [{ key: 'victim', version: 2 }], then })],
     [
       'victim',
+      gone,
       (store) => store.batch(then).then(() => store.txn({ compare: [{ prefix: 'v', version: 3 }], then })),
     ],
-    ['victim', (store) => store.delete('victim')],
-    ['leased', (store) => store.put('leased', 'new')],
-    ['timed', (store) => store.put('timed', 'new')],
+    ['victim', gone, (store) => store.delete('victim')],
+    ['leased', 'new 1', (store) => store.put('leased', 'new')],
+    ['timed', 'new 1', (store) => store.put('timed', 'new')],
   ];
-  for (const [name, write] of cases) {
+  for (const [name, expected, write] of cases) {
     const disk = await crashedAfter(write);
     await damage(disk, name);
-    assert.is((await failureOf(salvage(disk))).code, 'CORRUPT', String(write));
+    assert.equal(await salvage(disk), expected === gone ? [] : [name], String(write));
+    assert.equal(await startAndRead(disk, name), ['after 3', expected, '<z> 2'], String(write));
   }
 });
 

@@ -1,10 +1,11 @@
 /**
  * `kvorum check`: verifies an offline data directory without modifying it. With `--salvage`, it first
- * replaces a damaged log with its readable part. It then replays the puts whose previous record is damaged.
+ * replaces a damaged log and damaged tables with their readable parts, and lists the keys that are lost.
  *
  * Exits with 0 if the directory is intact, and 1 if it is damaged or cannot be checked.
  */
 
+import { readFile } from 'node:fs/promises';
 import type { Command } from 'commander';
 import { counted } from '../../foundation/counted.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
@@ -24,12 +25,12 @@ export function addCheck(program: Command): void {
     .argument('<directory>', "a node's data directory, e.g. ./data/node-1")
     .option(
       '--salvage',
-      'single-node store only: keep the readable part of a damaged log, and replay past a damaged block',
+      'single-node store only: keep what is intact in a damaged log or table, and list the lost keys',
     )
     .addOption(configOption())
     .addHelpText('after', '\nExample:\n  kvorum check ./data/node-1')
     .action(async (directory: string, flags: ConfigFlag & { salvage?: boolean }) => {
-      if (flags.salvage === true) await salvageDirectory(directory, flags);
+      const lost = flags.salvage === true ? await salvageDirectory(directory, flags) : undefined;
       // Imported lazily, because other commands do not need these modules.
       const [{ checkDirectory }, { SingleBar }] = await Promise.all([
         import('../../node/offline/check_directory.ts'),
@@ -49,7 +50,11 @@ export function addCheck(program: Command): void {
       if (report.files === 1 && report.damages.length === 0)
         throw new KvError('NOT_FOUND', `${directory} holds node.json but no data: there is nothing to check`);
       if (report.damages.length > 0) process.exitCode = EXIT_FAILED;
-      if (json) return printJson({ ...report, damages: report.damages.map(forJson) });
+      if (json) {
+        const lostKeys = lost?.map((line): unknown => JSON.parse(line));
+        return printJson({ ...report, damages: report.damages.map(forJson), ...(lostKeys && { lostKeys }) });
+      }
+      for (const line of lost ?? []) print(`lost: ${line}`);
       for (const damage of report.damages) print(damageLine(damage));
       for (const finding of report.notes) print(`note: ${damageLine(finding)}`);
       const { files, node } = report;
@@ -60,7 +65,8 @@ export function addCheck(program: Command): void {
     });
 }
 
-async function salvageDirectory(path: string, flags: ConfigFlag): Promise<void> {
+/** Returns the lines of the list of lost keys. */
+async function salvageDirectory(path: string, flags: ConfigFlag): Promise<string[]> {
   const { salvage } = await import('../../node/offline/salvage.ts');
   const tree = await salvage({
     disk: new NodeDisk(),
@@ -77,9 +83,15 @@ async function salvageDirectory(path: string, flags: ConfigFlag): Promise<void> 
     },
     onKeyRestarted: (key) => note(`key ${keyText(key)} has its newest value, but its version count restarts`),
   });
-  if (tree.state === 'damaged') note('the store can start; reads of the damaged blocks will fail');
   if (tree.state === 'unusable')
     note(`the store cannot start, restore it from a backup: ${messageOf(tree.error)}`);
+  if (tree.state !== 'damaged') return [];
+  if (tree.loss === undefined) {
+    note('the damaged tables were rebuilt; every key was kept');
+    return [];
+  }
+  note(`${tree.loss.message}. The store has a new cluster id and a raised revision`);
+  return (await readFile(tree.loss.keysFile, 'utf8')).split('\n').slice(0, -1);
 }
 
 function damageLine({ file, offset, problem, keyRange }: Damage): string {

@@ -228,7 +228,7 @@ export const ERROR_GUIDE: Readonly<Record<ErrorCode, ErrorAdvice>> = {
   },
   CORRUPT: {
     means: 'A file is corrupt; the message names the file and offset.',
-    help: '`kvorum check DIRECTORY` lists all corruption on a stopped node. In a cluster, replace a node that does not start: run `kvorum member remove ID`, then rejoin it with an empty directory. Restore a single-node store from a snapshot with `kvorum restore`.',
+    help: '`kvorum check DIRECTORY` lists all corruption on a stopped node. In a cluster, replace a node that does not start: run `kvorum member remove ID`, then rejoin it with an empty directory. On a single node, `kvorum check --salvage DIRECTORY` keeps all that is intact, and `kvorum restore` restores a backup.',
   },
   LOCKED: {
     means: 'Another process has the data directory open.',

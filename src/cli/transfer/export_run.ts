@@ -9,7 +9,7 @@ import { dirname, resolve } from 'node:path';
 import { pipeline } from 'node:stream';
 import { createGzip } from 'node:zlib';
 import { counted } from '../../foundation/counted.ts';
-import { invalidArgument, KvError } from '../../foundation/errors.ts';
+import { hasCode, invalidArgument, KvError } from '../../foundation/errors.ts';
 import { oneLine } from '../../foundation/observability/text_lines.ts';
 import { shellQuote } from '../../foundation/private_file.ts';
 import { realPorts } from '../../foundation/real_ports.ts';
@@ -17,6 +17,7 @@ import { NodeDisk } from '../../storage/disk/node_disk.ts';
 import { retryWhileHeld } from '../../storage/disk/node_retries.ts';
 import { collectionRows } from '../../transfer/files/collection_rows.ts';
 import { exportText } from '../../transfer/files/export_text.ts';
+import { withUnreadableKeys } from '../../transfer/files/unreadable_keys.ts';
 import { FORMATS, type Format, formatOfName } from '../../transfer/formats.ts';
 import { type GlobalOptions, withStore } from '../endpoints.ts';
 import { keyIn } from '../keys/key_syntax.ts';
@@ -80,7 +81,18 @@ export async function runExport(
       yield* pipeline(text, createGzip(), () => undefined);
     }
     const pieces = gzip ? compressed() : text();
-    return file === undefined ? writeOutput(pieces) : replaceFile(file, pieces);
+    try {
+      await (file === undefined ? writeOutput(pieces) : replaceFile(file, pieces));
+    } catch (error) {
+      if (!hasCode(error, 'CORRUPT')) throw error;
+      const view = prefix?.length ? store.withPrefix(prefix) : store;
+      const named =
+        collection === undefined
+          ? withUnreadableKeys(error, view, flags.prefix)
+          : withUnreadableKeys(error, view.withPrefix(['collection', collection, 'record']));
+      // A search that fails must not hide the damage.
+      throw await named.catch(() => error);
+    }
   });
   const jsonColumns = [...findings.jsonColumns];
   if (globals.json)

@@ -13,7 +13,12 @@ import { openSnapshot, verifySnapshot } from '../../storage/snapshot/snapshot_re
 import { MANIFEST_NAME } from '../../storage/tables/format/manifest.ts';
 import { TABLES_DIRECTORY } from '../../storage/tables/table_store.ts';
 import { verifyTree } from '../../storage/tables/verify_tree.ts';
-import { DAMAGED_LOG_PATTERN, isDamagedTreeName, logRecoveryAdvice } from '../directory/damaged_storage.ts';
+import {
+  DAMAGED_LOG_PATTERN,
+  hasPeers,
+  isDamagedTreeName,
+  logRecoveryAdvice,
+} from '../directory/damaged_storage.ts';
 import { EpochRecord } from '../directory/epoch_record.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { withReleaseHint } from '../directory/last_release.ts';
@@ -21,6 +26,7 @@ import { LevelMark } from '../directory/level_mark.ts';
 import { detectMissingLog } from '../directory/node_storage.ts';
 import { decodeNodeState } from '../node_state.ts';
 import { lockDirectory, nodeNotFoundError } from './locked_directory.ts';
+import { LOST_KEYS_FILE } from './recover.ts';
 import { LOSS_FILE, readLoss } from './survivor.ts';
 
 const SET_ASIDE_NOTE = 'left over from a repair or recovery, and no longer used';
@@ -83,11 +89,20 @@ export async function checkDirectory(
         ? await verifyTree(disk, treePath, (tablesDone) => progress(done + tablesDone, total))
         : await verifyRocksDb(disk, treePath);
     checkTree(report, treePath, logStart, damages, notes);
+    if (
+      report.damages.some(({ keyRange }) => keyRange !== undefined) &&
+      !(await hasPeers(disk, path, identity))
+    ) {
+      const problem = `"kvorum check --salvage ${path}" keeps all that is intact and lists the lost keys`;
+      notes.push({ file: treePath, offset: undefined, problem });
+    }
     const losses: string[] = [];
     for (const name of await disk.list(path)) {
       const file = `${path}/${name}`;
       if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name) || OLD_LOG_PATTERN.test(name))
         notes.push({ file, offset: undefined, problem: SET_ASIDE_NOTE });
+      if (name.startsWith(`${LOST_KEYS_FILE}.before-recovery-`))
+        notes.push({ file, offset: undefined, problem: 'lists the keys that a salvage has lost' });
       if (name.startsWith(`${LOSS_FILE}.before-recovery-`))
         losses.push(`${file}: ${await readLoss(disk, file)}`);
     }

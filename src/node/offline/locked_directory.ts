@@ -7,7 +7,7 @@ import { asStorageError } from '../stop_reason.ts';
 
 /** The entries of a data directory that offline commands create, with their temporary and set-aside forms. */
 export const STORE_ENTRY =
-  /^(log|loss|tree|snapshots|recovery|log\.durable|(node|epochs|lineage|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
+  /^(log|loss|lost-keys|tree|snapshots|recovery|log\.durable|(node|epochs|lineage|release)\.json)(\.(new|recovered|salvaging|salvaged|damaged-\d+|before-recovery-\d+)(\.durable)?)?$/;
 
 export const nodeNotFoundError = (path: string): KvError =>
   new KvError('NOT_FOUND', `${path} is not a Kvorum data directory: node.json is missing`);

@@ -14,7 +14,7 @@
 
 import { KvError } from '../../foundation/errors.ts';
 import type { Ports, TimerHandle } from '../../foundation/ports.ts';
-import type { AppliedState, MaybePromise, StoredRecord } from '../../foundation/record.ts';
+import type { AppliedState, StoredRecord } from '../../foundation/record.ts';
 import type { Config } from '../../foundation/settings/config.ts';
 import type { ApplyContext, Command, CommandResult } from '../../kv/model/command.ts';
 import { type KvState, StateMachine } from '../../kv/state_machine.ts';
@@ -23,6 +23,7 @@ import { type Configuration, ENTRY_COMMAND, ENTRY_CONFIGURATION, type Entry } fr
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/disk.ts';
 import { StorageEngine } from '../../storage/engine/engine.ts';
+import type { KvEngine } from '../../storage/engine/engine_port.ts';
 import { openTree } from '../../storage/open_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { dependsOnLimits, EntryReader } from '../../wire/commands/entry_codec.ts';
@@ -53,9 +54,11 @@ export interface OfflineStoreOptions {
   readonly config: OfflineConfig;
   /** The initial membership. A configuration stored in the tree overrides it. */
   readonly configuration: Configuration;
-  /** As in `KeyWriter`. With it, only damage that a command cannot get past fails the store. */
-  readonly mayRestartKey?: (key: Uint8Array) => boolean;
+  readonly replay?: (engine: KvEngine, machine: () => StateMachine) => Replay;
 }
+
+/** Applies the log's commands, and serves the state machine in the engine's place. */
+export type Replay = KvEngine & Pick<StateMachine, 'apply'>;
 
 /** The start position of the new cluster's log. */
 export interface LogStart {
@@ -68,6 +71,7 @@ export class OfflineStore {
   readonly #options: OfflineStoreOptions;
   readonly #engine: StorageEngine;
   readonly #stateMachine: StateMachine;
+  readonly #replay: Replay | undefined;
   #index = 0;
   #term = 0;
   #configuration: Configuration;
@@ -77,17 +81,17 @@ export class OfflineStore {
     this.#options = options;
     this.#engine = engine;
     const { limits, limitsAreKnown } = options.config;
+    this.#replay = options.replay?.(engine, () => this.#stateMachine);
     this.#stateMachine = new StateMachine({
       results: KEPT_RESULTS,
-      engine,
+      engine: this.#replay ?? engine,
       limits: limitsAreKnown ? limits : { ...limits, ...STRICTEST_LIMITS },
     });
     this.#configuration = options.configuration;
     engine.onFailure = (error) => {
       this.#failure ??= error;
     };
-    this.#stateMachine.writer.mayRestartKey = options.mayRestartKey;
-    if (options.mayRestartKey === undefined) engine.onDamage = engine.onFailure;
+    engine.onDamage = engine.onFailure;
     if (engine.durable !== undefined) this.#restoreState(engine.durable);
   }
 
@@ -102,7 +106,10 @@ export class OfflineStore {
     return new OfflineStore(options, new StorageEngine({ config: config.storage, tree, ports }));
   }
 
-  /** The storage engine, exposed for reads only. */
+  get stateMachine(): StateMachine {
+    return this.#stateMachine;
+  }
+  /** Whoever writes to it calls `afterDirectWrites`. */
   get engine(): StorageEngine {
     return this.#engine;
   }
@@ -148,11 +155,17 @@ export class OfflineStore {
     if (kind === ENTRY_COMMAND) {
       const level = levelSetBy([entry]);
       if (level > 0) refuseNewerLevel(level, `log entry ${index}`);
-      const loading = this.#load(entry);
+      const loading = this.#engine.load(readsOf(entry, this.#stateMachine));
       if (loading !== undefined) await loading;
       this.#applyCommands(entry, lastRevision);
     } else if (kind === ENTRY_CONFIGURATION) this.#configuration = decodeConfiguration(data);
     this.#endEntry(index, term);
+  }
+
+  /** Lets the engine flush what was written outside an entry. @throws KvError NO_SPACE, STORAGE_FAILED */
+  async afterDirectWrites(): Promise<void> {
+    this.#endEntry(this.#index, this.#term);
+    if (this.#engine.behind) await this.#failIfDiskFull(this.#caughtUp());
   }
 
   #endEntry(index: number, term: number): void {
@@ -220,19 +233,16 @@ export class OfflineStore {
     return encodeNodeState({ configuration: this.#configuration, kv });
   }
 
-  /** A salvage reads on demand, because a preload would fail on the damage. */
-  #load(entry: Entry): MaybePromise<void> {
-    if (this.#options.mayRestartKey !== undefined) return undefined;
-    return this.#engine.load(readsOf(entry, this.#stateMachine));
-  }
-
   #applyCommands({ index, term, data }: Entry, lastRevision: number): void {
     const stateMachine = this.#stateMachine;
     const reader = new EntryReader(data);
     let context: ApplyContext = { index, term, timeMs: reader.timeMs, limits: undefined };
     while (stateMachine.revision < lastRevision && reader.next()) {
       if (reader.limits !== context.limits) context = { ...context, limits: reader.limits };
-      const result = stateMachine.apply(context, decodeCommand(reader.bytes, reader.start, reader.end));
+      const result = (this.#replay ?? stateMachine).apply(
+        context,
+        decodeCommand(reader.bytes, reader.start, reader.end),
+      );
       if (reader.limits !== undefined || this.#options.config.limitsAreKnown) continue;
       if (meetsStrictestLimit(result) && dependsOnLimits(reader.command())) throw unknownLimitsError(index);
     }

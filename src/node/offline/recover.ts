@@ -4,7 +4,8 @@
  *
  *     tree.recovered/  log.recovered/   the new tree and log while they are being built
  *     recovery/node.json                the new identity; marks both complete, so a rerun only swaps
- *     loss.before-recovery-N            what damage to the log has cost, if anything; `kvorum check` shows it
+ *     loss.before-recovery-N            what damage has cost, if anything; `kvorum check` shows it
+ *     lost-keys.before-recovery-N       the keys that a salvage has lost (salvage/lost_keys.ts)
  *     NAME.before-recovery-N            the previous contents; unused and safe to remove
  *
  * Recovery keeps every log entry, even those that the node did not know to be committed: they may have
@@ -37,6 +38,7 @@ import { type OfflineConfig, OfflineStore } from './offline_store.ts';
 import { withRaisedRevision } from './raised_revision.ts';
 import { inspectSurvivor, LOSS_FILE, readLoss, type Survivor } from './survivor.ts';
 
+export const LOST_KEYS_FILE = 'lost-keys';
 const BACKUP_SUFFIX_PATTERN = /\.before-recovery-(\d{1,6})(?:\.durable)?$/;
 /** Placeholders for a node whose addresses are unknown. The node records its real addresses at startup. */
 const PLACEHOLDER_ADDRESSES = { peerAddress: '127.0.0.1:7401', clientAddress: '127.0.0.1:7400' };
@@ -103,12 +105,10 @@ export async function buildRecoveredFiles(
   options: Omit<RecoverOptions, 'confirm'>,
   survivor: Survivor,
 ): Promise<void> {
-  const { disk, path, ports, config, bumpRevision, onProgress } = options;
-  const { identity, configuration, lastIndex, term } = survivor;
-  const [tree, log] = [`${path}/tree.recovered`, `${path}/log.recovered`];
-  // Remove the leftovers of an interrupted run.
-  for (const leftover of [tree, log, `${path}/${RECOVERY_DIRECTORY}`]) await disk.removeTree(leftover);
-  await removeFile(disk, markPath(log));
+  const { disk, path, ports, config, onProgress } = options;
+  const { configuration, lastIndex } = survivor;
+  const tree = `${path}/tree.recovered`;
+  await removeRecoveredFiles(disk, path);
   await linkTree(disk, `${path}/tree`, tree);
   const store = await OfflineStore.open({ disk, path: tree, ports, config, configuration });
   try {
@@ -118,33 +118,64 @@ export async function buildRecoveredFiles(
       onProgress?.(store.index - first, lastIndex - first);
     };
     await salvageEntries(disk, `${path}/log`, first, apply, { term: store.term });
-    const member = configuration.members.find(({ id }) => id === identity.nodeId);
-    const self = member ?? { id: identity.nodeId, ...PLACEHOLDER_ADDRESSES };
-    const lastId = Math.max(configuration.lastId, self.id);
-    const newIdentity = recoveredIdentity(ports.random, self, lastId);
-    const { clusterId } = identity;
-    const { lineage } = await readLineageFile(disk, path, clusterId);
-    const parent = parentAt({ clusterId, lineage }, store);
-    const level = await store.level().catch(async (error: unknown) => {
-      if (!isCorruptionError(error)) throw error;
-      return (await LevelMark.read(disk, `${path}/log`)).level;
-    });
-    const start = await store.finish(newIdentity.configuration, term, (state) =>
-      withRaisedRevision(state, bumpRevision),
-    );
-    await createLogAt({ disk, path: log, ports, config: config.storage }, start.index, start.term);
-    await markNewLog(disk, log, level);
-    // The next startup writes a new durable mark at the log's final path.
-    await removeFile(disk, markPath(log));
-    await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
-    await disk.syncDirectory(path);
-    await beginLineage(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity.clusterId, parent);
-    if (survivor.loss !== undefined)
-      await writeChecksummedJson(disk, `${path}/${RECOVERY_DIRECTORY}`, LOSS_FILE, survivor.loss);
-    await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity);
+    await finishRecoveredFiles(options, survivor, store, { loss: survivor.loss });
   } finally {
     await store.close();
   }
+}
+
+/** Removes what an unfinished build has left. */
+export async function removeRecoveredFiles(disk: Disk, path: string): Promise<void> {
+  for (const name of ['tree.recovered', 'log.recovered', RECOVERY_DIRECTORY])
+    await disk.removeTree(`${path}/${name}`);
+  await removeFile(disk, markPath(`${path}/log.recovered`));
+  await removeFile(disk, `${path}/${LOST_KEYS_FILE}.recovered`);
+}
+
+/** Removes the cached counts of a tree that is about to be replaced. */
+export const removeCounts = (disk: Disk, path: string): Promise<void> =>
+  removeFile(disk, `${path}/history.counts`);
+
+interface NewHistory {
+  readonly loss: { readonly message: string } | undefined;
+  /** By default, all earlier revisions are compacted. */
+  readonly compactRevision?: number;
+  readonly onTreeClosed?: () => Promise<void>;
+}
+
+/** Closes `store`, which has applied the log to `tree.recovered`, and writes the other new files. */
+export async function finishRecoveredFiles(
+  { disk, path, ports, config, bumpRevision }: Omit<RecoverOptions, 'confirm'>,
+  { identity, configuration, term }: Survivor,
+  store: OfflineStore,
+  { loss, compactRevision, onTreeClosed }: NewHistory,
+): Promise<void> {
+  const log = `${path}/log.recovered`;
+  const member = configuration.members.find(({ id }) => id === identity.nodeId);
+  const self = member ?? { id: identity.nodeId, ...PLACEHOLDER_ADDRESSES };
+  const lastId = Math.max(configuration.lastId, self.id);
+  const newIdentity = recoveredIdentity(ports.random, self, lastId);
+  const { clusterId } = identity;
+  const { lineage } = await readLineageFile(disk, path, clusterId);
+  const parent = parentAt({ clusterId, lineage }, store);
+  const level = await store.level().catch(async (error: unknown) => {
+    if (!isCorruptionError(error)) throw error;
+    return (await LevelMark.read(disk, `${path}/log`)).level;
+  });
+  const start = await store.finish(newIdentity.configuration, term, (state) => ({
+    ...withRaisedRevision(state, bumpRevision),
+    ...(compactRevision !== undefined && { compactRevision }),
+  }));
+  await onTreeClosed?.();
+  await createLogAt({ disk, path: log, ports, config: config.storage }, start.index, start.term);
+  await markNewLog(disk, log, level);
+  // The next startup writes a new durable mark at the log's final path.
+  await removeFile(disk, markPath(log));
+  await makeDurableDirectory(disk, `${path}/${RECOVERY_DIRECTORY}`);
+  await disk.syncDirectory(path);
+  await beginLineage(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity.clusterId, parent);
+  if (loss !== undefined) await writeChecksummedJson(disk, `${path}/${RECOVERY_DIRECTORY}`, LOSS_FILE, loss);
+  await writeIdentity(disk, `${path}/${RECOVERY_DIRECTORY}`, newIdentity);
 }
 
 /** Moves the old files aside and the recovered files into place. Each step is synced before the next. */
@@ -166,6 +197,8 @@ export async function swapInRecoveredFiles(disk: Disk, path: string): Promise<Re
   if (!isDone) {
     for (const name of ['node.json', 'epochs.json', 'applied.state', 'snapshots'])
       await move(name, `${name}.${suffix}`);
+    await removeCounts(disk, path);
+    await move(`${LOST_KEYS_FILE}.recovered`, `${LOST_KEYS_FILE}.${suffix}`);
     for (const name of ['log', 'tree']) {
       if (!(await disk.exists(`${path}/${name}.recovered`))) continue;
       await move(markPath(name), markPath(`${name}.${suffix}`));

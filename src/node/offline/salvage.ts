@@ -4,58 +4,47 @@
  * - A damaged log that has lost no entry is rewritten.
  * - If entries are lost, the store begins a new history with a raised revision (recover.ts), because clients
  *   and backups may have seen them.
- * - Logged puts whose previous record is in a damaged block are applied.
+ * - Damaged tables are replaced by what is intact in them (salvage/salvaged_tree.ts).
  *
  * Invariants:
- * - It runs only on explicit request, because it gives up acknowledged entries or version numbers.
+ * - It runs only on explicit request, because it gives up acknowledged entries and keys.
  * - It never runs on a member of a multi-node cluster, which would forget its vote.
  * - After a crash at any point, repeating the call completes the salvage.
  */
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import type { MaybePromise } from '../../foundation/record.ts';
 import type { StorageConfig } from '../../foundation/settings/config.ts';
-import { parseExpiryRow } from '../../kv/expiry.ts';
-import type { Command, Operation } from '../../kv/model/command.ts';
-import { rangeContains, SPACE_SYSTEM, SPACE_USER } from '../../kv/model/keyspace.ts';
-import { keyOfLeaseRow } from '../../kv/model/lease_rows.ts';
-import { walkRange } from '../../kv/ranges/txn_ranges.ts';
-import { ENTRY_COMMAND, type Entry } from '../../raft/types.ts';
+import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
-import type { KvEngine } from '../../storage/engine/engine_port.ts';
-import { NEWEST } from '../../storage/engine/prefetch.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import type { SegmentedLog } from '../../storage/log/segmented_log.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
-import { verifyTree } from '../../storage/tables/verify_tree.ts';
-import { decodeCommand } from '../../wire/commands/command_codec.ts';
-import { decodeEntry } from '../../wire/commands/entry_codec.ts';
+import { type TreeReport, verifyTree } from '../../storage/tables/verify_tree.ts';
 import { DAMAGED_LOG_PATTERN, hasPeers, memberAdvice } from '../directory/damaged_storage.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
 import { LevelMark, markNewLog } from '../directory/level_mark.ts';
 import { nodeNotFoundError, withLockedDirectory } from './locked_directory.ts';
 import { openSyncedLog } from './new_directory.ts';
-import { type OfflineConfig, OfflineStore, type OfflineStoreOptions } from './offline_store.ts';
 import { DEFAULT_BUMP_REVISION } from './raised_revision.ts';
-import { buildRecoveredFiles, isRecoveryBuilt, swapInRecoveredFiles } from './recover.ts';
+import { buildRecoveredFiles, isRecoveryBuilt, LOST_KEYS_FILE, swapInRecoveredFiles } from './recover.ts';
+import {
+  buildSalvagedTree,
+  resumeTreeSwap,
+  swapInSalvagedTree,
+  type TreeSalvageOptions,
+} from './salvage/salvaged_tree.ts';
 import { findLogDamage, inspectSurvivor } from './survivor.ts';
 
-interface SalvageOptions {
-  readonly disk: Disk;
-  /** The data directory. */
-  readonly path: string;
-  readonly ports: Ports;
-  readonly config: OfflineConfig;
+interface SalvageOptions extends TreeSalvageOptions {
   /** Called once the salvaged log is in place. */
   readonly onLogSalvaged: (log: SalvagedLog) => void;
-  /** Called before a key's restart is flushed, so that an interrupted salvage has named every such key. */
-  readonly onKeyRestarted: (storedKey: Uint8Array) => void;
 }
 
-/** `unusable`: the tree does not open, or a logged command needs damaged data. */
+/** The state in which the tree was found. `damaged`: it was replaced. `unusable`: it has no manifest. */
 type TreeOutcome =
-  | { readonly state: 'sound' | 'damaged' }
+  | { readonly state: 'sound' }
+  | { readonly state: 'damaged'; readonly loss?: { readonly message: string; readonly keysFile: string } }
   | { readonly state: 'unusable'; readonly error: unknown };
 
 /**
@@ -67,47 +56,64 @@ export async function salvage(options: SalvageOptions): Promise<TreeOutcome> {
   const isInterrupted = (): Promise<boolean> => isRecoveryBuilt(disk, path);
   if (!(await disk.exists(`${path}/node.json`)) && !(await isInterrupted())) throw nodeNotFoundError(path);
   return withLockedDirectory(disk, path, async () => {
-    if (await isInterrupted()) {
-      await beginNewHistory(options);
-      return salvageTree(options, await salvageableIdentity(disk, path));
-    }
+    if (await isInterrupted()) return beginNewHistory(options);
     const identity = await salvageableIdentity(disk, path);
+    const wasSwapped = await resumeTreeSwap(disk, path);
     // Treat a missing log directory as an empty log.
     if (!(await disk.exists(`${path}/log`))) await disk.makeDirectory(`${path}/log`);
-    if (await isSalvagedLogBuilt(disk, path)) return rewriteLog(options, identity);
-    if ((await findLogDamage(disk, path)).length > 0) return salvageDamagedLog(options, identity);
-    const tree = await salvageTree(options, identity);
-    if (tree.state === 'sound')
+    const wasLogBuilt = await isSalvagedLogBuilt(disk, path);
+    if (wasLogBuilt) await rewriteLog(options);
+    const isLogDamaged = (await findLogDamage(disk, path)).length > 0;
+    const tree = await verifyTree(disk, `${path}/tree`);
+    if (!isLogDamaged && tree.damages.length === 0) {
+      if (wasSwapped || wasLogBuilt) return { state: wasSwapped ? 'damaged' : 'sound' };
       throw new KvError('INVALID_ARGUMENT', `the log of ${path} is intact: there is nothing to salvage`);
-    return tree;
+    }
+    try {
+      return await salvageDamage(options, identity, tree, isLogDamaged);
+    } catch (error) {
+      if (isLogDamaged || !isCorruptionError(error)) throw error;
+      return { state: 'unusable', error };
+    }
   });
 }
 
-async function salvageDamagedLog(options: SalvageOptions, identity: Identity): Promise<TreeOutcome> {
+async function salvageDamage(
+  options: SalvageOptions,
+  identity: Identity,
+  tree: TreeReport,
+  isLogDamaged: boolean,
+): Promise<TreeOutcome> {
   const { disk, path } = options;
-  const survivor = await inspectSurvivor(disk, path);
+  const survivor = await inspectSurvivor(disk, path, tree);
   // A member that joined after the last flush shows only in the log.
   if (survivor.configuration.members.some(({ id }) => id !== identity.nodeId))
     throw memberError(path, identity);
-  if (survivor.loss === undefined) return rewriteLog(options, identity);
-  const tree = await salvageTree(options, identity);
-  if (tree.state === 'unusable') return tree;
-  await buildRecoveredFiles({ ...options, bumpRevision: DEFAULT_BUMP_REVISION }, survivor);
-  await beginNewHistory(options);
-  return tree;
+  if (isLogDamaged && survivor.loss === undefined) await rewriteLog(options);
+  if (tree.damages.length > 0)
+    await buildSalvagedTree(options, survivor, new Set(tree.damages.map(({ file }) => file)));
+  else if (survivor.loss === undefined) return { state: 'sound' };
+  else await buildRecoveredFiles({ ...options, bumpRevision: DEFAULT_BUMP_REVISION }, survivor);
+  if (await isRecoveryBuilt(disk, path)) return beginNewHistory(options, survivor.loss !== undefined);
+  await swapInSalvagedTree(disk, path);
+  return { state: 'damaged' };
 }
 
-async function rewriteLog(options: SalvageOptions, identity: Identity): Promise<TreeOutcome> {
+async function rewriteLog(options: SalvageOptions): Promise<void> {
   options.onLogSalvaged(await salvageLog({ ...options, config: options.config.storage }));
-  return salvageTree(options, identity);
 }
 
-async function beginNewHistory(options: SalvageOptions): Promise<void> {
+async function beginNewHistory(options: SalvageOptions, hasLostEntries = false): Promise<TreeOutcome> {
   const { disk, path, config } = options;
   const { setAside, loss } = await swapInRecoveredFiles(disk, path);
-  // The new history's initial state counts as one more entry.
-  const lastIndex = (await lastIndexOf({ ...options, config: config.storage })) - 1;
-  options.onLogSalvaged({ lastIndex, setAside: `${path}/log${setAside}`, loss });
+  const keysFile = `${path}/${LOST_KEYS_FILE}${setAside}`;
+  const wasTreeDamaged = loss !== undefined && (await disk.exists(keysFile));
+  if (hasLostEntries || !wasTreeDamaged) {
+    // The new history's initial state counts as one more entry.
+    const lastIndex = (await lastIndexOf({ ...options, config: config.storage })) - 1;
+    options.onLogSalvaged({ lastIndex, setAside: `${path}/log${setAside}`, loss });
+  }
+  return wasTreeDamaged ? { state: 'damaged', loss: { message: loss, keysFile } } : { state: 'sound' };
 }
 
 function memberError(path: string, identity: Identity): KvError {
@@ -127,19 +133,6 @@ async function salvageableIdentity(disk: Disk, path: string): Promise<Identity> 
       `salvage does not support the storage backend "${identity.tree}", only "tables"`,
     );
   return identity;
-}
-
-async function salvageTree(options: SalvageOptions, { configuration }: Identity): Promise<TreeOutcome> {
-  const { disk, path, ports, config, onKeyRestarted } = options;
-  const tree = `${path}/tree`;
-  try {
-    if ((await verifyTree(disk, tree)).damages.length === 0) return { state: 'sound' };
-    await salvageWrites({ disk, path: tree, ports, config, configuration }, `${path}/log`, onKeyRestarted);
-    return { state: 'damaged' };
-  } catch (error) {
-    if (!isCorruptionError(error)) throw error;
-    return { state: 'unusable', error };
-  }
 }
 
 interface SalvageLogOptions {
@@ -253,83 +246,4 @@ export async function lastIndexOf(options: SalvageLogOptions): Promise<number> {
   } finally {
     await log.close();
   }
-}
-
-/**
- * Recovers a single-node store whose log holds a put over a record in a damaged table block. A start cannot
- * replay that put, because it needs the record's version number. This replay restarts such a key at version
- * 1, with the put's value, and flushes the result.
- *
- * Invariants:
- * - Nothing else is guessed: any other read of a damaged block ends the salvage, and so does a logged
- *   compare that the restart of a key could decide differently.
- * - The log is only read, and flushes are atomic, so the call can be repeated after a crash.
- *
- * REQUIRES: the directory is locked.
- * @throws KvError CORRUPT if the tree does not open or a command other than such a put needs damaged data
- */
-async function salvageWrites(
-  options: OfflineStoreOptions,
-  logPath: string,
-  onKeyRestarted: (storedKey: Uint8Array) => void,
-): Promise<void> {
-  const compared: ComparedKeys[] = [];
-  let indexed: Set<string> | undefined;
-  const mayRestartKey = (key: Uint8Array): boolean => {
-    indexed ??= indexedKeys(store.engine);
-    // The lost record's index row would stay behind.
-    if (indexed.has(textOf(key))) return false;
-    if (compared.some(({ start, end }) => rangeContains(start, end, key))) return false;
-    onKeyRestarted(new Uint8Array(key));
-    return true;
-  };
-  const store = await OfflineStore.open({ ...options, mayRestartKey });
-  const visitLog = (visit: (entry: Entry) => MaybePromise<void>): Promise<unknown> =>
-    salvageEntries(options.disk, logPath, store.index, async (entries) => {
-      for (const entry of entries) await visit(entry);
-    });
-  try {
-    await visitLog(({ kind, data }) => {
-      if (kind === ENTRY_COMMAND)
-        decodeEntry(data, (command) => addCompared(decodeCommand(command), compared));
-    });
-    await visitLog((entry) => store.apply(entry));
-    await store.checkpoint();
-  } finally {
-    await store.close();
-  }
-}
-
-/** Without `end`, the single key `start`. */
-interface ComparedKeys {
-  readonly start: Uint8Array;
-  readonly end: Uint8Array | undefined;
-}
-
-/** Adds the keys whose version or create revision is compared. A compare with 0 only tests for existence. */
-function addCompared(command: Command | Operation, compared: ComparedKeys[]): void {
-  if (command.type === 'asUser') addCompared(command.command, compared);
-  if (command.type !== 'txn') return;
-  for (const { target, number, key, end } of command.compares) {
-    if ((target === 'version' || target === 'createRevision') && number !== 0)
-      compared.push({ start: new Uint8Array(key), end: end && new Uint8Array(end) });
-  }
-  for (const operation of [...command.success, ...command.failure]) addCompared(operation, compared);
-}
-
-/** Returns the keys that have a lease or an expiry time. */
-function indexedKeys(engine: KvEngine): Set<string> {
-  const keys = new Set<string>();
-  const rows = { start: Uint8Array.of(SPACE_SYSTEM), end: Uint8Array.of(SPACE_USER), revision: NEWEST };
-  const walk = { ...rows, reverse: false, maxKeys: Number.POSITIVE_INFINITY, withValues: () => false };
-  walkRange(engine, walk, ({ key: row }) => {
-    const key = keyOfLeaseRow(row) ?? parseExpiryRow(row)?.key;
-    if (key !== undefined) keys.add(textOf(key));
-    return true;
-  });
-  return keys;
-}
-
-function textOf(key: Uint8Array): string {
-  return Buffer.from(key).toString('latin1');
 }

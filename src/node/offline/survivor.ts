@@ -11,7 +11,7 @@ import type { Disk } from '../../storage/disk/disk.ts';
 import { verifyLog } from '../../storage/log/recovery/verify.ts';
 import { type SalvagedEntries, salvageEntries } from '../../storage/log/salvage.ts';
 import { readManifest } from '../../storage/tables/format/manifest.ts';
-import { verifyTree } from '../../storage/tables/verify_tree.ts';
+import { type TreeReport, verifyTree } from '../../storage/tables/verify_tree.ts';
 import { decodeCommand } from '../../wire/commands/command_codec.ts';
 import { decodeEntry, EntryReader } from '../../wire/commands/entry_codec.ts';
 import { type Identity, readIdentity } from '../directory/identity.ts';
@@ -77,7 +77,7 @@ export async function lockAndInspectSurvivor(disk: Disk, path: string): Promise<
  * REQUIRES: the directory is locked.
  * @throws KvError NOT_FOUND, UNSUPPORTED, CORRUPT (the data itself is lost), UNSUPPORTED_VERSION; DiskError
  */
-export async function inspectSurvivor(disk: Disk, path: string): Promise<Survivor> {
+export async function inspectSurvivor(disk: Disk, path: string, verified?: TreeReport): Promise<Survivor> {
   if (!(await disk.exists(`${path}/node.json`))) throw nodeNotFoundError(path);
   const hasLog = await disk.exists(`${path}/log`);
   const identity = hasLog ? await readIdentity(disk, path) : undefined;
@@ -110,7 +110,7 @@ export async function inspectSurvivor(disk: Disk, path: string): Promise<Survivo
     const why = loss === undefined ? 'nothing was ever written' : `${logDamages[0]}; ${loss.message}`;
     throw new KvError('CORRUPT', `${path} holds no data: ${why}`);
   }
-  const treeDamages = (await verifyTree(disk, `${path}/tree`)).damages;
+  const treeDamages = (verified ?? (await verifyTree(disk, `${path}/tree`))).damages;
   return {
     path,
     identity,

@@ -27,7 +27,7 @@ export async function linkTree(disk: Disk, from: string, to: string): Promise<vo
 }
 
 /** Falls back to copying on file systems without hard links. */
-async function linkOrCopy(disk: Disk, from: string, to: string): Promise<void> {
+export async function linkOrCopy(disk: Disk, from: string, to: string): Promise<void> {
   try {
     await disk.link(from, to);
   } catch (error) {

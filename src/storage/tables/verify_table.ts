@@ -7,7 +7,8 @@
  * - A file without findings matches its properties and its manifest entry, if given. Lookups find all of its
  *   keys.
  */
-import { compareKeys, type KeyRange, keyAfter } from '../../foundation/record.ts';
+import { u32At } from '../../foundation/byte_views.ts';
+import { compareKeys, type KeyRange, keyAfter, type StoredRecord } from '../../foundation/record.ts';
 import { crc32 } from '../crc32.ts';
 import { type Disk, DiskError, type DiskFile } from '../disk/disk.ts';
 import { createWasmMemory, instantiateWasm, type WasmBuild, type WasmExports } from '../wasm_module.ts';
@@ -140,7 +141,7 @@ class TableVerifier {
     if (properties) this.#compareInfo(properties, footer, propertiesOffset);
     if (!index) return;
     const totals = new BlockTotals();
-    const checker = new BlockChecker(index, filter, this.#options.build ?? 'release');
+    const checker = new BlockChecker(sizesFor(index), filter, this.#options.build ?? 'release');
     const complete = await this.#verifyBlocks(file, index, checker, totals);
     if (complete && properties) this.#compareTotals(totals, properties, propertiesOffset);
     if (complete) this.#compareReferences(checker.references, propertiesOffset);
@@ -395,6 +396,27 @@ interface BlockSummary {
 
 type CheckedBlock = { readonly summary: BlockSummary } | { readonly problem: string };
 
+export interface BlockRecord extends StoredRecord {
+  /** Of its entry in the payload. */
+  readonly offset: number;
+}
+
+interface CheckerSizes {
+  readonly windowBytes: number;
+  readonly payloadBytes: number;
+}
+
+function sizesFor(index: IndexView): CheckerSizes {
+  const last = index.count - 1;
+  let windowBytes = Math.min(WINDOW_BYTES, index.offset(last) + index.length(last));
+  let payloadBytes = 0;
+  for (let block = 0; block < index.count; block++) {
+    windowBytes = Math.max(windowBytes, index.length(block));
+    payloadBytes = Math.max(payloadBytes, index.rawLength(block));
+  }
+  return { windowBytes, payloadBytes };
+}
+
 function align(value: number): number {
   return Math.ceil((value + SLACK_BYTES) / 64) * 64;
 }
@@ -410,7 +432,7 @@ function align(value: number): number {
  * - Block bytes are validated before they are used.
  * - A block's key views are valid until the next block is checked.
  */
-class BlockChecker {
+export class BlockChecker {
   /** Buffer into which the caller reads the file. */
   readonly window: Uint8Array;
   /** The bytes that the checked blocks' handles refer to, by value table. */
@@ -434,13 +456,11 @@ class BlockChecker {
    * @param filter Undefined if the filter section is damaged.
    * @throws KvError UNAVAILABLE if out of memory.
    */
-  constructor(index: IndexView, filter: { blocks: number; bits: Uint8Array } | undefined, build: WasmBuild) {
-    let stored = 0;
-    let raw = 0;
-    for (let block = 0; block < index.count; block++) {
-      stored = Math.max(stored, index.length(block));
-      raw = Math.max(raw, index.rawLength(block));
-    }
+  constructor(
+    { windowBytes, payloadBytes }: CheckerSizes,
+    filter: { blocks: number; bits: Uint8Array } | undefined,
+    build: WasmBuild,
+  ) {
     this.#scratch = START + align(MAX_ENTRY_KEY_BYTES);
     this.#summary = this.#scratch + DESCRIPTOR_BYTES;
     this.#descriptors = this.#summary + SUMMARY_BYTES;
@@ -449,11 +469,9 @@ class BlockChecker {
     this.#filter = this.#keys + this.#keysBytes;
     this.#filterBlocks = filter?.blocks ?? 0;
     this.#window = this.#filter + align(filter?.bits.length ?? 0);
-    const last = index.count - 1;
-    const windowBytes = Math.max(Math.min(WINDOW_BYTES, index.offset(last) + index.length(last)), stored);
     this.#payload = this.#window + align(windowBytes);
-    this.#payloadBytes = raw;
-    const memoryBytes = this.#payload + align(raw);
+    this.#payloadBytes = payloadBytes;
+    const memoryBytes = this.#payload + align(payloadBytes);
     const memory = createWasmMemory(memoryBytes, memoryBytes);
     this.#wasm = instantiateWasm(memory, build);
     this.#u8 = new Uint8Array(memory.buffer);
@@ -473,6 +491,35 @@ class BlockChecker {
     const payload = this.#unpack(at, end - at, this.window[end]!, rawLength);
     if (typeof payload === 'string') return { problem: payload };
     return this.#checkEntries(payload, rawLength);
+  }
+
+  /** Returns copies of the records of a block with its trailer, or undefined if it is damaged. */
+  recordsOf(block: Uint8Array, crc: number): BlockRecord[] | undefined {
+    const length = block.length - TRAILER_BYTES;
+    this.window.set(block);
+    const checked = this.check(0, block.length, block[length] === STORED_LZ4 ? u32At(block, 0) : length, crc);
+    if ('problem' in checked) return undefined;
+    const view = new DataView(this.#u8.buffer);
+    const payload = block[length] === STORED_LZ4 ? this.#payload : this.#window;
+    let end = payload;
+    return Array.from({ length: checked.summary.entries }, (_, entry) => {
+      const at = this.#descriptors + entry * DESCRIPTOR_BYTES;
+      const value = view.getUint32(at + DESCRIPTOR.value, true);
+      const offset = end - payload;
+      end = value + view.getUint32(at + DESCRIPTOR.valueLength, true);
+      return {
+        offset,
+        key: this.#key(at).slice(),
+        value: this.#u8.slice(value, end),
+        modRevision: view.getFloat64(at + DESCRIPTOR.modRevision, true),
+        createRevision: view.getFloat64(at + DESCRIPTOR.createRevision, true),
+        version: view.getFloat64(at + DESCRIPTOR.version, true),
+        subRevision: view.getUint32(at + DESCRIPTOR.subRevision, true),
+        flags: view.getUint32(at + DESCRIPTOR.flags, true),
+        lease: view.getBigInt64(at + DESCRIPTOR.lease, true),
+        expiresAtMs: view.getFloat64(at + DESCRIPTOR.expiresAtMs, true),
+      };
+    });
   }
 
   /** Returns the address of the uncompressed payload, or a description of the problem. */

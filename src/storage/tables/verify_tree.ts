@@ -29,7 +29,7 @@ interface TreeFinding {
   readonly keyRange?: KeyRange;
 }
 
-interface TreeReport {
+export interface TreeReport {
   /** Number of directory entries examined. */
   readonly files: number;
   readonly damages: readonly TreeFinding[];

@@ -5,8 +5,15 @@
  * It omits everything that compaction may drop, including tombstones at or below the compact revision. Memory
  * use is bounded by one window per run.
  */
-import { KvError } from '../../../foundation/errors.ts';
+import { hasCode, KvError } from '../../../foundation/errors.ts';
 import type { AppliedState, MaybePromise, StoredRecord } from '../../../foundation/record.ts';
+import {
+  keyListText,
+  keySpanText,
+  MAX_NAMED_KEYS,
+  quotedKey,
+  withSalvageAdvice,
+} from '../../../foundation/salvage_advice.ts';
 import type { TreeSnapshot } from '../../tree.ts';
 import type { WasmBuild } from '../../wasm_module.ts';
 import { DONE, type FillInput, MergeCursor, OUT_FULL } from './merge_cursor.ts';
@@ -34,7 +41,7 @@ export class TablesSnapshot implements TreeSnapshot {
   readonly #pinned: PinnedRuns;
   readonly #cursor: MergeCursor;
   readonly #consume: () => number;
-  readonly #readValues: () => MaybePromise<void>;
+  readonly #readValues: (records: StoredRecord[]) => MaybePromise<void>;
   #bytesLeft = 0;
   #records: StoredRecord[] = [];
   #done = false;
@@ -47,7 +54,7 @@ export class TablesSnapshot implements TreeSnapshot {
     const { pinned, applied, compactRevision, build } = options;
     this.applied = applied;
     this.#pinned = pinned;
-    this.#readValues = () => options.readValues?.(this.#records);
+    this.#readValues = (records) => options.readValues?.(records);
     const memory = new MergeMemory(build);
     const bounds = {
       reverse: false,
@@ -81,7 +88,7 @@ export class TablesSnapshot implements TreeSnapshot {
     this.#records = [];
     // A page that is not the last must not be empty.
     this.#bytesLeft = Math.max(1, maxBytes);
-    const more = this.#collectPage()?.then(this.#readValues) ?? this.#readValues();
+    const more = this.#readPage();
     if (!(more instanceof Promise)) return this.#take();
     this.#reading = true;
     return more.then(
@@ -97,6 +104,51 @@ export class TablesSnapshot implements TreeSnapshot {
         throw error;
       },
     );
+  }
+
+  #readPage(): MaybePromise<void> {
+    const readValues = (): MaybePromise<void> => this.#readValues(this.#records);
+    try {
+      const more = this.#collectPage()?.then(readValues) ?? readValues();
+      return more instanceof Promise ? more.catch((error) => this.#throwWithKeys(error)) : undefined;
+    } catch (error) {
+      return this.#throwWithKeys(error);
+    }
+  }
+
+  /** Whoever may take a snapshot may read every key. */
+  async #throwWithKeys(error: unknown): Promise<never> {
+    if (!hasCode(error, 'CORRUPT')) throw error;
+    throw withSalvageAdvice(error, (await this.#keysOfBlock(error)) ?? (await this.#keysOfDamagedValues()));
+  }
+
+  /** Returns undefined if the damage lies in a value table. */
+  async #keysOfBlock({ details }: KvError): Promise<string | undefined> {
+    for (const source of this.#released ? [] : this.#pinned.runs.flat()) {
+      const { file, index } = await source.open();
+      if (file.path !== details['file']) continue;
+      let block = 0;
+      while (block + 1 < index.count && index.offset(block + 1) <= Number(details['offset'])) block++;
+      return keySpanText(
+        block === 0 ? source.info.smallestKey : index.separator(block - 1),
+        index.separator(block),
+      );
+    }
+    return undefined;
+  }
+
+  async #keysOfDamagedValues(): Promise<string> {
+    const names = new Set<string>();
+    for (const record of this.#records) {
+      if (names.size === MAX_NAMED_KEYS || this.#released) break;
+      try {
+        await this.#readValues([record]);
+      } catch (error) {
+        if (!hasCode(error, 'CORRUPT')) throw error;
+        names.add(quotedKey(record.key.subarray(1)));
+      }
+    }
+    return keyListText(names);
   }
 
   release(): void {

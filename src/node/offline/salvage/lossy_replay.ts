@@ -1,0 +1,288 @@
+/**
+ * Replays the log over a mended tree (storage/tables/salvage/mended_tree.ts), and tracks what is unknown. It
+ * stands between the state machine and the engine.
+ *
+ * - A lost value reads as random bytes of its length. A write that keeps it is lost too.
+ * - A key in a gap is _unknown_ until a put or a delete settles it. A put restarts it at version 1.
+ * - A command whose outcome depends on either is not applied, and the keys that it may write become unknown.
+ * - Once it is unknown whether a command took a revision, later revisions may differ from the original
+ *   ones. A command that compares them then has an unknown outcome too.
+ *
+ * Invariant: memory grows with the replayed log, not with the tree.
+ */
+import {
+  compareKeys,
+  FLAG_TOMBSTONE,
+  keyAfter,
+  liveRecord,
+  type RecordHeader,
+  type ScanPage,
+  type ScanRequest,
+  type StoredRecord,
+  valueLengthOf,
+} from '../../../foundation/record.ts';
+import type { ApplyContext, Command, CommandResult, Compare, Operation } from '../../../kv/model/command.ts';
+import { equalKeys, hashKey, SPACE_USER, USER_SPACE_END } from '../../../kv/model/keyspace.ts';
+import { keyOfLeaseRow, leaseRowKey } from '../../../kv/model/lease_rows.ts';
+import { EMPTY_BYTES } from '../../../kv/model/limits.ts';
+import { keyWithRevision } from '../../../kv/model/revision_keys.ts';
+import { walkRange } from '../../../kv/ranges/txn_ranges.ts';
+import type { StateMachine } from '../../../kv/state_machine.ts';
+import type { KvEngine } from '../../../storage/engine/engine_port.ts';
+import { NEWEST } from '../../../storage/engine/prefetch.ts';
+import { handleLength } from '../../../storage/tables/format/handle.ts';
+import { firstNotEarlier } from '../../../storage/tables/salvage/damaged_table.ts';
+import { FLAG_LOST, type MendedTree } from '../../../storage/tables/salvage/mended_tree.ts';
+import type { Replay } from '../offline_store.ts';
+
+/** Refusals that rest on counts or revisions, which unknown keys make inexact. */
+const INEXACT_CODES: readonly string[] = ['QUOTA_EXCEEDED', 'LEASE_FULL', 'COMPACTED', 'FUTURE_REVISION'];
+
+const nameOf = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
+const keyOf = (name: string): Uint8Array => Buffer.from(name, 'latin1');
+
+export const isLost = (header: RecordHeader | undefined): boolean => ((header?.flags ?? 0) & FLAG_LOST) !== 0;
+
+export class LossyReplay implements Replay {
+  /** False once a command has met a loss. The results that sessions keep may then be wrong. */
+  isExact = true;
+  readonly #engine: KvEngine;
+  readonly #machine: () => StateMachine;
+  readonly #gaps: MendedTree['gaps'];
+  readonly #filler: Uint8Array;
+  readonly #undecided = new Set<string>();
+  readonly #restarted = new Set<string>();
+  /** Revisions up to this one are those of the original history. */
+  #exactRevision = Number.POSITIVE_INFINITY;
+  #hasMetUnknown = false;
+  /** What the current command has done. */
+  #command = { metUnknown: false, readLost: false, hasPut: false };
+
+  /** @param filler Random bytes. */
+  constructor(engine: KvEngine, machine: () => StateMachine, gaps: MendedTree['gaps'], filler: Uint8Array) {
+    this.#engine = engine;
+    this.#machine = machine;
+    this.#gaps = gaps;
+    this.#filler = filler;
+  }
+
+  /** The keys that a command with an unknown outcome may have written last. */
+  get undecidedKeys(): Uint8Array[] {
+    return Array.from(this.#undecided, keyOf);
+  }
+
+  get restartedKeys(): Uint8Array[] {
+    return Array.from(this.#restarted, keyOf);
+  }
+
+  /** Whether `newest`, which the engine has for a key, may not be the key's newest version. */
+  isUnknown(key: Uint8Array, newest: RecordHeader | undefined): boolean {
+    if (key[0] !== SPACE_USER) return false;
+    if (this.#undecided.size > 0 && this.#undecided.has(nameOf(key))) return true;
+    if (this.#gaps.length === 0) return false;
+    // The end of its lease has missed the key, because the index row was lost.
+    if (newest?.lease && this.#machine().leases.get(newest.lease) === undefined) return true;
+    return this.#gaps.some((gaps) => {
+      const gap = firstNotEarlier(gaps, ({ end }) => compareKeys(end, key) <= 0);
+      if (gap === undefined || compareKeys(key, gap.start) < 0) return false;
+      return (newest?.modRevision ?? 0) < gap.largestRevision && gap.mayHold(key);
+    });
+  }
+
+  apply(context: ApplyContext, command: Command): CommandResult {
+    const machine = this.#machine();
+    const { revision } = machine;
+    const plain = command.type === 'asUser' ? command.command : command;
+    const operation = plain.type === 'write' ? plain.operation : plain.type === 'txn' ? plain : undefined;
+    const isUndecided = operation !== undefined && this.#isUndecided(operation);
+    const done = { metUnknown: false, readLost: false, hasPut: false };
+    this.#command = done;
+    const result = machine.apply(context, isUndecided ? withoutOperations(command) : command);
+    const isInDoubt =
+      result.type === 'failed'
+        ? (this.#hasMetUnknown || done.metUnknown) && INEXACT_CODES.includes(result.code)
+        : isUndecided;
+    if (isInDoubt && operation !== undefined) {
+      this.#giveUp(operation);
+      if (done.metUnknown) machine.writer.revision++;
+    }
+    if (done.metUnknown && !done.hasPut) this.#exactRevision = Math.min(this.#exactRevision, revision);
+    this.#hasMetUnknown ||= done.metUnknown;
+    if (isUndecided || done.metUnknown || done.readLost) this.isExact = false;
+    return result;
+  }
+
+  #isUndecided(operation: Operation): boolean {
+    const header = (key: Uint8Array): RecordHeader | undefined => this.#engine.header(key);
+    const isUnknown = (key: Uint8Array): boolean => this.isUnknown(key, header(key));
+    switch (operation.type) {
+      case 'txn':
+        return (
+          operation.compares.some((compare) => this.#isCompareUndecided(compare)) ||
+          [...operation.success, ...operation.failure].some((inner) => this.#isUndecided(inner))
+        );
+      case 'put': {
+        const { key, appendRevision, ignoreValue, ignoreLease, keepTtl = false } = operation;
+        if (appendRevision) return Number.isFinite(this.#exactRevision);
+        return (ignoreValue || ignoreLease || keepTtl) && isUnknown(key);
+      }
+      case 'increment':
+        return isUnknown(operation.key) || isLost(header(operation.key));
+      case 'touch':
+        return isUnknown(operation.key);
+      default:
+        return false;
+    }
+  }
+
+  #isCompareUndecided({ key, end, target, result, number, value }: Compare): boolean {
+    if (target !== 'version' && number > this.#exactRevision) return true;
+    const dependsOnLoss = (record: RecordHeader): boolean => {
+      if (target === 'version' || target === 'createRevision')
+        return number !== 0 && this.#restarted.has(nameOf(record.key));
+      if (target !== 'value' || !isLost(record)) return false;
+      return result === '<' || result === '>' || valueLengthOf(this.header(record.key)!) === value.length;
+    };
+    // The earlier state matters too. A gap may also hold older versions of the key just before it.
+    if (target === 'unchangedSince' && end !== undefined) return this.#holdsUnknown(key, keyAfter(end));
+    if (end !== undefined) return this.#holdsUnknown(key, end) || this.#someLive(key, end, dependsOnLoss);
+    if (target === 'unchangedSince' && this.isUnknown(key, this.#engine.at(key, number))) return true;
+    const header = this.#engine.header(key);
+    return this.isUnknown(key, header) || (header !== undefined && dependsOnLoss(header));
+  }
+
+  #holdsUnknown(start: Uint8Array, end: Uint8Array): boolean {
+    const [from, before] = [nameOf(start), nameOf(end)];
+    for (const name of this.#undecided) if (name >= from && name < before) return true;
+    return this.#gaps.some((gaps) => {
+      const gap = firstNotEarlier(gaps, (one) => compareKeys(one.end, start) <= 0);
+      return gap !== undefined && compareKeys(gap.start, end) < 0;
+    });
+  }
+
+  #someLive(start: Uint8Array, end: Uint8Array, test: (record: StoredRecord) => boolean): boolean {
+    const walk = { start, end, revision: NEWEST, reverse: false, maxKeys: Number.POSITIVE_INFINITY };
+    let isFound = false;
+    walkRange(this.#engine, { ...walk, withValues: () => false }, (record) => {
+      isFound = test(record);
+      return !isFound;
+    });
+    return isFound;
+  }
+
+  /** Makes every key unknown that the operation may change. */
+  #giveUp(operation: Operation): void {
+    const add = ({ key }: { key: Uint8Array }): false => {
+      this.#undecided.add(nameOf(key));
+      this.#restarted.delete(nameOf(key));
+      return false;
+    };
+    if (operation.type === 'range') return;
+    if (operation.type === 'txn') {
+      for (const inner of [...operation.success, ...operation.failure]) this.#giveUp(inner);
+      return;
+    }
+    this.#command.metUnknown = true;
+    const { key } = operation;
+    if (operation.type === 'delete') this.#someLive(key, operation.end ?? keyAfter(key), add);
+    else if (operation.type === 'put' && operation.appendRevision)
+      add({ key: keyWithRevision(key, this.#machine().revision + 1) });
+    else add(operation);
+  }
+
+  latest(key: Uint8Array): StoredRecord | undefined {
+    const record = this.#engine.latest(key);
+    return this.isUnknown(key, record) ? this.#standIn(key) : record && this.#filled(record);
+  }
+
+  header(key: Uint8Array): RecordHeader | undefined {
+    const header = this.#engine.header(key);
+    if (this.isUnknown(key, header)) return this.#standIn(key);
+    if (!isLost(header)) return header;
+    const record = this.#engine.latest(key)!;
+    return { ...record, value: undefined, valueLength: handleLength(record.value) };
+  }
+
+  at(key: Uint8Array, revision: number): StoredRecord | undefined {
+    const record = this.#engine.at(key, revision);
+    return record && this.#filled(record);
+  }
+
+  page(request: ScanRequest): ScanPage {
+    if (this.#holdsUnknown(request.start, request.end ?? USER_SPACE_END)) this.#command.metUnknown = true;
+    const page = this.#engine.page(request);
+    const records = page.records.filter(({ key }) => !this.#isStaleLeaseRow(key));
+    if (records.length === 0 && page.records.length > 0 && page.more)
+      return this.page({ ...request, start: keyAfter(page.records.at(-1)!.key) });
+    return { ...page, records: request.keysOnly ? records : records.map((record) => this.#filled(record)) };
+  }
+
+  /** The end of a lease must not delete a key that has left it. */
+  #isStaleLeaseRow(row: Uint8Array): boolean {
+    const key = keyOfLeaseRow(row);
+    return key !== undefined && !equalKeys(row, leaseRowKey(liveRecord(this.header(key))?.lease ?? 0n, key));
+  }
+
+  put(...version: Parameters<KvEngine['put']>): void {
+    const [key, value, , , , , flags] = version;
+    const isLive = (flags & FLAG_TOMBSTONE) === 0;
+    const command = this.#command;
+    command.hasPut ||= isLive;
+    if (command.metUnknown && this.isUnknown(key, this.#engine.header(key))) {
+      this.#undecided.delete(nameOf(key));
+      this.#restarted.add(nameOf(key));
+    }
+    if (!isLive) this.#restarted.delete(nameOf(key));
+    const old = isLive && command.readLost ? this.#engine.latest(key) : undefined;
+    if (old !== undefined && isLost(old) && equalKeys(value, this.#filled(old).value)) {
+      version[1] = new Uint8Array(old.value);
+      version[6] = FLAG_LOST;
+    }
+    this.#engine.put(...version);
+  }
+
+  restoredAt(revision: number): void {
+    this.#engine.restoredAt?.(revision);
+  }
+
+  compact(revision: number): void {
+    this.#engine.compact(revision);
+  }
+
+  get removedRevision(): number {
+    return this.#engine.removedRevision;
+  }
+
+  /** Over this record, a delete writes a tombstone, and a put writes version 1. */
+  #standIn(key: Uint8Array): StoredRecord {
+    this.#command.metUnknown = true;
+    const { revision } = this.#machine();
+    // Overlapping deletes tell their victims apart by these two numbers.
+    const { modRevision = 0, subRevision = hashKey(key) >>> 0 } = liveRecord(this.#engine.header(key)) ?? {};
+    return {
+      key,
+      value: EMPTY_BYTES,
+      modRevision,
+      subRevision,
+      createRevision: revision,
+      version: 0,
+      flags: 0,
+      lease: 0n,
+      expiresAtMs: 0,
+    };
+  }
+
+  #filled(record: StoredRecord): StoredRecord {
+    if (!isLost(record)) return record;
+    this.#command.readLost = true;
+    return { ...record, flags: 0, value: Buffer.alloc(handleLength(record.value), this.#filler) };
+  }
+}
+
+/** The empty transaction keeps the command's place in its session. */
+function withoutOperations(command: Command): Command {
+  const plain = command.type === 'asUser' ? command.command : command;
+  if (!('id' in plain)) return command;
+  const empty = { type: 'txn', id: plain.id, compares: [], success: [], failure: [] } as const;
+  return command.type === 'asUser' ? { ...command, command: empty } : empty;
+}

@@ -1,0 +1,130 @@
+/**
+ * Makes a mended and replayed store consistent, in one pass over its records. It deletes the keys whose
+ * newest version is lost or unknown, and derives the index rows and the counts of leases and quotas from the
+ * keys that remain.
+ *
+ * Invariant: all its writes have one new revision, which is used only if there is a write.
+ */
+import {
+  FLAG_TOMBSTONE,
+  liveRecord,
+  type RecordHeader,
+  type StoredRecord,
+} from '../../../foundation/record.ts';
+import { expiryRowKey, parseExpiryRow } from '../../../kv/expiry.ts';
+import { equalKeys, LEVEL_KEY, SPACE_USER } from '../../../kv/model/keyspace.ts';
+import { keyOfLeaseRow, leaseRowKey } from '../../../kv/model/lease_rows.ts';
+import { EMPTY_BYTES } from '../../../kv/model/limits.ts';
+import { QuotaTable, quotaBytes } from '../../../kv/quotas.ts';
+import { levelOfRecord } from '../../upgrade/features.ts';
+import type { OfflineStore } from '../offline_store.ts';
+import { isLost, type LossyReplay } from './lossy_replay.ts';
+import type { LostKeys } from './lost_keys.ts';
+
+const PAGE_BYTES = 256 * 1024;
+
+export class Settlement {
+  /** Reads from this revision on meet no lost value. */
+  readableRevision = 0;
+  hasWritten = false;
+  readonly #store: OfflineStore;
+  readonly #replay: LossyReplay;
+  readonly #lost: LostKeys;
+  readonly #revision: number;
+  readonly #quotas = new QuotaTable();
+  readonly #leaseKeys = new Map<bigint, number>();
+  #sub = 0;
+
+  constructor(store: OfflineStore, replay: LossyReplay, lost: LostKeys) {
+    this.#store = store;
+    this.#replay = replay;
+    this.#lost = lost;
+    this.#revision = store.revision + 1;
+    const quotas = store.stateMachine.quotas.capture();
+    this.#quotas.restore(quotas.map((quota) => ({ ...quota, countingFrom: 0, bytes: 0, keys: 0 })));
+  }
+
+  /** @param markedLevel The feature level that the log records. */
+  async run(markedLevel: number, hasGaps: boolean): Promise<void> {
+    const store = this.#store;
+    const { engine } = store;
+    await store.checkpoint();
+    for (const key of this.#replay.undecidedKeys)
+      if (liveRecord(engine.header(key)) === undefined) this.#lost.addKey(key);
+    const view = await engine.snapshot();
+    try {
+      let newer: StoredRecord | undefined;
+      for (let page = await view.next(PAGE_BYTES); page.length > 0; page = await view.next(PAGE_BYTES)) {
+        for (const record of page) {
+          if (newer === undefined || !equalKeys(newer.key, record.key)) this.#settle(record);
+          else if (isLost(record)) this.readableRevision = Math.max(this.readableRevision, newer.modRevision);
+          newer = record;
+        }
+        await this.#lost.write();
+        await store.afterDirectWrites();
+      }
+    } finally {
+      view.release();
+    }
+    const level = liveRecord(engine.latest(LEVEL_KEY));
+    // A level is a varint of one byte.
+    if (isLost(level) || (hasGaps && (level === undefined ? 0 : levelOfRecord(level)) < markedLevel))
+      this.#write(LEVEL_KEY, Uint8Array.of(markedLevel));
+    await this.#lost.write();
+  }
+
+  /** Gives the state machine the counts that `run` has found. */
+  adoptCounts(): void {
+    const { leases, quotas } = this.#store.stateMachine;
+    quotas.restore(this.#quotas.capture());
+    for (const id of leases.ids()) {
+      const lease = leases.get(id)!;
+      leases.adjustKeyCount(lease, (this.#leaseKeys.get(id) ?? 0) - lease.keys);
+    }
+  }
+
+  /** Takes a key's newest version. */
+  #settle(record: StoredRecord): void {
+    const { key, value, lease } = record;
+    if (liveRecord(record) === undefined) return;
+    if (key[0] !== SPACE_USER) this.#settleRow(key);
+    else if (this.#isKept(record)) {
+      this.#quotas.addUsage(key, quotaBytes(key, value.length), 1);
+      if (lease !== 0n) this.#leaseKeys.set(lease, (this.#leaseKeys.get(lease) ?? 0) + 1);
+      for (const row of this.#rowsOf(record))
+        if (liveRecord(this.#store.engine.header(row)) === undefined) this.#write(row, EMPTY_BYTES);
+    } else {
+      this.#lost.addKey(key);
+      this.#write(key, undefined);
+    }
+  }
+
+  #settleRow(row: Uint8Array): void {
+    const key = keyOfLeaseRow(row) ?? parseExpiryRow(row)?.key;
+    if (key === undefined) return;
+    const header = liveRecord(this.#store.engine.header(key));
+    const rows = header !== undefined && this.#isKept(header) ? this.#rowsOf(header) : [];
+    if (!rows.some((wanted) => equalKeys(wanted, row))) this.#write(row, undefined);
+  }
+
+  #isKept(header: RecordHeader): boolean {
+    return !isLost(header) && !this.#replay.isUnknown(header.key, header);
+  }
+
+  #rowsOf(header: RecordHeader): Uint8Array[] {
+    const { key, expiresAtMs } = header;
+    const lease = this.#store.stateMachine.writer.leaseOf(header);
+    const rows = lease === 0n ? [] : [leaseRowKey(lease, key)];
+    return expiresAtMs === 0 ? rows : [...rows, expiryRowKey(expiresAtMs, key)];
+  }
+
+  /** Without a value, writes a tombstone. */
+  #write(key: Uint8Array, value: Uint8Array | undefined): void {
+    const { engine, stateMachine } = this.#store;
+    const revision = this.#revision;
+    stateMachine.writer.revision = revision;
+    this.hasWritten = true;
+    if (value === undefined) engine.put(key, EMPTY_BYTES, revision, 0, 0, this.#sub++, FLAG_TOMBSTONE, 0n, 0);
+    else engine.put(key, value, revision, revision, 1, this.#sub++, 0, 0n, 0);
+  }
+}
