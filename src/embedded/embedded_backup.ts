@@ -5,6 +5,7 @@
  * - It does not keep the process alive.
  * - `stop` archives every write made before it, or reports an error: at a failure, or after `STALL_MS`
  *   without progress.
+ * - `stop` also completes the work that was overdue at the start, because every run may be as short.
  */
 
 import { statSync } from 'node:fs';
@@ -23,6 +24,7 @@ import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
 import { sleep } from '../foundation/sleep.ts';
+import { OWN_READER_SUFFIX } from '../node/calls/reads/log_pages.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import type { BackupOptions, OpenSettings } from './open_options.ts';
@@ -91,7 +93,7 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
   let finish = async (): Promise<void> => target.close();
   return {
     start(node) {
-      const source = new NodeLogSource(node, archiveIdOf(target));
+      const source = new NodeLogSource(node, archiveIdOf(target) + OWN_READER_SUFFIX);
       const directoryId = `${node.identity.clusterId}-${statSync(settings.path).ino}-`;
       const archiver = new Archiver({
         ...ARCHIVER_DEFAULTS,
@@ -121,7 +123,7 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
         logger.error(`the backup to ${displayName} has stopped`, { error });
       });
       finish = async () => {
-        const { applier, log } = node.parts.replication;
+        const { applier, log, engine } = node.parts.replication;
         // Writes that were made without being awaited. Later entries are no progress: they may never end.
         const lastIndex = log.lastIndex();
         await whileProgressing(
@@ -137,6 +139,11 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
           () => isFetched() || !isWorking() || archiver.problem !== '',
           // A snapshot takes as long as the store is large. A request of it that stalls becomes a `problem`.
           () => (source.hasBegunSnapshot && !hasSnapshot() ? ports.clock.monotonicMs() : source.nextIndex),
+        );
+        // A snapshot on a full disk would wait for its flush forever.
+        await whileProgressing(
+          () => engine.noSpace || !archiver.hurry(),
+          () => (isFetched() ? ports.clock.monotonicMs() : source.nextIndex),
         );
         if (!isFetched() && archiver.state !== 'standby')
           logger.error(`closing the store before its last writes are in the backup at ${displayName}`);

@@ -11,7 +11,8 @@ import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError, messageOf } from '../../foundation/errors.ts';
 import type { Logger } from '../../foundation/observability/logger.ts';
 import type { Ports } from '../../foundation/ports.ts';
-import { sleep } from '../../foundation/sleep.ts';
+import { withoutKeyNames } from '../../foundation/salvage_advice.ts';
+import { InterruptibleSleep, sleep } from '../../foundation/sleep.ts';
 import { EMPTY_LINEAGE } from '../../wire/messages/lineage.ts';
 import {
   type ArchivedSnapshot,
@@ -24,12 +25,12 @@ import type { ListedArchive } from '../archive/archive_reader.ts';
 import type { ArchivePoint } from '../archive/coverage.ts';
 import { writeRecord } from '../archive/generation_record.ts';
 import { type ArchiveAudit, AUDIT_INTERVAL_MS, type AuditOptions } from './archive_audit.ts';
-import { mergeSegments, type SizedSegment } from './archived_log.ts';
+import { mergeSegments, type SizedSegment, segmentsToMerge } from './archived_log.ts';
 import { deleteFailedSnapshots, type Leftovers } from './failed_snapshots.ts';
 import { HistoryAnchor, type Probe } from './history_anchor.ts';
 import type { LogSource } from './log_source.ts';
 import type { OpenGeneration } from './open_generation.ts';
-import { pruneArchive } from './retention.ts';
+import { pruneArchive, removableObjects } from './retention.ts';
 import { writeSnapshot } from './snapshot_writer.ts';
 
 export const FIRST_RETRY_MS = 500;
@@ -64,10 +65,23 @@ export const retryDelayMs = (failures: number): number => backoffMs(FIRST_RETRY_
 
 /** Logs an error unless it repeats the previous KvError, and returns its description. */
 export function logProblem(logger: Logger, what: string, error: unknown, before: string): string {
-  const problem = `${what}: ${messageOf(error)}`;
+  // The description goes into the archive's lease, which is never encrypted.
+  const problem = `${what}: ${withoutKeyNames(messageOf(error))}`;
   if (!(error instanceof KvError)) logger.error(what, { error });
   else if (problem !== before) logger.warn(what, { error });
   return problem;
+}
+
+function modifiedMsOf({ objects }: ListedArchive, snapshot: ArchivedSnapshot): number {
+  const wanted = snapshotName(snapshot);
+  return objects.find(({ name }) => name === wanted)!.modifiedMs;
+}
+
+function segmentsOf({ objects, coverage }: ListedArchive, open: OpenGeneration): SizedSegment[] {
+  const sizes = new Map(objects.map(({ name, sizeBytes }) => [name, sizeBytes]));
+  return coverage.stretches
+    .flatMap((range) => (range.generation.name === open.name ? range.segments : []))
+    .map((segment) => ({ segment, sizeBytes: sizes.get(segmentName(segment))! }));
 }
 
 export class ArchiveMaintenance {
@@ -82,6 +96,9 @@ export class ArchiveMaintenance {
   #isHealing = false;
   /** True from a gap in the log until the next snapshot. */
   #isAfterGap = false;
+  /** The generation that was opened with work due, until a round has tried all of that. */
+  #overdue: OpenGeneration | undefined;
+  readonly #pause: InterruptibleSleep;
   #gaps = 0;
   #prunedMs = Number.NEGATIVE_INFINITY;
 
@@ -89,6 +106,7 @@ export class ArchiveMaintenance {
     this.#options = options;
     this.#copier = copier;
     this.#audit = audit;
+    this.#pause = new InterruptibleSleep(options.ports.timers);
   }
 
   get problem(): string {
@@ -113,7 +131,33 @@ export class ArchiveMaintenance {
   /** Makes a snapshot due, because the archived log has a gap. */
   onGap(): void {
     this.#isAfterGap = true;
+    this.#overdue = this.#copier.open;
     this.#snapshot = undefined;
+  }
+
+  /** Notes whether work is due already. It needs only the listing from which the generation was opened. */
+  onOpened(open: OpenGeneration, archive: ListedArchive): void {
+    const { ports, snapshotEveryMs, keepMs } = this.#options;
+    const { objects, coverage } = archive;
+    const wallMs = ports.clock.wallMs();
+    const range = coverage.stretches.findLast(({ generation }) => generation.name === open.name);
+    const newest = range?.snapshots.at(-1);
+    const isWhole =
+      newest !== undefined && newest.index >= open.snapshotIndex && range!.to.index >= open.end.index;
+    const nowMs = Math.min(wallMs, open.end.confirmedMs);
+    const isDue =
+      !isWhole ||
+      wallMs - modifiedMsOf(archive, newest) >= snapshotEveryMs ||
+      segmentsToMerge(segmentsOf(archive, open)) !== undefined ||
+      (keepMs !== undefined && removableObjects(objects, { keepMs, nowMs }, coverage).length > 0);
+    this.#overdue = isDue ? open : undefined;
+  }
+
+  /** Starts overdue work now, and returns whether any is left. A job that fails is not waited for again. */
+  hurry(): boolean {
+    if (this.#overdue === undefined) return false;
+    this.#pause.interrupt();
+    return true;
   }
 
   async run(signal: AbortSignal): Promise<void> {
@@ -122,9 +166,11 @@ export class ArchiveMaintenance {
       [SNAPSHOT_FAILED, () => this.#takeSnapshot(signal)],
       ['retention failed', () => this.#prune(signal)],
     ] as const;
-    const { ports, logger, onProgress } = this.#options;
+    const { logger, onProgress } = this.#options;
+    signal.addEventListener('abort', () => this.#pause.close(), { once: true });
     for (let failures = 0; !signal.aborted; ) {
       const before = this.problem;
+      const overdue = this.#overdue;
       for (const [what, job] of jobs) {
         if (signal.aborted) return;
         try {
@@ -135,9 +181,10 @@ export class ArchiveMaintenance {
           this.#problems.set(what, logProblem(logger, what, error, this.#problems.get(what) ?? ''));
         }
       }
+      if (this.#overdue === overdue) this.#overdue = undefined;
       if (this.problem !== before) onProgress();
       failures = this.#problems.size === 0 ? 0 : failures + 1;
-      await sleep(ports, failures === 0 ? TICK_MS : retryDelayMs(failures - 1), signal);
+      await this.#pause.start(failures === 0 ? TICK_MS : retryDelayMs(failures - 1));
     }
   }
 
@@ -172,8 +219,7 @@ export class ArchiveMaintenance {
     if (isWhole) open.snapshotIndex ||= newest!.index;
     const isFirstLook = this.#audited?.open !== open;
     if (isFirstLook && isWhole && newest!.index >= open.snapshotIndex && this.#audit.findings === 0) {
-      const { modifiedMs } = archive.objects.find(({ name }) => name === snapshotName(newest!))!;
-      const atMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - modifiedMs);
+      const atMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - modifiedMsOf(archive, newest!));
       this.#snapshot = { open, index: newest!.index, atMs };
       return;
     }
@@ -214,10 +260,7 @@ export class ArchiveMaintenance {
   }
 
   async #merge(archive: ListedArchive, open: OpenGeneration, signal: AbortSignal): Promise<void> {
-    const sizes = new Map(archive.objects.map(({ name, sizeBytes }) => [name, sizeBytes]));
-    let segments: SizedSegment[] | undefined = archive.coverage.stretches
-      .flatMap((range) => (range.generation.name === open.name ? range.segments : []))
-      .map((segment) => ({ segment, sizeBytes: sizes.get(segmentName(segment))! }));
+    let segments: SizedSegment[] | undefined = segmentsOf(archive, open);
     try {
       while (segments !== undefined && !signal.aborted)
         segments = await mergeSegments(this.#options, segments);
@@ -236,8 +279,9 @@ export class ArchiveMaintenance {
     if (open === undefined) return;
     // The first audit of a generation finds its newest snapshot, unless it fails.
     if (this.#audited?.open !== open && this.#problems.size === 0) return;
-    if (last?.open === open && (open.tail.archivedIndex <= last.index || atMs - last.atMs < snapshotEveryMs))
-      return;
+    // A short run archives its own entries only at its end.
+    const endIndex = this.#overdue === open ? open.tail.nextIndex - 1 : open.tail.archivedIndex;
+    if (last?.open === open && (endIndex <= last.index || atMs - last.atMs < snapshotEveryMs)) return;
     this.#checkLeftovers(await this.#deleteFailedSnapshots(open));
     const { revision, index } = await writeSnapshot(target, seal, await source.snapshot(signal), {
       generation: open.name,

@@ -103,6 +103,11 @@ export class ArchiveSession implements LogCopier {
     return this.#targetProblem || (this.isRestorable ? '' : this.#maintenance.snapshotProblem);
   }
 
+  /** As `ArchiveMaintenance.hurry`. False while the log cannot be copied, because a snapshot waits for that. */
+  hurry(): boolean {
+    return this.#targetProblem === '' && this.#sourceProblem === '' && this.#maintenance.hurry();
+  }
+
   readonly probe = (from: number): Promise<LogPage> => this.#fetch(from, 1, 0);
 
   refetch(open: OpenGeneration, point: ArchivePoint): void {
@@ -224,7 +229,11 @@ export class ArchiveSession implements LogCopier {
       await this.#writePending(left);
       await left.close(target);
     }
-    const { open, verdict = this.#mismatch } = await openGeneration({
+    const {
+      open,
+      archive,
+      verdict = this.#mismatch,
+    } = await openGeneration({
       target,
       key: seal.key,
       probe: this.probe,
@@ -233,6 +242,7 @@ export class ArchiveSession implements LogCopier {
     });
     await open.saveRecord(target);
     this.#open = open;
+    this.#maintenance.onOpened(open, archive);
     this.#targetProblem = '';
     this.#mismatch = this.#refetchFrom = this.#oldestPendingMs = undefined;
     this.#clusterIndex = 0;

@@ -114,6 +114,11 @@ export class Archiver {
     return this.#damageCount;
   }
 
+  /** Starts the work that earlier archivers have left overdue, and returns whether any is left to wait for. */
+  hurry(): boolean {
+    return this.#session?.hurry() ?? false;
+  }
+
   /**
    * Runs until the signal aborts.
    * @throws KvError CONFIG_INVALID, PERMISSION_DENIED or NOT_FOUND if the target is unusable, or UNAVAILABLE

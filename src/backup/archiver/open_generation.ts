@@ -121,9 +121,11 @@ export interface OpenOptions {
  * Returns the generation to write, and how the cluster compares with the newest one if that was examined.
  * @throws KvError CONFIG_INVALID if the archive needs another key
  */
-export async function openGeneration(
-  options: OpenOptions,
-): Promise<{ readonly open: OpenGeneration; readonly verdict: Verdict | undefined }> {
+export async function openGeneration(options: OpenOptions): Promise<{
+  readonly open: OpenGeneration;
+  readonly verdict: Verdict | undefined;
+  readonly archive: ListedArchive;
+}> {
   const { target, probe, left } = options;
   const archive = await readArchive(target);
   const newest = archive.coverage.generations.at(-1);
@@ -139,7 +141,7 @@ export async function openGeneration(
       const open = new OpenGeneration(newest, anchor, start, end);
       const progress = archive.status?.progress;
       if (progress?.generation === open.name) open.snapshotIndex = progress.snapshotIndex ?? 0;
-      return { open, verdict };
+      return { open, verdict, archive };
     }
     await writeRecord(target, newest.name, { beganMs: newest.beganMs, lineage: newest.lineage, end });
   }
@@ -154,7 +156,11 @@ export async function openGeneration(
   if ((await anchor.compare(probe)) !== 'same')
     throw new KvError('CLUSTER_MISMATCH', 'the endpoints report different cluster histories');
   const generation = { ...generationOf((newest?.number ?? 0) + 1, clusterId), beganMs: timeMs };
-  return { open: new OpenGeneration(generation, anchor, { index, revision: 0, timeMs: 0 }), verdict };
+  return {
+    open: new OpenGeneration(generation, anchor, { index, revision: 0, timeMs: 0 }),
+    verdict,
+    archive,
+  };
 }
 
 /** Reads the generation's last object. Returns undefined after marking it as damaged. */
