@@ -22,6 +22,7 @@ import * as z from 'zod';
 import { backoffMs } from '../../foundation/backoff.ts';
 import { KvError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
+import { withSalvageAdvice } from '../../foundation/salvage_advice.ts';
 import { InterruptibleSleep } from '../../foundation/sleep.ts';
 import { hasNoPeers } from '../../raft/configuration.ts';
 import type { NodeId } from '../../raft/types.ts';
@@ -155,7 +156,8 @@ export class Repair {
     if (this.#closed) return;
     const { raft, applier, logger } = this.#replicator;
     const isSingleNode = hasNoPeers(raft.status().configuration, raft.id);
-    if (isSingleNode && stuck) return this.#replicator.fail(error);
+    if (isSingleNode && stuck)
+      return this.#replicator.fail(error instanceof KvError ? withSalvageAdvice(error) : error);
     // Blocked without a repair means `markDataLost`, where no entry is partly applied.
     if (stuck && (this.#running || this.#blocked === undefined)) this.#stuckIndex = applier.appliedIndex + 1;
     if (stuck && this.#blocked === undefined) this.#block();

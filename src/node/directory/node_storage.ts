@@ -372,7 +372,8 @@ async function openTreeOrSetAside(
     return { tree: await open(), damage: undefined };
   } catch (error) {
     if (!(error instanceof KvError && isCorruptionError(error)) || identity.tree !== 'tables') throw error;
-    if ((await findRecoveryState(context)) === undefined) throw error;
+    if ((await findRecoveryState(context)) === undefined)
+      throw await (await import('../offline/salvage/open_advice.ts')).withOpenAdvice(error, disk, path);
     const where = await setTreeAside(context);
     logger?.error('set a damaged tree aside; the node rebuilds its data from its log or from a peer', {
       setAside: where,
