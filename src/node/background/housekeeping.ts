@@ -142,7 +142,7 @@ export class Housekeeping {
   get canShrink(): boolean {
     const { engine, log, applier } = this.#options;
     if (!this.#isSingleNode || !engine.spaceGate.hasAmpleSpace) return false;
-    if (this.#mayDropLog) return true;
+    if (this.#mayDropLog || this.#hasSpentSegment) return true;
     const durableIndex = engine.durable?.index ?? 0;
     const bytes = log.bytesAfter(durableIndex) + engine.history.unflushedBytes;
     return applier.appliedIndex > durableIndex && bytes > Math.min(this.#worthBytes, AMPLE_CHECKPOINT_BYTES);
@@ -161,6 +161,14 @@ export class Housekeeping {
       this.#isSingleNode &&
       engine.spaceGate.hasAmpleSpace
     );
+  }
+
+  /** A backup always holds the last entries, and its snapshot may leave nothing to flush. */
+  get #hasSpentSegment(): boolean {
+    const { engine, log, config, archivedUpTo } = this.#options;
+    const index = Math.min(engine.durable?.index ?? 0, archivedUpTo?.() ?? 0);
+    if (index < log.firstIndex()) return false;
+    return log.bytesAfter(log.firstIndex() - 1) - log.bytesAfter(index) > config.segmentSizeBytes;
   }
 
   get #mayDropLog(): boolean {
