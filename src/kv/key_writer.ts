@@ -50,11 +50,6 @@ export class KeyWriter {
    * unset.
    */
   watches: ((key: Uint8Array) => boolean) | undefined = undefined;
-  /**
-   * Set only to salvage a store. Returns whether a put may treat its key as new, although the previous record
-   * is damaged.
-   */
-  mayRestartKey: ((key: Uint8Array) => boolean) | undefined = undefined;
   /** The revision of the latest write. A command increments it before writing. */
   revision: number = FIRST_REVISION;
   /** The store's clock: the largest entry time so far, wall-clock milliseconds. */
@@ -121,7 +116,7 @@ export class KeyWriter {
     const needsValue = prevKv || isForEvent || this.quotas.active;
     const isCached = versions.find(key) && !needsValue;
     const whole = prevKv ? this.engine.latest(key) : undefined;
-    const old = prevKv || isCached ? whole : this.readPrevious(key);
+    const old = prevKv || isCached ? whole : this.engine.header(key);
     let createRevision = isCached ? versions.createRevision : revision;
     let version = isCached ? versions.version + 1 : 1;
     let oldLength = isCached ? versions.valueLength : 0;
@@ -305,15 +300,6 @@ export class KeyWriter {
       if (!isCorruptionError(error)) throw error;
       // A write must not depend on who watches here. The watchers meet the damage in the history.
       this.previousBytes = Number.POSITIVE_INFINITY;
-      return undefined;
-    }
-  }
-
-  private readPrevious(key: Uint8Array): RecordHeader | undefined {
-    try {
-      return this.engine.header(key);
-    } catch (error) {
-      if (this.quotas.active || !isCorruptionError(error) || this.mayRestartKey?.(key) !== true) throw error;
       return undefined;
     }
   }
