@@ -103,7 +103,7 @@ export class ArchiveSession implements LogCopier {
     return this.#targetProblem || (this.isRestorable ? '' : this.#maintenance.snapshotProblem);
   }
 
-  /** As `ArchiveMaintenance.hurry`. False while the log cannot be copied, because a snapshot waits for that. */
+  /** As `ArchiveMaintenance.hurry`. False while the log cannot be copied: a snapshot waits for that. */
   hurry(): boolean {
     return this.#targetProblem === '' && this.#sourceProblem === '' && this.#maintenance.hurry();
   }

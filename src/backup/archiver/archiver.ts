@@ -114,7 +114,7 @@ export class Archiver {
     return this.#damageCount;
   }
 
-  /** Starts the work that earlier archivers have left overdue, and returns whether any is left to wait for. */
+  /** Starts the work that earlier archivers have left overdue, and returns whether any is left. */
   hurry(): boolean {
     return this.#session?.hurry() ?? false;
   }
