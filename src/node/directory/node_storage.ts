@@ -373,7 +373,7 @@ async function openTreeOrSetAside(
   } catch (error) {
     if (!(error instanceof KvError && isCorruptionError(error)) || identity.tree !== 'tables') throw error;
     if ((await findRecoveryState(context)) === undefined)
-      throw await (await import('../offline/salvage/open_advice.ts')).withOpenAdvice(error, disk, path);
+      throw await (await import('./open_advice.ts')).withOpenAdvice(error, disk, path);
     const where = await setTreeAside(context);
     logger?.error('set a damaged tree aside; the node rebuilds its data from its log or from a peer', {
       setAside: where,

@@ -1,9 +1,9 @@
 /** Completes the error of a single node that cannot open a table. */
-import type { KvError } from '../../../foundation/errors.ts';
-import { keySpanText, withSalvageAdvice } from '../../../foundation/salvage_advice.ts';
-import type { Disk } from '../../../storage/disk/disk.ts';
-import { parseTableName } from '../../../storage/tables/format/format.ts';
-import { readManifest } from '../../../storage/tables/format/manifest.ts';
+import type { KvError } from '../../foundation/errors.ts';
+import { keySpanText, withSalvageAdvice } from '../../foundation/salvage_advice.ts';
+import type { Disk } from '../../storage/disk/disk.ts';
+import { parseTableName } from '../../storage/tables/format/format.ts';
+import { readManifest } from '../../storage/tables/format/manifest.ts';
 
 /** @param path The data directory. */
 export async function withOpenAdvice(error: KvError, disk: Disk, path: string): Promise<KvError> {
