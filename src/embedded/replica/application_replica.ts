@@ -94,7 +94,7 @@ export class ApplicationReplica {
       copy.sweep(ports.clock.monotonicMs());
       this.#publishFreshness();
       if (++sweeps % SWEEPS_PER_SECOND !== 0) return;
-      copy.engine.releaseIdleMemory();
+      copy.keepHouse();
       this.#warnOfSilence();
     });
   }

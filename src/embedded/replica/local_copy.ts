@@ -132,6 +132,17 @@ export class LocalCopy {
     this.waiters.sweep(nowMs);
   }
 
+  /** Gives back idle memory, and the space of compacted history. Call it about once a second. */
+  keepHouse(): void {
+    const { engine } = this;
+    engine.releaseIdleMemory();
+    if (this.failure !== undefined || this.needsSnapshot) return;
+    engine.tidy();
+    const isWorthFlush = engine.history.unflushedBytes > this.#options.config.storage.memtableSizeBytes;
+    if (isWorthFlush && engine.stats().frozenMemtables === 0)
+      engine.checkpoint(this.index, this.term, this.#applier.capture).catch(this.end);
+  }
+
   /**
    * Replaces the data with a snapshot. The old data stays readable until the last moment.
    * @throws KvError UNAVAILABLE, CORRUPT, NO_SPACE, after which another attempt may succeed
