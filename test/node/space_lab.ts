@@ -75,7 +75,7 @@ export class SpaceLab {
     const puts = [...new Map(entries)].map(([key, bytes]) => ({
       type: 'put' as const,
       key,
-      value: `<${++this.#writes}>`.padEnd(bytes, NOISE.slice((this.#writes * 7919) % MIB)),
+      value: `<v${++this.#writes}>`.padEnd(bytes, NOISE.slice((this.#writes * 7919) % MIB)),
       ...(expires && { ttlMs: DAY_MS / 2 }),
     }));
     const code = await codeOf(this.store.batch(puts));

@@ -1,6 +1,7 @@
 /** Tests that the space of deleted and replaced data comes back by itself, whatever the sizes. */
 import * as assert from 'uvu/assert';
 import { SeededRandom } from '../../src/sim/core/seeded_random.ts';
+import { firstSeed } from '../budget.ts';
 import { test } from '../suite.ts';
 import { useVirtualTime } from '../virtual_time.ts';
 import { KIB, MIB, SpaceLab } from './space_lab.ts';
@@ -12,6 +13,10 @@ const LARGE_DISK = 4096 * MIB;
 const SHORT_HISTORY = { node: { historyBytes: MIB } };
 /** The history, the log, and garbage below the size of a table. */
 const CONSTANT_BYTES = 3 * MIB;
+
+/** Ends a key, where no neighbor shares it as a prefix, and begins a value. */
+const MARK = /<(key|v)[\d/]+>/g;
+const marked = (key: string): string => `${key}<key${key}>`;
 
 const times = <T>(length: number, make: (at: number) => T): T[] =>
   Array.from({ length }, (_, at) => make(at));
@@ -107,11 +112,44 @@ for (const bytes of [400, 20 * KIB])
       await lab.checkData();
     }));
 
-const given = process.env['KVORUM_SEED'];
-for (const seed of given === undefined ? [1, 2, 3, 4] : given.split(',').map(Number))
+async function checkReclaim(lab: SpaceLab) {
+  const result = await lab.store.maintenance.reclaim();
+  assert.ok(result.complete, JSON.stringify(result.members));
+  const usedBytes = lab.disk.usedBytes();
+  assert.ok(usedBytes <= 1.2 * lab.liveBytes + 128 * KIB, `${usedBytes} bytes for ${lab.liveBytes}`);
+  const live = [...lab.live].flatMap(([key, { value }]) => `${key}${value}`.match(MARK) ?? []);
+  const found = await marksIn(lab, 'node');
+  for (const mark of live) assert.ok(found.delete(mark) || mark.startsWith('<key'), `${mark} is in a file`);
+  assert.equal([...found], [], 'erased keys and values');
+  await lab.checkData();
+}
+
+async function marksIn({ disk }: SpaceLab, directory: string) {
+  const marks = new Set<string>();
+  const paths = [directory];
+  for (const path of paths) {
+    const isDirectory = /(^|\/)(node|log|tree|tables|snapshots)$/.test(path);
+    if (isDirectory) paths.push(...(await disk.list(path)).map((name) => `${path}/${name}`));
+    else
+      for (const mark of Buffer.from(await disk.readFile(path))
+        .toString('latin1')
+        .match(MARK) ?? [])
+        marks.add(mark);
+  }
+  return marks;
+}
+
+test('erases scattered values on a disk that stays full', () =>
+  SpaceLab.run(32 * MIB, { storage: { compression: 'none' } }, async (lab) => {
+    for (let n = 0; await lab.put(equalRecords(2 * KIB)(n)); n++);
+    await deleteEvery(150)(lab);
+    await checkReclaim(lab);
+  }));
+
+for (const seed of times(3, (at) => firstSeed() + at))
   test(`settles near its live data after mixed work on a disk that fills, seed ${seed}`, () => {
     const random = new SeededRandom(seed);
-    const storage = { minSeparatedBytes: random.pick([512, 512, MIB]) };
+    const storage = { minSeparatedBytes: random.pick([512, 512, MIB]), compression: 'none' as const };
     return SpaceLab.run(random.pick([24, 32]) * MIB, { ...SHORT_HISTORY, storage }, async (lab) => {
       const sizes = [100, 450, 2 * KIB, 9 * KIB, 40 * KIB, 200 * KIB];
       const some = (share: number) => [...lab.live.keys()].filter(() => random.chance(share));
@@ -124,7 +162,7 @@ for (const seed of given === undefined ? [1, 2, 3, 4] : given.split(',').map(Num
         let fits = true;
         for (let batches = random.int(1, 30 + step); fits && batches > 0; batches--)
           fits = await lab.put(
-            times(6, () => [prefix + random.int(0, 50 * (step + 1)), random.pick(mix)]),
+            times(6, () => [marked(prefix + random.int(0, 50 * (step + 1))), random.pick(mix)]),
             expires,
           );
         if (!fits) {
@@ -133,10 +171,10 @@ for (const seed of given === undefined ? [1, 2, 3, 4] : given.split(',').map(Num
           await lab.wait(15_000);
           assert.ok(await lab.put([['new', KIB]]), `${lab.disk.usedBytes()} bytes for ${lab.liveBytes}`);
         } else if (random.chance(0.1)) await lab.deletePrefix(`${random.int(0, 9)}/`);
-        else if (random.chance(0.1)) await lab.put([...some(0.1), 'new'].map((key) => [key, 100]));
-        else if (random.chance(0.1)) lab.skipDay();
+        else if (random.chance(0.11)) await lab.put([...some(0.1), 'new'].map((key) => [key, 100]));
+        else if (random.chance(0.12)) lab.skipDay();
         if (random.chance(0.1)) await lab.reopen();
-        else if (random.chance(0.1)) {
+        else if (random.chance(0.11)) {
           lab.kill();
           await lab.open();
         }
@@ -145,6 +183,8 @@ for (const seed of given === undefined ? [1, 2, 3, 4] : given.split(',').map(Num
       lab.skipDay();
       await lab.settlesWithin(2 * lab.liveBytes + CONSTANT_BYTES);
       await lab.checkData();
+      await lab.delete(some(0.2));
+      await checkReclaim(lab);
     });
   });
 
