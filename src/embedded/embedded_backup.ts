@@ -24,7 +24,6 @@ import { KvError } from '../foundation/errors.ts';
 import type { Logger } from '../foundation/observability/logger.ts';
 import { unrefPorts } from '../foundation/real_ports.ts';
 import { sleep } from '../foundation/sleep.ts';
-import { OWN_READER_SUFFIX } from '../node/calls/reads/log_pages.ts';
 import type { KvorumNode } from '../node/node.ts';
 import { INTERNAL_IDENTITY } from '../service/identity.ts';
 import type { BackupOptions, OpenSettings } from './open_options.ts';
@@ -93,7 +92,7 @@ export async function prepareBackup(given: BackupOptions, settings: OpenSettings
   let finish = async (): Promise<void> => target.close();
   return {
     start(node) {
-      const source = new NodeLogSource(node, archiveIdOf(target) + OWN_READER_SUFFIX);
+      const source = new NodeLogSource(node, archiveIdOf(target));
       const directoryId = `${node.identity.clusterId}-${statSync(settings.path).ino}-`;
       const archiver = new Archiver({
         ...ARCHIVER_DEFAULTS,

@@ -32,8 +32,9 @@ export class SlowCalls implements Middleware {
   end(call: ServiceCall, tookMs: number, error: unknown): void {
     if (tookMs < this.#slowMs) return;
     const { operation, caller, context, identity } = call;
-    // An idle worker, replica or backup waits on purpose.
-    const isLongPoll = operation === 'work' || operation === 'archiveLog' || operation === 'reclaimMember';
+    // An idle worker, a replica, a backup or the poll of a reclaim waits on purpose.
+    const isLongPoll = operation === 'work' || operation === 'archiveLog';
+    if (operation === 'reclaimMember') return;
     if (isLongPoll && tookMs < this.#slowMs + (call.request as { readonly waitMs: number }).waitMs) return;
     this.#warnings.warn('slow call', {
       operation,

@@ -17,11 +17,13 @@
  *   directory (node_storage.ts).
  * - The cluster gets a new id, so the lost nodes cannot rejoin it.
  */
+
 import { isCorruptionError, KvError } from '../../foundation/errors.ts';
 import type { Ports } from '../../foundation/ports.ts';
 import type { Entry } from '../../raft/types.ts';
 import type { Disk } from '../../storage/disk/disk.ts';
 import { makeDurableDirectory } from '../../storage/disk/disk.ts';
+import { COUNTS_NAME } from '../../storage/engine/counts_file.ts';
 import { salvageEntries } from '../../storage/log/salvage.ts';
 import { markPath } from '../../storage/log/segments/durable_mark.ts';
 import { linkTree } from '../../storage/tables/linked_tree.ts';
@@ -134,7 +136,7 @@ export async function removeRecoveredFiles(disk: Disk, path: string): Promise<vo
 
 /** Removes the cached counts of a tree that is about to be replaced. */
 export const removeCounts = (disk: Disk, path: string): Promise<void> =>
-  removeFile(disk, `${path}/history.counts`);
+  removeFile(disk, `${path}/${COUNTS_NAME}`);
 
 interface NewHistory {
   readonly loss: { readonly message: string } | undefined;

@@ -106,8 +106,6 @@ const REPLICA_GONE_MS = 60_000;
 const MARKER_FILE = 'log.archived';
 /** Stands for the backups of a marker file without names, as releases before 0.6.0 write it. */
 const EARLIER_READER = 'before the restart';
-/** Ends the name of an embedded store's own backup. */
-export const OWN_READER_SUFFIX = '.own';
 
 interface ArchiveHoldOptions {
   readonly disk: Disk;
@@ -192,8 +190,6 @@ export class ArchiveHold {
   /** Records that a backup has archived all entries through index `archived`. */
   recordProgress(reader: string, archived: number): void {
     const untilMs = this.#options.clock.monotonicMs() + HOLD_MS;
-    // Otherwise a store that never runs for `HOLD_MS` would never truncate its log.
-    if (reader.endsWith(OWN_READER_SUFFIX)) this.#readers.delete(EARLIER_READER);
     // Reinsert to keep the map in least-recently-seen order.
     this.#readers.delete(reader);
     this.#readers.set(reader, { archived, untilMs });
