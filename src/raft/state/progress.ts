@@ -112,6 +112,8 @@ export class Progress {
 
   becomeSnapshot(): void {
     this.state = SNAPSHOT;
+    // Otherwise each heartbeat would repeat the probe, and so start the transfer again.
+    this.probeSent = false;
     this.inflight.clear();
     this.snapshot = undefined;
     this.snapshotOffset = 0;
