@@ -1,13 +1,22 @@
 /** Tests a reclaim on real files: the command, embedded stores, backups, restores and etcd's Defragment. */
+// needs: level-rocksdb
 import { readdirSync, readFileSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import * as assert from 'uvu/assert';
 import { connect, open, silentLogger, startServer } from '../../src/index.ts';
 import { NodeDisk } from '../../src/storage/disk/node_disk.ts';
-import { killAll, kvorum, reuseCommandProcess, temporaryDirectory } from '../end_to_end/processes.ts';
+import {
+  Command,
+  killAll,
+  kvorum,
+  reuseCommandProcess,
+  temporaryDirectory,
+} from '../end_to_end/processes.ts';
 import { unpackProgram } from '../releases/kept_program.ts';
 import { RollingCluster } from '../releases/rolling_cluster.ts';
+import { loadOrSkip } from '../storage/rocksdb_lab.ts';
 import { test } from '../suite.ts';
+import { until } from '../waiting.ts';
 import { assertLiveKeys, holders, PLAIN, secretValue, writeAndRemove } from './secrets.ts';
 
 reuseCommandProcess();
@@ -153,6 +162,46 @@ test('exits with 2 and names the members of an earlier release, whose leader it 
     await cluster.close();
   }
 });
+
+test('erases three servers while their backup runs without a gap', async () => {
+  const cluster = await RollingCluster.start(3, undefined);
+  const { endpoints } = cluster;
+  const to = temporaryDirectory();
+  const backup = new Command([
+    '--endpoints',
+    endpoints.join(),
+    'backup',
+    'start',
+    '--to',
+    to,
+    '--log-every',
+    '1s',
+  ]);
+  try {
+    await using store = await connect({ endpoints });
+    await writeAndRemove(store, () =>
+      until(async () => (await holdersIn(to)).length > 0, 'a backup', 60_000),
+    );
+    const { complete, notReached } = await store.maintenance.reclaim();
+    assert.ok(complete, notReached[0]!.problem);
+    for (const { data } of cluster.members) assert.equal(await holdersIn(data), []);
+  } finally {
+    await backup.stop();
+    await cluster.close();
+  }
+  const { stdout, stderr } = await backup.ended;
+  assert.not.match(stdout + stderr, /has a gap|cannot verify/);
+});
+
+if ((await loadOrSkip()) !== undefined)
+  test('claims no erasure in RocksDB', async () => {
+    await using store = await open({ path: temporaryDirectory(), config: { storage: { tree: 'rocksdb' } } });
+    await writeAndRemove(store);
+    const { complete, notReached } = await store.maintenance.reclaim();
+    assert.is(complete, false);
+    assert.match(notReached[0]!.problem, 'RocksDB');
+    await assertLiveKeys(store);
+  });
 
 test.after(killAll);
 

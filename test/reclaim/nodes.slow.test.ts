@@ -279,6 +279,7 @@ for (const [valueBytes, spareBytes] of [
       assert.ok(complete, members[0]!.problem);
       assert.ok(Math.abs(members[0]!.afterBytes - disk.usedBytes()) < MIB / 8);
       await sleep(1_100);
+      if (spareBytes > 0) assert.ok((await disk.readFile('node-1/reserve')).length < liveBytes / 7);
       assert.ok(disk.usedBytes() < 1.2 * liveBytes + MIB / 4, `${disk.usedBytes()} for ${liveBytes}`);
       await store.maintenance.changeAlarm('clear', alarm);
       await putWithRetry(lab, 'again', 'v');
