@@ -193,8 +193,8 @@ export interface Engine extends KvEngine {
   /** Replaces all data with a snapshot's content. */
   install(applied: AppliedState, records: AsyncIterable<StoredRecord[]>): Promise<void>;
   /**
-   * Removes from the tree's files every version that was superseded up to `revision`, and the tombstones up to
-   * it. Resolves with false if the tree cannot do that on request.
+   * Removes from the tree's files every version that was superseded up to `revision`, and the tombstones up
+   * to it. Resolves with false if the tree cannot do that on request.
    * REQUIRES: `durable` covers a compaction to `revision`.
    * @throws KvError as `Tree.reclaim`
    */

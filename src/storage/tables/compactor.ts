@@ -55,6 +55,8 @@ const HEADROOM_FLUSHES = 3;
 const URGENT_SPACE_FACTOR = 4;
 /** Compressed inputs stay compressed unless the free space is this many times their plain size. */
 const GROWTH_HEADROOM = 4;
+/** Tables whose records are this much larger than their files count as compressed. */
+const COMPRESSED_RATIO = 1.25;
 /** Separating values repeats their keys, so a merge does it only with this many times its output free. */
 const SEPARATION_HEADROOM = 3;
 /** Level 0 run counts, as multiples of `l0Trigger`, at which writes are throttled and at which they stall. */
@@ -67,7 +69,7 @@ const BACKLOG_STALL_FACTOR = 256;
  * Maximum write pressure while damage blocks compaction. Writes must not stall, because repair needs them.
  */
 const BLOCKED_PRESSURE = 0.75;
-/** Merges are overdue with this share of garbage, if that is more than a table's size times the same share. */
+/** Merges are overdue with this share of garbage. A smaller tree counts as one full table. */
 const OVERDUE_SHARE = 1 / 3;
 
 interface CompactorOptions {
@@ -363,7 +365,9 @@ export class Compactor implements TreeSpace {
     const numbers = store.reserve(fileNumbersFor(plainBytes, records, tableSizeBytes) + 2 * cuts);
     const mayGrow = tables.compression === 'none' && plainBytes > totalFileBytes(read);
     const isTight = mayGrow && (await disk.spaceLeftBytes(store.directory)) < GROWTH_HEADROOM * plainBytes;
-    const compression = isTight ? 'lz4' : tables.compression;
+    // Whoever asks for space may not have the store's settings, and must not get larger tables.
+    const staysSmall = this.#reclaimer.isAwaited && plainBytes > COMPRESSED_RATIO * totalFileBytes(read);
+    const compression = isTight || staysSmall ? 'lz4' : tables.compression;
     const temporarySpace = new TemporarySpace(inputBytes, this.#outputBytes(merge) + movedBytes, (bytes) => {
       this.#temporaryBytes += bytes;
     });

@@ -14,7 +14,7 @@ const VALUE = bytes('x'.repeat(10 * KIB));
 const PLAIN_BYTES = KEYS * VALUE.length;
 
 /** Merges a highly compressed run with a small one, without compression. Returns the size of the tables. */
-async function bytesAfterMerge(capacityBytes: number): Promise<number> {
+async function bytesAfterMerge(capacityBytes: number, reclaims = false): Promise<number> {
   const disk = new MemoryDisk({ capacityBytes });
   await disk.makeDirectory('/tree');
   const large = Array.from({ length: KEYS }, (_, i) => plainRecord(`b${i}`, 1, VALUE));
@@ -24,10 +24,12 @@ async function bytesAfterMerge(capacityBytes: number): Promise<number> {
     [1, 'lz4', large],
     [2, 'none', around],
   ] as const) {
-    const settings = { compression, tableSizeBytes: 32 * KIB, l0Trigger: 2 };
+    const settings = { compression, tableSizeBytes: 32 * KIB, l0Trigger: reclaims ? 4 : 2 };
     const tree = await TablesTree.open({ disk, path: '/tree', ports: realPorts(), settings });
     try {
       await tree.flush(runOf(records), stateAt(index));
+      tree.compact(reclaims ? index : 0);
+      if (reclaims) await tree.reclaim({});
       await tree.settled();
       assert.equal((await tree.get(large[7]!.key, 2))?.value, VALUE);
       assert.is(tree.stats().metrics?.['compactions'], index - 1);
@@ -45,6 +47,10 @@ test('writes uncompressed blocks in a compaction when the disk has ample space',
 
 test('keeps blocks compressed in a compaction when they would not fit on the disk otherwise', async () => {
   assert.ok((await bytesAfterMerge(PLAIN_BYTES / 2)) < PLAIN_BYTES / 10);
+});
+
+test('keeps blocks compressed when space is reclaimed', async () => {
+  assert.ok((await bytesAfterMerge(100 * PLAIN_BYTES, true)) < PLAIN_BYTES / 10);
 });
 
 test.run();
