@@ -130,10 +130,13 @@ test('frees compacted history on Defragment, keeps the rest, and audits both for
     assert.is((await store.get('h', { revision }))?.length, 3);
     for await (const _ of store.watch({ key: 'h', fromRevision: revision })) break;
     assert.equal((await store.maintenance.reclaim()).notReached.at(-1)?.members, [1]);
+    await writeAndRemove(store);
+    await store.maintenance.compact((await store.put('h', 'newest')).revision);
     await store.auth.addUser('root', 'password');
     await store.auth.grantRole('root', 'root');
     await store.auth.enable();
-    assert.not(await defragment());
+    assert.ok(await defragment());
+    assert.not.equal(await holdersIn(path), [], 'without the right it does nothing, as in 0.5.0');
   }
   const files = readdirSync(directory).filter((name) => name.endsWith('.jsonl'));
   const log = files.map((name) => readFileSync(`${directory}/${name}`, 'utf8')).join('');

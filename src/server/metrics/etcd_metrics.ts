@@ -51,7 +51,7 @@ export function addEtcdMetrics(metrics: Metrics, parts: NodeParts): void {
   metrics.gauge('etcd_mvcc_db_total_size_in_bytes', 'Size of the store in bytes.', dataBytes);
   metrics.gauge(
     'etcd_mvcc_db_total_size_in_use_in_bytes',
-    'Size of the store in use, in bytes; equal to the total size, as there is nothing to defragment.',
+    'Size of the store in use, in bytes; equal to the total size, as space comes back by itself.',
     dataBytes,
   );
   metrics.gauge(

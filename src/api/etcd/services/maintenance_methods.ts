@@ -1,4 +1,5 @@
 /** etcd's Maintenance service, for the operations that have a Kvorum equivalent. */
+import { hasCode } from '../../../foundation/errors.ts';
 import type { Alarm } from '../../../kv/model/command.ts';
 import type { Service } from '../../../service/service.ts';
 import { importNotes } from '../../../service/unfinished_import.ts';
@@ -54,7 +55,10 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
         };
       }),
       unary('Defragment', DefragmentRequest, DefragmentResponse, async (_request, call) => {
-        await defragment(service, call);
+        await defragment(service, call).catch((error: unknown) => {
+          // Up to 0.5.0 the call did nothing and needed no right, so a job without one must not fail.
+          if (!hasCode(error, 'PERMISSION_DENIED') && !hasCode(error, 'UNAUTHENTICATED')) throw error;
+        });
         return { header: headers.header() };
       }),
       unary('MoveLeader', MoveLeaderRequest, MoveLeaderResponse, async ({ targetID }, call) => {
