@@ -165,7 +165,8 @@ test('a follower without space says how much it needs, keeps its data, and downl
   const sent = countSent(leader);
   const node = await lab.startNode(id);
   await sleep(3_000);
-  assert.ok(sent.bytes < KIB, `${sent.bytes} bytes`);
+  // About 60 offers of 32 bytes. One at each heartbeat would add 150.
+  assert.ok(sent.bytes < 3 * KIB, `${sent.bytes} bytes`);
   assert.is(health(node), 'NO_SPACE');
   assert.equal(
     logged.map((line) => /needs 10 MiB; free [34] MiB more/.test(line)),
