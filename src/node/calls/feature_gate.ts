@@ -7,6 +7,9 @@
  * created by a release that supports the level, the first use raises it automatically. Until then nothing is
  * written, so a downgrade remains possible.
  *
+ * A cluster that has never had a member below a level needs only a majority to raise it. Each node keeps the
+ * lowest level that it has heard of (last_release.ts), and passes it on to its peers.
+ *
  * Separated values concern only a node's own directory, and no call is their first use. A node begins with
  * them when their level is active, or at once if a release with that level created its directory.
  *
@@ -18,6 +21,7 @@
 import * as z from 'zod';
 import { KvError, messageOf, refusalError } from '../../foundation/errors.ts';
 import { lazy } from '../../foundation/lazy.ts';
+import { BoundedWarnings } from '../../foundation/observability/logger.ts';
 import type { NodeId, RaftCore } from '../../raft/types.ts';
 import type { UpgradeStatus } from '../../wire/messages/maintenance_messages.ts';
 import { decodeJson, encodeJson, PEER_STATUS } from '../../wire/peer_codec.ts';
@@ -38,6 +42,9 @@ const FINISH_HINT = 'run "kvorum upgrade finish"';
 
 /** How long `allows` keeps a refusal, so that calls do not each query all members. */
 const REFUSAL_MS = 10_000;
+const RETRY_MS = 100;
+/** Leaders of earlier releases send this text too, and nothing else tells it from a lost connection. */
+const NOT_REPORTED = 'did not report its level';
 
 const levelSchema = lazy(() => z.number().int().min(0));
 /**
@@ -64,10 +71,14 @@ export class FeatureGate {
   /** The highest active feature level that this node has seen. */
   #level = 0;
   #lastRaise: Promise<unknown> = Promise.resolve();
-  #refusedUntilMs = 0;
+  /** The last failed raise of `allows`, by feature. */
+  readonly #failures = new Map<Feature, { readonly untilMs: number; readonly isRefusal: boolean }>();
+  readonly #warnings: BoundedWarnings;
   #separatesValues = false;
   /** Peers whose release has been queried since they connected. */
   readonly #queriedPeers = new Set<NodeId>();
+  /** The levels that peers have reported since they connected. */
+  readonly #connectedLevels = new Map<NodeId, number>();
 
   constructor(replicator: Replicator, rpc: PeerRpc) {
     this.#replicator = replicator;
@@ -75,9 +86,25 @@ export class FeatureGate {
     this.#own = {
       release: replicator.options.version,
       level: SUPPORTED_LEVEL,
-      firstLevel: replicator.storage.firstLevel,
+      firstLevel: replicator.storage.release.firstLevel,
     };
-    this.#releases = new MemberReleases({ own: this.#own, raft: replicator.raft, rpc });
+    this.#warnings = new BoundedWarnings(replicator.logger, replicator.clock);
+    this.#releases = new MemberReleases({
+      own: this.#own,
+      raft: replicator.raft,
+      rpc,
+      onReport: (peer, { level, firstLevel, lowestLevel = firstLevel }) => {
+        this.#connectedLevels.set(peer, level);
+        replicator.storage.release.observe(Math.min(level, lowestLevel));
+        this.#saveLowestLevel();
+      },
+    });
+    const { levelMark } = replicator.storage;
+    replicator.transport.levelCheck = {
+      // The mark covers entries that are not applied yet.
+      passes: (peer) => (this.#connectedLevels.get(peer) ?? 0) >= Math.max(levelMark.level, this.#level),
+      query: (peer) => this.#beginCheck(peer),
+    };
     const isNew = this.#own.firstLevel >= FEATURES.separatedValues.since;
     // At startup, the mark is only as high as the level in the log or the tree.
     const isMarked = replicator.storage.levelMark.level >= FEATURES.separatedValues.since;
@@ -105,24 +132,29 @@ export class FeatureGate {
   /**
    * Like `require`, for a feature that improves a call that earlier releases have too. Such a call must not
    * fail, and must not end an upgraded node's way back, so it finishes the upgrade only of a new cluster.
+   * @param hasFallback If false, a failure that no upgrade would mend is thrown, such as a full disk.
    * @throws KvError NO_LEADER, NOT_LEADER
    */
-  async allows(feature: Feature): Promise<boolean> {
+  async allows(feature: Feature, hasFallback = true): Promise<boolean> {
     const { clock, logger } = this.#replicator;
     const own = this.#own;
     const { since, what } = featureSpec(feature);
     if (this.#level >= since || (await this.#activeLevel()) >= since) return true;
-    if (clock.monotonicMs() < this.#refusedUntilMs) return false;
+    const last = this.#failures.get(feature);
+    if (last && clock.monotonicMs() < last.untilMs && (last.isRefusal || hasFallback)) return false;
+    let isRefusal = true;
     let reason = FINISH_HINT;
     try {
       if (own.firstLevel >= since) return await this.require(feature).then(() => true);
     } catch (error) {
       if (!(error instanceof KvError) || error.code === 'NO_LEADER' || error.code === 'NOT_LEADER')
         throw error;
+      isRefusal = needsOperator(error);
+      if (!isRefusal && !hasFallback) throw error;
       reason = error.message;
     }
-    if (this.#refusedUntilMs === 0) logger.warn(`${what} is disabled: ${reason}`);
-    this.#refusedUntilMs = clock.monotonicMs() + REFUSAL_MS;
+    if (this.#failures.size === 0) logger.warn(`${what} is disabled: ${reason}`);
+    this.#failures.set(feature, { untilMs: clock.monotonicMs() + REFUSAL_MS, isRefusal });
     return false;
   }
 
@@ -139,7 +171,8 @@ export class FeatureGate {
   async status(): Promise<UpgradeStatus> {
     const level = await this.#activeLevel();
     const members = await this.#releases.queryAll();
-    const isAutomatic = this.#isAutomatic(members, SUPPORTED_LEVEL);
+    const deciding = this.#decidingMembers(members, SUPPORTED_LEVEL);
+    const isAutomatic = this.#isAutomatic(deciding, SUPPORTED_LEVEL);
     const waiting = Object.values(FEATURES).filter((feature) =>
       feature === FEATURES.separatedValues ? !this.#separatesValues : !isAutomatic,
     );
@@ -154,7 +187,7 @@ export class FeatureGate {
         level: releaseInfo?.level ?? 0,
       })),
       heldBack: waiting.flatMap(({ since, what }) => (since > level ? [what] : [])),
-      waitingFor: level >= SUPPORTED_LEVEL ? '' : this.#waitingFor(members),
+      waitingFor: level >= SUPPORTED_LEVEL ? '' : this.#waitingFor(deciding),
     };
   }
 
@@ -166,13 +199,15 @@ export class FeatureGate {
     const { success, data } = querySchema().safeParse(decodeJson(body));
     if (!success) throw new KvError('PROTOCOL', 'malformed upgrade request from a peer');
     const { raise, firstUse } = data.upgrade;
-    if (raise === undefined) return encodeJson({ upgrade: this.#own });
+    const { lowestLevel } = this.#replicator.storage.release;
+    if (raise === undefined) return encodeJson({ upgrade: { ...this.#own, lowestLevel } });
     return encodeJson({ upgrade: { inForce: await this.#raise(raise, firstUse) } });
   }
 
   /** Marks a disconnected peer for another check, because it may reconnect with a different release. */
   onDisconnect(peer: NodeId): void {
     this.#queriedPeers.delete(peer);
+    this.#connectedLevels.delete(peer);
   }
 
   /**
@@ -186,14 +221,23 @@ export class FeatureGate {
       this.#activeLevel().catch((error: unknown) =>
         logger.debug('failed to read the feature level', { error }),
       );
-    for (const { id } of raft.status().configuration.members) {
-      if (id === raft.id || this.#queriedPeers.has(id)) continue;
-      this.#queriedPeers.add(id);
-      this.#checkPeer(id).catch((error: unknown) => {
-        this.#queriedPeers.delete(id);
-        logger.debug('failed to query the release version of a peer', { peer: id, error });
-      });
-    }
+    this.#saveLowestLevel();
+    for (const { id } of raft.status().configuration.members)
+      if (id !== raft.id && !this.#queriedPeers.has(id)) this.#beginCheck(id);
+  }
+
+  #saveLowestLevel(): void {
+    this.#replicator.storage.release.save((error) =>
+      this.#warnings.warn('failed to record the release of an older member; retrying', { error }),
+    );
+  }
+
+  #beginCheck(peer: NodeId): void {
+    this.#queriedPeers.add(peer);
+    this.#checkPeer(peer).catch((error: unknown) => {
+      this.#queriedPeers.delete(peer);
+      this.#replicator.logger.debug('failed to query the release version of a peer', { peer, error });
+    });
   }
 
   async #checkPeer(peer: NodeId): Promise<void> {
@@ -221,11 +265,28 @@ export class FeatureGate {
     this.#replicator.storage.engine.separateValues();
   }
 
+  /** A raise is idempotent, so it is retried through a change of leader. */
   async #raiseOnLeader(level: number, firstUse: string | undefined): Promise<number> {
-    const { raft, waiters, clock } = this.#replicator;
+    const { raft, waiters, clock, deadline } = this.#replicator;
+    const deadlineMs = deadline();
+    await waiters.until(() => raft.leader !== 0, deadlineMs, noLeaderError);
+    for (;;) {
+      try {
+        return await this.#askLeader(level, firstUse);
+      } catch (error) {
+        if (!(error instanceof KvError) || needsOperator(error)) throw error;
+        const retryAtMs = clock.monotonicMs() + RETRY_MS;
+        if (!['NOT_LEADER', 'UNAVAILABLE'].includes(error.code) || retryAtMs >= deadlineMs) throw error;
+        const isDue = (): boolean => raft.leader !== 0 && clock.monotonicMs() >= retryAtMs;
+        await waiters.until(isDue, deadlineMs, noLeaderError);
+      }
+    }
+  }
+
+  async #askLeader(level: number, firstUse: string | undefined): Promise<number> {
+    const { raft } = this.#replicator;
     const rpc = this.#rpc;
     const { requestTimeoutMs } = this.#replicator.config.node;
-    await waiters.until(() => raft.leader !== 0, clock.monotonicMs() + requestTimeoutMs, noLeaderError);
     const { leader } = raft;
     if (leader === raft.id) return this.#raise(level, firstUse);
     const query = encodeJson({ upgrade: { raise: level, firstUse } });
@@ -262,7 +323,11 @@ export class FeatureGate {
     );
     if (raft.role !== 'leader') throw new KvError('NOT_LEADER', 'this node is not the leader');
     if ((await this.#activeLevel()) >= level) return this.#level;
-    const members = await this.#releases.queryAll();
+    const members = this.#decidingMembers(await this.#releases.queryAll(), level);
+    // Fewer nodes may not have heard of an older member.
+    const { voters } = raft.status().configuration;
+    if (2 * members.filter(({ id }) => voters.includes(id)).length <= voters.length)
+      throw new KvError('UNAVAILABLE', 'no majority has answered the leader; try again');
     checkMemberLevels(members, level, firstUse, firstUse === undefined);
     if (firstUse !== undefined && !this.#isAutomatic(members, level))
       throw new KvError(
@@ -282,6 +347,18 @@ export class FeatureGate {
       featureLevel: target,
     });
     return this.#level;
+  }
+
+  /** Returns the members that must support `level`: those present, if no member has ever been below it. */
+  #decidingMembers(members: readonly MemberRelease[], level: number): readonly MemberRelease[] {
+    const { config, raft, storage } = this.#replicator;
+    const present = members.filter(({ problem }) => problem === '');
+    // An absent member may be older after all. Leaders withhold entries from it only if the level has a
+    // mark, and only if they run a release that reports `lowestLevel`.
+    const isNewCluster =
+      storage.release.lowestLevel >= Math.max(level, MARKED_LEVEL) &&
+      present.every(({ id, releaseInfo }) => id === raft.id || releaseInfo?.lowestLevel !== undefined);
+    return isNewCluster && config.upgrade.finish !== 'manual' ? present : members;
   }
 
   /**
@@ -306,6 +383,11 @@ export class FeatureGate {
       ? ''
       : `every member supports feature level ${SUPPORTED_LEVEL}: ${FINISH_HINT}`;
   }
+}
+
+/** Whether a raise has failed because the upgrade is unfinished. */
+function needsOperator({ code, message }: KvError): boolean {
+  return code === 'UNSUPPORTED' || message.includes(NOT_REPORTED);
 }
 
 /**
@@ -347,7 +429,7 @@ function checkMemberLevels(
   const names = unreachable.map(({ id, peerAddress }) => `node ${id} (${peerAddress})`).join(', ');
   throw new KvError(
     'UNAVAILABLE',
-    `${what} requires feature level ${level} on every member, but ${names} did not report its level: start it, or remove it with "kvorum member remove ID"`,
+    `${what} requires feature level ${level} on every member, but ${names} ${NOT_REPORTED}: start it, or remove it with "kvorum member remove ID"`,
   );
 }
 
@@ -359,7 +441,9 @@ const release = lazy(() => z.string().max(MAX_RELEASE_LENGTH));
 const responseSchema = lazy(() =>
   z.object({
     version: release().optional(),
-    upgrade: z.object({ release: release(), level: level(), firstLevel: level() }).optional(),
+    upgrade: z
+      .object({ release: release(), level: level(), firstLevel: level(), lowestLevel: level().optional() })
+      .optional(),
   }),
 );
 
@@ -373,6 +457,8 @@ interface ReleaseInfo {
    * upgraded.
    */
   readonly firstLevel: number;
+  /** As `ReleaseRecord.lowestLevel`. Releases up to 0.5.0 do not report it. */
+  readonly lowestLevel?: number | undefined;
 }
 
 interface MemberRelease {
@@ -388,6 +474,7 @@ interface MemberReleasesOptions {
   readonly own: ReleaseInfo;
   readonly raft: RaftCore;
   readonly rpc: PeerRpc;
+  readonly onReport: (peer: NodeId, releaseInfo: ReleaseInfo) => void;
 }
 
 /**
@@ -395,7 +482,7 @@ interface MemberReleasesOptions {
  * members that are unreachable. The format follows status_queries.ts:
  *
  *     query := { "upgrade": {} }
- *     answer   := { "upgrade": { "release", "level", "firstLevel" } }
+ *     answer   := { "upgrade": { "release", "level", "firstLevel", "lowestLevel"? } }
  *
  * Release 0.1.0 responds with its plain status, which has a `version` but no level. That counts as level 0.
  */
@@ -436,6 +523,7 @@ class MemberReleases {
     const { version = '0.1.0', upgrade } = responseSchema().parse(decodeJson(body));
     const releaseInfo = upgrade ?? { release: version, level: 0, firstLevel: 0 };
     this.#lastKnown.set(peer, releaseInfo);
+    this.#options.onReport(peer, releaseInfo);
     return releaseInfo;
   }
 }

@@ -1,12 +1,13 @@
 /**
  * Records the newest release that has opened a data directory, so that an older release can name it in
- * errors. Also records the feature level of the release that created the directory (upgrade/features.ts).
+ * errors. Also records the feature level of the release that created the directory (upgrade/features.ts),
+ * and the lowest one that the node has heard of in its cluster.
  *
- *     release.json := { release, firstLevel, checksum }      see checksummed_json.ts
+ *     release.json := { release, firstLevel, lowestLevel?, checksum }      see checksummed_json.ts
  *
  * Invariants:
  * - The file does not describe the stored data.
- * - `release` never decreases, and `firstLevel` never changes.
+ * - `release` never decreases, `lowestLevel` never increases, and `firstLevel` never changes.
  * - A directory without the file was created by release 0.1.0.
  */
 import * as z from 'zod';
@@ -22,6 +23,7 @@ const schema = lazy(() =>
   z.looseObject({
     release: z.string().regex(/^\d{1,6}\.\d{1,6}\.\d{1,6}$/),
     firstLevel: z.number().int().min(0).default(0),
+    lowestLevel: z.number().int().min(0).optional(),
   }),
 );
 
@@ -46,22 +48,64 @@ function isLater(release: string, than: string): boolean {
   return at >= 0 && a![at]! > b![at]!;
 }
 
-/**
- * Records that this release has opened the directory. Returns the feature level of the release that created
- * it.
- * @throws DiskError
- */
-export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<number> {
+export class ReleaseRecord {
+  /** The feature level of the release that created the directory. */
+  readonly firstLevel: number;
+  readonly #write: (lowestLevel: number) => Promise<void>;
+  #lowestLevel: number;
+  #savedLevel: number;
+  #saving: Promise<void> | undefined;
+
+  constructor(firstLevel: number, lowestLevel: number, write: (lowestLevel: number) => Promise<void>) {
+    this.firstLevel = firstLevel;
+    this.#write = write;
+    this.#lowestLevel = lowestLevel;
+    this.#savedLevel = lowestLevel;
+  }
+
+  /** The level of the oldest release that any member, present or past, is known to have run. */
+  get lowestLevel(): number {
+    return this.#lowestLevel;
+  }
+
+  /** Notes that a member has run a release of this level. */
+  observe(level: number): void {
+    this.#lowestLevel = Math.min(this.#lowestLevel, level);
+  }
+
+  /** Begins to write `lowestLevel` if it has changed and no write is running. */
+  save(onFailure: (error: unknown) => void): void {
+    const level = this.#lowestLevel;
+    if (level === this.#savedLevel) return;
+    this.#saving ??= this.#write(level)
+      .then(() => {
+        this.#savedLevel = level;
+      }, onFailure)
+      .finally(() => {
+        this.#saving = undefined;
+      });
+  }
+
+  /** Resolves when no write is running. */
+  async close(): Promise<void> {
+    await this.#saving;
+  }
+}
+
+/** Records that this release has opened the directory. @throws DiskError */
+export async function recordRelease(disk: Disk, path: string, isNew: boolean): Promise<ReleaseRecord> {
   const last = await readReleaseFile(disk, path);
   const firstLevel = isNew ? SUPPORTED_LEVEL : (last?.firstLevel ?? 0);
-  if (last !== undefined && !isLater(VERSION, last.release)) return firstLevel;
+  const release = last === undefined || isLater(VERSION, last.release) ? VERSION : last.release;
+  const write = (lowestLevel: number | undefined): Promise<void> =>
+    writeChecksummedJson(disk, path, FILE, { release, firstLevel, lowestLevel });
   try {
-    await writeChecksummedJson(disk, path, FILE, { release: VERSION, firstLevel });
+    if (release !== last?.release) await write(last?.lowestLevel);
   } catch (error) {
     // A full disk must not prevent startup.
     if (!(error instanceof DiskError && error.code === 'NO_SPACE')) throw error;
   }
-  return firstLevel;
+  return new ReleaseRecord(firstLevel, last?.lowestLevel ?? firstLevel, write);
 }
 
 /**

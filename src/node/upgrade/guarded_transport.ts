@@ -4,6 +4,9 @@
  * A rejected peer remains a member, but no Raft messages are exchanged with it. Its connection is closed, and
  * the handshake reports the reason when it redials. After `REFUSED_MS` it may connect again, still without
  * Raft traffic, to report its release. It is admitted once it has been upgraded.
+ *
+ * Until a connected peer has reported a sufficient level, it gets heartbeats but no entries or snapshots.
+ * Raft resends those as if they had been lost.
  */
 import type {
   PeerRejection,
@@ -15,8 +18,21 @@ import type {
 import type { Timers } from '../../foundation/ports.ts';
 import type { NodeId } from '../../raft/types.ts';
 import { FRAME_RAFT } from '../../wire/peer_codec.ts';
+import { TYPE_NUMBERS } from '../../wire/raft_codec.ts';
 
 const REFUSED_MS = 5_000;
+
+interface LevelCheck {
+  /** Whether the peer is known to support all that this node's log and snapshots may hold. */
+  passes(peer: NodeId): boolean;
+  query(peer: NodeId): void;
+}
+
+/** Whether a frame is an append or a snapshot chunk. A Raft message begins with its version and type. */
+function carriesData(parts: readonly Uint8Array[]): boolean {
+  const type = parts[0]?.[0] === FRAME_RAFT ? parts[1]?.[1] : undefined;
+  return type === TYPE_NUMBERS.appendRequest || type === TYPE_NUMBERS.snapshotChunkRequest;
+}
 
 export class GuardedTransport implements Transport {
   readonly #inner: Transport;
@@ -24,7 +40,10 @@ export class GuardedTransport implements Transport {
   readonly #addresses = new Map<NodeId, string>();
   readonly #refused = new Map<NodeId, PeerRejection>();
   readonly #raftBlockedPeers = new Set<NodeId>();
+  /** Peers from which data was withheld. Their next Raft message shows that they can answer a query. */
+  readonly #waitingPeers = new Set<NodeId>();
   #closed = false;
+  levelCheck: LevelCheck | undefined;
 
   constructor(inner: Transport, timers: Timers) {
     this.#inner = inner;
@@ -53,7 +72,11 @@ export class GuardedTransport implements Transport {
     return this.#inner.start({
       ...events,
       frame: (frame) => {
-        if (!this.#isBlocked(frame.from, frame.payload)) events.frame(frame);
+        const { from, payload } = frame;
+        if (this.#isBlocked(from, payload)) return;
+        if (this.#waitingPeers.size > 0 && payload[0] === FRAME_RAFT && this.#waitingPeers.delete(from))
+          this.levelCheck?.query(from);
+        events.frame(frame);
       },
       verifyClaim: (peer) => this.#refused.get(peer),
     });
@@ -67,11 +90,15 @@ export class GuardedTransport implements Transport {
   removePeer(id: NodeId): void {
     this.#addresses.delete(id);
     this.#raftBlockedPeers.delete(id);
+    this.#waitingPeers.delete(id);
     this.#inner.removePeer(id);
   }
 
   send(to: NodeId, parts: readonly Uint8Array[]): boolean {
-    return !this.#isBlocked(to, parts[0]) && this.#inner.send(to, parts);
+    if (this.#isBlocked(to, parts[0])) return false;
+    if (this.levelCheck?.passes(to) !== false || !carriesData(parts)) return this.#inner.send(to, parts);
+    this.#waitingPeers.add(to);
+    return false;
   }
 
   flush(): void {
