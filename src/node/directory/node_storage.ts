@@ -62,7 +62,7 @@ import {
 } from './damaged_storage.ts';
 import { releaseDiskReserve } from './disk_reserve.ts';
 import { type Identity, readIdentity, writeIdentity } from './identity.ts';
-import { recordRelease, withReleaseHint } from './last_release.ts';
+import { type ReleaseRecord, recordRelease, withReleaseHint } from './last_release.ts';
 import { LevelMark } from './level_mark.ts';
 import { LineageRecord } from './lineage_record.ts';
 import { chooseTree } from './tree_choice.ts';
@@ -74,8 +74,7 @@ export const RESTORE_DIRECTORY = 'log/restoring';
 
 export interface NodeStorage {
   readonly identity: Identity;
-  /** Feature level of the release that created the directory (upgrade/features.ts). */
-  readonly firstLevel: number;
+  readonly release: ReleaseRecord;
   readonly levelMark: LevelMark;
   readonly lineage: LineageRecord;
   readonly log: SegmentedLog;
@@ -220,12 +219,14 @@ async function openLocked(
   const { clusterId } = identity;
   const lineage = await LineageRecord.open({ disk, path, clusterId, log, clock: ports.clock, logger });
   opened.push(lineage);
+  // A directory that is still empty after an interrupted initialization also counts as new.
+  const release = await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0));
+  opened.push(release);
   return {
     identity,
     levelMark,
     lineage,
-    // A directory that is still empty after an interrupted initialization also counts as new.
-    firstLevel: await recordRelease(disk, path, isNew || (known.index === 0 && log.lastIndex() === 0)),
+    release,
     log,
     engine,
     memory,
