@@ -36,6 +36,8 @@ const MAX_HASHES = 4;
 const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
 /** Long, because hashing reads the whole store. */
 const HASH_TIMEOUT_MS = 120_000;
+/** A comparison ends this long before its caller gives up, so that it can name a silent member. */
+const ANSWER_MARGIN_MS = 500;
 
 const uintSchema = lazy(() => z.number().int().min(0).max(Number.MAX_SAFE_INTEGER));
 const requestSchema = lazy(() => z.object({ revision: uintSchema(), compactRevision: uintSchema() }));
@@ -183,7 +185,8 @@ export class MaintenanceService {
     const { revision, compactRevision } = stateMachine;
     // With compactRevision 0, each member would use its own compact revision.
     const request: HashRequest = { revision, compactRevision: Math.max(1, compactRevision) };
-    const timeoutMs = options?.timeoutMs ?? HASH_TIMEOUT_MS;
+    const callMs = options?.timeoutMs ?? HASH_TIMEOUT_MS;
+    const timeoutMs = callMs - Math.min(ANSWER_MARGIN_MS, callMs / 4);
     const ids = raft.status().configuration.members.map(({ id }) => id);
     const members = await Promise.all(ids.map((id) => this.#hashOf(id, request, timeoutMs)));
     const differing = findDiffering(members);
