@@ -17,6 +17,7 @@ import { drawFaultPlan } from './faults/draw_fault_plan.ts';
 import type { FaultKind, FaultPlan } from './faults/fault_plan.ts';
 import { Hazards } from './faults/hazards.ts';
 import { BROKER_KINDS } from './faults/network_faults.ts';
+import { Outage } from './faults/outage.ts';
 import { withQueueFaults } from './faults/queue_faults.ts';
 import type { Violation } from './history/events/observations.ts';
 import type { Disturbance } from './history/guarantees/lease_check.ts';
@@ -24,7 +25,7 @@ import { InvariantViolated } from './invariants/checks.ts';
 import { compareHashes } from './invariants/equal_state.ts';
 import { judge } from './judge.ts';
 import { LOAD_PARTS, type LoadPart } from './load/model_call_generator.ts';
-import { ROOT_LOGIN } from './load/permissions_load.ts';
+import { type Login, ROOT_LOGIN } from './load/permissions_load.ts';
 import type { Recorder } from './load/recorder.ts';
 import { SimReplica } from './load/replica_machine.ts';
 import { SCHEDULING_MS, Scheduling } from './load/scheduling.ts';
@@ -149,6 +150,7 @@ class Run {
   readonly #scheduling: Scheduling | undefined;
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
+  readonly #admin: Login | undefined;
   #watchTargetRevision = 0;
   #violations: readonly Violation[] = [];
 
@@ -185,6 +187,7 @@ class Run {
     const admin = parts.has('rights') ? ROOT_LOGIN : undefined;
     const world = new World({ seed, nodes: this.#nodes, config, broker, record: options.record, admin });
     this.#world = world;
+    this.#admin = admin;
     this.#hazards = new Hazards(world);
     if (parts.has('schedules')) this.#scheduling = new Scheduling(world, random.fork('scheduling'), admin);
     const nowMs = (): number => SIM_EPOCH_MS + world.nowMs;
@@ -216,6 +219,10 @@ class Run {
       await this.#world.run(() => this.#script(), { maxEvents, deadlineMs });
       if (this.#options.judged !== false)
         this.#violations = [...this.#checkHistory(), ...(this.#scheduling?.violations() ?? [])];
+      // Explicit kinds target other faults, and explicit settings may refuse calls or slow down elections.
+      const { kinds, config } = this.#options;
+      if (this.#violations.length === 0 && kinds === undefined && config === undefined)
+        await this.#world.run(() => new Outage(this.#hazards, this.#admin).run(), { maxEvents });
     } catch (error) {
       return this.#failureOf(error);
     }

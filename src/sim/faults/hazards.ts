@@ -336,12 +336,14 @@ async function convergedMembers(
   return members;
 }
 
-function partsOf(node: SimNode): NonNullable<SimNode['node']>['parts'] {
+/** @internal */
+export function partsOf(node: SimNode): NonNullable<SimNode['node']>['parts'] {
   if (node.node === undefined) throw new Error(`${node.lane} does not run`);
   return node.node.parts;
 }
 
-async function waitUntil(world: World, test: () => boolean, withinMs = RECOVER_MS): Promise<boolean> {
+/** @internal */
+export async function waitUntil(world: World, test: () => boolean, withinMs = RECOVER_MS): Promise<boolean> {
   const deadlineMs = world.nowMs + withinMs;
   while (!test()) {
     if (world.nowMs >= deadlineMs) return false;
@@ -350,8 +352,11 @@ async function waitUntil(world: World, test: () => boolean, withinMs = RECOVER_M
   return true;
 }
 
-/** Summarizes every node's status in one line, for diagnosing a stall. */
-function statusOf(world: World): string {
+/**
+ * Summarizes every node's status in one line, for diagnosing a stall.
+ * @internal
+ */
+export function statusOf(world: World): string {
   const lines = [...world.nodes.values()].map((node) => {
     if (node.node === undefined || !node.isUp) return `${node.lane} is ${node.state}`;
     const { role, term, leader, commitIndex, appliedIndex, health } = node.node.service.status();
@@ -361,6 +366,7 @@ function statusOf(world: World): string {
   return lines.join('; ');
 }
 
-function describeError(error: unknown): string {
+/** @internal */
+export function describeError(error: unknown): string {
   return error instanceof KvError ? `${error.code} ${error.message}` : String(error);
 }

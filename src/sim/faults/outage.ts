@@ -1,0 +1,169 @@
+/**
+ * The last part of the liveness phase: a minority of the voters fails for good, and the others must serve
+ * every kind of call (load/every_call.ts) within a bound.
+ *
+ * The minority usually includes the leader. The majority may lose power, and its disks may hold only twice
+ * the data while one of its members needs a snapshot.
+ *
+ * Invariants:
+ * - The outage begins after the history has been checked, so it changes nothing earlier in a run.
+ * - The invariant checks stay on. No operator restarts or repairs a node.
+ */
+
+import { connectAdmin } from '../../client/cluster/admin.ts';
+import { KvError } from '../../foundation/errors.ts';
+import type { SeededRandom } from '../core/seeded_random.ts';
+import { type CallContext, EVERY_CALL } from '../load/every_call.ts';
+import type { Login } from '../load/permissions_load.ts';
+import type { SimNode } from '../machines/sim_node.ts';
+import type { World } from '../world.ts';
+import { describeError, type Hazards, partsOf, statusOf, waitUntil } from './hazards.ts';
+
+/** The time allowed for one kind of call, with its retries. */
+const CALL_WITHIN_MS = 30_000;
+const RETRY_MS = 100;
+/** Tight disks get 4 MiB of data first, so that the data outweighs a node's fixed working space. */
+const FILLER_VALUES = 64;
+const FILLER_VALUE_BYTES = 64 * 1024;
+/** The filler values that a lagging member misses: more than any run retains of its log. */
+const MISSED_VALUES = 24;
+const LOG_TRUNCATION_MS = 10_000;
+
+const FAILURES = {
+  hung: (_world, { disk }) => disk.setStuck(true),
+  full: (_world, { disk }) => {
+    disk.memory.capacityBytes = 0;
+  },
+  down: (world, { id }) => world.crash(id),
+  paused: (world, { id }) => world.pause(id),
+  'cut off': (world, { id }) => world.partition([id], [...world.nodes.keys()]),
+} satisfies Record<string, (world: World, node: SimNode) => void>;
+/** A node that still answers is harder to do without, so it is drawn more often. */
+const FAILURE_DRAWS = ['hung', 'hung', 'hung', 'full', 'full', 'down', 'down', 'paused', 'cut off'] as const;
+
+export class Outage {
+  readonly #hazards: Hazards;
+  readonly #world: World;
+  readonly #random: SeededRandom;
+  readonly #clients: Omit<CallContext, 'name'>;
+  /** What has happened so far, for the report. */
+  readonly #events: string[] = [];
+  #attempts = 0;
+
+  /** Ends the workload's clients. REQUIRES: `hazards.end` has resolved. */
+  constructor(hazards: Hazards, login: Login | undefined) {
+    const { world } = hazards;
+    this.#hazards = hazards;
+    this.#world = world;
+    this.#random = world.random.fork('outage');
+    for (const client of world.clients) if (client.process.alive) client.crash();
+    const reads = this.#random.pick(['leader', 'spread', 'nearest'] as const);
+    const { store, ports, process } = world.client('survivor', { reads, ...login });
+    const dial = world.streams.dialFrom(process);
+    this.#clients = { store, admin: connectAdmin({ endpoints: world.addresses(), ports, dial, ...login }) };
+  }
+
+  /** Reports a 'liveness' violation that names the first call that does not succeed. */
+  async run(): Promise<void> {
+    const [world, random] = [this.#world, this.#random];
+    const { budget } = this.#hazards;
+    // Undetected damage is a failed disk too, and may prevent a restart.
+    const damaged = world.running().filter(({ id }) => budget.isDamaged(id));
+    for (const node of damaged) this.#fail(node, 'down');
+    // Lowered limits refuse some calls by design.
+    const reconfigured = world.running().filter(({ config }) => config !== world.config);
+    for (const node of reconfigured) node.config = world.config;
+    await this.#restart(reconfigured);
+    await this.#expect('clearing alarms', async ({ store }) => {
+      for (const type of ['nospace', 'corrupt'] as const)
+        await store.maintenance.changeAlarm('clear', { type, member: 0 });
+    });
+
+    const leader = await world.untilLeader();
+    const { voters } = leader.configuration!;
+    const followers = random.shuffled(world.running().filter((n) => n !== leader && voters.includes(n.id)));
+    const order = random.chance(0.7) ? [...followers, leader] : [leader, ...followers];
+    const majority = order.slice(0, Math.floor(voters.length / 2) + 1);
+    const minority = order.slice(majority.length);
+    if (random.chance(0.2)) await this.#tightenDisks(minority.length > 0 ? followers[0] : undefined);
+    for (const node of minority) this.#fail(node, random.pick(FAILURE_DRAWS));
+    await this.#restart(random.chance(0.5) ? majority : majority.filter(({ isUp }) => !isUp));
+
+    for (const [kind, call] of random.shuffled(Object.entries(EVERY_CALL))) await this.#expect(kind, call);
+    if (minority.length > 0 && random.chance(0.2)) await this.#replace(minority[0]!);
+  }
+
+  #fail(node: SimNode, failure: keyof typeof FAILURES): void {
+    this.#note(`${node === this.#world.leader() ? 'leader' : 'node'} ${node.id} is ${failure}`);
+    FAILURES[failure](this.#world, node);
+  }
+
+  async #restart(nodes: readonly SimNode[]): Promise<void> {
+    if (nodes.length === 0) return;
+    this.#note(`node ${nodes.map(({ id }) => id).join(' and ')} restarted`);
+    for (const { id } of nodes) this.#world.crash(id);
+    await Promise.all(nodes.map(({ id }) => this.#world.startNode(id)));
+  }
+
+  /** Limits every disk to twice the data. `lagging` is down for the last writes, and stays down. */
+  async #tightenDisks(lagging: SimNode | undefined): Promise<void> {
+    const world = this.#world;
+    const value = this.#random.bytes(FILLER_VALUE_BYTES);
+    let neededIndex = 0;
+    for (let left = FILLER_VALUES; left > 0; left--) {
+      if (left === MISSED_VALUES && lagging !== undefined) {
+        neededIndex = partsOf(lagging).storage.log.lastIndex() + 1;
+        world.crash(lagging.id);
+      }
+      await this.#expect('put', ({ store }) => store.put(`filler/${left}`, value));
+    }
+    const storages = world.running().map((node) => partsOf(node).storage);
+    const isTruncated = (): boolean => storages.every(({ log }) => log.firstIndex() > neededIndex);
+    if ((await waitUntil(world, isTruncated, LOG_TRUNCATION_MS)) && lagging !== undefined)
+      this.#note(`node ${lagging.id} needs a snapshot`);
+    const treeBytes = storages.map(({ engine }) => engine.stats().tree.sizeBytes);
+    const diskBytes = 2 * Math.max(FILLER_VALUES * FILLER_VALUE_BYTES, ...treeBytes);
+    for (const { disk } of world.nodes.values()) disk.memory.capacityBytes = diskBytes;
+    this.#note(`disks hold ${diskBytes} bytes`);
+  }
+
+  async #replace({ id }: SimNode): Promise<void> {
+    await this.#expect('removing the failed member', async ({ admin }) => {
+      if ((await admin.members()).members.some((member) => member.id === id)) await admin.memberRemove(id);
+    });
+    let added: number | undefined;
+    await this.#expect('promoting a new member', async ({ admin }) => {
+      added ??= await this.#world.addMember('spare');
+      if (!this.#world.leader()?.configuration?.voters.includes(added)) await admin.memberPromote(added);
+    });
+  }
+
+  /** Retries a call as an application would. No application retries UNSUPPORTED. */
+  async #expect(kind: string, call: (context: CallContext) => Promise<unknown>): Promise<void> {
+    const world = this.#world;
+    const beganMs = world.nowMs;
+    let outcome = 'no answer';
+    const report = (): void => {
+      const state = this.#events.join(', ') || 'all is healed';
+      const message = `${kind} does not succeed in ${Math.round(world.nowMs - beganMs)} ms (${outcome}) after ${state}. ${statusOf(world)}`;
+      this.#hazards.checks.report('liveness', undefined, message, { state, call: kind });
+    };
+    const timer = world.ports.timers.after(CALL_WITHIN_MS, report);
+    for (;;) {
+      try {
+        await call({ ...this.#clients, name: `outage-${++this.#attempts}` });
+        return timer.cancel();
+      } catch (error) {
+        if (!(error instanceof KvError)) throw error;
+        outcome = describeError(error);
+        if (error.code === 'UNSUPPORTED') report();
+        await world.sleep(RETRY_MS);
+      }
+    }
+  }
+
+  #note(event: string): void {
+    this.#events.push(event);
+    this.#world.trace.add('fault', 'faults', 'outage', 0, undefined, 0, `outage: ${event}`);
+  }
+}
