@@ -33,6 +33,7 @@ import {
 } from './call.ts';
 import { ClientCredentials, type LoginOptions, type Reauthentication } from './credentials.ts';
 import { type AddressOf, Endpoints } from './endpoints.ts';
+import { StalledWatches } from './stalled_watches.ts';
 import type { TcpConnection } from './tcp_connection.ts';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
@@ -92,6 +93,8 @@ export class ClusterClient implements CallOwner {
   readonly timeoutMs: number;
   readonly watchWindowBytes: number;
   readonly endpoints: Endpoints;
+  /** @internal */
+  readonly stalledWatches: StalledWatches = new StalledWatches();
   /** Called with every sweep, after the connections have been checked. */
   onSweep: ((nowMs: number) => void) | undefined;
   private readonly credentials: ClientCredentials | undefined;
@@ -443,6 +446,7 @@ export class ClusterClient implements CallOwner {
     );
     this.credentials?.renew(this.endpoints.usable, nowMs);
     this.onSweep?.(nowMs);
+    this.stalledWatches.sweep(nowMs, this.endpoints.leader);
     this.drain();
     this.wakeStreams();
     const sinceMs = nowMs - this.lastRefreshMs;

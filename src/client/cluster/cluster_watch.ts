@@ -1,5 +1,5 @@
 /**
- * A watch on a cluster that resumes transparently after reconnects.
+ * A watch on a cluster that resumes transparently after reconnects, and leaves a node that has stalled.
  *
  * Invariants:
  * - Batches have no gaps or duplicates. After a reconnect, the watch drops any partial batch and resumes
@@ -62,9 +62,11 @@ async function* receiveBatches(
   const attempts: RetryState = { avoid: undefined, reauthentication: undefined, unauthenticatedAttempts: 0 };
   let failures = 0;
   let opened = false;
+  let hasStalled = false;
   let deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? cluster.timeoutMs);
   while (!signal?.aborted) {
-    const connection = await cluster.connectionForStream(attempts, deadlineMs, signal);
+    const connection = await cluster.connectionForStream(attempts, deadlineMs, signal, hasStalled);
+    hasStalled = false;
     const stream = new WatchReceiver({ ...request, fromRevision }, cluster.watchWindowBytes);
     const requestId = connection.open(stream);
     const openedMs = clock.monotonicMs();
@@ -76,6 +78,11 @@ async function* receiveBatches(
     // A grant of nothing asks for progress. Earlier releases ignore it, and report progress every 5 s.
     const asking =
       progressMs === undefined ? undefined : timers.every(progressMs, () => connection.grant(requestId, 0));
+    const ignoreStall = cluster.stalledWatches.add(connection, () => {
+      hasStalled = true;
+      connection.cancel(requestId);
+      stream.ended(stream.error ?? new KvError('UNAVAILABLE', 'the node of the watch applies no writes'));
+    });
     let ungrantedBytes = 0;
     let wasAnswered = false;
     try {
@@ -100,6 +107,7 @@ async function* receiveBatches(
         if (signal?.aborted) return;
       }
     } finally {
+      ignoreStall();
       asking?.cancel();
       signal?.removeEventListener('abort', stop);
       connection.cancel(requestId);
