@@ -45,6 +45,9 @@ export const OPS = 600;
 /** Every value is separated, and little history keeps it alive. */
 const SEPARATING = { storage: { minSeparatedBytes: 1 }, node: { historyRevisions: 20 } };
 
+/** Only the outage at the end of the run does anything to the cluster. */
+const ONLY_THE_OUTAGE: RunSettings = { faults: { version: 1, steps: [] }, parts: [], nodes: 3 };
+
 const QUEUES_UNDER_WRONG_CLOCKS: RunSettings = {
   kinds: ['clockJump', 'pause'],
   parts: ['schedules'],
@@ -971,5 +974,32 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     operatorStep: 'rollBack',
     by: ['client-keeps-history'],
     edits: [{ find: 'if (fork !== undefined) {', replace: 'if (fork === null) {' }],
+  },
+  {
+    name: 'outage-hung-leader-stays',
+    what: 'A leader whose disk hangs keeps sending heartbeats: no other node is elected, and every write times out.',
+    file: 'disk_watch.ts',
+    settings: ONLY_THE_OUTAGE,
+    ops: 20,
+    by: ['liveness'],
+    edits: [{ find: 'raft.standAside(successors.map(({ id }) => id));', replace: ';' }],
+  },
+  {
+    name: 'outage-new-cluster-needs-all',
+    what: 'A new cluster enables a feature only when every member answers: a majority refuses its first collection.',
+    file: 'feature_gate.ts',
+    settings: ONLY_THE_OUTAGE,
+    ops: 20,
+    by: ['liveness'],
+    edits: [{ find: '? present : members', replace: '? members : members' }],
+  },
+  {
+    name: 'outage-watch-stays-behind',
+    what: 'A watch stays on a node that applies no writes: it is silent for ever.',
+    file: 'stalled_watches.ts',
+    settings: ONLY_THE_OUTAGE,
+    ops: 20,
+    by: ['liveness'],
+    edits: [{ find: 'revision < newest', replace: 'false' }],
   },
 ];
