@@ -141,9 +141,8 @@ export class MaintenanceService {
 
   /** @throws KvError UNAVAILABLE, NO_SPACE, CORRUPT */
   async snapshot(): Promise<SnapshotStream> {
-    const { snapshots, checkOpen } = this.#replicator;
-    checkOpen();
-    const { claim, sizeBytes, state } = await snapshots.claim();
+    this.#replicator.checkOpen();
+    const { claim, sizeBytes, state } = await this.#claimSnapshot();
     const { revision } = decodeNodeState(state).kv;
     const chunks = this.#chunks(claim, sizeBytes);
     return {
@@ -152,6 +151,30 @@ export class MaintenanceService {
       chunks,
       withTrailer: () => ({ sizeBytes: sizeWithTrailer(sizeBytes), chunks: withTrailer(chunks) }),
     };
+  }
+
+  /** A snapshot begins with a flush, which may never end. The caller is then sent to another node. */
+  async #claimSnapshot(): ReturnType<Replicator['snapshots']['claim']> {
+    const { snapshots, raft, engine, health, waiters } = this.#replicator;
+    if (this.#replicator.isSingleNode()) return snapshots.claim();
+    const isStuck = (): boolean =>
+      raft.standsAside || (raft.role !== 'leader' && engine.noSpace && health.state === 'NO_SPACE');
+    const stuckError = (): KvError =>
+      new KvError('UNAVAILABLE', 'cannot create a snapshot on a full or stalled disk; use another node');
+    if (isStuck()) throw stuckError();
+    let isDone = false;
+    const claiming = snapshots.claim().finally(() => {
+      isDone = true;
+    });
+    try {
+      const waiting = waiters.until(() => isDone || isStuck(), Number.POSITIVE_INFINITY, stuckError);
+      await Promise.race([claiming, waiting]);
+      if (!isDone) throw stuckError();
+    } catch (error) {
+      void Promise.allSettled([claiming.then(({ claim }) => claim.release())]);
+      throw error;
+    }
+    return claiming;
   }
 
   async *#chunks(claim: SnapshotClaim, sizeBytes: number): AsyncGenerator<Uint8Array, void, void> {

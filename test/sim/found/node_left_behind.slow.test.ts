@@ -1,6 +1,6 @@
 /**
  * Regression tests for a follower that answers clients but applies no writes. Its watches stayed silent for
- * ever, and a comparison of hashes waited for it until the caller had given up.
+ * ever, as did a snapshot, and a comparison of hashes waited for it until the caller had given up.
  */
 import * as assert from 'uvu/assert';
 import { type SimNode, World } from '../../../src/sim.ts';
@@ -55,5 +55,15 @@ test('a comparison of hashes names a member that does not answer', () =>
       [follower.id],
     );
   }));
+
+for (const name of ['has a hung disk', 'has a full disk'])
+  test(`a snapshot comes from another node when the leader ${name}`, () =>
+    withFollower(async (world) => {
+      const { store } = world.client('operator');
+      const { revision } = await store.put('key', 'value');
+      await world.sleep(500);
+      FAULTS[name]!(world, world.leader()!);
+      assert.is((await store.snapshot({ timeoutMs: 60_000 })).revision, revision);
+    }));
 
 test.run();
