@@ -19,8 +19,8 @@ import type { SimNode } from '../machines/sim_node.ts';
 import type { World } from '../world.ts';
 import { describeError, type Hazards, partsOf, statusOf, waitUntil } from './hazards.ts';
 
-/** The time allowed for one kind of call, with its retries. */
-const CALL_WITHIN_MS = 30_000;
+/** The time allowed for one kind of call, with its retries. A hung flush is noticed only after half of it. */
+const CALL_WITHIN_MS = 60_000;
 const RETRY_MS = 100;
 /** Tight disks get 4 MiB of data first, so that the data outweighs a node's fixed working space. */
 const FILLER_VALUES = 64;
