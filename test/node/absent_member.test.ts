@@ -81,6 +81,7 @@ test('reports a full disk, not an upgrade, when it prevents the first use of a f
     const leader = await lab.leader();
     lab.disks.get(leader.id)!.takeSpace();
     assert.is(await keepTtl(leader), 'NO_SPACE');
+    assert.is(await codeOf(leader.store.increment('n')), 'NO_SPACE');
     lab.disks.get(leader.id)!.makeSpace();
     assert.is(await keepTtl(leader), 'fine');
   }));

@@ -145,7 +145,7 @@ export class CommandSubmitter {
     const operation = decoded.type === 'write' ? decoded.operation : undefined;
     const hasFallback = operation?.type === 'increment' && !(operation.keepTtl && operation.ttlMs > 0);
     if (!hasFallback && this.#replicator.isSingleNode()) return features.require('atomicWrites');
-    if (await features.allows('atomicWrites', hasFallback)) return;
+    if (await features.allows('atomicWrites', false)) return;
     throw new KvError(
       'UNSUPPORTED',
       `${FEATURES.atomicWrites.what} requires a finished cluster upgrade: see "kvorum upgrade status"`,

@@ -132,16 +132,16 @@ export class FeatureGate {
   /**
    * Like `require`, for a feature that improves a call that earlier releases have too. Such a call must not
    * fail, and must not end an upgraded node's way back, so it finishes the upgrade only of a new cluster.
-   * @param hasFallback If false, a failure that no upgrade would mend is thrown, such as a full disk.
+   * @param isOptional If false, a failure that no upgrade would mend is thrown, such as a full disk.
    * @throws KvError NO_LEADER, NOT_LEADER
    */
-  async allows(feature: Feature, hasFallback = true): Promise<boolean> {
+  async allows(feature: Feature, isOptional = true): Promise<boolean> {
     const { clock, logger } = this.#replicator;
     const own = this.#own;
     const { since, what } = featureSpec(feature);
     if (this.#level >= since || (await this.#activeLevel()) >= since) return true;
     const last = this.#failures.get(feature);
-    if (last && clock.monotonicMs() < last.untilMs && (last.isRefusal || hasFallback)) return false;
+    if (last && clock.monotonicMs() < last.untilMs && (last.isRefusal || isOptional)) return false;
     let isRefusal = true;
     let reason = FINISH_HINT;
     try {
@@ -150,7 +150,7 @@ export class FeatureGate {
       if (!(error instanceof KvError) || error.code === 'NO_LEADER' || error.code === 'NOT_LEADER')
         throw error;
       isRefusal = needsOperator(error);
-      if (!isRefusal && !hasFallback) throw error;
+      if (!isRefusal && !isOptional) throw error;
       reason = error.message;
     }
     if (this.#failures.size === 0) logger.warn(`${what} is disabled: ${reason}`);
