@@ -20,6 +20,7 @@ async function retains(gib: { tree: number; log: number; spare: number }): Promi
       history: { unflushedBytes: 0 },
       stats: () => ({ tree: { sizeBytes: gib.tree * GIB } }),
       releaseIdleMemory: () => undefined,
+      tidy: () => undefined,
     } as unknown as Engine,
     applier: {
       appliedIndex: APPLIED_INDEX,

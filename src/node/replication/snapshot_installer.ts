@@ -14,7 +14,7 @@
  * - Reads and appends are blocked from the last record until the state machine has switched too.
  */
 
-import { corruptFile, KvError } from '../../foundation/errors.ts';
+import { corruptFile, hasCode, KvError } from '../../foundation/errors.ts';
 import type { StoredRecord } from '../../foundation/record.ts';
 import { sleep } from '../../foundation/sleep.ts';
 import type { NodeId, SnapshotChunk } from '../../raft/types.ts';
@@ -315,10 +315,6 @@ export class SnapshotInstaller {
 
 function isSame(a: SnapshotKey, b: SnapshotKey): boolean {
   return a.index === b.index && a.term === b.term && a.sizeBytes === b.sizeBytes;
-}
-
-function hasCode(error: unknown, ...codes: KvError['code'][]): boolean {
-  return error instanceof KvError && codes.includes(error.code);
 }
 
 /** Once the engine has switched there is no rollback: the next startup continues from the new contents. */
