@@ -3,7 +3,7 @@
  * Such a node still answers pings, so its watches would stay silent for ever.
  *
  * Invariants:
- * - A node counts as stalled only if the leader is ahead of it, so an idle or leaderless cluster moves nothing.
+ * - A node is stalled only if the leader is ahead of it, so an idle or leaderless cluster moves nothing.
  * - A round costs at most two status calls for each follower with watches, however many it has.
  */
 import { readStatus } from '../../wire/client/client_admin_codec.ts';
