@@ -87,7 +87,7 @@ export interface RunStats {
   readonly unknown: number;
   readonly events: number;
   readonly simulatedMs: number;
-  /** Number of node starts, including restarts. */
+  /** Number of node starts, including restarts, before the outage that ends a run. */
   readonly starts: number;
   /** Steps of the fault plan that had an effect, by kind. */
   readonly faults: Readonly<Record<string, number>>;
@@ -151,6 +151,7 @@ class Run {
   readonly #disturbances: Disturbances;
   readonly #random: SeededRandom;
   readonly #admin: Login | undefined;
+  #startsBeforeOutage: number | undefined;
   #watchTargetRevision = 0;
   #violations: readonly Violation[] = [];
 
@@ -219,10 +220,11 @@ class Run {
       await this.#world.run(() => this.#script(), { maxEvents, deadlineMs });
       if (this.#options.judged !== false)
         this.#violations = [...this.#checkHistory(), ...(this.#scheduling?.violations() ?? [])];
+      this.#startsBeforeOutage = this.#starts();
       // Explicit kinds target other faults, and explicit settings may refuse calls or slow down elections.
       const { kinds, config } = this.#options;
       if (this.#violations.length === 0 && kinds === undefined && config === undefined)
-        await this.#world.run(() => new Outage(this.#hazards, this.#admin).run(), { maxEvents });
+        await this.#world.run(() => new Outage(this.#hazards, this.#admin).run(ops), { maxEvents });
     } catch (error) {
       return this.#failureOf(error);
     }
@@ -294,6 +296,10 @@ class Run {
     return { invariant, message: thrown.message, atMs, details: { stack: cause.stack ?? '' } };
   }
 
+  #starts(): number {
+    return [...this.#world.nodes.values()].reduce((sum, { lives }) => sum + lives, 0);
+  }
+
   result(failure: RunFailure | undefined): RunResult {
     const world = this.#world;
     const { recorder } = this.#workload;
@@ -307,7 +313,6 @@ class Run {
     ];
     const countOutcome = (outcome: string): number =>
       operations.filter((operation) => operation.outcome === outcome).length;
-    const starts = [...world.nodes.values()].reduce((sum, { lives }) => sum + lives, 0);
     const stats: RunStats = {
       ops: operations.length,
       ok: countOutcome('ok'),
@@ -315,7 +320,7 @@ class Run {
       unknown: countOutcome('info'),
       events: world.scheduler.events,
       simulatedMs: Math.round(world.nowMs),
-      starts,
+      starts: this.#startsBeforeOutage ?? this.#starts(),
       faults: this.#hazards.faults.counts,
       applications: recorder.applications?.counts(),
       replicas: this.#workload.replicaCounts(),

@@ -25,6 +25,8 @@ const RETRY_MS = 100;
 /** Tight disks get 4 MiB of data, so that the data outweighs a node's fixed working space. */
 const FILLER_VALUES = 64;
 const FILLER_VALUE_BYTES = 64 * 1024;
+/** A shorter run would spend most of its time on that data. */
+const MIN_OPS_FOR_FILLER = 400;
 /** The filler values that a lagging member misses: more than any run retains of its log. */
 const MISSED_VALUES = 24;
 /** Within this time, every node measures its free space. */
@@ -65,8 +67,11 @@ export class Outage {
     this.#clients = { store, admin: connectAdmin({ endpoints: world.addresses(), ports, dial, ...login }) };
   }
 
-  /** Reports a 'liveness' violation that names the first call that does not succeed. */
-  async run(): Promise<void> {
+  /**
+   * Reports a 'liveness' violation that names the first call that does not succeed.
+   * @param ops The number of calls in the run's workload.
+   */
+  async run(ops: number): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     const { budget } = this.#hazards;
     // Undetected damage is a failed disk too, and may prevent a restart.
@@ -87,7 +92,8 @@ export class Outage {
     const order = random.chance(0.7) ? [...followers, leader] : [leader, ...followers];
     const majority = order.slice(0, Math.floor(voters.length / 2) + 1);
     const minority = order.slice(majority.length);
-    if (random.chance(0.2)) await this.#tightenDisks(minority.length > 0 ? followers[0] : undefined);
+    if (random.chance(0.2) && ops >= MIN_OPS_FOR_FILLER)
+      await this.#tightenDisks(minority.length > 0 ? followers[0] : undefined);
     for (const node of minority) this.#fail(node, random.pick(FAILURE_DRAWS));
     await this.#restart(random.chance(0.5) ? majority : majority.filter(({ isUp }) => !isUp));
 
