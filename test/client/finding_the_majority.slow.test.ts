@@ -145,6 +145,12 @@ for (const [what, impair] of [
     impair(servers);
     await store.put('key', 'after');
     await until(() => events === watches.length, 'an event on every watch', 15_000);
+    const weakReads = () => Promise.all([1, 2, 3].map(() => store.get('key', { level: 'eventual' })));
+    await until(
+      async () => (await weakReads()).every((value) => text(value) === 'after'),
+      'the move',
+      15_000,
+    );
     for (const level of ['eventual', 'sequential', 'linearizable'] as const)
       for (let i = 0; i < 3; i++) assert.is(text(await store.get('key', { level })), 'after');
   });

@@ -80,6 +80,7 @@ async function* receiveBatches(
       progressMs === undefined ? undefined : timers.every(progressMs, () => connection.grant(requestId, 0));
     const ignoreStall = cluster.stalledWatches.add(connection, () => {
       hasStalled = true;
+      cluster.endpoints.survey(clock.monotonicMs());
       connection.cancel(requestId);
       stream.ended(stream.error ?? new KvError('UNAVAILABLE', 'the node of the watch applies no writes'));
     });

@@ -38,8 +38,6 @@ const MAX_VOTE_MS = 1_000;
 /** How often all nodes are asked for their leader: while that is in doubt, and otherwise. */
 const MIN_SURVEY_MS = 250;
 const SURVEY_MS = 10_000;
-/** Watches stay on a node that is without a leader only for an election. */
-const MOVE_WATCHES_MS = 2_000;
 /** Connection errors that retrying cannot fix. */
 const PERMANENT: ReadonlySet<ErrorCode> = new Set([
   ...(['UNSUPPORTED_VERSION', 'CLUSTER_MISMATCH', 'AUTH_FAILED', 'UNSUPPORTED'] as const),
@@ -88,8 +86,8 @@ export class Endpoints {
   private readonly draining = new Set<TcpConnection>();
   /** Connections that have completed the handshake and are authenticating. */
   private readonly authenticating = new Set<TcpConnection>();
-  /** Since when a node has been reporting no leader, because it is cut off or its disk hangs. */
-  private readonly leaderlessSinceMs = new WeakMap<TcpConnection, number>();
+  /** The nodes that report no leader, because they are cut off or their disks hang. */
+  private readonly leaderless = new WeakSet<TcpConnection>();
   private surveyedAtMs: number;
   private leaderId = 0;
   private leaderAddress: string | undefined;
@@ -179,7 +177,7 @@ export class Endpoints {
   }
 
   isLeaderless(connection: TcpConnection): boolean {
-    return this.leaderlessSinceMs.has(connection);
+    return this.leaderless.has(connection);
   }
 
   /** Asks all nodes for their leader. They answer at once, whereas a call waits on a node that is cut off. */
@@ -194,15 +192,8 @@ export class Endpoints {
     const leads = leader === connection.welcome.nodeId;
     if (leads) this.setLeader(leader);
     else if (connection.welcome.nodeId === this.leaderId) this.forgetLeader();
-    if (leader !== 0) {
-      this.leaderlessSinceMs.delete(connection);
-      return;
-    }
-    const nowMs = this.options.ports.clock.monotonicMs();
-    const sinceMs = this.leaderlessSinceMs.get(connection) ?? nowMs;
-    this.leaderlessSinceMs.set(connection, sinceMs);
-    if (nowMs - sinceMs >= MOVE_WATCHES_MS && (this.leader ?? connection) !== connection)
-      connection.endWatches(new KvError('UNAVAILABLE', 'the node no longer follows the leader'));
+    if (leader === 0) this.leaderless.add(connection);
+    else this.leaderless.delete(connection);
   }
 
   /** Describes each endpoint's state for an error message. */

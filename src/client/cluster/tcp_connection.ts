@@ -241,15 +241,6 @@ export class TcpConnection {
     this.writeEmpty(OPCODE.CANCEL, requestId);
   }
 
-  /** Ends the open watches with `error`. */
-  endWatches(error: KvError): void {
-    for (const [requestId, stream] of this.streams) {
-      if (stream.opcode !== OPCODE.WATCH) continue;
-      this.cancel(requestId);
-      stream.ended(error);
-    }
-  }
-
   /** Has the node report its leader. Unlike the pings of `sweep`, this one may go unanswered. */
   askForLeader(): void {
     if (this.pongsDue > 0) return;
