@@ -485,14 +485,15 @@ export class Compactor implements TreeSpace {
     const merge = wanted && fitToFreeSpace(store.levels, wanted, pickerOptions, fits);
     if (merge?.kind !== 'merge') return merge;
     const outputBytes = this.#outputBytes(merge);
-    for (const separates of [true, false]) {
-      const spareBytes = availableBytes - (separates ? SEPARATION_HEADROOM : 1) * outputBytes;
-      if (spareBytes < 0) continue;
-      const collection = planCollection(merge, this.#collectionState(), spareBytes);
-      if (merge.reason !== 'values' || collection.tables.length > 0)
-        return { ...merge, collection, separates };
-    }
-    return undefined;
+    const state = this.#collectionState();
+    const separatingBytes = availableBytes - SEPARATION_HEADROOM * outputBytes;
+    // A pass rewrites the same keys again and again, so it rather takes fewer values than put them there.
+    const modest = merge.collects && planCollection(merge, state, separatingBytes);
+    const collection = modest?.tables.length
+      ? modest
+      : planCollection(merge, state, availableBytes - outputBytes);
+    if (merge.reason === 'values' && collection.tables.length === 0) return undefined;
+    return { ...merge, collection, separates: collection.movedBytes <= separatingBytes };
   }
 
   /** Estimates the output size of a merge. Returns the worst case after a merge has run out of space. */
