@@ -23,7 +23,7 @@ const PATH = 'node-1';
 const TABLES = `${PATH}/tree/tables`;
 const HOUR_MS = 3_600_000;
 const NAMES = [...'abcdefgh'];
-const CONFIG = parseConfig({ storage: { memtableSizeBytes: 1024 * 1024, preallocateBytes: 4096 } });
+const CONFIG = parseConfig({ storage: { memtableSizeBytes: 1024 * 1024 } });
 
 type Lost = { key?: string; start?: string; end?: string }[];
 
@@ -329,12 +329,12 @@ test('leaves the tables unchanged until the disk has room for the damaged ones',
   const whole = await withFlipped(await twoVersions(), 'new c');
   if (await whole.exists(`${PATH}/reserve`)) await whole.remove(`${PATH}/reserve`);
   const names = await whole.list(PATH);
-  for (let spareBytes = 0; ; spareBytes += 6_000) {
+  for (let spareBytes = 0; ; spareBytes += 12_000) {
     const disk = whole.fork();
     disk.takeSpace(spareBytes);
     const failure = await failureIfAny(salvage(disk));
     if (failure === undefined) return assert.equal(await listed(disk), [{ key: 'c' }]);
-    assert.ok(spareBytes < 60_000);
+    assert.ok(spareBytes < 200_000);
     assert.match(failure.message, 'it takes up to 1 MiB');
     assert.equal(await disk.list(PATH), names);
   }

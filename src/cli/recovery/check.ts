@@ -111,6 +111,8 @@ function forJson({ keyRange, ...damage }: Damage): object {
 /** Formats a stored key without its key-space byte, escaped and truncated. */
 function keyText(key: Uint8Array | undefined): string {
   if (key === undefined) return 'the end';
+  // The store's own keys precede all those of users.
+  if (key[0] === 0) return '""';
   const shown = Buffer.from(key.subarray(1, 1 + MAX_DISPLAY_KEY_BYTES)).toString('latin1');
   const escaped = shown.replace(
     /[^ -~]|["\\]/g,

@@ -30,7 +30,7 @@ import { LOST_KEYS_FILE } from './recover.ts';
 import { LOSS_FILE, readLoss } from './survivor.ts';
 
 const SET_ASIDE_NOTE = 'left over from a repair or recovery, and no longer used';
-const OLD_LOG_PATTERN = /^log\.before-recovery-\d+$/;
+const OLD_FILES_PATTERN = /^(log|tree)\.before-recovery-\d+$/;
 
 export interface Damage {
   readonly file: string;
@@ -93,13 +93,13 @@ export async function checkDirectory(
       report.damages.some(({ keyRange }) => keyRange !== undefined) &&
       !(await hasPeers(disk, path, identity))
     ) {
-      const problem = `"kvorum check --salvage ${path}" keeps all that is intact and lists the lost keys`;
+      const problem = `"kvorum check --salvage ${path}" keeps all that is intact and lists the lost keys; a missing table of keys costs every older key in its range`;
       notes.push({ file: treePath, offset: undefined, problem });
     }
     const losses: string[] = [];
     for (const name of await disk.list(path)) {
       const file = `${path}/${name}`;
-      if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name) || OLD_LOG_PATTERN.test(name))
+      if (isDamagedTreeName(name) || DAMAGED_LOG_PATTERN.test(name) || OLD_FILES_PATTERN.test(name))
         notes.push({ file, offset: undefined, problem: SET_ASIDE_NOTE });
       if (name.startsWith(`${LOST_KEYS_FILE}.before-recovery-`))
         notes.push({ file, offset: undefined, problem: 'lists the keys that a salvage has lost' });

@@ -111,6 +111,8 @@ async function moveEntries(
   await disk.syncDirectory(from);
 }
 
+const EMPTY_LOG_BYTES = 16 * 1024;
+
 interface LogOptions {
   readonly disk: Disk;
   /** The log's directory. */
@@ -128,7 +130,9 @@ export function openSyncedLog({ disk, path, ports, config }: LogOptions): Promis
 
 /** Creates an empty log that continues after the entry at `index` and `term`. */
 export async function createLogAt(options: LogOptions, index: number, term: number): Promise<void> {
-  const log = await openSyncedLog(options);
+  // The disk may be nearly full, and the node preallocates for itself.
+  const preallocateBytes = Math.min(options.config.preallocateBytes, EMPTY_LOG_BYTES);
+  const log = await openSyncedLog({ ...options, config: { ...options.config, preallocateBytes } });
   try {
     await log.reset(index, term);
     // Persist the term, so that the node never participates in an earlier one.
