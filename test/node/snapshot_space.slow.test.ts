@@ -12,7 +12,7 @@ import { tablePath } from '../../src/storage/tables/format/format.ts';
 import { codeOrMessageOf } from '../outcomes.ts';
 import { seeded } from '../seeded.ts';
 import { test } from '../suite.ts';
-import { useVirtualTime } from '../virtual_time.ts';
+import { blockFor, testPorts, useVirtualTime } from '../virtual_time.ts';
 import { sleep, until } from '../waiting.ts';
 import { ClusterLab, health, type LabNode, putWithRetry, WAIT_MS } from './cluster_lab.ts';
 
@@ -177,6 +177,20 @@ test('a follower without space says how much it needs, keeps its data, and downl
   disk.capacityBytes += metricsOf(node)['snapshot_missing_bytes']! + 16 * KIB;
   await assertCatchesUp(lab, node);
   assert.is(metricsOf(node)['snapshot_missing_bytes'], undefined);
+});
+
+test('a reclaim names the shortage of a follower without space, and finishes the others', async () => {
+  const { lab, leader, id, disk } = await startWith(MIB);
+  await lab.stopNode(id);
+  for (let i = 0; i < 64; i++) await leader.store.put(`more/${i}`, randomBytes(VALUE_BYTES));
+  await cutLog(leader);
+  disk.capacityBytes = 4 * MIB;
+  const node = await lab.startNode(id);
+  await until(() => health(node) === 'NO_SPACE', 'the refusal');
+  const hurry = testPorts.timers.every(10, () => blockFor(8));
+  const { members } = await leader.store.maintenance.reclaim().finally(() => hurry.cancel());
+  for (const member of members)
+    assert.match(member.problem, member.id === id ? /no disk space for a snapshot/ : /^$/);
 });
 
 test('a follower downloads only once more when its estimate was too low', async () => {

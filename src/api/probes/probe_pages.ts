@@ -5,11 +5,13 @@
  * Invariant: `/livez` fails only if a restart helps. It passes during quorum loss, a full or stalled disk, a
  * repair or a slow start, which a restart would only prolong.
  */
+
 import { messageOf } from '../../foundation/errors.ts';
 import { storedKey } from '../../kv/model/keyspace.ts';
 import { INTERNAL_IDENTITY } from '../../service/identity.ts';
 import { standsAside } from '../../service/member_metrics.ts';
 import type { Service } from '../../service/service.ts';
+import { snapshotNotes } from '../../service/snapshot_space.ts';
 import { type NodeLifecycle, START_STEPS, type StartStep } from './node_lifecycle.ts';
 
 export interface Page {
@@ -39,9 +41,10 @@ const PROBES: Readonly<Record<string, Checks>> = {
     startup: ({ step }) => (step === undefined ? undefined : START_STEPS[step]),
     shutdown: ({ isStopping }) => (isStopping ? 'the node is shutting down' : undefined),
     data_corruption: requireService(corruptionProblem),
-    disk: requireService((service) =>
-      standsAside(service.status()) ? 'the disk does not answer' : undefined,
-    ),
+    disk: requireService((service) => {
+      const status = service.status();
+      return standsAside(status) ? 'the disk does not answer' : snapshotNotes([status])[0];
+    }),
     serializable_read: serializableRead,
     linearizable_read: requireService((service) => readFailure(service, 'linearizable')),
   },

@@ -36,7 +36,11 @@ export function addClusterCommands(program: Command): void {
           else if (text !== undefined) note(`node ${id}: ${text}`);
         }
         if (!nodes.some(({ role }) => role === 'leader'))
-          note('no leader; if quorum is permanently lost, see kvorum recover --help');
+          note(
+            nodes.every(({ term }) => term === 0)
+              ? 'no leader yet; a new cluster waits for its initial members, and the log of a node names those that are missing'
+              : 'no leader; if quorum is permanently lost, see kvorum recover --help',
+          );
       }),
     );
 

@@ -34,6 +34,10 @@ export class Snapshots implements SnapshotSource {
     return this.installer.isActive;
   }
 
+  get isSending(): boolean {
+    return this.#snapshots.some(({ isBeingSent }) => isBeingSent);
+  }
+
   /** The number of snapshots installed since startup. */
   get installedCount(): number {
     return this.installer.installedCount;

@@ -81,6 +81,11 @@ export class OutgoingSnapshot {
     return this.#claims.size > 0;
   }
 
+  /** False while peers have only been offered it. */
+  get isBeingSent(): boolean {
+    return this.#peerPasses.size > 0;
+  }
+
   get isUnread(): boolean {
     return !this.isClaimed && this.#idleRounds >= UNREAD_ROUNDS;
   }

@@ -7,9 +7,11 @@
  * - Entries that a continuous backup has not archived are never cut.
  * - Unless its scope is `space`, a job ends without a problem only if all removals are durable.
  */
+
 import { KvError, messageOf } from '../../../foundation/errors.ts';
 import { INTERNAL_IDENTITY } from '../../../service/identity.ts';
 import { throwIfFailed } from '../../../service/service.ts';
+import { describeShortage } from '../../../service/snapshot_space.ts';
 import { SYSTEM_ENTRY } from '../../../storage/disk/data_directory.ts';
 import { removeSnapshotFiles } from '../../../storage/snapshot/snapshot_files.ts';
 import {
@@ -172,10 +174,12 @@ export class ReclaimJob {
   }
 
   async #catchUp(): Promise<void> {
-    const { applier } = this.#replicator;
+    const { applier, snapshots } = this.#replicator;
     const { index } = this.#request;
     const isReady = (): boolean => applier.appliedIndex >= index && this.#isIntact;
     if (await waitUpTo(this.#replicator, PATIENCE_MS, isReady, () => applier.appliedIndex)) return;
+    const { shortage } = snapshots.installer.space;
+    if (shortage !== undefined) throw new KvError('NO_SPACE', describeShortage(shortage));
     this.#checkIntact();
     throw new KvError('TIMEOUT', `it lags behind: it has applied entry ${applier.appliedIndex} of ${index}`);
   }
@@ -243,9 +247,7 @@ export class ReclaimJob {
     );
   }
 
-  #followersBelow(
-    index: number,
-  ): { readonly match: number; readonly recentlyActive: boolean; readonly state: string }[] {
+  #followersBelow(index: number): { readonly match: number; readonly recentlyActive: boolean }[] {
     const { raft } = this.#replicator;
     if (raft.role !== 'leader') return [];
     return raft.status().progress.filter(({ id, match }) => id !== raft.id && match < index);
@@ -261,7 +263,7 @@ export class ReclaimJob {
     if (!(await this.#awaitFollowers(index))) {
       if (!this.#erases) return;
       // Without the log, its transfer would be in vain.
-      if (this.#followersBelow(index).some(({ state }) => state === 'snapshot'))
+      if (this.#replicator.snapshots.isSending)
         throw new KvError('UNAVAILABLE', 'the log stays for a follower that is loading a snapshot');
     }
     if (this.#parts.hold.hasReplicas) await waitUpTo(this.#replicator, REPLICA_MS, () => false);
