@@ -57,7 +57,7 @@ export function maintenanceService({ service, etcdVersion }: EtcdContext): Servi
       unary('Defragment', DefragmentRequest, DefragmentResponse, async (_request, call) => {
         await defragment(service, call).catch((error: unknown) => {
           // Up to 0.5.0 the call did nothing and needed no right, so a job without one must not fail.
-          if (!hasCode(error, 'PERMISSION_DENIED', 'UNAUTHENTICATED')) throw error;
+          if (!hasCode(error, 'PERMISSION_DENIED', 'UNAUTHENTICATED', 'USER_EMPTY')) throw error;
         });
         return { header: headers.header() };
       }),
