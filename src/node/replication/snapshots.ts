@@ -26,7 +26,7 @@ export class Snapshots implements SnapshotSource {
 
   constructor(host: SnapshotHost) {
     this.#host = host;
-    this.installer = new SnapshotInstaller(host, () => this.dropBefore(Number.POSITIVE_INFINITY));
+    this.installer = new SnapshotInstaller(host, () => this.#dropAll());
   }
 
   /** True while a snapshot is received and installed. Nothing is applied or flushed then. */
@@ -45,7 +45,7 @@ export class Snapshots implements SnapshotSource {
 
   close(): void {
     this.installer.close();
-    this.dropBefore(Number.POSITIVE_INFINITY);
+    this.#dropAll();
   }
 
   latest(): SnapshotMeta | undefined {
@@ -64,9 +64,9 @@ export class Snapshots implements SnapshotSource {
     return this.find(index)?.readNow(offset, maxBytes);
   }
 
-  /** Drops every snapshot below `index`, and so unpins its tables. Its readers must start again. */
-  dropBefore(index: number): void {
-    for (const snapshot of this.#snapshots) if (snapshot.applied.index < index) snapshot.drop();
+  /** Unpins all tables. Readers must start again. */
+  #dropAll(): void {
+    for (const snapshot of this.#snapshots) snapshot.drop();
   }
 
   /** Drops the snapshots that take disk space. */
