@@ -184,7 +184,9 @@ class LiveMirror<V, K extends MirrorKey> implements Mirror<V, K> {
     this.#maxStaleMs = options.maxStaleMs ?? DEFAULT_MAX_STALE_MS;
     this.#copy = this.#emptyCopy();
     this.#signal = streamSignal(this.#internals.core, this.#closer.signal);
-    this.#signal.addEventListener('abort', () => this.#fail(new KvError('CLOSED', 'the mirror was closed')));
+    const onClosed = (): void => this.#fail(new KvError('CLOSED', 'the mirror was closed'));
+    // Node keeps a combined signal alive for as long as it has a listener.
+    this.#signal.addEventListener('abort', onClosed, { once: true });
   }
 
   async open(): Promise<this> {
